@@ -102,12 +102,16 @@ impl DeviceArgs {
     }
 
     fn options(&self) -> anyhow::Result<DeviceOptions> {
-        let place = match &self.state {
+        let location = match &self.state {
             Some(directory) => StateLocation::Directory(directory.clone()),
             None => StateLocation::Memory(MemoryDisk::default()),
         };
         let token = token::read(self.device.name(), self.token_file.as_deref())?;
-        Ok(DeviceOptions { place, token, ..DeviceOptions::new(self.gateway.clone(), self.device.name()) })
+        Ok(DeviceOptions {
+            place: location,
+            token,
+            ..DeviceOptions::new(self.gateway.clone(), self.device.name())
+        })
     }
 }
 
@@ -197,13 +201,14 @@ fn address(text: &str) -> anyhow::Result<String> {
 }
 
 fn host_and_port(text: &str) -> anyhow::Result<String> {
-    let form = || anyhow!("{text:?} is not host:port, as in 127.0.0.1:7414");
+    let invalid = || anyhow!("{text:?} is not host:port, as in 127.0.0.1:7414");
     let (host, port) =
-        user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(form)?;
-    let port = port.and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0).ok_or_else(form)?;
+        user_input::value::host_and_port(text).filter(|(host, _)| !host.is_empty()).ok_or_else(invalid)?;
+    let port =
+        port.and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0).ok_or_else(invalid)?;
     // Reject other URL schemes, because they would imply another protocol or TLS.
     if text.contains("://") && !text.starts_with("tcp://") {
-        return Err(form());
+        return Err(invalid());
     }
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

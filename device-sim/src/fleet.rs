@@ -118,9 +118,9 @@ impl Fleet {
 
     /// Runs the fleet to completion, like [`run`], but keeps its state until [`Fleet::close`] is called.
     pub async fn run_to_completion(&self) -> anyhow::Result<Report> {
-        let gave_up = run_to_completion(&self.shared).await?;
+        let abandon_reason = run_to_completion(&self.shared).await?;
         self.shared.sample()?;
-        Ok(report::build(&self.shared, gave_up))
+        Ok(report::build(&self.shared, abandon_reason))
     }
 
     /// Returns the time that devices took to establish a session after switching on or losing the previous
@@ -156,24 +156,24 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Option<String
         })
     });
     tasks.spawn(devices::run(Arc::clone(shared)));
-    let (mut seen, mut since) = (shared.progress.total(), Instant::now());
+    let (mut last_total, mut last_progress) = (shared.progress.total(), Instant::now());
     let stall_limit = options
         .give_up
         .saturating_add(options.arrivals.max_delay(options.unit_messages) + options.connect.max_delay(1));
     loop {
         let pause = (shared.elapsed() / SAMPLE_DIVISOR).clamp(SAMPLE_EVERY_MIN, SAMPLE_EVERY_MAX);
         tokio::select! {
-            ended = tasks.join_next() => match ended {
+            result = tasks.join_next() => match result {
                 None => return Ok(None),
-                Some(ended) => ended.context("a fleet task failed")??,
+                Some(result) => result.context("a fleet task failed")??,
             },
             () = time::sleep(pause) => {
                 shared.sample()?;
                 let total = shared.progress.total();
-                if total != seen {
-                    (seen, since) = (total, Instant::now());
+                if total != last_total {
+                    (last_total, last_progress) = (total, Instant::now());
                 }
-                if since.elapsed() >= stall_limit {
+                if last_progress.elapsed() >= stall_limit {
                     let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
                     let seconds = stall_limit.as_secs();
                     return Ok(Some(format!("no progress for {seconds} s; last error: {last_error}")));
@@ -194,8 +194,8 @@ async fn run_applications(shared: Arc<Shared>) -> anyhow::Result<()> {
 }
 
 async fn join(mut tasks: JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
-    while let Some(ended) = tasks.join_next().await {
-        ended.context("an application task failed")??;
+    while let Some(result) = tasks.join_next().await {
+        result.context("an application task failed")??;
     }
     Ok(())
 }

@@ -275,9 +275,9 @@ impl ConfirmRepeater {
             out.put_u32(frame.len() as u32);
             out.put_slice(&frame);
             if matches!(Frame::decode(&frame), Ok((_, Decoded::Frame(Frame::Confirm(_))))) {
-                let before = std::mem::replace(&mut self.last, out[start..].to_vec());
+                let previous = std::mem::replace(&mut self.last, out[start..].to_vec());
                 out.put_slice(&self.last);
-                out.put_slice(&before);
+                out.put_slice(&previous);
                 counts.confirms.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -285,8 +285,8 @@ impl ConfirmRepeater {
     }
 }
 
-fn bytes_left(at: u64, passed: u64) -> usize {
-    usize::try_from(at - passed).unwrap_or(CHUNK).min(CHUNK)
+fn bytes_left(at: u64, forwarded: u64) -> usize {
+    usize::try_from(at - forwarded).unwrap_or(CHUNK).min(CHUNK)
 }
 
 #[cfg(test)]
@@ -300,30 +300,30 @@ mod tests {
         let proxy = Proxy::start(listener.local_addr().unwrap().to_string(), move |_| cut).await.unwrap();
         let gateway = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut got = 0;
+            let mut received = 0;
             let mut buffer = [0; 64];
             loop {
                 match stream.read(&mut buffer).await {
-                    Ok(0) | Err(_) => return got,
-                    Ok(length) => got += length,
+                    Ok(0) | Err(_) => return received,
+                    Ok(length) => received += length,
                 }
-                if got == 10 {
+                if received == 10 {
                     let _ = stream.write_all(b"0123456789").await;
                 }
             }
         });
         let mut device = TcpStream::connect(proxy.address()).await.unwrap();
         let _ = device.write_all(b"abcdefghij").await;
-        let mut got = 0;
+        let mut received = 0;
         let mut buffer = [0; 64];
-        while got < 10 {
+        while received < 10 {
             match device.read(&mut buffer).await {
                 Ok(0) | Err(_) => break,
-                Ok(length) => got += length,
+                Ok(length) => received += length,
             }
         }
         drop(device);
-        (gateway.await.unwrap(), got)
+        (gateway.await.unwrap(), received)
     }
 
     #[tokio::test]
@@ -353,8 +353,8 @@ mod tests {
         let ping = Frame::Ping.to_bytes(mqe::RequestId(3));
         let (mut repeater, counts) = (ConfirmRepeater::new(), InjectedFaults::default());
         let sent = [&a[..], &ping, &b].concat();
-        let passed: Vec<u8> = sent.chunks(3).flat_map(|bytes| repeater.forward(bytes, &counts)).collect();
-        assert_eq!(passed, [&a[..], &a, &ping, &b, &b, &a].concat());
+        let forwarded: Vec<u8> = sent.chunks(3).flat_map(|bytes| repeater.forward(bytes, &counts)).collect();
+        assert_eq!(forwarded, [&a[..], &a, &ping, &b, &b, &a].concat());
     }
 
     #[test]

@@ -45,11 +45,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let configs = vec![ExitConfig::new("destination-rewrite")];
         let registry = Registry::with_shipped();
         let chain = runtime.block_on(Chain::start(&registry, configs, names, instances))?;
-        let through = rate(|| runtime.block_on(run(&chain, &batch)));
-        let added_us = (1.0 / through - 1.0 / direct) * 1e6;
+        let chain_rate = rate(|| runtime.block_on(run(&chain, &batch)));
+        let added_us = (1.0 / chain_rate - 1.0 / direct) * 1e6;
         println!(
-            "{label:<30} {through:>12.0} messages/s   {:.3} of direct, {added_us:.2} us more a message",
-            through / direct
+            "{label:<30} {chain_rate:>12.0} messages/s   {:.3} of direct, {added_us:.2} us more a message",
+            chain_rate / direct
         );
         runtime.block_on(chain.term());
     }
@@ -66,14 +66,14 @@ async fn bench_five_exits(
     let registry = Registry::with_shipped();
     let configs =
         FIVE_EXITS.map(|(kind, data)| ExitConfig { data: data.to_owned(), ..ExitConfig::new(kind) });
-    let none = Chain::start(&registry, Vec::new(), names, None).await?;
+    let empty = Chain::start(&registry, Vec::new(), names, None).await?;
     let five = Chain::start(&registry, configs.to_vec(), names, None).await?;
-    let (mut of_none, mut of_five) = (Vec::new(), Vec::new());
+    let (mut empty_samples, mut five_samples) = (Vec::new(), Vec::new());
     for _ in 0..SAMPLES {
-        of_none.push(sample(&none, batch).await);
-        of_five.push(sample(&five, batch).await);
+        empty_samples.push(sample(&empty, batch).await);
+        five_samples.push(sample(&five, batch).await);
     }
-    let (none_us, five_us) = (median(of_none), median(of_five));
+    let (none_us, five_us) = (median(empty_samples), median(five_samples));
     println!(
         "five exits, median of {SAMPLES}        {five_us:>9.2} us a message, none {none_us:.2} us: {:.2} us more",
         five_us - none_us
@@ -178,7 +178,7 @@ async fn run(chain: &Chain, batch: &[ExitMessage]) {
 
 /// Returns the messages per second of `batch` over one round, after a warm-up of a tenth of a round.
 fn rate(mut batch: impl FnMut()) -> f64 {
-    let mut during = |time: Duration| {
+    let mut measure = |time: Duration| {
         let start = Instant::now();
         let mut messages = 0_u32;
         while start.elapsed() < time {
@@ -187,6 +187,6 @@ fn rate(mut batch: impl FnMut()) -> f64 {
         }
         f64::from(messages) / start.elapsed().as_secs_f64()
     };
-    during(ROUND / 10);
-    during(ROUND)
+    measure(ROUND / 10);
+    measure(ROUND)
 }

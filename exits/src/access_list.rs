@@ -64,8 +64,8 @@ impl AccessList {
 
 impl Lists {
     fn allows(&self, name: &str) -> bool {
-        let on = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
-        !on(&self.deny) && self.allow.as_deref().is_none_or(on)
+        let is_listed = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
+        !is_listed(&self.deny) && self.allow.as_deref().is_none_or(is_listed)
     }
 }
 
@@ -120,8 +120,8 @@ impl ReceiveExit for AccessList {
 mod tests {
     #[test]
     fn trims_entries_and_rejects_unmatchable_ones() {
-        let read = AccessList::from_data;
-        assert_eq!(read("deny_devices='A-1 | B*'").unwrap(), read("deny_devices=A_1|B*").unwrap());
+        let parse = AccessList::from_data;
+        assert_eq!(parse("deny_devices='A-1 | B*'").unwrap(), parse("deny_devices=A_1|B*").unwrap());
         for data in [
             "deny_queues=\"A,B\"",
             "deny_queues=A;B",
@@ -130,7 +130,7 @@ mod tests {
             "deny_queues=“A”",
             "deny_users=thirteen.long",
         ] {
-            assert!(read(data).unwrap_err().to_string().contains("can never match"), "{data}");
+            assert!(parse(data).unwrap_err().to_string().contains("can never match"), "{data}");
         }
     }
 

@@ -133,7 +133,7 @@ impl ReceiveExit for Audit {
             "put_time": md.map(|md| format!("{}{}", md.put_date.text(), md.put_time.text())),
             "persistent": md.map(|md| md.persistence == Persistence::PERSISTENT),
             "priority": md.map(|md| md.priority),
-            "format": content.map(|(described, _)| described.format.text()),
+            "format": content.map(|(description, _)| description.format.text()),
             "bytes": content.map_or(message.bytes(), |(_, data)| data).len(),
         });
         self.write(&format!("{line}\n"))

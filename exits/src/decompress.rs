@@ -70,8 +70,8 @@ impl ReceiveExit for Decompress {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let (described, content) = message.payload_after_mqmde()?;
-        let data = content.get(properties_length(described, content)..).unwrap_or(content);
+        let (description, content) = message.payload_after_mqmde()?;
+        let data = content.get(properties_length(description, content)..).unwrap_or(content);
         let head_length = message.payload()?.len() - data.len();
         let decompressed = match self.decompress(data) {
             Ok(decompressed) if decompressed.len() as u64 > self.max => {

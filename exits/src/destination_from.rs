@@ -65,9 +65,9 @@ impl NameLocation {
     }
 
     /// Extracts the trimmed value at this location. Returns `None` if it is missing or empty.
-    fn extract(&self, described: DataDescription, payload: &[u8]) -> Option<String> {
+    fn extract(&self, description: DataDescription, payload: &[u8]) -> Option<String> {
         let found = match self {
-            Self::Property(name) => match parse_properties(described, payload).get(name)? {
+            Self::Property(name) => match parse_properties(description, payload).get(name)? {
                 PropertyValue::String(text) => text.clone(),
                 PropertyValue::Int8(number) => number.to_string(),
                 PropertyValue::Int16(number) => number.to_string(),
@@ -76,13 +76,13 @@ impl NameLocation {
                 _ => return None,
             },
             Self::Bytes { offset, length } => {
-                let (data_as, data) = application_data(described, payload)?;
+                let (data_description, data) = application_data(description, payload)?;
                 let bytes = data.get(*offset..offset.checked_add(*length)?)?;
-                decode_text(bytes, data_as.ccsid)?.into_owned()
+                decode_text(bytes, data_description.ccsid)?.into_owned()
             }
             Self::Json(pointer) => {
-                let (data_as, data) = application_data(described, payload)?;
-                let json = decode_text(data, data_as.ccsid)?;
+                let (data_description, data) = application_data(description, payload)?;
+                let json = decode_text(data, data_description.ccsid)?;
                 let json: serde_json::Value = serde_json::from_str(&json).ok()?;
                 match json.pointer(pointer)? {
                     serde_json::Value::String(text) => text.clone(),
@@ -97,9 +97,9 @@ impl NameLocation {
 }
 
 /// Returns the application data after the properties, with its format, encoding and code page.
-fn application_data(described: DataDescription, payload: &[u8]) -> Option<(DataDescription, &[u8])> {
-    let (data_as, at) = skip_properties(described, payload);
-    Some((data_as, payload.get(at..)?))
+fn application_data(description: DataDescription, payload: &[u8]) -> Option<(DataDescription, &[u8])> {
+    let (data_description, offset) = skip_properties(description, payload);
+    Some((data_description, payload.get(offset..)?))
 }
 
 /// An invalid name in a message.
@@ -145,14 +145,14 @@ impl DestinationFrom {
     /// valid name.
     fn destination(
         &self,
-        described: DataDescription,
+        description: DataDescription,
         payload: &[u8],
     ) -> Result<Option<(Option<QName>, QMgrName)>, DestinationError> {
-        let Some(device) = self.device.extract(described, payload) else { return Ok(None) };
+        let Some(device) = self.device.extract(description, payload) else { return Ok(None) };
         let name = format!("{}{device}{}", self.prefix, self.suffix);
         let device = QMgrName::new(&name).map_err(|error| DestinationError::Device { name, error })?;
         let Some(location) = &self.queue else { return Ok(Some((None, device))) };
-        let Some(queue) = location.extract(described, payload) else { return Ok(None) };
+        let Some(queue) = location.extract(description, payload) else { return Ok(None) };
         let queue = QName::new(&queue).map_err(|error| DestinationError::Queue { name: queue, error })?;
         Ok(Some((Some(queue), device)))
     }
@@ -170,10 +170,10 @@ impl ReceiveExit for DestinationFrom {
         if cx.direction() != Direction::FromMq || !is_for_gateway {
             return Ok(ExitResponse::Ok);
         }
-        let (described, payload) = message.payload_after_mqmde()?;
+        let (description, payload) = message.payload_after_mqmde()?;
         let undelivered =
             |why| Ok(ExitResponse::SuppressFunction { reason: Reason::UNKNOWN_REMOTE_Q_MGR, why });
-        match self.destination(described, payload) {
+        match self.destination(description, payload) {
             Ok(Some((queue, device))) => {
                 let mut header = message.xqh_mut()?;
                 header.remote_q_mgr_name = device;
@@ -246,11 +246,13 @@ mod tests {
     async fn reads_destination_from_property() {
         let mut properties = Properties::default();
         properties.set("device", PropertyValue::String("DEV9".to_owned())).unwrap();
-        let of =
+        let description =
             DataDescription { format: FormatName::STRING, encoding: Encoding::NATIVE, ccsid: Ccsid::UTF_8 };
-        let (of, payload) = prepend_properties(&properties, of, &Bytes::from_static(b"data"));
+        let (description, payload) =
+            prepend_properties(&properties, description, &Bytes::from_static(b"data"));
         let message = message_with(payload.to_vec()).descriptor(|md| {
-            (md.format, md.encoding, md.ccsid) = (of.format, of.encoding, of.ccsid);
+            (md.format, md.encoding, md.ccsid) =
+                (description.format, description.encoding, description.ccsid);
         });
         assert_eq!(destination("device=property:device", message.clone()).await, pair("ORDERS", "DEV9"));
         assert_eq!(destination("device=bytes:0+4", message.clone()).await, pair("ORDERS", "data"));
@@ -268,7 +270,7 @@ mod tests {
         let mut header = Mqrfh2 { ccsid: Ccsid(500), format: FormatName::STRING, ..Mqrfh2::default() };
         header.folders = vec!["<usr><colour>green</colour></usr>".to_owned()];
         let mut body = BytesMut::new();
-        header.encode(&mut Writer::new(&mut body, Coding::of(Encoding::NATIVE, Ccsid::UTF_8)));
+        header.encode(&mut Writer::new(&mut body, Coding::new(Encoding::NATIVE, Ccsid::UTF_8)));
         body.extend_from_slice(&data);
         let message = message_with(body.to_vec()).descriptor(|md| {
             (md.format, md.encoding, md.ccsid) = (FormatName::RF_HEADER_2, Encoding::NATIVE, Ccsid::UTF_8);

@@ -72,7 +72,7 @@ impl ExitMessage {
     /// Returns the header's byte order and code page: those that the descriptor announces, unless the
     /// header's own bytes contradict them.
     pub fn coding(&self) -> Coding {
-        Coding::of_header(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
+        Coding::detect(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
     }
 
     /// Returns all bytes, starting with the MQXQH.
@@ -124,15 +124,15 @@ impl ExitMessage {
     /// precedes the data of a message that is in a group or allows segmentation. A device's put never gets
     /// one.
     pub(crate) fn payload_after_mqmde(&self) -> Result<(DataDescription, &[u8]), DecodeError> {
-        let (described, payload) = (DataDescription::from_md(&self.xqh()?.msg_desc), self.payload()?);
-        if described.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
-            return Ok((described, payload));
+        let (description, payload) = (DataDescription::from_md(&self.xqh()?.msg_desc), self.payload()?);
+        if description.format != FormatName::MD_EXTENSION || self.origin.direction() != Direction::FromMq {
+            return Ok((description, payload));
         }
         let mut reader =
-            Reader::new(payload, Coding::of_header(described.encoding, described.ccsid, payload));
+            Reader::new(payload, Coding::detect(description.encoding, description.ccsid, payload));
         // The gateway refuses a message with a malformed MQMDE after the exits.
         let Ok(Mqmde { format, encoding, ccsid, .. }) = Mqmde::decode(&mut reader) else {
-            return Ok((described, payload));
+            return Ok((description, payload));
         };
         Ok((DataDescription { format, encoding, ccsid }, reader.rest()))
     }
@@ -145,7 +145,7 @@ impl ExitMessage {
 
     /// Returns the payload's byte order and code page, as declared by the application's descriptor.
     pub fn payload_coding(&self) -> Result<Coding, DecodeError> {
-        self.xqh().map(|header| Coding::of(header.msg_desc.encoding, header.msg_desc.ccsid))
+        self.xqh().map(|header| Coding::new(header.msg_desc.encoding, header.msg_desc.ccsid))
     }
 
     /// Splits the message into its descriptor and bytes.
@@ -156,8 +156,8 @@ impl ExitMessage {
 
     /// Freezes modified bytes, so that clones are cheap again.
     pub(crate) fn share(&mut self) {
-        if let Some(own) = self.owned.take() {
-            self.shared = own.freeze();
+        if let Some(owned) = self.owned.take() {
+            self.shared = owned.freeze();
         }
     }
 }
@@ -281,7 +281,7 @@ mod tests {
             msg_desc: Mqmd { priority: 5, ccsid: Ccsid::UTF_8, ..Mqmd::default() },
             ..Mqxqh::default()
         };
-        let mut bytes = encoded(&header, Coding::of(encoding, ccsid));
+        let mut bytes = encoded(&header, Coding::new(encoding, ccsid));
         bytes.extend_from_slice(b"data");
         let format = ExitMessage::transmission_format();
         let descriptor = Mqmd { encoding, ccsid, format, ..Mqmd::default() };
@@ -333,17 +333,17 @@ mod tests {
 
     #[test]
     fn invalid_header_fails_without_panic() {
-        let whole = message(Encoding::BIG, Ccsid::LATIN_1);
+        let valid = message(Encoding::BIG, Ccsid::LATIN_1);
         for length in 0..Mqxqh::LENGTH {
-            let bytes = Bytes::copy_from_slice(&whole.bytes()[..length]);
-            let mut short = ExitMessage::new(whole.origin().clone(), whole.descriptor().clone(), bytes);
+            let bytes = Bytes::copy_from_slice(&valid.bytes()[..length]);
+            let mut short = ExitMessage::new(valid.origin().clone(), valid.descriptor().clone(), bytes);
             assert!(short.xqh().is_err() && short.payload().is_err() && !short.has_xqh());
             assert!(short.xqh_mut().is_err() && short.payload_mut().is_err());
         }
-        let mut broken = whole.clone();
+        let mut broken = valid.clone();
         broken.bytes_mut()[Mqxqh::MSG_DESC_OFFSET] = b'?';
         assert_eq!(broken.xqh().unwrap_err().structure, "MQMD");
-        let mut other = whole;
+        let mut other = valid;
         other.bytes_mut()[0] = b'?';
         assert!(other.payload().is_err());
     }

@@ -81,14 +81,14 @@ impl DataOptions {
 
     /// Removes an option and returns the choice that it names. The default is the first choice.
     pub fn take_choice<T: Copy>(&mut self, option: &str, choices: &[(&str, T)]) -> Result<T, ExitError> {
-        let words = || choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
+        let keywords = || choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
         let chosen = match self.take(option) {
             None => choices.first(),
             Some(value) => choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&value)),
         };
         chosen
             .map(|(_, choice)| *choice)
-            .ok_or_else(|| ExitError::option(option, format!("must be one of {}", words())))
+            .ok_or_else(|| ExitError::option(option, format!("must be one of {}", keywords())))
     }
 
     /// Removes an option and returns its `|`-separated patterns. `check` normalizes a pattern, or returns why

@@ -96,8 +96,8 @@ impl RateLimit {
     }
 
     fn tokens_at(&self, bucket: Bucket, now: Instant) -> f64 {
-        let since = now.saturating_duration_since(bucket.at).as_secs_f64();
-        (bucket.tokens + since * self.per_second).min(self.burst)
+        let elapsed = now.saturating_duration_since(bucket.at).as_secs_f64();
+        (bucket.tokens + elapsed * self.per_second).min(self.burst)
     }
 }
 
@@ -137,14 +137,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn messages_wait_for_their_tokens() {
         let mut harness = Harness::new(RateLimit::from_data("per_second=10 burst=2").unwrap());
-        let begun = tokio::time::Instant::now();
-        let mut took = Vec::new();
+        let start = tokio::time::Instant::now();
+        let mut elapsed_ms = Vec::new();
         for device in ["DEV1", "DEV1", "DEV1", "DEV2", "DEV1"] {
             let mut message = TestMessage::to("Q", device).build();
             assert_eq!(harness.run(&mut message).await.unwrap(), ExitResponse::Ok);
-            took.push(begun.elapsed().as_millis() / 10 * 10);
+            elapsed_ms.push(start.elapsed().as_millis() / 10 * 10);
         }
-        assert_eq!(took, [0, 0, 100, 100, 200]);
+        assert_eq!(elapsed_ms, [0, 0, 100, 100, 200]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -119,23 +119,23 @@ impl Registry {
     fn add_rule(
         &mut self,
         kind: &str,
-        shipped: bool,
+        inline: bool,
         constructor: impl Fn(&str) -> Result<Arc<dyn UndeliveredRule>, ExitError> + Send + Sync + 'static,
     ) -> &mut Self {
-        self.rules.insert(kind.to_owned(), (Arc::new(constructor), shipped));
+        self.rules.insert(kind.to_owned(), (Arc::new(constructor), inline));
         self
     }
 
     /// Creates a rule. Each decision may take up to `limit`.
     pub fn rule(&self, kind: &str, data: &str, limit: Duration) -> Result<Rule, ExitError> {
-        let (constructor, shipped) = self.rules.get(kind).ok_or_else(|| ExitError::UnknownRule {
+        let (constructor, inline) = self.rules.get(kind).ok_or_else(|| ExitError::UnknownRule {
             kind: kind.to_owned(),
             known: self.rules.keys().map(String::as_str).collect::<Vec<_>>().join(", "),
         })?;
         Ok(Rule::new(
             kind,
             catch_panic("the rule's constructor", || constructor(data)).flatten()?,
-            *shipped,
+            *inline,
             limit,
         ))
     }

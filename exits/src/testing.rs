@@ -99,7 +99,7 @@ impl TestMessage {
     /// Sets the header's byte order and code page, for example to a mainframe's (big-endian, 500).
     #[must_use]
     pub fn coded(self, encoding: Encoding, ccsid: Ccsid) -> Self {
-        Self { coding: Coding::of(encoding, ccsid), ..self }
+        Self { coding: Coding::new(encoding, ccsid), ..self }
     }
 
     /// Marks the message as a dry run, as `mqe-gateway route` does.

@@ -83,7 +83,7 @@ pub struct Rule {
     kind: String,
     rule: Arc<dyn UndeliveredRule>,
     /// Whether the rule runs inline without a guard, as the shipped rules do because they never wait.
-    shipped: bool,
+    inline: bool,
     limit: Duration,
     failures: AtomicU64,
     /// The result channels of abandoned calls. Completed calls are removed at the next check.
@@ -91,9 +91,9 @@ pub struct Rule {
 }
 
 impl Rule {
-    pub(crate) fn new(kind: &str, rule: Arc<dyn UndeliveredRule>, shipped: bool, limit: Duration) -> Self {
+    pub(crate) fn new(kind: &str, rule: Arc<dyn UndeliveredRule>, inline: bool, limit: Duration) -> Self {
         let (failures, abandoned) = (AtomicU64::default(), Mutex::default());
-        Self { kind: kind.to_owned(), rule, shipped, limit, failures, abandoned }
+        Self { kind: kind.to_owned(), rule, inline, limit, failures, abandoned }
     }
 
     /// Returns the rule's kind.
@@ -110,12 +110,12 @@ impl Rule {
     ///
     /// Requires a tokio runtime with the time driver enabled.
     pub async fn decide(&self, undelivered: UndeliveredMessage) -> UndeliveredAction {
-        let decided = if self.shipped {
+        let result = if self.inline {
             self.rule.decide(&undelivered).await
         } else {
             self.decide_on_thread(undelivered).await
         };
-        decided.unwrap_or_else(|error| {
+        result.unwrap_or_else(|error| {
             self.failures.fetch_add(1, Relaxed);
             tracing::error!(rule = self.kind, %error, "the undelivered rule failed; applying the message's report options");
             UndeliveredAction::ReportOptions
@@ -137,20 +137,20 @@ impl Rule {
         let runtime = tokio::runtime::Handle::current();
         let (reply, decision) = oneshot::channel();
         let call = move || {
-            let decided = runtime.block_on(guarded("decide", limit, || rule.decide(&undelivered)));
-            let _ = reply.send(decided);
+            let result = runtime.block_on(guarded("decide", limit, || rule.decide(&undelivered)));
+            let _ = reply.send(result);
         };
         thread::Builder::new().name("undelivered".to_owned()).spawn(call).map_err(ExitError::Thread)?;
         let mut pending = PendingCall { rule: self, decision: Some(decision) };
         let Some(decision) = &mut pending.decision else {
             return Err(ExitError::failed("the rule was not called"));
         };
-        let decided = tokio::time::timeout(limit + GRACE, decision).await;
-        if decided.is_ok() {
+        let result = tokio::time::timeout(limit + GRACE, decision).await;
+        if result.is_ok() {
             pending.decision = None;
         }
-        match decided {
-            Ok(Ok(decided)) => decided,
+        match result {
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ExitError::failed("the rule's thread exited without a result")),
             Err(_) => Err(ExitError::Late { call: "decide", limit }),
         }

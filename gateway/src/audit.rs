@@ -106,8 +106,8 @@ pub(crate) fn login_name() -> String {
 /// Splits an operation into the action name and the details that the audit trail records.
 pub(crate) fn action_and_details(operation: &impl Serialize) -> (String, Value) {
     let mut details = json!(operation);
-    let act = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
-    (act.as_str().unwrap_or_default().to_owned(), details)
+    let action = details.as_object_mut().and_then(|details| details.remove("do")).unwrap_or_default();
+    (action.as_str().unwrap_or_default().to_owned(), details)
 }
 
 /// The inverse of [`action_and_details`]. Returns `None` for an action that is not an operation.
@@ -119,9 +119,16 @@ fn parse_operation(action: &str, details: &Value) -> Option<Operation> {
 
 impl Entry {
     /// Creates an entry with the outcome `done`. Secrets in `details` are redacted.
-    pub(crate) fn new(who: Actor, act: &str, mut details: Value) -> Self {
+    pub(crate) fn new(actor: Actor, action: &str, mut details: Value) -> Self {
         redact_secrets(&mut details, false);
-        Self { act: act.to_owned(), outcome: "done", who, details, reason: None, result: Value::Null }
+        Self {
+            act: action.to_owned(),
+            outcome: "done",
+            who: actor,
+            details,
+            reason: None,
+            result: Value::Null,
+        }
     }
 
     /// Marks an action that was requested and is about to be performed.
@@ -260,11 +267,10 @@ impl Trail {
     fn write_access(&self) {
         let _writing = lock(&self.writing);
         let mut state = lock(&self.state);
-        let (mut lines, left_out) = (std::mem::take(&mut state.buffered), std::mem::take(&mut state.dropped));
+        let (mut lines, dropped) = (std::mem::take(&mut state.buffered), std::mem::take(&mut state.dropped));
         drop(state);
-        if left_out > 0 {
-            lines +=
-                &Entry::new(Actor::this_process(), "lines-left-out", json!({ "lines": left_out })).line();
+        if dropped > 0 {
+            lines += &Entry::new(Actor::this_process(), "lines-left-out", json!({ "lines": dropped })).line();
         }
         if let Err(error) = self.append(ACCESS_FILE, &lines, false) {
             tracing::warn!(%error, lines = lines.lines().count(), "cannot write {ACCESS_FILE}");

@@ -17,9 +17,9 @@
 
 mod address;
 mod auto_definition;
-mod in_doubt;
 mod error;
 mod exits;
+mod in_doubt;
 mod inbound;
 pub(crate) mod instances;
 mod link;
@@ -45,8 +45,8 @@ use tokio_util::sync::CancellationToken;
 use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
 use crate::net::{Certificates, Pipe};
 
-pub(crate) use in_doubt::{ResolveRequest, resolve};
 pub(crate) use exits::{exit_names, named_exits};
+pub(crate) use in_doubt::{ResolveRequest, resolve};
 pub(crate) use inbound::serve;
 pub(crate) use starter::Starter;
 
@@ -162,7 +162,7 @@ impl ChannelServer {
 const LENGTH_MAX: u32 = 104_857_600;
 
 /// Converts the negotiated terms to the queue manager's type.
-fn to_channel_bound(terms: &AgreedTerms) -> NegotiatedParameters {
+fn to_negotiated_parameters(terms: &AgreedTerms) -> NegotiatedParameters {
     NegotiatedParameters {
         partner: terms.partner.qmgr_name,
         product: terms.partner.product_id,
@@ -178,7 +178,7 @@ async fn ask_core<T>(
     core: &CoreHandle,
     command: impl FnOnce(oneshot::Sender<T>) -> ChannelCommand,
 ) -> Result<T, Stopped> {
-    core.ask(Lane::Complete, |answer| Command::MessageChannel(command(answer))).await
+    core.ask(Lane::Complete, |responder| Command::MessageChannel(command(responder))).await
 }
 
 /// A running channel, from connection to close.
@@ -194,11 +194,14 @@ struct Channel<'a> {
 impl Channel<'_> {
     /// Transfers messages on a negotiated channel until it stops.
     async fn transfer(&self, mut opened: OpenChannel, mut link: Link) -> Result<(), ChannelError> {
-        let terms = to_channel_bound(opened.terms());
+        let terms = to_negotiated_parameters(opened.terms());
         let partner = terms.partner;
-        let (sync_state, after_durable) =
-            ask_core(self.core, |answer| ChannelCommand::Bound { run: self.run, bound: terms, answer })
-                .await?;
+        let (sync_state, after_durable) = ask_core(self.core, |responder| ChannelCommand::Bound {
+            run: self.run,
+            parameters: terms,
+            responder,
+        })
+        .await?;
         let sync_state = sync_state.ok_or(ChannelError::Stopped { in_doubt: false })?;
         let sync_state = sync_state.map_err(|other| ChannelError::InDoubtWithOther { partner, other })?;
         // Wait for durability, because the sender forgets a batch once its outcome is reported to it.

@@ -226,7 +226,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Dspmq(args) => mq::dspmq::run(&args),
         Command::InstallLinks(args) => links::run(&args, &Cli::command()),
         Command::Completions(args) => manual::completions(&args, Cli::command()),
-        Command::Man(args) => manual::pages(&args, Cli::command()),
+        Command::Man(args) => manual::write_man_pages(&args, Cli::command()),
         Command::Crtmqm(_) => mq::unsupported::run(UnsupportedCommand::Crtmqm),
         Command::Strmqm(_) => mq::unsupported::run(UnsupportedCommand::Strmqm),
         Command::Endmqm(_) => mq::unsupported::run(UnsupportedCommand::Endmqm),

@@ -59,7 +59,7 @@ impl From<Moment> for qmgr::Now {
 }
 
 /// Sleeps until `moment`, or forever if it is `None`.
-pub(crate) async fn until(moment: Option<Instant>) {
+pub(crate) async fn sleep_until(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment.into()).await,
         None => std::future::pending().await,
@@ -81,8 +81,8 @@ impl Alarm {
         Self { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at: None }
     }
 
-    /// Like [`until`], but may return early. Cancel safe.
-    pub(crate) async fn until(&mut self, moment: Option<Instant>) {
+    /// Like [`sleep_until`], but may return early. Cancel safe.
+    pub(crate) async fn sleep_until(&mut self, moment: Option<Instant>) {
         let Some(moment) = moment else { return std::future::pending().await };
         if self.at.is_none_or(|at| moment < at) {
             self.sleep.as_mut().reset(moment.into());

@@ -5,6 +5,7 @@
 mod bucket;
 mod connection;
 mod core_connection;
+mod handshake;
 mod http;
 mod metadata;
 mod mover;
@@ -15,7 +16,6 @@ mod peer_link;
 mod pending_logins;
 mod policy;
 mod puts;
-mod handshake;
 mod traffic;
 
 use std::sync::Arc;
@@ -93,9 +93,9 @@ pub(crate) fn start(
         tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
     }
     listen("device listener", native, server, tasks, connection::serve);
-    let swept = Arc::clone(server);
+    let sweeper_server = Arc::clone(server);
     tasks.spawn_job("sweeper of interrupted puts", async move {
-        swept.quiesce.run_until_cancelled(swept.parts.sweep()).await;
+        sweeper_server.quiesce.run_until_cancelled(sweeper_server.parts.sweep()).await;
     });
     if mqtt.is_some() || http.is_some() {
         tasks.spawn("sender of wills", mqtt::put_wills(Arc::clone(server)));

@@ -24,28 +24,28 @@ pub(crate) struct Message<'a> {
     descriptor: Vec<Field>,
     parts: Parts,
     /// The headers and data that were retrieved, which may be truncated to the channel's limit.
-    whole: &'a [u8],
+    bytes: &'a [u8],
     /// The full length of the headers and data in bytes.
     total_length: usize,
     max_bytes: Option<usize>,
 }
 
 impl<'a> Message<'a> {
-    fn new(number: u64, md: &Mqmd, whole: &'a [u8]) -> Self {
-        let parts = Parts::parse(DataDescription::from_md(md), whole);
-        let total_length = whole.len();
-        Self { number, descriptor: structures::md(md), parts, whole, total_length, max_bytes: None }
+    fn new(number: u64, md: &Mqmd, bytes: &'a [u8]) -> Self {
+        let parts = Parts::parse(DataDescription::from_md(md), bytes);
+        let total_length = bytes.len();
+        Self { number, descriptor: structures::md(md), parts, bytes, total_length, max_bytes: None }
     }
 
     /// Decodes a browsed message. At most `max_bytes` of its data will be shown.
-    pub(crate) fn browsed(number: u64, got: &'a GetResult, max_bytes: Option<usize>) -> Self {
-        let total_length = got.data.len().max(got.total_length as usize);
-        Self { total_length, max_bytes, ..Self::new(number, &got.md, &got.data) }
+    pub(crate) fn browsed(number: u64, received: &'a GetResult, max_bytes: Option<usize>) -> Self {
+        let total_length = received.data.len().max(received.total_length as usize);
+        Self { total_length, max_bytes, ..Self::new(number, &received.md, &received.data) }
     }
 
     /// Returns the data after the headers, if it is text.
     pub(crate) fn text(&self) -> Option<String> {
-        as_text(self.data(), self.parts.described)
+        as_text(self.data(), self.parts.description)
     }
 
     /// Returns the full length of the data after the headers.
@@ -55,7 +55,7 @@ impl<'a> Message<'a> {
 
     /// Returns the retrieved data after the headers, limited to `max_bytes`.
     fn data(&self) -> &'a [u8] {
-        let data = &self.whole[self.parts.data_offset..];
+        let data = &self.bytes[self.parts.data_offset..];
         &data[..data.len().min(self.max_bytes.unwrap_or(usize::MAX))]
     }
 }

@@ -74,7 +74,7 @@ pub(crate) async fn connect_with(
 }
 
 /// Binds a listener to `address`. The error explains how to resolve a port conflict.
-pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
+pub(crate) fn listen(name: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     let bound = || -> io::Result<TcpListener> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         // A restart must not wait for the previous process's connections to time out.
@@ -87,10 +87,10 @@ pub(crate) fn listen(what: &str, address: SocketAddr) -> anyhow::Result<TcpListe
     };
     bound().map_err(|error| match error.kind() {
         io::ErrorKind::AddrInUse => anyhow::anyhow!(
-            "the {what} listener cannot use {address}: the port is already in use; stop the other \
-             program, or choose another address with --listen-{what} (port 0 selects a free port)"
+            "the {name} listener cannot use {address}: the port is already in use; stop the other \
+             program, or choose another address with --listen-{name} (port 0 selects a free port)"
         ),
-        _ => anyhow::anyhow!("the {what} listener cannot use {address}: {error}"),
+        _ => anyhow::anyhow!("the {name} listener cannot use {address}: {error}"),
     })
 }
 
@@ -171,7 +171,7 @@ pub(crate) async fn accept<F, Fut>(
                 };
                 // On Linux, the socket inherits the listener's options.
                 if !cfg!(target_os = "linux")
-                    && let Err(error) = stream.set_up()
+                    && let Err(error) = stream.configure()
                 {
                     tracing::debug!(%peer, %error, "connection closed before it could be served");
                     continue;
@@ -202,7 +202,7 @@ pub(crate) async fn dial(address: SocketAddr, locals: &[SocketAddr]) -> io::Resu
             socket.bind(*local)?;
         }
         let stream = Stream::Tcp(socket.connect(address).await?);
-        stream.set_up()?;
+        stream.configure()?;
         Ok(Pipe::with_own_slot(stream))
     };
     let mut outcome = connect(locals.first()).await;
@@ -289,7 +289,7 @@ impl Stream {
         }
     }
 
-    fn set_up(&self) -> io::Result<()> {
+    fn configure(&self) -> io::Result<()> {
         let Some(stream) = self.socket() else { return Ok(()) };
         set_options(&SockRef::from(stream))
     }
@@ -395,7 +395,7 @@ impl Pipe {
     }
 
     /// Describes the TLS session for the queue manager.
-    pub(crate) fn session(&self) -> Option<Arc<TlsSession>> {
+    pub(crate) fn tls_session(&self) -> Option<Arc<TlsSession>> {
         let (stream, mut session) = (self.tls()?, TlsSession::default());
         session.suite = stream.cipher_suite();
         if let Some(certificate) = stream.peer() {
@@ -431,7 +431,7 @@ impl Pipe {
     /// Runs the server's end of a TLS handshake. If it fails, this logs why and returns `None`.
     pub(crate) async fn accept_tls(self, acceptor: &Acceptor, limit: Duration) -> Option<Self> {
         let outcome = self.start_tls(|socket| tls::accept(acceptor.clone(), socket, limit)).await;
-        outcome.inspect_err(|why| tracing::info!(%why, "TLS handshake failed")).ok()
+        outcome.inspect_err(|error| tracing::info!(why = %error, "TLS handshake failed")).ok()
     }
 
     /// Runs a TLS handshake on a connection that has not been used yet.
@@ -452,7 +452,7 @@ impl Pipe {
 
     /// Applies KAINT, the idle seconds before TCP keepalive probes start. AUTO (-1) and 0 keep
     /// [`KEEPALIVE_AFTER`].
-    pub(crate) fn keep_alive(&self, seconds: Option<i32>) -> io::Result<()> {
+    pub(crate) fn set_keep_alive(&self, seconds: Option<i32>) -> io::Result<()> {
         /// The maximum that Linux accepts (tcp(7), TCP_KEEPIDLE).
         const SECONDS_MAX: u32 = 32_767;
         let (Some(stream), Some(seconds @ 1..)) = (self.stream.socket(), seconds) else { return Ok(()) };
@@ -507,8 +507,9 @@ impl Pipe {
         let mut deadline = clock::now().instant + stall_max;
         let (mut remaining_at_progress, mut stall) = (bytes.len(), StallDetector::default());
         while bytes.has_remaining() || self.tls().is_some_and(mqe_tls::Stream::has_buffered_output) {
-            let reads = !self.is_eof && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
-            let interest = if reads { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
+            let may_read = !self.is_eof && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
+            let interest =
+                if may_read { Interest::READABLE | Interest::WRITABLE } else { Interest::WRITABLE };
             let Ok(ready) = tokio::time::timeout_at(deadline.into(), self.stream.ready(interest)).await
             else {
                 if self.tolerates_slow_link
@@ -535,7 +536,7 @@ impl Pipe {
                     Err(error) => return Err(error),
                 }
             }
-            if reads && ready.is_readable() {
+            if may_read && ready.is_readable() {
                 let before = self.buffer.len();
                 self.fill_buffer()?;
                 if self.input_extends_writes && self.buffer.len() > before {
@@ -627,7 +628,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (kaint, seconds) in [(-1, 60), (0, 60), (7, 7), (99_999, 32_767)] {
             let pipe = dial(listener.local_addr().unwrap(), &[]).await.unwrap();
-            pipe.keep_alive(Some(kaint)).unwrap();
+            pipe.set_keep_alive(Some(kaint)).unwrap();
             let Stream::Tcp(stream) = &pipe.stream else { panic!("not a socket") };
             assert_eq!(SockRef::from(stream).tcp_keepalive_time().unwrap().as_secs(), seconds);
         }

@@ -61,7 +61,7 @@ pub(crate) struct OutboxTask {
 struct OpenConnection {
     link: Link,
     sync: SyncQueue,
-    letters: DeadLetterWriter,
+    dead_letters: DeadLetterWriter,
     /// Cancelled when the core's generation ends, which invalidates the comparison with the sync message.
     generation_ended: CancellationToken,
 }
@@ -142,16 +142,16 @@ impl OutboxTask {
                     continue;
                 }
                 Interruption::Operator => continue,
-                Interruption::Retry(why) => {
+                Interruption::Retry(detail) => {
                     self.open = None;
                     let at = clock::now().instant + self.backoff.next();
-                    self.control.set(State::Retrying, Some(why), Some(at));
+                    self.control.set(State::Retrying, Some(detail), Some(at));
                     Some(at)
                 }
-                Interruption::Stop(why) => {
+                Interruption::Stop(detail) => {
                     if current == DesiredState::Run {
                         self.close().await;
-                        self.control.set(State::Stopped, Some(why), None);
+                        self.control.set(State::Stopped, Some(detail), None);
                     }
                     None
                 }
@@ -200,16 +200,16 @@ impl OutboxTask {
                     biased;
                     () = stop_or_pause_requested(desired) => return Ok(()),
                     () = self.shared.wakeup.notified() => {}
-                    () = clock::until(batch.due) => {}
-                    () = clock::until(Some(probe_at)) => self.probe().await?,
+                    () = clock::sleep_until(batch.due) => {}
+                    () = clock::sleep_until(Some(probe_at)) => self.probe().await?,
                 }
                 continue;
             }
             core.durable(Some(batch.after_durable)).await.map_err(|_| Interruption::Recovery)?;
             let messages = batch.entries.len();
-            if let Err(failed) = self.put_batch(core, batch).await? {
-                self.unit_limit.failed(&self.settings.name, &failed, messages);
-                return Err(Interruption::Retry(failed.why().to_owned()));
+            if let Err(failure) = self.put_batch(core, batch).await? {
+                self.unit_limit.record_failure(&self.settings.name, &failure, messages);
+                return Err(Interruption::Retry(failure.description().to_owned()));
             }
         }
     }
@@ -217,15 +217,18 @@ impl OutboxTask {
     /// Checks that the queue manager is still reachable, which an idle outbox would not notice otherwise.
     async fn probe(&mut self) -> Result<(), Interruption> {
         let Some(OpenConnection { link, sync, .. }) = &mut self.open else { return Ok(()) };
-        sync.depth(link).await.map(drop).map_err(|failed| Interruption::Retry(failed.why().to_owned()))
+        sync.depth(link)
+            .await
+            .map(drop)
+            .map_err(|failure| Interruption::Retry(failure.description().to_owned()))
     }
 
     async fn next_batch(&self, core: &CoreHandle) -> Result<NextBatch, Interruption> {
         let source = self.settings.name.clone();
         let messages_max = self.unit_limit.apply(self.limits.messages_max);
         let bytes_max = self.limits.bytes_max as u64;
-        let next = |answer| Command::Outbox {
-            command: OutboxCommand::Next { source, messages_max, bytes_max, answer },
+        let next = |responder| Command::Outbox {
+            command: OutboxCommand::Next { source, messages_max, bytes_max, responder },
         };
         Ok(core.ask(Lane::Complete, next).await?)
     }
@@ -241,15 +244,15 @@ impl OutboxTask {
         };
         let source = &self.settings.name;
         // `held` has the lanes in which an entry was deferred, so that their later entries wait.
-        let (mut done, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
+        let (mut completed, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         let mut entries = batch.entries;
         match open.put_asynchronously(&self.settings, &self.control, &entries).await {
             Ok(true) => {
-                done.extend(entries.drain(..).map(|entry| entry.id));
-                done.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
+                completed.extend(entries.drain(..).map(|entry| entry.id));
+                completed.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
             }
             Ok(false) => {}
-            Err(failed) => return Ok(Err(failed)),
+            Err(failure) => return Ok(Err(failure)),
         }
         for NextEntry { id, body, lane, awaited } in entries {
             self.control.record_progress(Duration::ZERO);
@@ -258,70 +261,72 @@ impl OutboxTask {
             }
             let entry = match read_entry(body).await {
                 Ok(entry) => entry,
-                Err(why) => {
-                    let what = format!(
+                Err(detail) => {
+                    let description = format!(
                         "entry {id} of the outbox for {source} is unreadable and blocks its device's \
-                         puts: {why}; restore it from a backup (`mqe-gateway store restore`), or discard \
+                         puts: {detail}; restore it from a backup (`mqe-gateway store restore`), or discard \
                          it with `mqe-gateway sources drop {source} {id}`"
                     );
-                    self.held = Some(what.clone());
-                    core.send(Lane::Control, Command::Damaged { id, what }).await?;
+                    self.held = Some(description.clone());
+                    core.send(Lane::Control, Command::Damaged { id, description }).await?;
                     hold(core, source, id).await?;
                     held.insert(lane);
                     continue;
                 }
             };
             let queue = entry.message.queue;
-            let why = match open.put(&self.settings, &entry, awaited).await {
-                Ok(PutResult::Done(end)) => {
-                    counts.add(end);
-                    done.push(id);
+            let detail = match open.put(&self.settings, &entry, awaited).await {
+                Ok(PutResult::Done(completion)) => {
+                    counts.add(completion);
+                    completed.push(id);
                     continue;
                 }
                 Ok(PutResult::Deferred(reason)) => format!("the destination cannot accept it now: {reason}"),
-                Ok(PutResult::Refused(reason, why)) => match resolve_locally(core, source, id, reason, entry)
-                    .await?
-                {
-                    Ok(ended) => {
-                        tracing::warn!(source, %id, %queue, %reason, why, ?ended, "outbox message permanently refused by the queue manager");
-                        self.control.edit(|report| put::count_local_outcome(ended, report));
-                        continue;
+                Ok(PutResult::Refused(reason, detail)) => {
+                    match resolve_locally(core, source, id, reason, entry).await? {
+                        Ok(local_outcome) => {
+                            tracing::warn!(source, %id, %queue, %reason, why = detail, ended = ?local_outcome, "outbox message permanently refused by the queue manager");
+                            self.control.edit(|report| put::count_local_outcome(local_outcome, report));
+                            continue;
+                        }
+                        Err(local_reason) => format!(
+                            "refused remotely with {reason} ({detail}), and locally with {local_reason}"
+                        ),
                     }
-                    Err(kept) => format!("refused remotely with {reason} ({why}), and locally with {kept}"),
-                },
-                Err(failed) => return Ok(Err(failed)),
+                }
+                Err(failure) => return Ok(Err(failure)),
             };
-            tracing::info!(source, %id, %queue, why, "outbox entry deferred");
-            self.held = Some(format!("a device's puts to {queue} are blocked: {why}"));
+            tracing::info!(source, %id, %queue, why = detail, "outbox entry deferred");
+            self.held = Some(format!("a device's puts to {queue} are blocked: {detail}"));
             hold(core, source, id).await?;
             held.insert(lane);
         }
-        if done.is_empty() {
+        if completed.is_empty() {
             return Ok(open.link.connection.back().await.map_err(LinkError::from));
         }
-        match open.sync.replace(&mut open.link, batch.number, &done).await {
+        match open.sync.replace(&mut open.link, batch.number, &completed).await {
             Ok(true) => {}
             Ok(false) => {
                 return Ok(Err(LinkError::Disconnected(
                     "the sync message is missing; its queue may have been cleared".to_owned(),
                 )));
             }
-            Err(failed) => return Ok(Err(failed)),
+            Err(failure) => return Ok(Err(failure)),
         }
-        open.letters.count_dropped(core).await?;
+        open.dead_letters.count_dropped(core).await?;
         match open.link.connection.commit().await.map_err(LinkError::from) {
             Ok(()) => open.sync.committed(),
             // Whatever the error, the sync message shows the outcome after reconnecting.
-            Err(failed) => {
+            Err(failure) => {
                 self.in_doubt = Some((batch.number, counts));
-                return Ok(Err(failed));
+                return Ok(Err(failure));
             }
         }
         self.backoff.reset();
-        self.unit_limit.committed();
+        self.unit_limit.record_commit();
         let number = batch.number;
         self.control.add_remote_dead_letters(counts.dead_lettered);
-        complete_batch(core, source, number, done).await?;
+        complete_batch(core, source, number, completed).await?;
         self.count(number, &counts);
         Ok(Ok(()))
     }
@@ -346,9 +351,10 @@ impl OutboxTask {
         }
         self.open = None;
         let source = self.settings.name.clone();
-        let restored = |answer| Command::Outbox { command: OutboxCommand::Restored { source, answer } };
-        if let Some(why) = core.ask(Lane::Control, restored).await? {
-            return Err(Interruption::Stop(why));
+        let restored =
+            |responder| Command::Outbox { command: OutboxCommand::RestoreNotice { source, responder } };
+        if let Some(detail) = core.ask(Lane::Control, restored).await? {
+            return Err(Interruption::Stop(detail));
         }
         self.control.set(State::Starting, None, None);
         let mut link = Link::connect(&self.settings, self.settings.asynchronous_puts)
@@ -367,10 +373,10 @@ impl OutboxTask {
         let source = self.settings.name.clone();
         let key = SyncKey { store: self.store, source, direction: SyncDirection::Outbox };
         let sync = SyncQueue::open(&mut link, queue, key).await;
-        let mut sync = sync.map_err(|failed| Interruption::Retry(failed.why().to_owned()))?;
+        let mut sync = sync.map_err(|failure| Interruption::Retry(failure.description().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
-        let letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        self.open = Some(OpenConnection { link, sync, letters, generation_ended: core.end_token() });
+        let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        self.open = Some(OpenConnection { link, sync, dead_letters, generation_ended: core.end_token() });
         Ok(())
     }
 
@@ -381,7 +387,7 @@ impl OutboxTask {
         sync: &mut SyncQueue,
     ) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
-        let state = |answer| Command::Outbox { command: OutboxCommand::State { source, answer } };
+        let state = |responder| Command::Outbox { command: OutboxCommand::State { source, responder } };
         let TargetState { q_mgr_id, committed, in_flight } = core.ask(Lane::Control, state).await?;
         let name = &self.settings.name;
         if !q_mgr_id.is_empty() && q_mgr_id != link.q_mgr_id {
@@ -391,7 +397,7 @@ impl OutboxTask {
                 link.q_mgr_id
             )));
         }
-        let retry = |failed: LinkError| Interruption::Retry(failed.why().to_owned());
+        let retry = |failure: LinkError| Interruption::Retry(failure.description().to_owned());
         match sync.find(link).await.map_err(retry)? {
             SyncLookup::Message { number, entries } if number == committed + 1 => {
                 tracing::info!(source = name, batch = number, "the queue manager had committed the batch");
@@ -417,8 +423,8 @@ impl OutboxTask {
                     .to_owned(),
             )),
             SyncLookup::Unsettled => {
-                let why = "recovery is waiting for an earlier unit of work to finish";
-                Err(Interruption::Retry(why.to_owned()))
+                let detail = "recovery is waiting for an earlier unit of work to finish";
+                Err(Interruption::Retry(detail.to_owned()))
             }
             SyncLookup::None => {
                 if !q_mgr_id.is_empty() && !in_flight.is_empty() {
@@ -440,8 +446,9 @@ impl OutboxTask {
 
     async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Interruption> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
-        let begin =
-            |answer| Command::Outbox { command: OutboxCommand::Begin { source, q_mgr_id, number, answer } };
+        let begin = |responder| Command::Outbox {
+            command: OutboxCommand::Begin { source, q_mgr_id, number, responder },
+        };
         let after_durable = core.ask(Lane::Complete, begin).await?;
         core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }
@@ -497,10 +504,10 @@ async fn resolve_locally(
     entry: OutboxEntry,
 ) -> Result<Result<LocalOutcome, Reason>, Interruption> {
     let (source, entry) = (source.to_owned(), Box::new(entry));
-    let ended = |answer| Command::Outbox {
-        command: OutboxCommand::Undelivered { source, id, reason, entry, answer },
+    let local_outcome = |responder| Command::Outbox {
+        command: OutboxCommand::Undelivered { source, id, reason, entry, responder },
     };
-    Ok(core.ask(Lane::Complete, ended).await?)
+    Ok(core.ask(Lane::Complete, local_outcome).await?)
 }
 
 async fn complete_batch(
@@ -510,9 +517,10 @@ async fn complete_batch(
     ids: Vec<Id>,
 ) -> Result<(), Interruption> {
     let source = source.to_owned();
-    let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
+    let completion =
+        |responder| Command::Outbox { command: OutboxCommand::Committed { source, number, ids, responder } };
     // No need to wait for the disk here: the next batch is recorded after this, and is awaited before any
     // further put.
-    core.ask(Lane::Complete, end).await?;
+    core.ask(Lane::Complete, completion).await?;
     Ok(())
 }

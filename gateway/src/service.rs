@@ -117,7 +117,7 @@ async fn serve(
     let mut core_task = tokio::spawn(core.serve());
     let started = tokio::select! {
         outcome = service.start(&config) => outcome,
-        failed = &mut core_task => return Err(service.fail(failed).await),
+        failure = &mut core_task => return Err(service.fail(failure).await),
         () = signals.wait_for_stop() => {
             service.shut_down(Duration::ZERO).await;
             return close_after_signal(core_task, term).await;
@@ -125,7 +125,7 @@ async fn serve(
     };
     if let Err(error) = started {
         service.shut_down(Duration::ZERO).await;
-        close(core_task).await?;
+        close_store(core_task).await?;
         return Err(error);
     }
     service.announce_ready(&directory);
@@ -144,14 +144,14 @@ async fn serve(
             },
             Some(()) = async { term?.wait_for_end().await; Some(()) } => {
                 service.step_down().await;
-                return close(core_task).await.map(|()| ExitReason::SteppedDown);
+                return close_store(core_task).await.map(|()| ExitReason::SteppedDown);
             }
-            failed = &mut core_task => return Err(service.fail(failed).await),
-            failed = tasks.failure() => {
+            failure = &mut core_task => return Err(service.fail(failure).await),
+            failure = tasks.failure() => {
                 service.shut_down(Duration::ZERO).await;
                 // Tasks also return when the core fails. In that case, report the core's error as the cause.
-                close(core_task).await?;
-                return Err(failed.into());
+                close_store(core_task).await?;
+                return Err(failure.into());
             }
         }
     }
@@ -164,16 +164,16 @@ async fn serve(
         () = service.shut_down(grace) => {}
         () = signals.wait_for_stop() => {
             tracing::warn!("stopping immediately");
-            let ended = Endpoints { stage: Stage::EndedImmediately, ..endpoints };
-            record_stage(&directory, Stage::Quiescing, &ended);
+            let result = Endpoints { stage: Stage::EndedImmediately, ..endpoints };
+            record_stage(&directory, Stage::Quiescing, &result);
             crate::telemetry::flush();
             std::process::exit(0);
         }
     }
-    let ended = close_after_signal(core_task, term).await?;
+    let result = close_after_signal(core_task, term).await?;
     record_stage(&directory, Stage::Quiescing, &Endpoints { stage: Stage::Ended, ..endpoints });
     tracing::info!("stopped");
-    Ok(ended)
+    Ok(result)
 }
 
 /// Closes the store after a stop signal. A node only logs a failure, so that it stops even if it has lost the
@@ -182,7 +182,7 @@ async fn close_after_signal(
     core_task: JoinHandle<anyhow::Result<Core>>,
     term: Option<&Term>,
 ) -> anyhow::Result<ExitReason> {
-    match close(core_task).await {
+    match close_store(core_task).await {
         Err(error) if term.is_some() => tracing::warn!("the store was not closed cleanly: {error:#}"),
         closed => closed?,
     }
@@ -234,10 +234,10 @@ pub(crate) struct CoreParts {
     core: CoreHandle,
     identity: Identity,
     bodies: Bodies,
-    arrived: Arc<Notify>,
+    message_arrived: Arc<Notify>,
     redriven: Arc<Notify>,
     tasks: Supervisor,
-    commands: Arc<Notify>,
+    command_arrived: Arc<Notify>,
     run_requests: mpsc::UnboundedReceiver<RunRequest>,
     channel_requests: mpsc::UnboundedReceiver<ToChannels>,
     state_factory: ConfigStateFactory,
@@ -273,7 +273,8 @@ pub(crate) async fn start_core_with_store(
     lease: Option<Arc<Lease>>,
 ) -> anyhow::Result<(Core, CoreParts)> {
     let bodies = Bodies::new(config.limits.in_flight_bytes_max);
-    let (arrived, commands, serving) = <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
+    let (message_arrived, command_arrived, serving) =
+        <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
     let (redriven, tasks) = <(Arc<Notify>, Supervisor)>::default();
     let outbox_shared = |source: &SourceSection| OutboxShared {
         put_wait: source.put_wait,
@@ -295,17 +296,17 @@ pub(crate) async fn start_core_with_store(
     let wiring = Wiring {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         notifier,
-        arrived: Arc::clone(&arrived),
+        arrived: Arc::clone(&message_arrived),
         redriven: Arc::clone(&redriven),
         tasks: tasks.clone(),
-        local: config.gateway.local,
-        commands: Arc::clone(&commands),
-        runs,
+        drains_local_queue: config.gateway.local,
+        commands: Arc::clone(&command_arrived),
+        run_requests: runs,
         channels,
         bodies: bodies.clone(),
         names: config.gateway_names(),
         outboxes: outboxes.clone(),
-        device_puts: config.device_puts(),
+        default_source: config.device_puts(),
         device_rights: crate::core::DeviceRights::from_config(config),
         serving: Arc::clone(&serving),
         lease,
@@ -316,10 +317,10 @@ pub(crate) async fn start_core_with_store(
         core: core.handle(),
         identity,
         bodies,
-        arrived,
+        message_arrived,
         redriven,
         tasks,
-        commands,
+        command_arrived,
         run_requests,
         state_factory,
         channel_requests,
@@ -433,7 +434,7 @@ impl Service {
         let command_server = CommandServer {
             core: core.connection(),
             bodies: bodies.clone(),
-            arrived: parts.commands,
+            command_arrived: parts.command_arrived,
             certificates: Arc::clone(&certificates),
             stop: intake.clone(),
         };
@@ -563,7 +564,7 @@ impl Service {
         tracing::info!(queue_manager, gateway, mq, devices, admin, "ready");
         self.backend.node.iter().for_each(|node| node.set_serving());
         let start = format!("ready queue-manager={queue_manager} gateway={gateway}");
-        print_line(&start, &self.backend.listeners, &self.optional_listeners, directory);
+        print_role_line(&start, &self.backend.listeners, &self.optional_listeners, directory);
     }
 
     /// Reloads the configuration in a separate task, because starting the exits may take seconds.
@@ -578,11 +579,11 @@ impl Service {
 
     /// Returns the error that stopped the core. A node steps down first, so that its programs stop before it
     /// continues as a standby.
-    async fn fail(self, ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
+    async fn fail(self, result: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
         if self.backend.node.is_some() {
             self.step_down().await;
         }
-        core_exit_error(ended)
+        core_exit_error(result)
     }
 
     /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the
@@ -630,7 +631,12 @@ impl Service {
 }
 
 /// Prints the line that announces a role and its listeners.
-fn print_line(start: &str, Listeners { mq, devices, admin }: &Listeners, optional: &str, directory: &Path) {
+fn print_role_line(
+    start: &str,
+    Listeners { mq, devices, admin }: &Listeners,
+    optional: &str,
+    directory: &Path,
+) {
     let line =
         format!("{start} mq={mq} devices={devices} admin={admin}{optional} data={}\n", directory.display());
     // Standard output may be closed, full or not being read, and the service must run regardless.
@@ -645,10 +651,10 @@ async fn send_shutdown_command(core: &CoreHandle, command: Command) {
     }
 }
 
-/// Records a shutdown stage in the endpoints file, if the file is still at `before`. The data directory is
+/// Records a shutdown stage in the endpoints file, if the file is still at `expected_stage`. The data directory is
 /// already unlocked at the end of a shutdown, so a new process may have rewritten the file.
-fn record_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
-    let expected = Endpoints { stage: before, ..endpoints.clone() };
+fn record_stage(directory: &Path, expected_stage: Stage, endpoints: &Endpoints) {
+    let expected = Endpoints { stage: expected_stage, ..endpoints.clone() };
     if admin::read_endpoints(directory).is_ok_and(|current| current == expected)
         && let Err(error) = admin::write_endpoints(directory, endpoints)
     {
@@ -657,13 +663,13 @@ fn record_stage(directory: &Path, before: Stage, endpoints: &Endpoints) {
 }
 
 /// Waits for the core task to finish, and closes the store.
-async fn close(core_task: JoinHandle<anyhow::Result<Core>>) -> anyhow::Result<()> {
+async fn close_store(core_task: JoinHandle<anyhow::Result<Core>>) -> anyhow::Result<()> {
     let core = core_task.await.context("the core stopped unexpectedly")??;
     tokio::task::spawn_blocking(move || core.close()).await.context("cannot close the store")?
 }
 
-fn core_exit_error(ended: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
-    match ended {
+fn core_exit_error(result: Result<anyhow::Result<Core>, tokio::task::JoinError>) -> anyhow::Error {
+    match result {
         Ok(Err(error)) => error,
         Ok(Ok(_)) => anyhow::anyhow!("the core stopped unexpectedly"),
         Err(panicked) => anyhow::anyhow!("the core stopped unexpectedly: {panicked}"),

@@ -236,8 +236,9 @@ impl Config {
     /// sets one.
     pub fn chain(&self) -> Vec<ExitConfig> {
         let with_separator = |exit: &ExitConfig| {
-            let named = DataOptions::parse(&exit.data).is_ok_and(|mut options| options.take("sep").is_some());
-            if exit.kind != DestinationRewrite::KIND || named {
+            let specified =
+                DataOptions::parse(&exit.data).is_ok_and(|mut options| options.take("sep").is_some());
+            if exit.kind != DestinationRewrite::KIND || specified {
                 return exit.clone();
             }
             exit.clone().with_data(format!("sep={} {}", self.gateway.separator, exit.data).trim_end())
@@ -318,9 +319,9 @@ impl Config {
             .chain(["exit", SourceSection::NAME, DeviceClass::NAME, PeerSection::NAME])
             .collect();
         if !known.contains(&name) {
-            let near = suggestion(name, known.iter().copied());
-            let near = if near.is_empty() { format!("; expected one of {}", known.join(", ")) } else { near };
-            source.problem(span, format!("unknown section `{name}`{near}"));
+            let hint = suggestion(name, known.iter().copied());
+            let hint = if hint.is_empty() { format!("; expected one of {}", known.join(", ")) } else { hint };
+            source.problem(span, format!("unknown section `{name}`{hint}"));
             return;
         }
         let DeValue::Table(table) = value.get_ref() else {
@@ -366,8 +367,8 @@ impl Config {
         let mut problems = Vec::new();
         let listeners = self.listeners();
         for (index, (name, address)) in listeners.iter().enumerate() {
-            for (other, same) in &listeners[..index] {
-                if address == same && address.port() != 0 {
+            for (other, other_address) in &listeners[..index] {
+                if address == other_address && address.port() != 0 {
                     let message =
                         format!("[{other}] and [{name}] both listen on {address}; change one of the ports");
                     problems.push(Problem::without_location(message));
@@ -389,7 +390,7 @@ impl Config {
         self.check_ha_conflicts(&mut problems);
         for (index, exit) in self.exits.iter().enumerate() {
             let name = exit.display_name();
-            if self.exits[..index].iter().any(|before| before.display_name() == name) {
+            if self.exits[..index].iter().any(|earlier| earlier.display_name() == name) {
                 problems.push(Problem::without_location(format!("two exits are named {name:?}; rename one")));
             }
         }
@@ -400,8 +401,8 @@ impl Config {
         let mut problem = |message: String| problems.push(Problem::without_location(message));
         for (index, source) in self.sources.iter().enumerate() {
             let name = self.source_name(source);
-            let before = &self.sources[..index];
-            if name == LOCAL_SOURCE || before.iter().any(|other| self.source_name(other) == name) {
+            let earlier = &self.sources[..index];
+            if name == LOCAL_SOURCE || earlier.iter().any(|other| self.source_name(other) == name) {
                 problem(format!("two sources are named {name:?}; rename one"));
             }
             if source.connect.0.is_empty() && source.ccdt_file.is_none() {
@@ -415,7 +416,7 @@ impl Config {
                     self.transmission_queue_of(source),
                 )
             };
-            if before.iter().any(|other| queue(other) == queue(source)) {
+            if earlier.iter().any(|other| queue(other) == queue(source)) {
                 let queue = self.transmission_queue_of(source);
                 problem(format!("two sources drain {queue} on the same queue manager; remove one"));
             }
@@ -464,8 +465,8 @@ pub fn sections() -> &'static [(&'static str, &'static [&'static str])] {
 }
 
 /// Returns the specified configuration file, or else the default one if it exists.
-pub(crate) fn file_to_read(named: Option<&Path>) -> Option<PathBuf> {
-    named.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
+pub(crate) fn file_to_read(specified: Option<&Path>) -> Option<PathBuf> {
+    specified.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
 }
 
 /// Returns the exit used when the file configures none. It splits `QUEUE%DEVICE` into a queue and a device.

@@ -57,18 +57,18 @@ pub(crate) async fn refuse(
     certificates: Arc<Certificates>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let limit = Duration::from_secs(config.limits.handshake_seconds_max.into());
-    let mq = Protocol::Mq(Arc::new(mq::server_config(&config.queue_manager, Chars::BLANK, limit)?));
+    let timeout = Duration::from_secs(config.limits.handshake_seconds_max.into());
+    let mq = Protocol::Mq(Arc::new(mq::server_config(&config.queue_manager, Chars::BLANK, timeout)?));
     let tracker = TaskTracker::new();
     let listen = async |listener: Option<Listener>, protocol: Protocol, acceptor: &Option<Acceptor>| {
         let Some(listener) = listener else { return };
         let kind = if matches!(protocol, Protocol::Mq(_)) { SocketKind::Mq } else { SocketKind::Device };
         let serve = |Accepted { pipe, peer, over_limit, permit, .. }| {
             let (refusal, stop) =
-                (send_refusal(pipe, protocol.clone(), acceptor.clone(), limit), stop.clone());
+                (send_refusal(pipe, protocol.clone(), acceptor.clone(), timeout), stop.clone());
             async move {
                 if over_limit.is_none() {
-                    let outcome = stop.run_until_cancelled(tokio::time::timeout(limit, refusal)).await;
+                    let outcome = stop.run_until_cancelled(tokio::time::timeout(timeout, refusal)).await;
                     tracing::debug!(%peer, ?outcome, "refused: this node is a standby");
                 }
                 drop(permit);
@@ -94,21 +94,21 @@ async fn send_refusal(
     mut pipe: Pipe,
     protocol: Protocol,
     acceptor: Option<Acceptor>,
-    limit: Duration,
+    timeout: Duration,
 ) -> io::Result<()> {
     if let Some(acceptor) = acceptor
-        && pipe.starts_with_tls(limit).await == Some(true)
+        && pipe.starts_with_tls(timeout).await == Some(true)
     {
-        let Some(secured) = pipe.accept_tls(&acceptor, limit).await else { return Ok(()) };
+        let Some(secured) = pipe.accept_tls(&acceptor, timeout).await else { return Ok(()) };
         pipe = secured;
     }
     let refusal = match protocol {
-        Protocol::Mqtt => return device::refuse_mqtt(pipe, REASON, limit).await,
+        Protocol::Mqtt => return device::refuse_mqtt(pipe, REASON, timeout).await,
         Protocol::Mq(config) => read_until(&mut pipe, |greeting| mq_refusal(&config, greeting)).await?,
         Protocol::Native => read_until(&mut pipe, |_| Some(native_refusal())).await?,
         Protocol::Http => read_until(&mut pipe, http_refusal).await?,
     };
-    pipe.write(refusal, limit).await?;
+    pipe.write(refusal, timeout).await?;
     pipe.close().await;
     Ok(())
 }
@@ -132,21 +132,21 @@ fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
     let output: Vec<Bytes> = match FirstSegment::detect(greeting) {
         FirstSegment::Unclear => return None,
         FirstSegment::MessageChannel => {
-            let mut machine = ChannelResponder::new(now, config.handshake_timeout);
-            if machine.handle_bytes(now, greeting).is_ok() {
-                machine.call()?;
-                machine.refuse(now, StatusCode::STANDBY_Q_MGR);
+            let mut connection = ChannelResponder::new(now, config.handshake_timeout);
+            if connection.handle_bytes(now, greeting).is_ok() {
+                connection.call()?;
+                connection.refuse(now, StatusCode::STANDBY_Q_MGR);
             }
-            std::iter::from_fn(|| machine.poll_output()).collect()
+            std::iter::from_fn(|| connection.poll_output()).collect()
         }
         FirstSegment::Other => {
-            let mut machine = ServerConnection::new(Arc::clone(config), now);
-            if machine.handle_bytes(now, greeting).is_ok()
-                && let Event::ChannelRequested(_) = machine.poll_event()?
+            let mut connection = ServerConnection::new(Arc::clone(config), now);
+            if connection.handle_bytes(now, greeting).is_ok()
+                && let Event::ChannelRequested(_) = connection.poll_event()?
             {
-                machine.close_with(StatusCode::STANDBY_Q_MGR);
+                connection.close_with(StatusCode::STANDBY_Q_MGR);
             }
-            std::iter::from_fn(|| machine.poll_output()).collect()
+            std::iter::from_fn(|| connection.poll_output()).collect()
         }
     };
     Some(output.concat().into())

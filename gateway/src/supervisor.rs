@@ -24,11 +24,11 @@ pub(crate) struct Supervisor {
 /// A task failure that stops the service.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
-    "the task \"{task}\" {what}; the service exits so that it can be restarted, and stored messages are safe"
+    "the task \"{task}\" {cause}; the service exits so that it can be restarted, and stored messages are safe"
 )]
 pub(crate) struct TaskFailed {
     task: String,
-    what: &'static str,
+    cause: &'static str,
 }
 
 impl Supervisor {
@@ -77,10 +77,10 @@ impl Supervisor {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let supervisor = self.clone();
         Box::pin(async move {
-            let watch = TaskGuard { supervisor, name };
+            let guard = TaskGuard { supervisor, name };
             task.await;
             if !may_return() {
-                watch.fail("returned unexpectedly");
+                guard.fail("returned unexpectedly");
             }
         })
     }
@@ -93,8 +93,8 @@ struct TaskGuard {
 }
 
 impl TaskGuard {
-    fn fail(&self, what: &'static str) {
-        self.supervisor.failure.get_or_init(|| TaskFailed { task: self.name.clone(), what });
+    fn fail(&self, cause: &'static str) {
+        self.supervisor.failure.get_or_init(|| TaskFailed { task: self.name.clone(), cause });
         self.supervisor.failed.cancel();
     }
 }
@@ -117,7 +117,7 @@ mod tests {
         supervisor.tracker.close();
         supervisor.tracker.wait().await;
         let failed = if supervisor.failed.is_cancelled() { Some(supervisor.failure().await) } else { None };
-        failed.map(|failed| (failed.task, failed.what))
+        failed.map(|failed| (failed.task, failed.cause))
     }
 
     #[tokio::test]

@@ -125,16 +125,16 @@ impl Users {
         if users.is_empty() {
             return (id, Login::Unknown);
         }
-        let defined = users.get(&name).map(|user| user.password.clone());
-        let digest = defined.as_ref().map(|defined| self.digest(defined, &password));
+        let known_hash = users.get(&name).map(|user| user.password.clone());
+        let digest = known_hash.as_ref().map(|known_hash| self.digest(known_hash, &password));
         if digest.is_some() && self.cache().verified.get(&name) == digest.as_ref() {
             return (id, Login::Right);
         }
         // The number of waiters is bounded by `mq_connections_max`. The semaphore is never closed.
         let Ok(_permit) = self.checks.acquire().await else { return (id, Login::Wrong) };
-        let is_defined = defined.is_some();
+        let is_defined = known_hash.is_some();
         // Verify a dummy hash for an unknown user, so that timing does not reveal which names exist.
-        let stored_hash = defined.unwrap_or_else(|| hash::DUMMY_HASH.to_owned());
+        let stored_hash = known_hash.unwrap_or_else(|| hash::DUMMY_HASH.to_owned());
         let is_valid = system::blocking(move || hash::verify(&stored_hash, password.as_bytes())).await;
         match (is_defined, is_valid.unwrap_or(false)) {
             (false, _) => (id, Login::Unknown),
@@ -150,8 +150,8 @@ impl Users {
         }
     }
 
-    fn digest(&self, defined: &str, password: &Password) -> [u64; 2] {
-        [0, 1].map(|index: usize| self.secrets[index].hash_one((defined, password.as_bytes())))
+    fn digest(&self, known_hash: &str, password: &Password) -> [u64; 2] {
+        [0, 1].map(|index: usize| self.secrets[index].hash_one((known_hash, password.as_bytes())))
     }
 }
 
@@ -193,9 +193,9 @@ mod tests {
     async fn login_uses_current_users_file() {
         let folder = tempfile::tempdir().unwrap();
         let users = Arc::new(Users::open(folder.path()).unwrap());
-        let is = |user: &str, login| (user.to_owned(), login);
+        let expected = |user: &str, login| (user.to_owned(), login);
         assert!(users.is_empty());
-        assert_eq!(log_in(&users, "Ann", Some("x")).await, is("ann", Login::Unknown));
+        assert_eq!(log_in(&users, "Ann", Some("x")).await, expected("ann", Login::Unknown));
         change(folder.path(), |table| {
             table.insert("ann".to_owned(), User::new(b"right", ["mqm".to_owned()].into())?);
             Ok(())
@@ -204,23 +204,23 @@ mod tests {
         // The file is reloaded automatically.
         let before = users.version();
         for _ in 0..2 {
-            assert_eq!(log_in(&users, "ann", Some("right")).await, is("ann", Login::Right));
-            assert_eq!(log_in(&users, "ANN", Some("wrong")).await, is("ann", Login::Wrong));
+            assert_eq!(log_in(&users, "ann", Some("right")).await, expected("ann", Login::Right));
+            assert_eq!(log_in(&users, "ANN", Some("wrong")).await, expected("ann", Login::Wrong));
         }
         assert!(users.version() > before);
-        assert_eq!(log_in(&users, "ann", None).await, is("ann", Login::None));
-        assert_eq!(log_in(&users, "bob", Some("right")).await, is("bob", Login::Unknown));
+        assert_eq!(log_in(&users, "ann", None).await, expected("ann", Login::None));
+        assert_eq!(log_in(&users, "bob", Some("right")).await, expected("bob", Login::Unknown));
         assert_eq!(users.groups(&UserId::truncated("ann")), ["mqm"]);
         change(folder.path(), |table| {
             table.insert("ann".to_owned(), User::new(b"new", [].into())?);
             Ok(())
         })
         .unwrap();
-        assert_eq!(log_in(&users, "ann", Some("right")).await, is("ann", Login::Wrong));
-        assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));
+        assert_eq!(log_in(&users, "ann", Some("right")).await, expected("ann", Login::Wrong));
+        assert_eq!(log_in(&users, "ann", Some("new")).await, expected("ann", Login::Right));
         assert_eq!(users.groups(&UserId::truncated("ann")), [""; 0]);
         // An invalid file leaves the users unchanged.
         std::fs::write(folder.path().join(USERS_FILE), "[ann\n").unwrap();
-        assert_eq!(log_in(&users, "ann", Some("new")).await, is("ann", Login::Right));
+        assert_eq!(log_in(&users, "ann", Some("new")).await, expected("ann", Login::Right));
     }
 }

@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
     let handle = app.open(queue, q_mgr, OpenOptions::OUTPUT).unwrap();
     let body = vec![b'x'; BODY_BYTES];
-    let begun = Instant::now();
+    let started = Instant::now();
     for number in 1..=count {
         app.put(handle, md.clone(), PutOptions::SYNCPOINT, body.clone()).unwrap();
         if number % UNIT_MESSAGES == 0 {
@@ -38,7 +38,7 @@ fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
         }
     }
     app.commit().unwrap();
-    let rate = count as f64 / begun.elapsed().as_secs_f64();
+    let rate = count as f64 / started.elapsed().as_secs_f64();
     app.close(handle).unwrap();
     rate
 }
@@ -54,11 +54,11 @@ fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     put(&mut sender, "DEV.QUEUE.1", "QM.TWO", md, messages);
     // A marker message. Its arrival shows that all earlier messages have arrived.
     put(&mut sender, "DEV.QUEUE.2", "QM.TWO", md, 1);
-    let end = receiver.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
-    let begun = Instant::now();
+    let marker_queue = receiver.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
+    let started = Instant::now();
     Pair::CHANNEL.start(one, two);
-    receiver.get_one(end, TIMEOUT);
-    let rate = messages as f64 / begun.elapsed().as_secs_f64();
+    receiver.get_one(marker_queue, TIMEOUT);
+    let rate = messages as f64 / started.elapsed().as_secs_f64();
     pair.stop_channel();
     assert_eq!(two.depth("DEV.QUEUE.1"), messages as u64);
     two.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
@@ -123,13 +123,13 @@ fn measure_latency(one: &Service, two: &Service, sender: &mut Mq) {
     let local = sender.open("DEV.QUEUE.2", "", OpenOptions::OUTPUT).unwrap();
     let (mut remote_time, mut local_time) = (Vec::new(), Vec::new());
     for _ in 0..LATENCY_SAMPLES {
-        let begun = Instant::now();
+        let started = Instant::now();
         sender.put(local, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
-        local_time.push(begun.elapsed());
-        let begun = Instant::now();
+        local_time.push(started.elapsed());
+        let started = Instant::now();
         sender.put(to, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
         receiver.get(from, GetOptions::SYNCPOINT, TIMEOUT).unwrap().unwrap();
-        remote_time.push(begun.elapsed());
+        remote_time.push(started.elapsed());
         receiver.commit().unwrap();
     }
     let mut ping = Ping::connect(echo(PING), PING);
@@ -166,7 +166,7 @@ fn measure_many_channels(one: &Service, two: &mut Service, sender: &mut Mq) {
             one.mqsc(&format!("START CHANNEL(C{number})"));
         }
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut done = vec![None; CHANNELS];
     wait::until("all channels", TIMEOUT, || {
         let status = two.status();
@@ -176,7 +176,7 @@ fn measure_many_channels(one: &Service, two: &mut Service, sender: &mut Mq) {
             if let Some(number) =
                 number.filter(|_| queue["depth"].as_u64() == Some(MESSAGES_PER_CHANNEL as u64))
             {
-                done[number].get_or_insert(begun.elapsed());
+                done[number].get_or_insert(started.elapsed());
             }
         }
         done.iter().all(Option::is_some).then_some(())

@@ -76,12 +76,12 @@ fn deliver(service: &Service, is_open: bool) -> Duration {
             }
         }
     });
-    let (begun, devices, mq) = (Instant::now(), service.devices(), service.server("DEV.APP.SVRCONN"));
+    let (started, devices, mq) = (Instant::now(), service.devices(), service.server("DEV.APP.SVRCONN"));
     run(service, DEVICE_SIM, &format!("fleet --gateway {devices} --mq {mq} --devices 200 --messages 1000"));
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     drop(done);
     operator.join().unwrap();
-    took
+    elapsed
 }
 
 fn run(service: &Service, program: &str, args: &str) {
@@ -107,9 +107,9 @@ impl Console {
     }
 
     fn load(&self, page: &str) -> Duration {
-        let begun = Instant::now();
+        let started = Instant::now();
         let response = request(self.address, &format!("/console/{page}"), &[&self.cookie], "");
         assert_eq!(&response[9..12], "200");
-        begun.elapsed()
+        started.elapsed()
     }
 }

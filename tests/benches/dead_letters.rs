@@ -28,9 +28,9 @@ fn main() {
     for _ in 0..ROUNDS {
         for (variant, rates) in variants.iter().zip(&mut rates) {
             fill(&service, letters);
-            let begun = Instant::now();
+            let started = Instant::now();
             variant();
-            rates.push(f64::from(letters) / begun.elapsed().as_secs_f64());
+            rates.push(f64::from(letters) / started.elapsed().as_secs_f64());
             assert_eq!(service.depth("SHOP.IN"), u64::from(letters));
             service.mqsc("CLEAR QLOCAL(SHOP.IN)");
         }

@@ -49,7 +49,7 @@ fn main() {
         rounds.sort_by(f64::total_cmp);
         rounds[rounds.len() / 2]
     };
-    for (what, provider, column) in
+    for (label, provider, column) in
         [("send", "gateway", 0), ("asynchronous send", "gateway-async", 0), ("receive", "gateway", 1)]
     {
         for threads in ["1", "10"] {
@@ -57,7 +57,7 @@ fn main() {
                 [provider, "floor", "artemis-1", "artemis-2"].map(|name| median((name, threads, column)));
             let artemis = first.max(second);
             println!(
-                "{what}, {threads} threads: {gateway:.0}/s; {:.2} of Artemis ({artemis:.0}/s); {:.2} of a ping-pong ({floor:.0}/s)",
+                "{label}, {threads} threads: {gateway:.0}/s; {:.2} of Artemis ({artemis:.0}/s); {:.2} of a ping-pong ({floor:.0}/s)",
                 gateway / artemis,
                 gateway / floor
             );

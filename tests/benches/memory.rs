@@ -55,38 +55,38 @@ async fn measure_backlog(devices: usize) {
     // Each device is drained at most once, and neighbours are not drained together.
     let mut unused = (0..devices).map(|number| number * 997 % devices);
     let (mut stored, mut results) = (0, Vec::new());
-    for each in [10, 100] {
-        let begun = Instant::now();
-        for _ in stored..each {
+    for per_device in [10, 100] {
+        let started_at = Instant::now();
+        for _ in stored..per_device {
             swarm::feed(&service, &numbers, 1, BODY_BYTES).await;
         }
-        let rate = ((each - stored) * devices) as f64 / begun.elapsed().as_secs_f64();
-        stored = each;
+        let rate = ((per_device - stored) * devices) as f64 / started_at.elapsed().as_secs_f64();
+        stored = per_device;
         wait::pause(SETTLE_TIME);
         let [after_work, peak] =
             [service.resident_kib(), service.process().peak_kib()].map(|kib| kib as f64 / 1024.0);
         let mut starts = Vec::new();
         for device in unused.by_ref().take(STARTS) {
             service.stop().succeeded();
-            starts.push(time_first_delivery(&mut service, device, each).await);
+            starts.push(time_first_delivery(&mut service, device, per_device).await);
         }
         starts.sort_by(f64::total_cmp);
         let after_start = service.resident_kib() as f64 / 1024.0;
         let (sled, runs) = (service.metric("mqe_sled_disk_bytes") / MIB, service.metric("mqe_sled_runs"));
         // Kill an active store: some devices have drained, and new messages are not flushed yet.
         let drained: Vec<usize> = unused.by_ref().take(devices / 100).collect();
-        let begun = Instant::now();
-        swarm::drain(LeanDevice::many(&service, &drained, 64), 50, each).await;
-        let drain_rate = (drained.len() * each) as f64 / begun.elapsed().as_secs_f64();
-        swarm::feed(&service, &drained, each, BODY_BYTES).await;
+        let started_at = Instant::now();
+        swarm::drain(LeanDevice::many(&service, &drained, 64), 50, per_device).await;
+        let drain_rate = (drained.len() * per_device) as f64 / started_at.elapsed().as_secs_f64();
+        swarm::feed(&service, &drained, per_device, BODY_BYTES).await;
         service.kill();
-        let after_kill = time_first_delivery(&mut service, drained[0], each).await;
+        let after_kill = time_first_delivery(&mut service, drained[0], per_device).await;
         let start = starts[STARTS / 2];
         println!(
             "  {} messages: put at {rate:.0}/s, drained from sled at {drain_rate:.0}/s; sled has {sled:.0} MiB in {runs} runs\n    \
              resident MiB: {after_work:.0} after the puts (peak {peak:.0}), {after_start:.0} just after a start\n    \
              seconds to the first delivery: {start:.2} after a clean stop, {after_kill:.2} after a kill",
-            each * devices
+            per_device * devices
         );
         results.push([after_work, after_start, start, after_kill]);
     }
@@ -97,10 +97,10 @@ async fn measure_backlog(devices: usize) {
     );
 }
 
-async fn measure_rebuild(devices: usize, each: usize) {
+async fn measure_rebuild(devices: usize, per_device: usize) {
     let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
     for _ in 0..20 {
-        swarm::feed(&service, &numbers, each / 20, BODY_BYTES).await;
+        swarm::feed(&service, &numbers, per_device / 20, BODY_BYTES).await;
     }
     // Wait for compaction to finish, because it would inflate the results of the normal start.
     let mut written = -1.0;
@@ -112,28 +112,28 @@ async fn measure_rebuild(devices: usize, each: usize) {
         if !has_index {
             std::fs::remove_dir_all(service.data().join("index")).unwrap();
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         service.restart();
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started_at.elapsed().as_secs_f64();
         // The indexer merges its runs in the background.
         wait::pause(SETTLE_TIME);
         (service.process().peak_kib() as f64 / 1024.0, seconds)
     });
-    swarm::drain(LeanDevice::many(&service, &[0], 100), 1, each).await;
+    swarm::drain(LeanDevice::many(&service, &[0], 100), 1, per_device).await;
     println!(
         "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and is ready after {normal_s:.2} s; \
          without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",
-        devices * each,
+        devices * per_device,
         rebuilt / normal
     );
 }
 
 /// Starts the service, and returns the seconds until a device has received and confirmed its messages.
 async fn time_first_delivery(service: &mut Service, device: usize, messages: usize) -> f64 {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     service.restart();
     swarm::drain(LeanDevice::many(service, &[device], 100), 1, messages).await;
-    begun.elapsed().as_secs_f64()
+    started_at.elapsed().as_secs_f64()
 }
 
 async fn measure_disk_usage(devices: usize) {

@@ -54,9 +54,9 @@ fn empty_service() -> (Service, Duration) {
 }
 
 fn restart(service: &mut Service) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     service.restart();
-    begun.elapsed()
+    started.elapsed()
 }
 
 /// Starts the service once with a script of `count` definitions, and returns the time until it was ready.
@@ -70,15 +70,15 @@ fn start_with_definitions(service: &mut Service, prefix: &str, count: usize) -> 
     let mut command = service.command();
     command.arg("--mqsc").arg(&file).stdout(Stdio::piped()).stderr(Stdio::null());
     service.stop().succeeded();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut child = command.spawn().unwrap();
     let mut line = String::new();
     std::io::BufRead::read_line(&mut std::io::BufReader::new(child.stdout.take().unwrap()), &mut line)
         .unwrap();
-    let time = begun.elapsed();
+    let time = started.elapsed();
     assert!(line.starts_with("ready"), "{line}");
-    let ended = Command::new("kill").arg(child.id().to_string()).status().unwrap();
-    assert!(ended.success() && child.wait().unwrap().success());
+    let kill_status = Command::new("kill").arg(child.id().to_string()).status().unwrap();
+    assert!(kill_status.success() && child.wait().unwrap().success());
     restart(service);
     time
 }
@@ -93,13 +93,13 @@ fn measure_define(service: &mut Service, count: usize, empty: Duration) {
         start_with_definitions(service, "SCRIPT", count).saturating_sub(empty).max(Duration::from_millis(1));
     let bytes = (used(service) - before) as usize / count;
     let mut file = File::create(service.folder().join("floor")).unwrap();
-    let (group, begun, mut groups) = (vec![b'f'; GROUP_BYTES], Instant::now(), 0);
-    while begun.elapsed() < SAMPLE_TIME {
+    let (group, started, mut groups) = (vec![b'f'; GROUP_BYTES], Instant::now(), 0);
+    while started.elapsed() < SAMPLE_TIME {
         file.write_all(&group).unwrap();
         file.sync_data().unwrap();
         groups += 1;
     }
-    let floor = (groups * GROUP_BYTES / bytes) as f64 / begun.elapsed().as_secs_f64();
+    let floor = (groups * GROUP_BYTES / bytes) as f64 / started.elapsed().as_secs_f64();
     let rate = count as f64 / time.as_secs_f64();
     println!(
         "{count} definitions of a script: {rate:.0}/s; the disk takes {floor:.0}/s of {bytes} bytes; {:.2} of that (at least 0.1)",
@@ -110,17 +110,17 @@ fn measure_define(service: &mut Service, count: usize, empty: Duration) {
 fn measure_runmqsc(service: &Service, count: usize) {
     let mut ping = Ping::connect(echo(PING), PING);
     let mut file = File::create(service.folder().join("floor")).unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut rounds = 0;
-    while begun.elapsed() < SAMPLE_TIME {
+    while started.elapsed() < SAMPLE_TIME {
         ping.round_trip();
         file.write_all(&[b'f'; 2_000]).unwrap();
         file.sync_data().unwrap();
         rounds += 1;
     }
-    let floor = f64::from(rounds) / begun.elapsed().as_secs_f64();
+    let floor = f64::from(rounds) / started.elapsed().as_secs_f64();
     let connect = service.server("DEV.ADMIN.SVRCONN");
-    for (how, prefix, args) in [
+    for (route, prefix, args) in [
         ("the admin listener", "BY.ADMIN", vec![]),
         ("the command server", "BY.MESSAGE", vec!["--connect", connect.as_str()]),
     ] {
@@ -128,11 +128,11 @@ fn measure_runmqsc(service: &Service, count: usize) {
             (0..count).map(|number| format!("DEFINE QLOCAL({prefix}.{number:06})\n")).collect();
         let file = service.folder().join("single.mqsc");
         std::fs::write(&file, script).unwrap();
-        let begun = Instant::now();
+        let started = Instant::now();
         run_script(&service.data(), &args, &file);
-        let rate = count as f64 / begun.elapsed().as_secs_f64();
+        let rate = count as f64 / started.elapsed().as_secs_f64();
         println!(
-            "{count} definitions by runmqsc over {how}: {rate:.0}/s; a ping-pong and a sync each: {floor:.0}/s; {:.2} of that (at least 0.3)",
+            "{count} definitions by runmqsc over {route}: {rate:.0}/s; a ping-pong and a sync each: {floor:.0}/s; {:.2} of that (at least 0.3)",
             rate / floor
         );
     }
@@ -189,8 +189,8 @@ fn measure_display(service: &mut Service, many: usize) {
 fn put_p99(service: &Service, span: Duration) -> Duration {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).unwrap();
-    let (begun, mut times) = (Instant::now(), Vec::new());
-    while begun.elapsed() < span {
+    let (started, mut times) = (Instant::now(), Vec::new());
+    while started.elapsed() < span {
         let one = Instant::now();
         app.put(handle, Mqmd::default(), PutOptions::NO_SYNCPOINT, vec![b'x'; 256]).unwrap();
         times.push(one.elapsed());

@@ -170,8 +170,8 @@ impl Disk {
             }
             Err(error) => Some(error.to_string()),
         };
-        if let Some(why) = &refused {
-            skip_test(why);
+        if let Some(reason) = &refused {
+            skip_test(reason);
         } else {
             self.mounts.push(path);
         }
@@ -221,11 +221,11 @@ impl Drop for Disk {
 }
 
 /// Skips a test that cannot mount a file system. In CI that needs explicit permission.
-fn skip_test(why: &str) {
-    let why = format!("cannot mount a file system ({why})");
+fn skip_test(reason: &str) {
+    let reason = format!("cannot mount a file system ({reason})");
     match std::env::var_os("MQE_ALLOW_NO_MOUNT") {
-        Some(_) => tools::report_skip(&why),
-        None => tools::skip_or_fail(&why),
+        Some(_) => tools::report_skip(&reason),
+        None => tools::skip_or_fail(&reason),
     }
 }
 

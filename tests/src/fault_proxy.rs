@@ -74,7 +74,7 @@ struct State {
     requests: u32,
     commits: u32,
     from_server: u32,
-    done: bool,
+    all_fired: bool,
     held: Option<HeldSegment>,
     /// The number of connections that sent MQDISC, which commits implicitly, with an uncommitted get. Never
     /// reset.
@@ -168,7 +168,7 @@ impl FaultProxy {
 
     /// Returns `true` once all armed faults have fired.
     pub fn all_fired(&self) -> bool {
-        locked(&self.state).done
+        locked(&self.state).all_fired
     }
 }
 
@@ -183,7 +183,7 @@ impl State {
     }
 
     /// Counts a segment from the server, and returns whether to hold it.
-    fn holds_from_server(&mut self) -> bool {
+    fn should_hold_from_server(&mut self) -> bool {
         self.from_server += 1;
         self.fault.take_if(|fault| *fault == Fault::HoldFromServer(self.from_server)).is_some()
     }
@@ -203,7 +203,7 @@ impl State {
             _ => return Action::Pass,
         };
         self.arm(self.next_fault, None);
-        self.done = self.fault.is_none();
+        self.all_fired = self.fault.is_none();
         action
     }
 }
@@ -275,8 +275,11 @@ impl Connection {
                     _ => break,
                 }
             }
-            let rewrite =
-                self.rewrite.lock().unwrap_or_else(PoisonError::into_inner).take_if(|(of, ..)| *of == kind);
+            let rewrite = self
+                .rewrite
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take_if(|(reply_type, ..)| *reply_type == kind);
             if let Some((_, completion, reason)) = rewrite {
                 segment[at] = MQCMIT_REPLY;
                 write_field(&mut segment, COMPLETION, completion);
@@ -285,8 +288,8 @@ impl Connection {
             if kind == MQGET_REPLY && read_field(&segment, COMPLETION) != MQCC_FAILED {
                 self.in_unit.store(true, Ordering::SeqCst);
             }
-            let holds = locked(&self.state).holds_from_server();
-            if (holds || self.hold_reply.swap(false, Ordering::SeqCst)) && !self.hold(&segment) {
+            let should_hold = locked(&self.state).should_hold_from_server();
+            if (should_hold || self.hold_reply.swap(false, Ordering::SeqCst)) && !self.hold(&segment) {
                 break;
             }
             if (&self.client).write_all(&segment).is_err() {
@@ -308,9 +311,9 @@ impl Connection {
 
     /// Blocks until the test releases the segment. Returns `false` if the connection must be closed instead.
     fn hold(self: &Arc<Self>, segment: &[u8]) -> bool {
-        let (pass, passed) = channel();
-        locked(&self.state).held = Some(HeldSegment::new(self, segment, pass));
-        passed.recv().is_ok()
+        let (release, released) = channel();
+        locked(&self.state).held = Some(HeldSegment::new(self, segment, release));
+        released.recv().is_ok()
     }
 
     fn rewrite(&self, kind: u8, completion: u32, reason: u32) {
@@ -331,16 +334,16 @@ fn type_offset(segment: &[u8]) -> usize {
 
 /// Reads a field of the API header, in the segment's byte order.
 fn read_field(segment: &[u8], field: usize) -> u32 {
-    let wide = usize::from(segment[3] == b'M');
-    let at = HEADER[wide] + field;
+    let header_kind = usize::from(segment[3] == b'M');
+    let at = HEADER[header_kind] + field;
     let bytes = segment.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).unwrap_or_default();
-    if segment[TYPE[wide] - 1] == 2 { u32::from_le_bytes(bytes) } else { u32::from_be_bytes(bytes) }
+    if segment[TYPE[header_kind] - 1] == 2 { u32::from_le_bytes(bytes) } else { u32::from_be_bytes(bytes) }
 }
 
 fn write_field(segment: &mut [u8], field: usize, value: u32) {
-    let wide = usize::from(segment[3] == b'M');
-    let at = HEADER[wide] + field;
-    let little = segment[TYPE[wide] - 1] == 2;
+    let header_kind = usize::from(segment[3] == b'M');
+    let at = HEADER[header_kind] + field;
+    let little = segment[TYPE[header_kind] - 1] == 2;
     segment[at..at + 4].copy_from_slice(&if little { value.to_le_bytes() } else { value.to_be_bytes() });
 }
 

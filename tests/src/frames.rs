@@ -70,29 +70,29 @@ impl FrameClient {
     /// Sends GETs until `count` messages have arrived. Does not confirm them.
     #[track_caller]
     pub fn get(&mut self, count: usize) -> Vec<(Uid, Bytes)> {
-        let mut got = Vec::new();
+        let mut messages = Vec::new();
         for _ in 0..count {
             self.send(&Frame::Get { messages: 1, bytes: u32::MAX, wait_ms: u32::MAX });
             let message = self.receive();
             let Frame::Message(head, _, payload) = message else { panic!("{message:?}") };
             assert!(matches!(self.receive(), Frame::End { .. }));
-            got.push((head.uid, payload));
+            messages.push((head.uid, payload));
         }
-        got
+        messages
     }
 
     /// Connects a device, and reports the messages in `stored` in its RESUME.
     #[track_caller]
     pub fn resume(gateway: SocketAddr, hello: Hello, stored: Vec<Uid>) -> Self {
-        let mut frames = Self::open(gateway);
-        frames.send(&Frame::Hello(hello));
-        let response = frames.receive();
+        let mut client = Self::open(gateway);
+        client.send(&Frame::Hello(hello));
+        let response = client.receive();
         let Frame::Welcome(Welcome { incarnation, session, .. }) = response else { panic!("{response:?}") };
-        (frames.incarnation, frames.session) = (incarnation, session);
-        frames.send(&Frame::Resume { stored, refused: Vec::new() });
-        let response = frames.receive();
+        (client.incarnation, client.session) = (incarnation, session);
+        client.send(&Frame::Resume { stored, refused: Vec::new() });
+        let response = client.receive();
         assert!(matches!(response, Frame::Resumed { .. }), "{response:?}");
-        frames
+        client
     }
 
     /// Opens a new connection for the same device.
@@ -129,7 +129,9 @@ impl FrameClient {
     #[track_caller]
     pub fn put(&mut self, sequence: u64, message: &DeviceMessage) -> PutOutcome {
         match self.put_frame(sequence, message) {
-            Frame::PutAnswer(Sequence(answered), outcome) if answered == sequence => outcome,
+            Frame::PutAnswer(Sequence(response_sequence), outcome) if response_sequence == sequence => {
+                outcome
+            }
             frame => panic!("{frame:?}"),
         }
     }

@@ -214,8 +214,8 @@ impl Nodes {
     }
 
     /// Returns one value for each node, separated by commas, as in `nodes.list(Service::devices)`.
-    pub fn list<T: ToString>(&self, of: impl Fn(&Service) -> T) -> String {
-        self.0.iter().map(|node| of(node).to_string()).collect::<Vec<_>>().join(",")
+    pub fn list<T: ToString>(&self, value: impl Fn(&Service) -> T) -> String {
+        self.0.iter().map(|node| value(node).to_string()).collect::<Vec<_>>().join(",")
     }
 }
 

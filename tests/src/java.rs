@@ -116,7 +116,7 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
         let path = entry.path();
         if path.is_dir() {
             found.extend(files(&path, extension));
-        } else if path.extension().is_some_and(|end| end == extension) {
+        } else if path.extension().is_some_and(|suffix| suffix == extension) {
             found.push(path);
         }
     }

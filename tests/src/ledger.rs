@@ -28,7 +28,7 @@ struct LedgerState {
     entries: BTreeMap<String, Entry>,
     units: u64,
     /// The highest number received in each sequence.
-    newest: BTreeMap<String, u64>,
+    highest_numbers: BTreeMap<String, u64>,
     errors: Vec<String>,
 }
 
@@ -76,12 +76,12 @@ impl Ledger {
         let mut state = self.state();
         let Some(name) = state.verified_name(bytes) else { return };
         let (sequence, number) = parse_name(&name);
-        let newest = state.newest.entry(sequence.to_owned()).or_default();
-        if number <= *newest {
-            let line = format!("{name} arrived after number {newest}");
+        let highest = state.highest_numbers.entry(sequence.to_owned()).or_default();
+        if number <= *highest {
+            let line = format!("{name} arrived after number {highest}");
             state.errors.push(line);
         } else {
-            *newest = number;
+            *highest = number;
         }
         state.entries.entry(name).or_default().received += 1;
     }
@@ -130,17 +130,17 @@ impl Ledger {
         missing.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Creates a ledger for checking the contents of a store. The messages in `must` are required. Every
-    /// other message in `others` is optional, unless it was refused. No message may arrive twice.
+    /// Creates a ledger for checking the contents of a store. The messages in `required` are required. Every
+    /// other message in `original` is optional, unless it was refused. No message may arrive twice.
     #[must_use]
-    pub fn expecting(must: &[String], others: &Ledger) -> Self {
+    pub fn expecting(required: &[String], original: &Ledger) -> Self {
         let ledger = Self::default();
-        for (name, entry) in &others.state().entries {
+        for (name, entry) in &original.state().entries {
             if entry.put.is_none_or(|(put, _)| put != PutStatus::Refused) {
                 ledger.record_put(std::slice::from_ref(name), PutStatus::InDoubt);
             }
         }
-        for name in must {
+        for name in required {
             ledger.record_put(std::slice::from_ref(name), PutStatus::Acknowledged);
         }
         ledger
@@ -176,8 +176,8 @@ impl Ledger {
         if torn > 0 {
             errors.push(format!("{torn} units of work arrived only in part"));
         }
-        let shown = errors.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
-        assert!(errors.is_empty(), "{} ledger errors:\n{shown}", errors.len());
+        let summary = errors.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
+        assert!(errors.is_empty(), "{} ledger errors:\n{summary}", errors.len());
     }
 
     fn state(&self) -> MutexGuard<'_, LedgerState> {
@@ -201,8 +201,8 @@ impl LedgerState {
         match (name, size) {
             (Some(name), Some(size)) if body(name, size) == bytes => Some(name.to_owned()),
             _ => {
-                let begin = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]).into_owned();
-                self.errors.push(format!("a message of {} bytes is corrupted: {begin:?}", bytes.len()));
+                let prefix = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]).into_owned();
+                self.errors.push(format!("a message of {} bytes is corrupted: {prefix:?}", bytes.len()));
                 None
             }
         }
@@ -223,8 +223,8 @@ mod tests {
     /// checks the ledger's verdict.
     fn check(put: PutStatus, received: &[u64], expected: bool) {
         let ledger = Ledger::default();
-        let made = [1, 2].map(|number| message("s", number, 100));
-        ledger.record_put(&made.clone().map(|(name, _)| name), put);
+        let messages = [1, 2].map(|number| message("s", number, 100));
+        ledger.record_put(&messages.clone().map(|(name, _)| name), put);
         for number in received {
             ledger.record_get(&message("s", *number, 100).1);
         }
@@ -248,7 +248,11 @@ mod tests {
         check(PutStatus::Acknowledged, &[1, 2, 3], false);
         let ledger = Ledger::default();
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::StoredOnDevice);
-        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 0), "the gateway may not have the message yet");
+        assert_eq!(
+            (ledger.missing(), ledger.must_be_stored().len()),
+            (1, 0),
+            "the gateway may not have the message yet"
+        );
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::Acknowledged);
         assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 1));
         let mut changed = message("s", 1, 100).1;

@@ -28,10 +28,10 @@ pub fn app(service: &Service) -> Mq {
 #[track_caller]
 pub fn get_texts(app: &mut Mq, queue: &str, count: usize) -> Vec<String> {
     let handle = app.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
-    let all =
+    let texts =
         (0..count).map(|_| String::from_utf8(app.get_one(handle, TIMEOUT).data.to_vec()).unwrap()).collect();
     app.close(handle).unwrap();
-    all
+    texts
 }
 
 /// Waits until the service's log contains `text`.
@@ -137,25 +137,25 @@ impl Channel {
         to_sending: SocketAddr,
         receiving: &Service,
         to_receiving: SocketAddr,
-        more: &str,
+        sender_attributes: &str,
     ) {
         let Self { name, kind } = self;
         let target = receiving.names().0;
         // Nothing listens at the first address in the list.
-        let calls = |address: SocketAddr| format!("CONNAME('127.0.0.1(9),127.0.0.1({})')", address.port());
-        let (sends, receives) = match kind {
-            Kind::SenderReceiver => (format!("SDR) {}", calls(to_receiving)), "RCVR)".to_owned()),
-            Kind::ServerReceiver => (format!("SVR) {}", calls(to_receiving)), "RCVR)".to_owned()),
-            Kind::ServerRequester => ("SVR)".to_owned(), format!("RQSTR) {}", calls(to_sending))),
+        let conname = |address: SocketAddr| format!("CONNAME('127.0.0.1(9),127.0.0.1({})')", address.port());
+        let (sender_type, receiver_type) = match kind {
+            Kind::SenderReceiver => (format!("SDR) {}", conname(to_receiving)), "RCVR)".to_owned()),
+            Kind::ServerReceiver => (format!("SVR) {}", conname(to_receiving)), "RCVR)".to_owned()),
+            Kind::ServerRequester => ("SVR)".to_owned(), format!("RQSTR) {}", conname(to_sending))),
             Kind::SenderRequester => {
-                (format!("SDR) {}", calls(to_receiving)), format!("RQSTR) {}", calls(to_sending)))
+                (format!("SDR) {}", conname(to_receiving)), format!("RQSTR) {}", conname(to_sending)))
             }
         };
         sending.mqsc(&format!("DEFINE QLOCAL({target}) USAGE(XMITQ) REPLACE"));
         sending.mqsc(&format!(
-            "DEFINE CHANNEL({name}) CHLTYPE({sends} XMITQ({target}) SHORTTMR(0) LONGTMR(0) SHORTRTY(999999) {more}"
+            "DEFINE CHANNEL({name}) CHLTYPE({sender_type} XMITQ({target}) SHORTTMR(0) LONGTMR(0) SHORTRTY(999999) {sender_attributes}"
         ));
-        receiving.mqsc(&format!("DEFINE CHANNEL({name}) CHLTYPE({receives}"));
+        receiving.mqsc(&format!("DEFINE CHANNEL({name}) CHLTYPE({receiver_type}"));
     }
 
     /// Changes attributes at both ends.
@@ -167,11 +167,11 @@ impl Channel {
         receiving: &Service,
         receiver_attributes: &str,
     ) {
-        let sends =
+        let sender_type =
             if matches!(self.kind, Kind::SenderReceiver | Kind::SenderRequester) { "SDR" } else { "SVR" };
-        let receives = if self.kind.is_requested() { "RQSTR" } else { "RCVR" };
+        let receiver_type = if self.kind.is_requested() { "RQSTR" } else { "RCVR" };
         for (kind, service, attributes) in
-            [(sends, sending, sender_attributes), (receives, receiving, receiver_attributes)]
+            [(sender_type, sending, sender_attributes), (receiver_type, receiving, receiver_attributes)]
         {
             service.mqsc(&format!("ALTER CHANNEL({}) CHLTYPE({kind}) {attributes}", self.name));
         }
@@ -180,19 +180,19 @@ impl Channel {
     /// Starts the channel at its initiating end. Does nothing if it is already running.
     #[track_caller]
     pub fn start(self, sending: &Service, receiving: &Service) {
-        let starts = if self.kind.is_requested() { receiving } else { sending };
-        starts.mqsc(&format!("START CHANNEL({}) IGNSTATE(YES)", self.name));
+        let initiator = if self.kind.is_requested() { receiving } else { sending };
+        initiator.mqsc(&format!("START CHANNEL({}) IGNSTATE(YES)", self.name));
     }
 
     /// Waits until the sending end reports the channel status `state`.
     #[track_caller]
     pub fn wait_until(self, sending: &Service, state: &str) {
         let command = format!("DISPLAY CHSTATUS({})", self.name);
-        let wanted = format!("STATUS({state})");
+        let expected = format!("STATUS({state})");
         wait::until(&format!("{} {state}", self.name), TIMEOUT, || {
             let (text, _) = sending.try_mqsc(&command);
             let inactive = state == "INACTIVE" && text.contains("AMQ8420");
-            (text.contains(&wanted) || inactive).then_some(())
+            (text.contains(&expected) || inactive).then_some(())
         });
     }
 }

@@ -128,7 +128,7 @@ impl Mq {
 
     /// Gets the next message, whatever its length.
     #[track_caller]
-    pub fn get_whole(&mut self, handle: i32) -> Option<GetResult> {
+    pub fn get_any_length(&mut self, handle: i32) -> Option<GetResult> {
         self.runtime.block_on(self.connection.get_whole(handle, Mqmd::default(), Mqgmo::default())).unwrap()
     }
 
@@ -142,12 +142,12 @@ impl Mq {
     #[track_caller]
     pub fn drain(&mut self, queue: &str) -> Vec<GetResult> {
         let handle = self.open(queue, "", OpenOptions::INPUT_SHARED).unwrap();
-        let mut all = Vec::new();
-        while let Some(got) = self.get(handle, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap() {
-            all.push(got);
+        let mut messages = Vec::new();
+        while let Some(message) = self.get(handle, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap() {
+            messages.push(message);
         }
         self.close(handle).unwrap();
-        all
+        messages
     }
 
     pub fn close(&mut self, handle: i32) -> Result<(), ClientError> {
@@ -188,11 +188,11 @@ impl Mq {
 
 /// Splits a dead letter into its header and the original data.
 #[track_caller]
-pub fn dead_letter(got: &GetResult) -> (Mqdlh, Bytes) {
-    assert_eq!(got.md.format, FormatName::DEAD_LETTER_HEADER, "no dead letter: {:?}", got.md);
-    let mut reader = Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid));
+pub fn dead_letter(message: &GetResult) -> (Mqdlh, Bytes) {
+    assert_eq!(message.md.format, FormatName::DEAD_LETTER_HEADER, "no dead letter: {:?}", message.md);
+    let mut reader = Reader::new(&message.data, Coding::new(message.md.encoding, message.md.ccsid));
     let header = Mqdlh::decode(&mut reader).unwrap();
-    let data = got.data.slice(reader.position()..);
+    let data = message.data.slice(reader.position()..);
     (header, data)
 }
 

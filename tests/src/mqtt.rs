@@ -90,7 +90,7 @@ impl Client {
 
     /// Starts a clean session that subscribes to the device's messages.
     #[track_caller]
-    pub fn subscribed(service: &Service, id: &str, qos: QoS) -> Self {
+    pub fn connect_and_subscribe(service: &Service, id: &str, qos: QoS) -> Self {
         let mut client = Self::connect(service, connect(id, true), false);
         assert_eq!(client.subscribe(&format!("devices/{id}/in/#"), qos).0, SubscribeReasonCode::Success(qos));
         client
@@ -127,7 +127,7 @@ impl Client {
 
     /// Receives a PUBLISH with this payload.
     #[track_caller]
-    pub fn message(&mut self, payload: &str) -> Publish {
+    pub fn expect_message(&mut self, payload: &str) -> Publish {
         expect!(self, Packet::Publish(publish) if publish.payload == payload => publish)
     }
 
@@ -140,7 +140,7 @@ impl Client {
 
     /// Receives the gateway's DISCONNECT and the end of the stream, and returns the reason code.
     #[track_caller]
-    pub fn disconnected(mut self) -> DisconnectReasonCode {
+    pub fn expect_disconnect(mut self) -> DisconnectReasonCode {
         // Parse only the reason code, because rumqttc miscounts the properties of this packet.
         let rest = self.read_to_end();
         assert_eq!(rest.first(), Some(&0xE0), "{rest:?}");

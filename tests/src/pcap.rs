@@ -99,9 +99,9 @@ impl Capture {
         self.file.write_all(&ip)?;
         self.file.write_all(&tcp)?;
         self.file.write_all(payload)?;
-        let counted =
+        let sequence_length =
             u32::try_from(payload.len()).map_err(io::Error::other)? + u32::from(flags & (SYN | FIN) != 0);
-        flow.next[own] = flow.next[own].wrapping_add(counted);
+        flow.next[own] = flow.next[own].wrapping_add(sequence_length);
         Ok(())
     }
 }

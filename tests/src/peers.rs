@@ -31,7 +31,7 @@ pub struct LinkProxy(PendingHold);
 impl LinkProxy {
     /// Starts a listener that forwards to `target` through this proxy, and returns its address.
     pub fn forward_to(&self, target: SocketAddr) -> SocketAddr {
-        relay(target, Arc::clone(&self.0))
+        start_proxy(target, Arc::clone(&self.0))
     }
 
     /// Forwards `frames` requests and responses, then holds the next one. The receiver yields its handle.
@@ -55,8 +55,8 @@ impl Peers {
     /// Starts both gateways.
     pub fn start(program: &'static str) -> Self {
         let (one, two, proxy) = (Service::prepare(program), Service::prepare(program), LinkProxy::default());
-        let (at_one, at_two) = (one.devices(), two.devices());
-        let gateways = [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, other, address)| {
+        let (address_one, address_two) = (one.devices(), two.devices());
+        let gateways = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(|(service, own, other, address)| {
             std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
             let mut service = service.named("QM1", own).with_config(&format!(
                 "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
@@ -82,13 +82,13 @@ pub fn move_device(gateway: &Service, args: &str) -> Finished {
     Process::run("move", command, gateway.folder(), Duration::from_secs(90))
 }
 
-fn relay(target: SocketAddr, hold: PendingHold) -> SocketAddr {
+fn start_proxy(target: SocketAddr, hold: PendingHold) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
-        for caller in listener.incoming().flatten() {
-            let Ok(called) = TcpStream::connect(target) else { continue };
-            for (from, to) in [(caller.try_clone().unwrap(), called.try_clone().unwrap()), (called, caller)] {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(target) else { continue };
+            for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
                 let hold = Arc::clone(&hold);
                 thread::spawn(move || {
                     // Close both sides, whatever the reason that forwarding stopped.
@@ -110,14 +110,14 @@ fn forward_frames(mut from: &TcpStream, mut to: &TcpStream, hold: &PendingHold) 
         from.read_exact(&mut length)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         from.read_exact(&mut frame)?;
-        let is_due = |(left, _): &mut (usize, _)| {
-            count >= HANDSHAKE_FRAMES && std::mem::replace(left, left.saturating_sub(1)) == 0
+        let is_due = |(remaining, _): &mut (usize, _)| {
+            count >= HANDSHAKE_FRAMES && std::mem::replace(remaining, remaining.saturating_sub(1)) == 0
         };
         let due = hold.lock().unwrap().take_if(is_due);
         if let Some((_, sender)) = due {
-            let (held, dropped) = mpsc::channel();
+            let (held, released) = mpsc::channel();
             sender.send(held).unwrap();
-            if dropped.recv().is_err() {
+            if released.recv().is_err() {
                 break;
             }
         }

@@ -55,9 +55,9 @@ impl Ping {
 
     /// Makes round trips for the duration `span`, and returns their number.
     pub fn round_trips_for(&mut self, span: Duration) -> usize {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut rounds = 0;
-        while begun.elapsed() < span {
+        while started.elapsed() < span {
             self.round_trip();
             rounds += 1;
         }

@@ -115,7 +115,7 @@ impl std::fmt::Debug for Backup {
 }
 
 impl Backup {
-    fn of(directory: &Path) -> Self {
+    fn from_directory(directory: &Path) -> Self {
         Self(run(unprivileged("tar", directory).args(["-c", "."]), b""))
     }
 
@@ -145,7 +145,7 @@ impl Backup {
             let data = folder.path().join("data");
             std::fs::write(data.join("postgresql.conf"), SETTINGS).unwrap();
             std::fs::write(data.join("pg_hba.conf"), ACCESS).unwrap();
-            Self::of(&data)
+            Self::from_directory(&data)
         })
     }
 }
@@ -296,7 +296,7 @@ impl Cluster {
         command.arg("-D").arg(self.directory(server)).arg("-k").arg(self.folder.path());
         command.args(["-p", &self.port(server).to_string()]);
         self.servers[server].process =
-            Some(Process::start_tied(&format!("postgres-{server}"), command, self.folder.path()));
+            Some(Process::start_on_parked_thread(&format!("postgres-{server}"), command, self.folder.path()));
         wait::until("the server to accept queries", TIMEOUT, || {
             let is_running = self.servers[server].process.as_mut().is_some_and(Process::is_running);
             assert!(is_running, "server {server} has exited");
@@ -353,7 +353,7 @@ impl Cluster {
     #[track_caller]
     pub fn backup(&self, server: usize) -> Backup {
         assert!(self.servers[server].process.is_none(), "server {server} is running");
-        Backup::of(&self.directory(server))
+        Backup::from_directory(&self.directory(server))
     }
 
     /// Replaces a stopped server's directory with `backup`.

@@ -87,7 +87,7 @@ impl Process {
     /// Starts the command from a thread that never exits, so that a parent-death signal is sent only when the
     /// test process exits.
     #[track_caller]
-    pub fn start_tied(name: &str, command: Command, folder: &Path) -> Self {
+    pub fn start_on_parked_thread(name: &str, command: Command, folder: &Path) -> Self {
         let (name, folder, (sender, started)) = (name.to_owned(), folder.to_owned(), channel());
         std::thread::spawn(move || {
             sender.send(Self::start(&name, command, &folder)).unwrap();
@@ -136,7 +136,8 @@ impl Process {
     /// Returns the peak resident memory, in KiB.
     pub fn peak_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the process is running");
+        let line =
+            status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the process is running");
         line.trim_end_matches("kB").trim().parse().unwrap()
     }
 
@@ -153,8 +154,8 @@ impl Process {
     pub fn wait(mut self, within: Duration) -> Finished {
         let deadline = Instant::now() + within;
         while self.line(deadline.saturating_duration_since(Instant::now())).is_some() {}
-        let what = format!("the exit of {}", self.name);
-        let status = wait::until(&what, within, || self.child.try_wait().unwrap());
+        let description = format!("the exit of {}", self.name);
+        let status = wait::until(&description, within, || self.child.try_wait().unwrap());
         self.exit_status = Some(status);
         Finished { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
     }
@@ -165,7 +166,7 @@ impl Process {
     }
 
     /// Requests a reload with SIGHUP.
-    pub fn hang_up(&self) {
+    pub fn send_sighup(&self) {
         self.signal(Signal::HUP);
     }
 
@@ -202,7 +203,8 @@ impl Process {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("the process id is valid");
+        let id =
+            i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("the process id is valid");
         rustix::process::kill_process(id, signal).unwrap();
     }
 

@@ -37,12 +37,12 @@ impl Relay {
         let capture = Arc::new(Mutex::new(Capture::create(file)?));
         let shared = Arc::clone(&capture);
         let traffic = Arc::new(Traffic::default());
-        let counted = Arc::clone(&traffic);
+        let shared_traffic = Arc::clone(&traffic);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // If the target refuses the connection, close the client's connection too.
                 if let Ok(server) = TcpStream::connect(target) {
-                    let _ = forward(client, server, &shared, &counted);
+                    let _ = forward(client, server, &shared, &shared_traffic);
                 }
             }
         });

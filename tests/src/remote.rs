@@ -21,14 +21,14 @@ pub fn queue_manager(program: &str) -> Service {
 }
 
 /// Prepares a gateway with `hq` as its source, without starting it. `source` holds extra keys for
-/// `[[source]]`, and `more` other configuration.
-pub fn gateway(program: &str, hq: &Service, source: &str, more: &str) -> Service {
-    gateway_at(program, hq.mq(), source, more)
+/// `[[source]]`, and `extra_config` other configuration.
+pub fn gateway(program: &str, hq: &Service, source: &str, extra_config: &str) -> Service {
+    gateway_at(program, hq.mq(), source, extra_config)
 }
 
 /// Like `gateway`, but connects to the queue manager at `address`.
-pub fn gateway_at(program: &str, address: SocketAddr, source: &str, more: &str) -> Service {
+pub fn gateway_at(program: &str, address: SocketAddr, source: &str, extra_config: &str) -> Service {
     let connect = format!("DEV.ADMIN.SVRCONN/TCP/127.0.0.1({})", address.port());
-    let config = format!("{more}\n[[source]]\nname = \"hq\"\nconnect = \"{connect}\"\n{source}\n");
+    let config = format!("{extra_config}\n[[source]]\nname = \"hq\"\nconnect = \"{connect}\"\n{source}\n");
     Service::prepare(program).with_config(&config)
 }

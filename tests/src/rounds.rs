@@ -12,8 +12,8 @@ pub struct Rounds(Vec<[f64; 3]>);
 impl Rounds {
     /// Runs and records one round. `server` is the server's process id.
     pub async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
-        let begun = Instant::now();
-        let sample = || [begun.elapsed(), processor_time(server), processor_time(std::process::id())];
+        let started = Instant::now();
+        let sample = || [started.elapsed(), processor_time(server), processor_time(std::process::id())];
         let before = sample();
         let outcome = work.await;
         let after = sample();
@@ -37,8 +37,8 @@ impl Rounds {
 }
 
 /// Formats a line that states whether a performance target was met.
-pub fn budget(is_met: bool, what: &str) -> String {
-    format!("budget {what}: {}", if is_met { "met" } else { "MISSED" })
+pub fn budget(is_met: bool, target: &str) -> String {
+    format!("budget {target}: {}", if is_met { "met" } else { "MISSED" })
 }
 
 pub fn median(mut values: Vec<f64>) -> f64 {

@@ -334,8 +334,8 @@ impl Service {
         let mut stream = TcpStream::connect(self.admin)?;
         stream.set_read_timeout(Some(START_TIMEOUT))?;
         let length = body.len();
-        let is_open = ["/healthz", "/readyz", "/metrics", "/openapi.json"].contains(&path);
-        let api = if is_open { "" } else { "/v1" };
+        let is_unversioned = ["/healthz", "/readyz", "/metrics", "/openapi.json"].contains(&path);
+        let api = if is_unversioned { "" } else { "/v1" };
         write!(
             stream,
             "{method} {api}{path} HTTP/1.0\r\nAuthorization: Bearer {}\r\nContent-Type: application/json\r\n\
@@ -376,8 +376,8 @@ impl Service {
     pub fn wait_until_source_reason(&self, kind: &str, state: &str, reason: &str) {
         wait::until(&format!("{kind} {state} {reason}"), START_TIMEOUT, || {
             let source = self.source(kind);
-            let is_reason = source["reason"].as_str().unwrap_or_default().contains(reason);
-            (source["state"] == state && is_reason).then_some(())
+            let reason_matches = source["reason"].as_str().unwrap_or_default().contains(reason);
+            (source["state"] == state && reason_matches).then_some(())
         });
     }
 
@@ -451,10 +451,10 @@ pub fn free_address() -> SocketAddr {
     const COUNT: u16 = 12_000;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Test processes that run concurrently start at different ports.
-    let begin = u16::try_from(std::process::id().wrapping_mul(97) % u32::from(COUNT)).unwrap_or(0);
+    let offset = u16::try_from(std::process::id().wrapping_mul(97) % u32::from(COUNT)).unwrap_or(0);
     let candidates = std::iter::from_fn(|| Some(NEXT.fetch_add(1, Ordering::Relaxed)));
     let mut free = candidates.take(usize::from(COUNT)).filter_map(|step| {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST + (begin + step) % COUNT));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST + (offset + step) % COUNT));
         TcpListener::bind(address).ok().map(|_| address)
     });
     free.next().expect("a port is free")

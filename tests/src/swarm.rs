@@ -60,7 +60,12 @@ pub async fn map_concurrent<T: Send + 'static, R: Send + 'static, F: Future<Outp
         }
     };
     let all = (0..concurrency).map(worker).collect::<JoinSet<_>>().join_all();
-    tokio::time::timeout(TIMEOUT, all).await.expect("all tasks finish in time").into_iter().flatten().collect()
+    tokio::time::timeout(TIMEOUT, all)
+        .await
+        .expect("all tasks finish in time")
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Returns the destination device of each message of one sender, in sending order. Its devices are served
@@ -133,20 +138,25 @@ pub async fn receive_and_wait(devices: Vec<LeanDevice>, messages: usize) -> Vec<
 pub async fn measure_fairness(devices: Vec<LeanDevice>, backlog: usize) -> usize {
     let all = devices.len();
     let connected = receive(devices, all, 0);
-    let got: Arc<[AtomicUsize]> = (0..all).map(|_| AtomicUsize::new(0)).collect();
-    let least = Arc::new(OnceLock::new());
-    let racers =
-        connected.await.into_iter().enumerate().map(|racer| (racer, Arc::clone(&got), Arc::clone(&least)));
-    map_concurrent(racers, all, move |((index, mut device), got, least)| async move {
+    let received: Arc<[AtomicUsize]> = (0..all).map(|_| AtomicUsize::new(0)).collect();
+    let min_received = Arc::new(OnceLock::new());
+    let racers = connected
+        .await
+        .into_iter()
+        .enumerate()
+        .map(|racer| (racer, Arc::clone(&received), Arc::clone(&min_received)));
+    map_concurrent(racers, all, move |((index, mut device), received, min_received)| async move {
         let count = || {
-            if got[index].fetch_add(1, Ordering::Relaxed) + 1 == backlog {
-                least.get_or_init(|| got.iter().map(|count| count.load(Ordering::Relaxed)).min().unwrap());
+            if received[index].fetch_add(1, Ordering::Relaxed) + 1 == backlog {
+                min_received.get_or_init(|| {
+                    received.iter().map(|count| count.load(Ordering::Relaxed)).min().unwrap()
+                });
             }
         };
         device.receive(backlog, count).await;
     })
     .await;
-    *least.get().unwrap()
+    *min_received.get().unwrap()
 }
 
 /// A minimal device without a store.
@@ -216,9 +226,9 @@ impl LeanDevice {
                         protocol.stored(now, head.uid);
                         on_message();
                     }
-                    Action::Ended { why, retry_after } => {
+                    Action::Ended { why: reason, retry_after } => {
                         self.stream = None;
-                        let pause = retry_after.unwrap_or_else(|| panic!("{why}"));
+                        let pause = retry_after.unwrap_or_else(|| panic!("{reason}"));
                         tokio::time::sleep_until((now + pause).into()).await;
                     }
                     _ => {}

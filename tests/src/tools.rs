@@ -27,15 +27,15 @@ pub fn program(name: &str) -> Option<PathBuf> {
 /// Reports that the current test is skipped because something is missing. If `CI` is set, the test fails
 /// instead.
 #[track_caller]
-pub fn skip_or_fail(what: &str) {
+pub fn skip_or_fail(reason: &str) {
     let is_ci = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));
-    assert!(!is_ci, "{what}; tests are not skipped when CI is set");
-    report_skip(what);
+    assert!(!is_ci, "{reason}; tests are not skipped when CI is set");
+    report_skip(reason);
 }
 
 /// Reports a skip that is also allowed in CI.
-pub fn report_skip(why: &str) {
+pub fn report_skip(reason: &str) {
     // The harness would capture `eprintln!`, and hide it because the test passes.
-    let line = format!("SKIPPED {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    let line = format!("SKIPPED {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

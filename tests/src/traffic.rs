@@ -105,13 +105,15 @@ impl Putter {
                 break;
             }
         }
-        let commits = result.is_ok() && !is_single;
-        if commits {
+        let needs_commit = result.is_ok() && !is_single;
+        if needs_commit {
             result = app.commit();
         }
         let (put, outcome) = match &result {
             Ok(()) => (PutStatus::Acknowledged, Outcome::Committed),
-            Err(error) if is_broken(error) && (is_single || commits) => (PutStatus::InDoubt, Outcome::Broken),
+            Err(error) if is_broken(error) && (is_single || needs_commit) => {
+                (PutStatus::InDoubt, Outcome::Broken)
+            }
             Err(error) if is_broken(error) => (PutStatus::Refused, Outcome::Broken),
             Err(error) if error.reason() == Reason::STORAGE_MEDIUM_FULL => {
                 (PutStatus::Refused, Outcome::Full)
@@ -125,12 +127,12 @@ impl Putter {
         outcome
     }
 
-    /// Spawns a thread that puts until `until` is set, cycling through `sizes`.
-    pub fn run(mut self, until: &Arc<AtomicBool>, sizes: Vec<Vec<usize>>) -> JoinHandle<()> {
-        let until = Arc::clone(until);
+    /// Spawns a thread that puts until `stop` is set, cycling through `sizes`.
+    pub fn run(mut self, stop: &Arc<AtomicBool>, sizes: Vec<Vec<usize>>) -> JoinHandle<()> {
+        let stop = Arc::clone(stop);
         std::thread::spawn(move || {
             for sizes in sizes.iter().cycle() {
-                if until.load(Ordering::Relaxed) {
+                if stop.load(Ordering::Relaxed) {
                     return;
                 }
                 if self.put(sizes) != Outcome::Committed {
@@ -174,32 +176,32 @@ impl Getter {
     #[track_caller]
     fn try_get(&mut self, max_count: usize, wait: Duration) -> Option<usize> {
         let (app, handle) = self.queue.get()?;
-        let mut all: Vec<GetResult> = Vec::new();
-        while all.len() < max_count {
+        let mut messages: Vec<GetResult> = Vec::new();
+        while messages.len() < max_count {
             match app.get(handle, GetOptions::SYNCPOINT, wait) {
-                Ok(Some(got)) => all.push(got),
+                Ok(Some(got)) => messages.push(got),
                 Ok(None) => break,
                 Err(error) if is_broken(&error) => return None,
                 Err(error) => panic!("get: {error}"),
             }
         }
-        all.iter().for_each(|got| self.ledger.record_commit_start(&got.data));
+        messages.iter().for_each(|got| self.ledger.record_commit_start(&got.data));
         let committed = app.commit();
         match &committed {
-            Ok(()) => all.iter().for_each(|got| self.ledger.record_get(&got.data)),
+            Ok(()) => messages.iter().for_each(|got| self.ledger.record_get(&got.data)),
             Err(error) if is_broken(error) => {
-                all.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data))
+                messages.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data))
             }
             Err(error) => panic!("commit: {error}"),
         }
-        committed.ok().map(|()| all.len())
+        committed.ok().map(|()| messages.len())
     }
 
-    /// Spawns a thread that gets until `until` is set.
-    pub fn run(mut self, until: &Arc<AtomicBool>, max_count: usize) -> JoinHandle<Self> {
-        let until = Arc::clone(until);
+    /// Spawns a thread that gets until `stop` is set.
+    pub fn run(mut self, stop: &Arc<AtomicBool>, max_count: usize) -> JoinHandle<Self> {
+        let stop = Arc::clone(stop);
         std::thread::spawn(move || {
-            while !until.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 if self.get(max_count, POLL_INTERVAL).is_none() {
                     crate::wait::pause(POLL_INTERVAL);
                 }

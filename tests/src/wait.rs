@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 /// The interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `what` in the message.
+/// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `description` in the message.
 #[track_caller]
-pub fn until<T>(what: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
+pub fn until<T>(description: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
     loop {
         if let Some(found) = condition() {
             return found;
         }
-        assert!(Instant::now() < deadline, "timed out after {within:?} waiting for: {what}");
+        assert!(Instant::now() < deadline, "timed out after {within:?} waiting for: {description}");
         pause(POLL_INTERVAL);
     }
 }

@@ -34,8 +34,10 @@ fn tests_named_in_exactly_once_page_exist() {
     let document =
         PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../gateway/docs/internals/exactly-once.md");
     let text = std::fs::read_to_string(document).unwrap();
-    let table =
-        text.split("\n## ").find(|chapter| chapter.starts_with("Tests of the rules")).expect("the section exists");
+    let table = text
+        .split("\n## ")
+        .find(|section| section.starts_with("Tests of the rules"))
+        .expect("the section exists");
     let names: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).flat_map(quoted).collect();
     assert!(names.len() > 20, "{names:?}");
     for name in names {

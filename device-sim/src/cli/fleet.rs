@@ -227,8 +227,9 @@ pub(super) async fn run(mut args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
 /// arbitrary point and closes all sockets, but the parent can keep waiting for the same process.
 async fn inject_kill(fleet: &Fleet) -> std::io::Error {
     let options = fleet.options();
-    let at = total_steps(options) / (u64::from(options.faults.kill) + 1) * u64::from(fleet.restarts() + 1);
-    while options.progress.total() < at {
+    let threshold =
+        total_steps(options) / (u64::from(options.faults.kill) + 1) * u64::from(fleet.restarts() + 1);
+    while options.progress.total() < threshold {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     stderr::flush();
@@ -285,15 +286,15 @@ fn options(args: FleetArgs) -> FleetOptions {
 /// Shows a progress bar until the returned sender is dropped. The bar has its own thread, because writing to
 /// a terminal can block.
 fn show_progress(options: &FleetOptions) -> (mpsc::Sender<()>, tokio::task::JoinHandle<()>) {
-    let (progress, all) = (Arc::clone(&options.progress), total_steps(options));
-    let (running, ended) = mpsc::channel();
+    let (progress, total) = (Arc::clone(&options.progress), total_steps(options));
+    let (running, stopped) = mpsc::channel();
     let progress_bar = tokio::task::spawn_blocking(move || {
-        let bar = ProgressBar::new(all);
+        let bar = ProgressBar::new(total);
         if let Ok(style) = ProgressStyle::with_template("{elapsed} [{bar:20}] {percent:>3} % {wide_msg}") {
             bar.set_style(style);
         }
-        while ended.recv_timeout(PROGRESS_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
-            bar.set_position(progress.total().min(all));
+        while stopped.recv_timeout(PROGRESS_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+            bar.set_position(progress.total().min(total));
             bar.set_message(describe(&progress));
         }
         bar.finish_and_clear();

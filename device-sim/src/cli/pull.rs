@@ -76,23 +76,23 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let (finish, finished) = oneshot::channel();
     let reconnects = tokio::spawn(report_reconnects(device.watch(), finished));
     let mut printed = 0;
-    let mut until = Instant::now() + args.device.wait;
+    let mut deadline = Instant::now() + args.device.wait;
     while args.max.is_none_or(|max| printed < max) {
-        let wait = until.saturating_duration_since(Instant::now());
+        let wait = deadline.saturating_duration_since(Instant::now());
         let next = if args.device.wait.is_zero() {
             next_until_drained(&mut device, args.device.gateway_timeout()).await?
         } else {
             device.next(wait).await?
         };
         let Some(first) = next else { break };
-        let left = args.max.map_or(u64::MAX, |max| max - printed);
+        let remaining = args.max.map_or(u64::MAX, |max| max - printed);
         let mut batch = vec![first];
-        while batch.len() < BATCH && (batch.len() as u64) < left {
+        while batch.len() < BATCH && (batch.len() as u64) < remaining {
             let Some(received) = device.try_next() else { break };
             batch.push(received);
         }
         printed += print_batch(&args, disposition, &device, batch).await?;
-        until = Instant::now() + args.device.wait;
+        deadline = Instant::now() + args.device.wait;
     }
     let _ = finish.send(());
     reconnects.await?;
@@ -100,8 +100,8 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     close_device(device, disposition, disposition != Disposition::Stored && args.queue.is_some(), printed)
         .await?;
     let has_enough = args.max.is_some_and(|max| printed >= max);
-    if let Some(why) = status.trouble.filter(|_| !status.ready && !has_enough) {
-        anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {why}");
+    if let Some(cause) = status.trouble.filter(|_| !status.ready && !has_enough) {
+        anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {cause}");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -127,8 +127,8 @@ async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: on
     let (mut was_ready, mut sessions) = (false, 0);
     loop {
         let now = status.borrow_and_update().clone();
-        if let Some(why) = now.trouble.filter(|_| was_ready && !now.ready && now.error.is_none()) {
-            note!("device-sim: lost the connection to the gateway, reconnecting: {why}");
+        if let Some(cause) = now.trouble.filter(|_| was_ready && !now.ready && now.error.is_none()) {
+            note!("device-sim: lost the connection to the gateway, reconnecting: {cause}");
         }
         if now.sessions > sessions.max(1) {
             note!("device-sim: reconnected to the gateway");
@@ -207,12 +207,12 @@ async fn close_device(
     };
     let is_settled = device.close(wait).await? || wait == SHORT_SETTLE_TIMEOUT;
     if status.sessions == 0 {
-        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
-        anyhow::bail!("cannot reach the gateway: {why}");
+        let cause = status.trouble.unwrap_or_else(|| "no response".to_owned());
+        anyhow::bail!("cannot reach the gateway: {cause}");
     }
     if !is_settled {
-        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
-        anyhow::bail!("{printed} messages were printed, but not all were confirmed to the gateway: {why}");
+        let cause = status.trouble.unwrap_or_else(|| "no response".to_owned());
+        anyhow::bail!("{printed} messages were printed, but not all were confirmed to the gateway: {cause}");
     }
     Ok(())
 }

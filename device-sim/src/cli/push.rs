@@ -57,9 +57,11 @@ struct PutCounts {
 pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let options = DeviceOptions { intake: Intake::Off, ..args.device.options()? };
     let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
-    let older = device.status().open_puts;
-    if older > 0 {
-        note!("device-sim: {older} messages from an earlier run are in the outbox and will be sent first");
+    let earlier_puts = device.status().open_puts;
+    if earlier_puts > 0 {
+        note!(
+            "device-sim: {earlier_puts} messages from an earlier run are in the outbox and will be sent first"
+        );
     }
     let mut counts = PutCounts::default();
     let mut input = user_input::stdin_lines(LINE)?;
@@ -71,10 +73,10 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
             counts.put += 1;
         }
         if device.status().open_puts >= UNCONFIRMED_MAX {
-            let waited = device
+            let has_drained = device
                 .until(args.device.gateway_timeout(), |status| status.open_puts < UNCONFIRMED_MAX / 2)
                 .await?;
-            if !waited {
+            if !has_drained {
                 note!("device-sim: stopped reading after {lines} lines because the outbox is not draining");
                 break;
             }
@@ -93,12 +95,12 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
         counts.unconfirmed
     )?;
     if counts.unconfirmed > 0 {
-        let why = status.trouble.unwrap_or_else(|| "no response".to_owned());
-        let what = match args.device.state {
+        let cause = status.trouble.unwrap_or_else(|| "no response".to_owned());
+        let consequence = match args.device.state {
             Some(_) => "they remain in the outbox and will be sent by the next run",
             None => "they are lost because --state was not given",
         };
-        anyhow::bail!("{} messages are not confirmed, {what}: {why}", counts.unconfirmed);
+        anyhow::bail!("{} messages are not confirmed, {consequence}: {cause}", counts.unconfirmed);
     }
     Ok(if counts.refused > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -44,8 +44,8 @@ impl Application {
 
     /// Records puts that reached the store, but whose call was interrupted by a crash.
     pub(super) fn recover(&mut self, content: &Content) -> anyhow::Result<()> {
-        let before = self.shared.run_state().device(self.number).wiped_after.unwrap_or(0);
-        self.record_puts(before + content.state.next_sequence.0 - 1)
+        let puts_before_wipe = self.shared.run_state().device(self.number).wiped_after.unwrap_or(0);
+        self.record_puts(puts_before_wipe + content.state.next_sequence.0 - 1)
     }
 
     /// Consumes messages, and replies to those that are requests.
@@ -76,9 +76,9 @@ impl Application {
     pub(super) fn lose_store(&mut self, content: &Content) -> anyhow::Result<()> {
         self.recover(content)?;
         let mut unused = Vec::new();
-        for kept in content.unused() {
-            let message = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone())?;
-            unused.push(Received { uid: kept.uid, deliveries: kept.deliveries, again: true, message });
+        for stored in content.unused() {
+            let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone())?;
+            unused.push(Received { uid: stored.uid, deliveries: stored.deliveries, again: true, message });
         }
         let (replies, puts) = self.record_received(&unused)?;
         let ids = self.ids.take().unwrap_or_default();
@@ -101,7 +101,7 @@ impl Application {
     fn record_received(&mut self, messages: &[Received]) -> anyhow::Result<(Vec<NewPut>, u64)> {
         let shared = Arc::clone(&self.shared);
         let mut unmarked = shared.run_state().device(self.number).unmarked.clone();
-        let (mut got, mut replies, mut put) = (Vec::new(), Vec::new(), self.put);
+        let (mut observations, mut replies, mut put) = (Vec::new(), Vec::new(), self.put);
         for received @ Received { uid, again, message, .. } in messages {
             // An unknown queue name maps to 0, which matches no message.
             let queue = shared.options.queue_number(message.queue).unwrap_or(0);
@@ -111,7 +111,7 @@ impl Application {
                     .not_before(since_us)
             };
             let observation = observe(&message.payload);
-            if let Observation::Message(id @ (stream, sequence), made_us) = observation {
+            if let Observation::Message(id @ (stream, sequence), created_us) = observation {
                 if let Some(ids) = &mut self.ids {
                     ids.insert(*uid, id);
                 }
@@ -120,7 +120,7 @@ impl Application {
                     u64::from(sequence - 1) * u64::from(shared.options.queues) + u64::from(stream.queue - 1);
                 if message.descriptor.msg_type == MsgType::REQUEST && index >= put {
                     // The reply carries the request's timestamp, so that its latency is the round-trip time.
-                    replies.extend(received.reply(shared.payload(self.put_id(index), made_us)));
+                    replies.extend(received.reply(shared.payload(self.put_id(index), created_us)));
                     put = index + 1;
                 }
                 // The device crashed after the message was recorded, but before the store marked it as used.
@@ -132,14 +132,14 @@ impl Application {
             }
             match &mut self.injector {
                 Some(injector) => {
-                    got.extend(
+                    observations.extend(
                         injector.inject(message.payload.clone()).iter().map(|payload| observe(payload)),
                     );
                 }
-                None => got.push(observation),
+                None => observations.push(observation),
             }
         }
-        shared.record(Event::Took { device: self.number, got, at_us: shared.elapsed_us() })?;
+        shared.record(Event::Took { device: self.number, got: observations, at_us: shared.elapsed_us() })?;
         Ok((replies, put))
     }
 

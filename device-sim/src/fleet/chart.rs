@@ -106,8 +106,8 @@ impl Report {
             .draw()?;
         for Line { style, points } in lines {
             chart.draw_series([PathElement::new(points.clone(), *style)])?;
-            if let [alone] = points[..] {
-                chart.draw_series([Circle::new(alone, 3, style.filled())])?;
+            if let [point] = points[..] {
+                chart.draw_series([Circle::new(point, 3, style.filled())])?;
             }
         }
         Ok(())

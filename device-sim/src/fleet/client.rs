@@ -48,11 +48,11 @@ impl Client {
             return Ok(Self::Native(Device::open_on_as(id, options, store, tls)));
         }
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
-        for kept in store.content().unused() {
-            let message = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone())?;
+        for stored in store.content().unused() {
+            let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone())?;
             inbox_sender.send(Received {
-                uid: kept.uid,
-                deliveries: kept.deliveries,
+                uid: stored.uid,
+                deliveries: stored.deliveries,
                 again: true,
                 message,
             })?;
@@ -170,7 +170,7 @@ impl Endpoint {
     ) -> DeviceError {
         let mut pause = self.options.pause_first;
         loop {
-            let began = time::Instant::now();
+            let started = time::Instant::now();
             let node = self.node.load(Ordering::Relaxed);
             let Err(error) = connection().await;
             // An HTTP device's other connection may already have advanced the index.
@@ -185,7 +185,7 @@ impl Endpoint {
             };
             add(&self.options.counts.breaks, 1);
             self.status.send_modify(|status| status.trouble = Some(format!("{error:#}")));
-            if began.elapsed() > self.options.pause_max {
+            if started.elapsed() > self.options.pause_max {
                 pause = self.options.pause_first;
             }
             time::sleep(pause).await;

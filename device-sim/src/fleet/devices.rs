@@ -71,8 +71,8 @@ async fn join(
     done: &AtomicU64,
 ) -> anyhow::Result<Vec<SimulatedDevice>> {
     let mut finished = Vec::new();
-    while let Some(ended) = tasks.join_next().await {
-        finished.push(ended.context("a device's task failed")??);
+    while let Some(result) = tasks.join_next().await {
+        finished.push(result.context("a device's task failed")??);
         done.fetch_add(1, Ordering::Relaxed);
     }
     Ok(finished)
@@ -181,10 +181,10 @@ impl SimulatedDevice {
     async fn run_until_power_off(&mut self, phase: Phase) -> anyhow::Result<StopReason> {
         let mut store = self.disk.open()?;
         self.application.recover(store.content())?;
-        let so_far = self.application.received_count() + self.application.put;
+        let processed = self.application.received_count() + self.application.put;
         store.fails_after =
-            self.wipe_at.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(so_far));
-        let kept = store.content().unused().len();
+            self.wipe_at.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(processed));
+        let stored_count = store.content().unused().len();
         self.connecting_since = Instant::now();
         let mut device = Client::open(
             self.protocol,
@@ -194,7 +194,7 @@ impl SimulatedDevice {
             self.connector.clone(),
             self.shared.protocols.timeout,
         )?;
-        let stop_reason = self.exchange_messages(&mut device, kept, phase).await;
+        let stop_reason = self.exchange_messages(&mut device, stored_count, phase).await;
         device.crash().await;
         self.set_connected(false);
         match stop_reason {
@@ -210,13 +210,13 @@ impl SimulatedDevice {
     async fn exchange_messages(
         &mut self,
         device: &mut Client,
-        kept: usize,
+        stored_count: usize,
         phase: Phase,
     ) -> anyhow::Result<StopReason> {
         // Consume all messages left in the store as one batch, because the run's state clears its list of
         // excusable repeats all at once.
         let mut messages = Vec::new();
-        while messages.len() < kept {
+        while messages.len() < stored_count {
             messages.push(device.next().await?);
         }
         self.application.consume(device, messages).await?;
@@ -228,7 +228,7 @@ impl SimulatedDevice {
             Pattern::Duty { on, off } if phase == Phase::Transfer => (Some(on), off),
             _ => (None, Duration::ZERO),
         };
-        let at_once = if matches!(options.arrivals, Pattern::Steady(_)) { 1 } else { PUT_BATCH };
+        let batch_size = if matches!(options.arrivals, Pattern::Steady(_)) { 1 } else { PUT_BATCH };
         let mut watch = device.watch();
         let (mut crash_at, mut off_at) = (None, None);
         loop {
@@ -241,7 +241,7 @@ impl SimulatedDevice {
                 shared.record_error(format!("device {}: {last_error}", self.name));
             }
             let to_put = options.messages_per_device(Way::Up).saturating_sub(self.application.put);
-            let to_put = if options.request_reply { 0 } else { to_put.min(at_once) };
+            let to_put = if options.request_reply { 0 } else { to_put.min(batch_size) };
             let has_all = match phase {
                 Phase::Transfer => {
                     to_put == 0 && self.application.received_count() >= options.messages_per_device(Way::Down)
@@ -262,7 +262,7 @@ impl SimulatedDevice {
                 return Ok(StopReason::Done);
             }
             let put_at = self.put_at;
-            let moved = tokio::select! {
+            let transferred = tokio::select! {
                 biased;
                 () = sleep_until(crash_at) => return Ok(StopReason::Crash),
                 () = sleep_until(off_at) => return Ok(StopReason::Offline(off)),
@@ -280,7 +280,7 @@ impl SimulatedDevice {
                 _ = watch.changed() => 0,
                 () = time::sleep(IDLE_TIMEOUT), if is_scarce && status.ready && status.settled => return Ok(StopReason::Offline(off)),
             };
-            if crash_at.is_none() && (0..moved).any(|_| self.random.random_bool(options.faults.crash)) {
+            if crash_at.is_none() && (0..transferred).any(|_| self.random.random_bool(options.faults.crash)) {
                 crash_at = Some(
                     Instant::now() + Duration::from_micros(self.random.random_range(0..CRASH_WITHIN_US)),
                 );

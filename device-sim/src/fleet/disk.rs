@@ -72,12 +72,12 @@ impl Disk {
         Ok(())
     }
 
-    fn replace(&self, all: &[u8]) -> Result<(), StateError> {
+    fn replace(&self, contents: &[u8]) -> Result<(), StateError> {
         match self {
-            Self::Memory(bytes) => *lock(bytes) = all.to_vec(),
+            Self::Memory(bytes) => *lock(bytes) = contents.to_vec(),
             Self::File(path) => {
                 let new = path.with_extension("new");
-                fs::write(&new, all)
+                fs::write(&new, contents)
                     .and_then(|()| fs::rename(&new, path))
                     .map_err(io_error("write", path))?;
             }
@@ -100,16 +100,17 @@ impl DeviceStore for Store {
         self.length += group.len();
         entries.iter().for_each(|entry| self.content.apply(entry));
         if self.length > 4 * self.compacted + SLACK_BYTES {
-            let all = encoded(&self.content.snapshot());
-            self.disk.replace(&all)?;
-            (self.length, self.compacted) = (all.len(), all.len());
+            let contents = encoded(&self.content.snapshot());
+            self.disk.replace(&contents)?;
+            (self.length, self.compacted) = (contents.len(), contents.len());
         }
-        if let Some(left) = &mut self.fails_after {
-            let counts = |entry: &&Entry| {
+        if let Some(remaining) = &mut self.fails_after {
+            let is_counted = |entry: &&Entry| {
                 matches!(entry, Entry::Record(DeviceRecord::Noted { .. } | DeviceRecord::PutDecided { .. }))
             };
-            *left =
-                left.checked_sub(entries.iter().filter(counts).count() as u64).ok_or(StateError::Failed)?;
+            *remaining = remaining
+                .checked_sub(entries.iter().filter(is_counted).count() as u64)
+                .ok_or(StateError::Failed)?;
         }
         yield_now().await;
         Ok(())

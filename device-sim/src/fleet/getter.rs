@@ -63,20 +63,22 @@ async fn attempt(shared: &Shared, worker: u32, session: &mut MqSession) -> Resul
             }
         },
     };
-    let mut got = Vec::new();
-    while got.len() < options.unit_messages as usize {
-        match get_next(shared, worker, session, handle, got.is_empty()).await? {
-            Ok(Some(payload)) => got.push(Observation::classify(shared.run, &payload, Way::Up, None, None)),
+    let mut received = Vec::new();
+    while received.len() < options.unit_messages as usize {
+        match get_next(shared, worker, session, handle, received.is_empty()).await? {
+            Ok(Some(payload)) => {
+                received.push(Observation::classify(shared.run, &payload, Way::Up, None, None))
+            }
             Ok(None) => break,
             Err(error) => {
                 return Err(session.classify_error(format!("cannot get from {}", options.reply_queue), error));
             }
         }
     }
-    let count = got.len();
+    let count = received.len();
     match count {
         0 => session.back_out().await?,
-        _ => session.commit(UnitOfWork { got, ..UnitOfWork::default() }).await?,
+        _ => session.commit(UnitOfWork { got: received, ..UnitOfWork::default() }).await?,
     }
     // If the wait timed out, release all capacity. The permits still held belong to puts that are delayed or
     // were lost with a device's store.
@@ -107,5 +109,8 @@ async fn get_next(
     };
     let buffer_length = (shared.options.size + LABEL_BYTES_MAX) as u32;
     let OpenConnection { connection, .. } = session.open()?;
-    Ok(connection.get(handle, md, gmo, buffer_length).await.map(|got| got.map(|got| got.data)))
+    Ok(connection
+        .get(handle, md, gmo, buffer_length)
+        .await
+        .map(|received| received.map(|received| received.data)))
 }

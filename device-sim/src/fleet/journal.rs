@@ -44,9 +44,9 @@ impl Journal {
             }
             locked => locked.map_err(io::Error::from)?,
         }
-        let found = replay(&file)?;
-        let is_new = found.is_none();
-        let (header, mut state) = found.unwrap_or_else(|| (new.clone(), RunState::new(new.run)));
+        let replayed = replay(&file)?;
+        let is_new = replayed.is_none();
+        let (header, mut state) = replayed.unwrap_or_else(|| (new.clone(), RunState::new(new.run)));
         anyhow::ensure!(
             header.shape == new.shape,
             "it holds an unfinished run with different options, {}; pass those options to resume it, or use another --state",
@@ -80,21 +80,21 @@ impl Journal {
 /// Replays all complete lines, and truncates a final line that was torn by a kill.
 fn replay(file: &File) -> anyhow::Result<Option<(Header, RunState)>> {
     let (mut reader, mut line) = (BufReader::new(file), Vec::new());
-    let (mut found, mut length): (Option<(Header, RunState)>, u64) = (None, 0);
+    let (mut replayed, mut length): (Option<(Header, RunState)>, u64) = (None, 0);
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
         let damaged = || format!("fleet.jsonl is damaged at byte {length}; remove it to start a new run");
-        if let Some((_, state)) = &mut found {
+        if let Some((_, state)) = &mut replayed {
             state.apply(serde_json::from_slice(&line).with_context(damaged)?);
         } else {
             let header: Header = serde_json::from_slice(&line).with_context(damaged)?;
             let state = RunState::new(header.run);
-            found = Some((header, state));
+            replayed = Some((header, state));
         }
         length += line.len() as u64;
         line.clear();
     }
     file.set_len(length)?;
-    Ok(found)
+    Ok(replayed)
 }
 
 #[cfg(test)]

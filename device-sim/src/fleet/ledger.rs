@@ -209,7 +209,7 @@ impl Ledger {
                 Arrival::Astray
             }
             Observation::Message(id @ (stream, sequence), made_us) => {
-                if !self.streams.entry(stream).or_default().arrived(sequence) {
+                if !self.streams.entry(stream).or_default().record_arrival(sequence) {
                     return Arrival::Again;
                 }
                 self.delivered[stream.way as usize] += 1;
@@ -310,7 +310,7 @@ impl StreamRecord {
     }
 
     /// Records an arrival. Returns `true` if it is the message's first.
-    fn arrived(&mut self, sequence: u32) -> bool {
+    fn record_arrival(&mut self, sequence: u32) -> bool {
         let index = sequence as usize - 1;
         if self.arrival_counts.len() <= index {
             self.arrival_counts.resize(index + 1, 0);

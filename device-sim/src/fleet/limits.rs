@@ -12,21 +12,21 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 pub(super) fn fit_open_file_limit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
     options.connections = options.connections.min(options.devices as usize);
     // A proxied connection uses two more sockets in this process, and they may outlive the connection.
-    let each = sockets * (1.0 + 4.0 * options.faults.faulty_link_fraction());
-    let others = RESERVED_DESCRIPTORS + 2 * u64::from(options.mq_connections);
-    let required = (options.connections as f64 * each).ceil() as u64 + others;
+    let per_device = sockets * (1.0 + 4.0 * options.faults.faulty_link_fraction());
+    let reserved = RESERVED_DESCRIPTORS + 2 * u64::from(options.mq_connections);
+    let required = (options.connections as f64 * per_device).ceil() as u64 + reserved;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let before = current?;
-    let raised = maximum.unwrap_or(u64::MAX).min(2 * required).max(before);
-    let now =
-        setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(before, |()| raised);
-    if now < required {
-        options.connections = ((now.saturating_sub(others) as f64 / each) as usize).max(1);
+    let old_limit = current?;
+    let raised = maximum.unwrap_or(u64::MAX).min(2 * required).max(old_limit);
+    let new_limit =
+        setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(old_limit, |()| raised);
+    if new_limit < required {
+        options.connections = ((new_limit.saturating_sub(reserved) as f64 / per_device) as usize).max(1);
         return Some(format!(
-            "only {} devices will connect at a time: the open file limit is {now}, and the whole fleet needs {required}; \
+            "only {} devices will connect at a time: the open file limit is {new_limit}, and the whole fleet needs {required}; \
              raise the hard limit (ulimit -Hn)",
             options.connections
         ));
     }
-    (now > before).then(|| format!("raised the limit of open files from {before} to {now}"))
+    (new_limit > old_limit).then(|| format!("raised the limit of open files from {old_limit} to {new_limit}"))
 }

@@ -127,9 +127,9 @@ mod tests {
     #[test]
     fn patterns_give_expected_delays() {
         let check = |pattern: &str, expected: [u128; 5]| {
-            let mut pace = Pacer::new(pattern.parse().unwrap());
+            let mut pacer = Pacer::new(pattern.parse().unwrap());
             let waits =
-                [0, 0, 1_500, 4_000, 4_000].map(|ms| pace.reserve(Duration::from_millis(ms), 5).as_millis());
+                [0, 0, 1_500, 4_000, 4_000].map(|ms| pacer.reserve(Duration::from_millis(ms), 5).as_millis());
             assert_eq!(waits, expected, "{pattern}");
         };
         check("storm", [0; 5]);

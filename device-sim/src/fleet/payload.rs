@@ -105,17 +105,17 @@ impl Label {
 
     fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
-        let mut words = text.split_ascii_whitespace();
-        let run = u64::from_str_radix(words.next()?, 16).ok()?;
-        let way = match words.next()? {
+        let mut fields = text.split_ascii_whitespace();
+        let run = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let way = match fields.next()? {
             "d" => Way::Down,
             "u" => Way::Up,
             _ => return None,
         };
-        let device = words.next()?.parse().ok()?;
-        let queue = words.next()?.parse().ok()?;
-        let sequence = words.next()?.parse().ok()?;
-        let made_us = words.next()?.parse().ok()?;
+        let device = fields.next()?.parse().ok()?;
+        let queue = fields.next()?.parse().ok()?;
+        let sequence = fields.next()?.parse().ok()?;
+        let made_us = fields.next()?.parse().ok()?;
         Some(Self { run, stream: Stream { way, device, queue }, sequence, made_us })
     }
 }

@@ -37,10 +37,10 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
         let (round, device) = (index / count, devices[(index % count) as usize]);
         (Stream { way: Way::Down, device, queue: (round % queues) as u32 + 1 }, (round / queues) as u32 + 1)
     };
-    let all = count * options.messages_per_device(Way::Down);
-    while session.last_committed * unit < all {
+    let total = count * options.messages_per_device(Way::Down);
+    while session.last_committed * unit < total {
         let first = session.last_committed * unit;
-        let items: Vec<Id> = (first..all.min(first + unit)).map(id).collect();
+        let items: Vec<Id> = (first..total.min(first + unit)).map(id).collect();
         if !options.holds_units {
             pace(&shared, &items).await;
         }
@@ -91,11 +91,10 @@ async fn attempt(
 ) -> Result<Attempt, UnitFailure> {
     session.begin().await?;
     let OpenConnection { connection, .. } = session.open()?;
-    if let Err((to, error)) = put_all(shared, connection, items).await {
+    if let Err((queue_name, error)) = put_all(shared, connection, items).await {
         if error.reason() != Reason::Q_FULL {
-            return Err(
-                session.classify_error(format!("cannot put to {to} at {}", shared.options.via), error)
-            );
+            return Err(session
+                .classify_error(format!("cannot put to {queue_name} at {}", shared.options.via), error));
         }
         // Call MQSTAT to reset the asynchronous put counts.
         if let Err(error) = connection.stat().await {
@@ -122,11 +121,11 @@ async fn put_all(
     items: &[Id],
 ) -> Result<(), (ObjectName, ClientError)> {
     connection.gather_puts(GATHERED_BYTES_MAX);
-    let mut unanswered = None;
+    let mut last_async = None;
     for item in items {
         let (stream, _) = *item;
         let od = address(shared, stream);
-        let to = od.object_name;
+        let queue_name = od.object_name;
         let mut md = Mqmd {
             format: Chars::truncated("MQSTR"),
             ccsid: Ccsid::UTF_8,
@@ -145,11 +144,11 @@ async fn put_all(
             | PutOptions::ASYNC_RESPONSE;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let payload = shared.payload(*item, shared.elapsed_us());
-        if !connection.put1(od, md, pmo, payload).await.map_err(|error| (to, error))?.answered {
-            unanswered = Some(to);
+        if !connection.put1(od, md, pmo, payload).await.map_err(|error| (queue_name, error))?.answered {
+            last_async = Some(queue_name);
         }
     }
-    let Some(last) = unanswered else { return Ok(()) };
+    let Some(last) = last_async else { return Ok(()) };
     match connection.stat().await.map_err(|error| (last, error))? {
         AsyncPuts { failures: 0, .. } => Ok(()),
         AsyncPuts { reason, object, .. } => Err((object.name, ClientError::Call { call: "MQPUT1", reason })),

@@ -116,13 +116,13 @@ pub(super) fn build(shared: &Shared, gave_up: Option<String>) -> Report {
     let down = way(Way::Down, down, "stored", "confirmed", "refused");
     let up = way(Way::Up, up, "put", "taken", "put_refused");
     let (damaged, foreign, astray) = (ledger.damaged(), ledger.foreign(), ledger.astray());
-    let is_whole = gave_up.is_none() && damaged == 0 && foreign == 0 && astray.count == 0;
+    let is_clean = gave_up.is_none() && damaged == 0 && foreign == 0 && astray.count == 0;
     let is_all_put = |way: &WayReport| way.account.sent == way.expected;
-    let is_down_right = match options.self_test {
+    let is_down_valid = match options.self_test {
         true => inject::found_injected_faults(&down.account),
         false => down.account.is_exact(),
     };
-    let is_exact = is_whole && is_down_right && up.account.is_exact() && is_all_put(&down) && is_all_put(&up);
+    let is_exact = is_clean && is_down_valid && up.account.is_exact() && is_all_put(&down) && is_all_put(&up);
     let mut fault_counts = BTreeMap::from(shared.fault_counts().map(|(name, _)| (name, counted(name))));
     fault_counts.extend([("device_stores_lost", state.wipes), ("simulator_restarts", state.restarts.into())]);
     fault_counts.insert("repeats_at_qos_1", ledger.allowed_repeats());
@@ -147,29 +147,29 @@ pub(super) fn build(shared: &Shared, gave_up: Option<String>) -> Report {
 }
 
 fn describe(options: &FleetOptions) -> Value {
-    let mut all = options.resume_key();
-    all["gateway"] = json!(options.gateway);
-    all["mq"] = json!(format!("{}/TCP/{}({})", options.mq.channel, options.mq.host, options.mq.port));
-    all["online"] = json!(options.online);
-    all["connections"] = json!(options.connections);
-    all["arrivals"] = json!(options.arrivals.to_string());
-    all["connect"] = json!(options.connect.to_string());
-    all["connect_after"] = json!(options.devices_after);
-    all["faults"] = json!(options.faults);
-    all
+    let mut description = options.resume_key();
+    description["gateway"] = json!(options.gateway);
+    description["mq"] = json!(format!("{}/TCP/{}({})", options.mq.channel, options.mq.host, options.mq.port));
+    description["online"] = json!(options.online);
+    description["connections"] = json!(options.connections);
+    description["arrivals"] = json!(options.arrivals.to_string());
+    description["connect"] = json!(options.connect.to_string());
+    description["connect_after"] = json!(options.devices_after);
+    description["faults"] = json!(options.faults);
+    description
 }
 
 pub(super) fn latency(times: &Histogram<u64>) -> Latency {
     if times.is_empty() {
         return Latency::default();
     }
-    let at = |quantile| times.value_at_quantile(quantile) as f64 / 1_000.0;
+    let quantile_ms = |quantile| times.value_at_quantile(quantile) as f64 / 1_000.0;
     Latency {
         count: times.len(),
-        p50_ms: at(0.5),
-        p90_ms: at(0.9),
-        p99_ms: at(0.99),
-        p999_ms: at(0.999),
+        p50_ms: quantile_ms(0.5),
+        p90_ms: quantile_ms(0.9),
+        p99_ms: quantile_ms(0.99),
+        p999_ms: quantile_ms(0.999),
         max_ms: times.max() as f64 / 1_000.0,
     }
 }
@@ -225,17 +225,17 @@ impl fmt::Display for Report {
         writeln!(f, "{table}")?;
         for (_, name, way) in self.directions() {
             let account = &way.account;
-            for (what, found) in [
+            for (label, findings) in [
                 ("lost", &account.lost),
                 ("duplicated", &account.duplicated),
                 ("out of order", &account.reordered),
                 ("phantom", &account.phantom),
             ] {
-                if found.count > 0 {
-                    let shown: Vec<&str> = found.ids.iter().take(10).map(String::as_str).collect();
-                    let more = found.count - shown.len() as u64;
+                if findings.count > 0 {
+                    let ids: Vec<&str> = findings.ids.iter().take(10).map(String::as_str).collect();
+                    let more = findings.count - ids.len() as u64;
                     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-                    writeln!(f, "{name}: {what}: {}{more}", shown.join(", "))?;
+                    writeln!(f, "{name}: {label}: {}{more}", ids.join(", "))?;
                 }
             }
         }
@@ -249,8 +249,8 @@ impl fmt::Display for Report {
                 self.foreign
             )?;
         }
-        let most = self.timeline.iter().map(|sample| sample.connected).max().unwrap_or(0);
-        writeln!(f, "{:.1} s, up to {most} devices seen connected", self.seconds)?;
+        let peak = self.timeline.iter().map(|sample| sample.connected).max().unwrap_or(0);
+        writeln!(f, "{:.1} s, up to {peak} devices seen connected", self.seconds)?;
         let excused = [
             (
                 "messages delivered to a lost store and again to its replacement",
@@ -262,8 +262,8 @@ impl fmt::Display for Report {
         for (name, count) in fault_counts.chain(excused).filter(|(_, count)| *count > 0) {
             writeln!(f, "{count:>8}  {}", name.replace('_', " ").replace("mq", "MQ").replace("qos", "QoS"))?;
         }
-        if let Some(why) = &self.gave_up {
-            writeln!(f, "gave up: {why}")?;
+        if let Some(reason) = &self.gave_up {
+            writeln!(f, "gave up: {reason}")?;
         }
         match (self.exact, self.self_test) {
             (true, false) if self.hardships.get("repeats_at_qos_1").is_some_and(|count| *count > 0) => {

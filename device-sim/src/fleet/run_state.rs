@@ -120,9 +120,9 @@ impl RunState {
 
     pub(super) fn apply(&mut self, event: Event) {
         match event {
-            Event::Took { device, got, at_us } => {
-                self.device(device).unmarked.extend(got.iter().filter_map(Observation::id));
-                self.record_arrivals(got, at_us);
+            Event::Took { device, got: observations, at_us } => {
+                self.device(device).unmarked.extend(observations.iter().filter_map(Observation::id));
+                self.record_arrivals(observations, at_us);
             }
             Event::Used { device } => self.device(device).unmarked = Vec::new(),
             Event::Sent(ids) => self.record_sent(&ids),
@@ -142,9 +142,9 @@ impl RunState {
             Event::Committed { application, at_us } => {
                 let state = self.applications.entry(application).or_default();
                 state.committed += 1;
-                let UnitOfWork { sent, got } = std::mem::take(&mut state.prepared);
+                let UnitOfWork { sent, got: observations } = std::mem::take(&mut state.prepared);
                 self.record_sent(&sent);
-                self.record_arrivals(got, at_us);
+                self.record_arrivals(observations, at_us);
             }
             Event::Sampled { sample, counters } => {
                 self.timeline.push(sample);
@@ -158,9 +158,10 @@ impl RunState {
     pub(super) fn sample(&self, seconds: f64, connected: u64) -> Sample {
         let [down, up] = [Way::Down, Way::Up].map(|way| {
             let recent = &self.recent[way as usize];
-            let at = |quantile| (!recent.is_empty()).then(|| recent.value_at_quantile(quantile) as f64 / 1e3);
+            let quantile_ms =
+                |quantile| (!recent.is_empty()).then(|| recent.value_at_quantile(quantile) as f64 / 1e3);
             let (stored, delivered) = (self.ledger.awaited(way), self.ledger.delivered(way));
-            WaySample { stored, delivered, p50_ms: at(0.5), p99_ms: at(0.99) }
+            WaySample { stored, delivered, p50_ms: quantile_ms(0.5), p99_ms: quantile_ms(0.99) }
         });
         Sample { seconds, connected, down, up }
     }
@@ -169,14 +170,14 @@ impl RunState {
         ids.iter().for_each(|(stream, sequence)| self.ledger.sent(*stream, *sequence));
     }
 
-    fn record_arrivals(&mut self, got: Vec<Observation>, at_us: u64) {
-        for observation in got {
+    fn record_arrivals(&mut self, observations: Vec<Observation>, at_us: u64) {
+        for observation in observations {
             if let (Some((stream, _)), Arrival::First { made_us }) =
                 (observation.id(), self.ledger.record(observation))
             {
-                let took = at_us.saturating_sub(made_us).max(1);
-                self.latency[stream.way as usize].saturating_record(took);
-                self.recent[stream.way as usize].saturating_record(took);
+                let latency_us = at_us.saturating_sub(made_us).max(1);
+                self.latency[stream.way as usize].saturating_record(latency_us);
+                self.recent[stream.way as usize].saturating_record(latency_us);
             }
         }
     }

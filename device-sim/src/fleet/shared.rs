@@ -103,12 +103,12 @@ impl Shared {
         protocols: FleetProtocols,
     ) -> anyhow::Result<Self> {
         let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
-        let (seed, begun_us) = (options.seed, wall_us());
+        let (seed, start_us) = (options.seed, wall_us());
         // Include the start time, so that runs with the same seed have different ids.
         let new = Header {
-            run: begun_us << 16 ^ seed,
+            run: start_us << 16 ^ seed,
             seed,
-            begun_us,
+            begun_us: start_us,
             shape: protocols.describe(options.resume_key()),
         };
         let (mut state, header, journal) = match &options.state {

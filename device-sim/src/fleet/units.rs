@@ -74,7 +74,7 @@ pub(super) struct MqSession {
     /// The number of the last unit known to be committed.
     pub(super) last_committed: u64,
     open: Option<OpenConnection>,
-    begun: Instant,
+    started: Instant,
     connected_once: bool,
     /// The index of the queue manager address to try next.
     node: usize,
@@ -102,17 +102,17 @@ impl MqSession {
         let recorded = shared.run_state().applications.get(&application).cloned().unwrap_or_default();
         // Use a fresh range of generations, because an earlier process may have been killed after putting a
         // state message but before recording it.
-        let unused = shared.run_state().restarts << 16;
+        let fresh_generation = shared.run_state().restarts << 16;
         let mut session = Self {
             shared,
             application,
             queue,
             owner,
-            generation: recorded.generation.unwrap_or(unused),
+            generation: recorded.generation.unwrap_or(fresh_generation),
             has_state: recorded.generation.is_some(),
             last_committed: recorded.committed,
             open: None,
-            begun: Instant::now(),
+            started: Instant::now(),
             connected_once: false,
             node: 0,
         };
@@ -132,7 +132,7 @@ impl MqSession {
                     self.generation += 1;
                     self.connect().await?;
                 }
-                Err(failed) => return Err(failed),
+                Err(failure) => return Err(failure),
             }
         }
         match self.take_state().await? {
@@ -212,13 +212,13 @@ impl MqSession {
 
     /// Classifies the error of a failed call. A temporary error drops the connection and leaves the unit in
     /// doubt.
-    pub(super) fn classify_error(&mut self, doing: impl Into<String>, error: ClientError) -> UnitFailure {
+    pub(super) fn classify_error(&mut self, operation: impl Into<String>, error: ClientError) -> UnitFailure {
         let can_retry = error.is_broken() || is_temporary(error.reason());
         if can_retry {
             tracing::debug!(%error, "unit of work in doubt");
             self.drop_connection()
         } else {
-            UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq { doing: doing.into(), source: error }))
+            UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq { doing: operation.into(), source: error }))
         }
     }
 
@@ -271,8 +271,11 @@ impl MqSession {
                         && !is_temporary(source.reason())
                         && self.first_connect_timed_out() =>
                 {
-                    let doing = "cannot connect to MQ".to_owned();
-                    return Err(UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq { doing, source })));
+                    let operation = "cannot connect to MQ".to_owned();
+                    return Err(UnitFailure::Fatal(anyhow::Error::new(UnitsError::Mq {
+                        doing: operation,
+                        source,
+                    })));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "not connected");
@@ -286,7 +289,7 @@ impl MqSession {
     /// Returns whether the time for the first connection has passed, after which a failure is treated as a
     /// configuration error.
     fn first_connect_timed_out(&self) -> bool {
-        self.begun.elapsed() >= FIRST_CONNECT_TIMEOUT
+        self.started.elapsed() >= FIRST_CONNECT_TIMEOUT
     }
 
     async fn try_connect(&mut self) -> Result<OpenConnection, ClientError> {
@@ -309,15 +312,15 @@ impl MqSession {
     /// because it may be unresponsive.
     async fn connect_to_next(&mut self) -> Result<Connection, ClientError> {
         let Shared { options, protocols, tls, .. } = &*self.shared;
-        let mut to = options.mq.clone();
+        let mut target = options.mq.clone();
         if let Some(other) = protocols.other_mq.get(self.node.wrapping_sub(1)) {
-            (to.channel, to.host, to.port) = (other.channel, other.host.clone(), other.port);
+            (target.channel, target.host, target.port) = (other.channel, other.host.clone(), other.port);
         }
         if let Some(timeout) = protocols.timeout {
-            (to.connect_timeout, to.reply_timeout) = (timeout, timeout);
+            (target.connect_timeout, target.reply_timeout) = (timeout, timeout);
         }
         self.node = (self.node + 1) % (protocols.other_mq.len() + 1);
-        Connection::connect_with(&to, tls.mq.as_ref()).await
+        Connection::connect_with(&target, tls.mq.as_ref()).await
     }
 
     fn state_id(&self) -> CorrelId {

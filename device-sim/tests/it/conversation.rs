@@ -41,13 +41,13 @@ fn new_put(text: &str) -> NewPut {
 const REQUESTS: [&str; 3] = ["one", "two", "three"];
 const REPLIES: [&str; 3] = ["re: one", "re: two", "re: three"];
 
-/// Receives messages and replies to them, until `requests` contains `until` messages.
+/// Receives messages and replies to them, until `requests` contains `count` messages.
 async fn reply_to_requests(
     device: &mut Device,
     requests: &mut Vec<String>,
-    until: usize,
+    count: usize,
 ) -> Result<(), DeviceError> {
-    while requests.len() < until {
+    while requests.len() < count {
         let received = device.next(TIMEOUT).await?.expect("a message arrives before the timeout");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         device.answer(&[received.uid], vec![new_put(&format!("re: {text}"))]).await?;
@@ -83,9 +83,9 @@ async fn requests_and_replies_arrive_once() {
 async fn disconnect_once(cut: Cut) -> bool {
     let gateway = gateway().await;
     let proxy = Proxy::start(gateway.address.to_string(), move |_| cut).await.unwrap();
-    let (cutting, straight) = (proxy.address().to_string(), gateway.address.to_string());
+    let (proxied, direct) = (proxy.address().to_string(), gateway.address.to_string());
     let route = Route::Each(Arc::new(
-        move |connection| if connection == 0 { cutting.clone() } else { straight.clone() },
+        move |connection| if connection == 0 { proxied.clone() } else { direct.clone() },
     ));
     let mut device = Device::open(DeviceOptions { route, ..options("") }).await.unwrap();
     let mut requests = Vec::new();
@@ -104,12 +104,12 @@ async fn disconnect_once(cut: Cut) -> bool {
 async fn disconnect_at_every_byte(cut: fn(u64) -> Cut) {
     let mut at = 0;
     loop {
-        let mut some = JoinSet::new();
+        let mut cases = JoinSet::new();
         for _ in 0..32 {
-            some.spawn(disconnect_once(cut(at)));
+            cases.spawn(disconnect_once(cut(at)));
             at += 1;
         }
-        let were_cut = some.join_all().await;
+        let were_cut = cases.join_all().await;
         if !were_cut.contains(&true) {
             break;
         }
@@ -137,7 +137,7 @@ async fn survives_disconnect_before_every_response() {
 struct HangingStore {
     store: MemoryStore,
     /// The number of writes that still succeed.
-    left: usize,
+    writes_left: usize,
     is_synced: bool,
     stopped: mpsc::UnboundedSender<()>,
 }
@@ -148,8 +148,8 @@ impl DeviceStore for HangingStore {
     }
 
     async fn write(&mut self, entries: Vec<Entry>) -> Result<(), StateError> {
-        if self.left > 0 {
-            self.left -= 1;
+        if self.writes_left > 0 {
+            self.writes_left -= 1;
             return self.store.write(entries).await;
         }
         if self.is_synced {
@@ -165,7 +165,7 @@ impl DeviceStore for HangingStore {
 struct AppState {
     texts: Vec<String>,
     /// The last message, until its reply is known to be stored.
-    open: Option<Uid>,
+    pending: Option<Uid>,
 }
 
 impl AppState {
@@ -174,17 +174,17 @@ impl AppState {
             let received = device.next(TIMEOUT).await.unwrap().expect("a message arrives before the timeout");
             let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
             self.texts.push(text.clone());
-            self.open = Some(received.uid);
+            self.pending = Some(received.uid);
             device.answer(&[received.uid], vec![new_put(&format!("re: {text}"))]).await.unwrap();
-            self.open = None;
+            self.pending = None;
         }
         assert!(device.settle(TIMEOUT).await.unwrap());
     }
 
     /// After a crash, forgets the last message if the device's store shows that it got no reply.
     fn recover(&mut self, disk: &MemoryDisk) {
-        if let Some(uid) = self.open.take()
-            && disk.content().unused().any(|kept| kept.uid == uid)
+        if let Some(uid) = self.pending.take()
+            && disk.content().unused().any(|stored| stored.uid == uid)
         {
             self.texts.pop();
         }
@@ -198,7 +198,7 @@ async fn crash_at(write: usize, is_synced: bool) -> bool {
     let disk = MemoryDisk::default();
     let options = options(gateway.address.to_string());
     let (stopped, mut stops) = mpsc::unbounded_channel();
-    let store = HangingStore { store: disk.open(), left: write, is_synced, stopped };
+    let store = HangingStore { store: disk.open(), writes_left: write, is_synced, stopped };
     let mut device = Device::open_on(options.clone(), store);
     let mut requests = AppState::default();
     let is_crash = tokio::select! {
@@ -230,8 +230,8 @@ async fn crash_at_any_write_delivers_once() {
 async fn file_store_redelivers_unused_messages() {
     let gateway = gateway().await;
     let directory = tempfile::tempdir().unwrap();
-    let place = StateLocation::Directory(directory.path().to_owned());
-    let options = DeviceOptions { place, ..options(gateway.address.to_string()) };
+    let location = StateLocation::Directory(directory.path().to_owned());
+    let options = DeviceOptions { place: location, ..options(gateway.address.to_string()) };
     let mut device = Device::open(options.clone()).await.unwrap();
     let first = device.next(TIMEOUT).await.unwrap().unwrap();
     assert!(!first.again);

@@ -120,36 +120,36 @@ fn now() -> Now {
 
 impl Core {
     /// Runs one turn. Its writes are durable when it ends, so all of its output can be sent immediately.
-    fn turn(&mut self, act: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
-        self.boxed_turn(Box::new(act));
+    fn turn(&mut self, body: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
+        self.boxed_turn(Box::new(body));
     }
 
-    fn boxed_turn(&mut self, act: TurnFn<'_>) {
+    fn boxed_turn(&mut self, body: TurnFn<'_>) {
         let mut out = Vec::new();
         let mut batch = self.store.begin();
-        act(&mut self.area, &mut batch, &mut out, &mut self.accepted_puts);
+        body(&mut self.area, &mut batch, &mut out, &mut self.accepted_puts);
         self.store.submit(batch);
         for effect in out {
             match effect {
                 AreaEffect::Frame { conn, request, frame, .. } => {
                     self.send(conn, Outgoing::Frame(request, frame))
                 }
-                AreaEffect::Message { conn, request, head, id, place, .. } => {
-                    let record = self.store.body(id, place).read().unwrap();
+                AreaEffect::Message { conn, request, head, id, place: location, .. } => {
+                    let record = self.store.body(id, location).read().unwrap();
                     self.send(conn, Outgoing::Message(request, head, record.envelope, record.body));
                 }
                 AreaEffect::Close { conn, .. } => self.send(conn, Outgoing::Close),
                 // No message in these tests requests a report.
                 AreaEffect::Owes { id, .. } => unreachable!("{id} has a pending report"),
-                AreaEffect::DeadLetter { device, uid, place, .. } => {
-                    let record = self.store.body(uid.id, place).read().unwrap();
-                    let mut dead = false;
+                AreaEffect::DeadLetter { device, uid, place: location, .. } => {
+                    let record = self.store.body(uid.id, location).read().unwrap();
+                    let mut is_dead_letter = false;
                     self.boxed_turn(Box::new(|area, batch, out, _| {
                         let mut commit = Commit::default();
-                        dead = area.finish_reject(&device, uid, &mut commit, batch, out);
+                        is_dead_letter = area.finish_reject(&device, uid, &mut commit, batch, out);
                         batch.commit(commit);
                     }));
-                    if dead {
+                    if is_dead_letter {
                         self.dead_letters.push(record.body);
                     }
                 }
@@ -164,7 +164,7 @@ impl Core {
     }
 
     fn request(&mut self, conn: ConnId, request: RequestId, frame: Frame) {
-        self.turn(|area, batch, out, taken| match frame {
+        self.turn(|area, batch, out, accepted_puts| match frame {
             Frame::Hello(hello) => area.hello(conn, request, &hello, batch, out),
             Frame::Resume { stored, refused } => area.resume(conn, request, &stored, &refused, batch, out),
             Frame::Get { messages, bytes, wait_ms } => {
@@ -179,7 +179,7 @@ impl Core {
                     if area.put_in_unit(conn, put.sequence, &mut commit).is_ok() {
                         batch.commit(commit);
                         area.put_answer(conn, request, put.sequence, PutOutcome::Taken, batch, out);
-                        taken.push(put.payload);
+                        accepted_puts.push(put.payload);
                     }
                 }
             }

@@ -63,13 +63,13 @@ impl WorkerSlot {
         exit_limit: impl Fn(usize) -> Duration,
     ) -> TimeoutCheck {
         let mut state = lock(&self.state);
-        let until = match &*state {
+        let deadline = match &*state {
             WorkerState::Idle | WorkerState::Abandoned => return TimeoutCheck::Idle,
             WorkerState::Starting { since } => *since + start_limit,
             WorkerState::Working { exit, since, .. } => *since + exit_limit(*exit),
         };
-        if now < until {
-            return TimeoutCheck::Deadline(until);
+        if now < deadline {
+            return TimeoutCheck::Deadline(deadline);
         }
         match std::mem::replace(&mut *state, WorkerState::Abandoned) {
             WorkerState::Working { job, exit, .. } => TimeoutCheck::TimedOut { job, exit },
@@ -121,13 +121,13 @@ impl WorkerSlot {
         None
     }
 
-    /// Records that the current message enters the exit at index `at`. Returns `false` if the instance has
+    /// Records that the current message enters the exit at index `index`. Returns `false` if the instance has
     /// been abandoned.
-    fn enter_exit(&self, at: usize, input: Option<ExitMessage>, now: Instant) -> bool {
+    fn enter_exit(&self, index: usize, input: Option<ExitMessage>, now: Instant) -> bool {
         let mut state = lock(&self.state);
         let WorkerState::Working { job, exit, since } = &mut *state else { return false };
         job.keep_input(input);
-        (*exit, *since) = (at, now);
+        (*exit, *since) = (index, now);
         true
     }
 }
@@ -140,24 +140,24 @@ struct StartedExit {
 }
 
 /// Spawns the instance's thread or task. `ready` receives whether any exit is serial, or the startup error.
-/// `ended` is dropped when the instance terminates.
+/// `terminated` is dropped when the instance terminates.
 pub(super) fn spawn(
     pool: &Arc<Pool>,
     slot: Arc<WorkerSlot>,
     ready: oneshot::Sender<Result<bool, ExitError>>,
-    ended: oneshot::Sender<()>,
+    terminated: oneshot::Sender<()>,
 ) -> Result<(), ExitError> {
     let (pool, number) = (Arc::clone(pool), slot.number);
     if pool.mode == ExecutionMode::Tasks {
         tokio::spawn(async move {
-            let _ended = ended;
+            let _ended = terminated;
             serve(&pool, &slot, ready).await;
             pool.on_terminated(&slot);
         });
         return Ok(());
     }
     let body = move || {
-        let _ended = ended;
+        let _ended = terminated;
         // Enable all drivers, because an exit may use timers and sockets.
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(serve(&pool, &slot, ready)),
@@ -203,24 +203,24 @@ async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Resul
 /// created so far.
 async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>) -> Result<bool, ExitError> {
     let mut serial = false;
-    for (place, plan) in pool.exits.iter().enumerate() {
+    for (index, plan) in pool.exits.iter().enumerate() {
         let config = &plan.config;
-        let starting = |error: ExitError| error.during_startup(config.display_name());
+        let startup_error = |error: ExitError| error.during_startup(config.display_name());
         let exit =
-            catch_panic("its constructor", || (plan.constructor)(config)).flatten().map_err(starting)?;
-        serial |= catch_panic("serial", || exit.serial()).map_err(starting)?;
+            catch_panic("its constructor", || (plan.constructor)(config)).flatten().map_err(startup_error)?;
+        serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
         let init = InitContext {
             exit_name: config.display_name().into(),
             exit_data: config.data.as_str().into(),
-            exit_number: place + 1,
+            exit_number: index + 1,
             instance,
             gateway_names: Arc::clone(&pool.gateway_names),
         };
         // The origin is a placeholder until the first message sets it.
         let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
         exits.push(StartedExit { exit, init, context });
-        let StartedExit { exit, init, .. } = &exits[place];
-        guarded("init", config.start_limit, || exit.init(init)).await.map_err(starting)?;
+        let StartedExit { exit, init, .. } = &exits[index];
+        guarded("init", config.start_limit, || exit.init(init)).await.map_err(startup_error)?;
     }
     Ok(serial)
 }
@@ -231,11 +231,11 @@ async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]
         // Register before checking for a job, so that no notification is missed.
         let changed = pool.changed.notified();
         match pool.next_job(slot) {
-            NextAction::Job => {
+            NextAction::RunJob => {
                 let mut outcome = None;
                 while let Some(item) = slot.next(outcome.take()) {
                     match run_exits(pool, slot, exits, item).await {
-                        Some(end) => outcome = Some(end),
+                        Some(result) => outcome = Some(result),
                         None => return,
                     }
                 }
@@ -246,7 +246,7 @@ async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]
                 tokio::task::yield_now().await;
             }
             NextAction::Wait => changed.await,
-            NextAction::End => return,
+            NextAction::Terminate => return,
         }
     }
 }
@@ -260,8 +260,8 @@ async fn run_exits(
 ) -> Option<MessageOutcome> {
     let WorkItem { mut message, number, from_exit, .. } = item;
     let mut now = pool.mode.now();
-    for (place, started) in exits.iter_mut().enumerate().skip(from_exit) {
-        let (config, stats) = (&pool.exits[place].config, &pool.stats[place]);
+    for (index, started) in exits.iter_mut().enumerate().skip(from_exit) {
+        let (config, stats) = (&pool.exits[index].config, &pool.stats[index]);
         if stats.is_suppressed() {
             continue;
         }
@@ -269,7 +269,7 @@ async fn run_exits(
             message.share();
             message.clone()
         });
-        if !slot.enter_exit(place, input.clone(), now) {
+        if !slot.enter_exit(index, input.clone(), now) {
             return None;
         }
         let had_header = message.has_xqh();

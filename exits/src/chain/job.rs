@@ -105,8 +105,9 @@ impl Job {
 
     /// Gives every remaining message the verdict [`Verdict::Stopped`].
     pub(super) fn stop(&mut self, why: &str) {
-        let begun = usize::from(self.current.take().is_some()) + usize::from(self.resumed.take().is_some());
-        self.fill_remaining(begun, &Verdict::Stopped { why: why.to_owned() });
+        let in_progress =
+            usize::from(self.current.take().is_some()) + usize::from(self.resumed.take().is_some());
+        self.fill_remaining(in_progress, &Verdict::Stopped { why: why.to_owned() });
     }
 
     /// Returns whether all messages have a verdict.
@@ -119,8 +120,8 @@ impl Job {
         let _ = self.reply.send(self.verdicts);
     }
 
-    fn fill_remaining(&mut self, begun: usize, verdict: &Verdict) {
-        let count = begun + self.waiting.by_ref().count();
+    fn fill_remaining(&mut self, in_progress: usize, verdict: &Verdict) {
+        let count = in_progress + self.waiting.by_ref().count();
         self.verdicts.extend(std::iter::repeat_n(verdict, count).cloned());
     }
 }

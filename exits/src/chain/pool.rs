@@ -34,7 +34,7 @@ pub(super) struct Pool {
     pub(super) changed: Notify,
     state: Mutex<State>,
     /// The number of messages submitted so far, used to assign message numbers.
-    numbered: AtomicU64,
+    submitted: AtomicU64,
     abandoned_max: usize,
 }
 
@@ -52,15 +52,15 @@ struct State {
 
 struct InstanceHandle {
     slot: Arc<WorkerSlot>,
-    ended: oneshot::Receiver<()>,
+    terminated: oneshot::Receiver<()>,
 }
 
 /// An instance's next action.
 pub(super) enum NextAction {
     /// Run the job assigned to this instance.
-    Job,
+    RunJob,
     Wait,
-    End,
+    Terminate,
 }
 
 /// A handle to the verdicts of a submitted slice.
@@ -83,7 +83,7 @@ impl Pool {
             mode,
             changed: Notify::new(),
             state: Mutex::default(),
-            numbered: AtomicU64::new(0),
+            submitted: AtomicU64::new(0),
             // Allow one abandoned thread per two cores, because a spinning thread occupies a whole core.
             abandoned_max: (cores / 2).max(1),
         }
@@ -133,18 +133,18 @@ impl Pool {
         self: &Arc<Self>,
         state: &mut State,
     ) -> Result<oneshot::Receiver<Result<bool, ExitError>>, ExitError> {
-        let (ready, is_ready) = oneshot::channel();
-        let (ends, ended) = oneshot::channel();
+        let (ready, ready_rx) = oneshot::channel();
+        let (terminated_tx, terminated) = oneshot::channel();
         let slot = Arc::new(WorkerSlot::new(state.next_instance, self.mode));
-        instance::spawn(self, Arc::clone(&slot), ready, ends)?;
+        instance::spawn(self, Arc::clone(&slot), ready, terminated_tx)?;
         state.next_instance += 1;
-        state.instances.push(InstanceHandle { slot, ended });
-        Ok(is_ready)
+        state.instances.push(InstanceHandle { slot, terminated });
+        Ok(ready_rx)
     }
 
     /// Splits a batch into slices and queues them.
     pub(super) fn submit(&self, batch: Vec<ExitMessage>) -> Vec<Slice> {
-        let mut number = self.numbered.fetch_add(batch.len() as u64, Relaxed) + 1;
+        let mut number = self.submitted.fetch_add(batch.len() as u64, Relaxed) + 1;
         let mut state = lock(&self.state);
         let size = batch.len().div_ceil(self.slice_count(batch.len(), state.instances.len()));
         let mut slices = Vec::new();
@@ -159,8 +159,8 @@ impl Pool {
             slices.push(Slice { count, verdicts });
             let mut job = Box::new(Job::new(messages, number, reply));
             number += count as u64;
-            if let Some(why) = state.stop_reason() {
-                job.stop(why);
+            if let Some(reason) = state.stop_reason() {
+                job.stop(reason);
                 job.finish();
             } else {
                 state.jobs.push_back(job);
@@ -199,8 +199,8 @@ impl Pool {
             match tokio::time::timeout(wait, &mut verdicts).await {
                 Ok(Ok(verdicts)) => return verdicts,
                 Ok(Err(_)) => {
-                    let why = SHUTDOWN_REASON.to_owned();
-                    return vec![Verdict::Stopped { why }; count];
+                    let reason = SHUTDOWN_REASON.to_owned();
+                    return vec![Verdict::Stopped { why: reason }; count];
                 }
                 Err(_) => {}
             }
@@ -216,33 +216,33 @@ impl Pool {
     fn check_timeouts(self: &Arc<Self>, now: Instant) -> Instant {
         let mut state = lock(&self.state);
         let mut next_check = now + self.shortest_limit();
-        let mut late = Vec::new();
-        state.instances.retain(|member| {
+        let mut timed_out = Vec::new();
+        state.instances.retain(|handle| {
             let limit = |exit: usize| self.exits[exit].config.time_limit + GRACE;
-            match member.slot.check_timeout(now, self.start_limit(), limit) {
+            match handle.slot.check_timeout(now, self.start_limit(), limit) {
                 TimeoutCheck::Idle => true,
-                TimeoutCheck::Deadline(until) => {
-                    next_check = next_check.min(until);
+                TimeoutCheck::Deadline(deadline) => {
+                    next_check = next_check.min(deadline);
                     true
                 }
-                found => {
-                    late.push(found);
+                check => {
+                    timed_out.push(check);
                     false
                 }
             }
         });
-        for found in late {
-            self.abandon(&mut state, found);
+        for check in timed_out {
+            self.abandon(&mut state, check);
         }
         next_check
     }
 
     /// Handles a timed-out instance. Applies the exit's failure policy to the current message and starts a
     /// replacement, or stops the chain if too many instances are abandoned.
-    fn abandon(self: &Arc<Self>, state: &mut State, found: TimeoutCheck) {
+    fn abandon(self: &Arc<Self>, state: &mut State, check: TimeoutCheck) {
         state.abandoned += 1;
         state.abandoned_now += 1;
-        let job = match found {
+        let job = match check {
             TimeoutCheck::TimedOut { mut job, exit } => {
                 let (config, stats) = (&self.exits[exit].config, &self.stats[exit]);
                 let error = ExitError::Late { call: "receive", limit: config.time_limit };
@@ -262,8 +262,8 @@ impl Pool {
             }
             _ => {
                 let limit = self.start_limit();
-                let late = ExitError::Late { call: "startup of a replacement instance", limit };
-                self.stop(state, &late.to_string());
+                let timed_out = ExitError::Late { call: "startup of a replacement instance", limit };
+                self.stop(state, &timed_out.to_string());
                 None
             }
         };
@@ -276,8 +276,8 @@ impl Pool {
             }
         }
         let Some(mut job) = job else { return };
-        if let Some(why) = state.stop_reason() {
-            job.stop(why);
+        if let Some(reason) = state.stop_reason() {
+            job.stop(reason);
         }
         if job.is_done() {
             job.finish();
@@ -291,15 +291,15 @@ impl Pool {
     pub(super) fn next_job(&self, slot: &WorkerSlot) -> NextAction {
         let mut state = lock(&self.state);
         if state.closed || slot.is_abandoned() {
-            return NextAction::End;
+            return NextAction::Terminate;
         }
         let Some(job) = state.jobs.pop_front() else { return NextAction::Wait };
         match slot.assign(job) {
-            Ok(()) => NextAction::Job,
+            Ok(()) => NextAction::RunJob,
             Err(job) => {
                 state.jobs.push_front(job);
                 self.changed.notify_one();
-                NextAction::End
+                NextAction::Terminate
             }
         }
     }
@@ -307,9 +307,9 @@ impl Pool {
     /// Reports an instance's startup error to the caller that is waiting for it. A replacement instance has
     /// no such caller, so its failure stops the chain.
     pub(super) fn on_start_failed(&self, ready: oneshot::Sender<Result<bool, ExitError>>, error: ExitError) {
-        let why = error.to_string();
+        let reason = error.to_string();
         if ready.send(Err(error)).is_err() {
-            self.stop(&mut lock(&self.state), &why);
+            self.stop(&mut lock(&self.state), &reason);
         }
     }
 
@@ -321,13 +321,13 @@ impl Pool {
     }
 
     /// Stops the chain. Queued jobs are not run, and their messages stay at their source.
-    fn stop(&self, state: &mut State, why: &str) {
+    fn stop(&self, state: &mut State, reason: &str) {
         if state.stopped.is_none() {
-            error!(why, "the exit chain has stopped; fix the cause, then reload the exits");
-            state.stopped = Some(why.to_owned());
+            error!(why = reason, "the exit chain has stopped; fix the cause, then reload the exits");
+            state.stopped = Some(reason.to_owned());
         }
         for mut job in state.jobs.drain(..) {
-            job.stop(why);
+            job.stop(reason);
             job.finish();
         }
     }
@@ -346,11 +346,11 @@ impl Pool {
 
     /// Waits, with a timeout, until all instances that are not abandoned have terminated.
     pub(super) async fn wait_terminated(&self) {
-        let members = std::mem::take(&mut lock(&self.state).instances);
+        let handles = std::mem::take(&mut lock(&self.state).instances);
         let limit = self.start_limit() + self.exits.iter().map(|exit| exit.config.time_limit).sum();
         let all = async {
-            for member in members {
-                let _ = member.ended.await;
+            for handle in handles {
+                let _ = handle.terminated.await;
             }
         };
         if tokio::time::timeout(limit, all).await.is_err() {

@@ -37,7 +37,7 @@ struct Call {
 }
 
 impl Probe {
-    fn calls_of(&self, exit: &str) -> Vec<Call> {
+    fn calls_for(&self, exit: &str) -> Vec<Call> {
         self.calls.lock().unwrap().iter().filter(|call| call.exit == exit).cloned().collect()
     }
 }
@@ -81,11 +81,11 @@ impl ReceiveExit for Scripted {
         self.0.calls.lock().unwrap().push(call);
         message.payload_mut()?.append(b"!");
         // A payload such as "first: panic" applies only to the exit named "first".
-        let (exit, act) = payload.split_once(": ").unwrap_or((cx.exit_name(), &payload));
+        let (exit, action) = payload.split_once(": ").unwrap_or((cx.exit_name(), &payload));
         if exit != cx.exit_name() {
             return Ok(ExitResponse::Ok);
         }
-        match act.trim_end_matches('!') {
+        match action.trim_end_matches('!') {
             "panic" => panic!("number {}", 7),
             "panic later" => {
                 tokio::task::yield_now().await;
@@ -109,8 +109,8 @@ impl ReceiveExit for Scripted {
             text => {
                 if let Some(ms) = text.strip_prefix("take ") {
                     // Simulate an exit that takes a fixed time.
-                    let takes = Duration::from_millis(ms.parse().unwrap());
-                    let _ = tokio::time::timeout(takes, std::future::pending::<()>()).await;
+                    let duration = Duration::from_millis(ms.parse().unwrap());
+                    let _ = tokio::time::timeout(duration, std::future::pending::<()>()).await;
                 }
             }
         }
@@ -198,10 +198,10 @@ async fn run<T: AsRef<str>>(chain: &Chain, payloads: &[T]) -> Vec<String> {
 }
 
 /// Waits until another thread makes the condition true.
-async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let until = Instant::now() + DEADLINE;
+async fn eventually(label: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < until, "timed out waiting until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {label}");
         tokio::task::yield_now().await;
     }
 }
@@ -219,7 +219,7 @@ async fn exits_run_in_configured_order() {
     let chain = chain(&probe, vec![exit("one"), exit("two")], 1).await;
     assert_eq!(run(&chain, &["a"]).await, ["a!!"]);
     assert_eq!(
-        (probe.calls_of("one")[0].payload.as_str(), probe.calls_of("two")[0].payload.as_str()),
+        (probe.calls_for("one")[0].payload.as_str(), probe.calls_for("two")[0].payload.as_str()),
         ("a", "a!")
     );
     chain.term().await;
@@ -234,7 +234,7 @@ async fn order_is_kept_despite_varying_delays() {
         let expected: Vec<String> = payloads.iter().map(|text| format!("{text}!!")).collect();
         assert_eq!(run(&chain, &payloads).await, expected);
     }
-    let calls = probe.calls_of("one");
+    let calls = probe.calls_for("one");
     let numbers: BTreeSet<u64> = calls.iter().map(|call| call.number).collect();
     assert_eq!(numbers, (1..=180).collect());
     for call in &calls {
@@ -252,8 +252,8 @@ async fn task_mode_uses_runtime_clock() {
     let builder = Chain::builder(&registry, vec![limited, exit("two")]);
     let chain = builder.instances(NonZeroUsize::new(3)).as_tasks().start().await.unwrap();
     let verdicts_text = run(&chain, &["a", "one: fail", "one: await", "b"]).await;
-    let late = "undelivered 268: exit one: receive timed out after 10ms";
-    assert_eq!(verdicts_text, ["a!!", "undelivered 2053: exit one: no room", late, "b!!"]);
+    let timed_out = "undelivered 268: exit one: receive timed out after 10ms";
+    assert_eq!(verdicts_text, ["a!!", "undelivered 2053: exit one: no room", timed_out, "b!!"]);
     chain.term().await;
     assert_eq!(probe.terms.load(SeqCst), 6);
 }
@@ -270,7 +270,7 @@ async fn dry_run_has_no_side_effects() {
     ];
     let names = [QMgrName::new("GATE1").unwrap()];
     let chain = Chain::start(&Registry::with_shipped(), configs, names, NonZeroUsize::new(2)).await.unwrap();
-    let to = |origin| {
+    let message_from = |origin| {
         let header = Mqxqh {
             remote_q_name: QName::new("ORDERS%DEV1").unwrap(),
             remote_q_mgr_name: names[0],
@@ -279,14 +279,16 @@ async fn dry_run_has_no_side_effects() {
         ExitMessage::wrap(origin, &header, b"")
     };
     for _ in 0..3 {
-        let dry = to(Origin::dry_run("route", Direction::FromMq));
-        let Verdict::Pass(passed) = chain.dry_run(dry).await.unwrap() else { panic!("the dry run should pass") };
+        let dry = message_from(Origin::dry_run("route", Direction::FromMq));
+        let Verdict::Pass(passed) = chain.dry_run(dry).await.unwrap() else {
+            panic!("the dry run should pass")
+        };
         assert_eq!(passed.xqh().unwrap().remote_q_name.to_string(), "ORDERS");
     }
     assert!(chain.status().exits.iter().all(|exit| exit.calls == 0));
     assert_eq!(std::fs::read_to_string(&file).unwrap_or_default(), "");
     // The dry runs did not consume the rate limit's only token.
-    let verdicts = chain.run(vec![to(Origin::new("hq", Direction::FromMq))]).await;
+    let verdicts = chain.run(vec![message_from(Origin::new("hq", Direction::FromMq))]).await;
     assert!(matches!(verdicts[..], [Verdict::Pass(_)]), "{verdicts:?}");
     chain.term().await;
 }
@@ -299,13 +301,19 @@ async fn instances_have_separate_state() {
     run(&chain, &payloads).await;
     run(&chain, &payloads).await;
     for name in ["one", "two"] {
-        let mut calls_of_instance = [0; 3];
-        for call in probe.calls_of(name) {
-            assert_eq!(call.earlier_calls, calls_of_instance[call.instance], "each instance counts its own calls");
-            calls_of_instance[call.instance] += 1;
+        let mut calls_per_instance = [0; 3];
+        for call in probe.calls_for(name) {
+            assert_eq!(
+                call.earlier_calls, calls_per_instance[call.instance],
+                "each instance counts its own calls"
+            );
+            calls_per_instance[call.instance] += 1;
         }
-        assert_eq!(calls_of_instance.iter().sum::<usize>(), 120);
-        assert!(calls_of_instance.iter().all(|calls| *calls > 0), "every instance is used: {calls_of_instance:?}");
+        assert_eq!(calls_per_instance.iter().sum::<usize>(), 120);
+        assert!(
+            calls_per_instance.iter().all(|calls| *calls > 0),
+            "every instance is used: {calls_per_instance:?}"
+        );
     }
     assert_eq!((probe.created.load(SeqCst), probe.inits.load(SeqCst)), (6, 6));
     chain.term().await;
@@ -320,7 +328,7 @@ async fn serial_exit_sees_messages_in_order() {
     assert_eq!(chain.status().instances, 1);
     run(&chain, &vec!["take 1"; 20]).await;
     run(&chain, &vec!["quick"; 20]).await;
-    let numbers: Vec<u64> = probe.calls_of("serial").iter().map(|call| call.number).collect();
+    let numbers: Vec<u64> = probe.calls_for("serial").iter().map(|call| call.number).collect();
     assert_eq!(numbers, (1..=40).collect::<Vec<_>>());
 }
 
@@ -397,7 +405,7 @@ async fn async_timeout_keeps_the_instance() {
     );
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.abandoned, status.instances), (1, 0, 1));
-    assert_eq!(probe.calls_of("one")[2].earlier_calls, 2, "the instance is reused");
+    assert_eq!(probe.calls_for("one")[2].earlier_calls, 2, "the instance is reused");
     chain.term().await;
 }
 
@@ -413,7 +421,7 @@ async fn hung_instance_is_abandoned_and_replaced() {
     let status = chain.status();
     assert_eq!((status.exits[0].timeouts, status.exits[1].timeouts, status.instances), (1, 0, 1));
     assert_eq!((status.abandoned, status.abandoned_now, status.stopped), (1, 1, None));
-    let calls = probe.calls_of("one");
+    let calls = probe.calls_for("one");
     assert_eq!((calls[2].instance, calls[2].earlier_calls), (1, 0), "a new instance with its own user area");
     assert_eq!(run(&chain, &["c"]).await, ["c!!"]);
 
@@ -432,7 +440,7 @@ async fn on_failure_pass_skips_hung_exit() {
         ExitConfig { time_limit: Duration::from_millis(20), on_failure: OnFailure::Pass, ..exit("two") };
     let chain = chain(&probe, vec![exit("one"), passing, exit("three")], 2).await;
     assert_eq!(run(&chain, &["a", "two: spin", "b"]).await, ["a!!!", "two: spin!!", "b!!!"]);
-    assert_eq!(probe.calls_of("one").len(), 3, "earlier exits are not called again");
+    assert_eq!(probe.calls_for("one").len(), 3, "earlier exits are not called again");
     probe.release.store(true, SeqCst);
     chain.term().await;
 }
@@ -443,14 +451,14 @@ async fn too_many_hung_instances_stop_chain() {
     let quick = ExitConfig { time_limit: Duration::from_millis(20), ..exit("one") };
     let chain = chain(&probe, vec![quick], 1).await;
     let max = chain.status().abandoned_max;
-    let late = "undelivered 268: exit one: receive timed out after 20ms";
+    let timed_out = "undelivered 268: exit one: receive timed out after 20ms";
     for _ in 0..max {
-        assert_eq!(run(&chain, &["spin"]).await, [late]);
+        assert_eq!(run(&chain, &["spin"]).await, [timed_out]);
     }
     let stopped = format!("stopped: exits do not return: {} threads were abandoned", max + 1);
-    assert_eq!(run(&chain, &["spin", "a"]).await, [late, &stopped]);
+    assert_eq!(run(&chain, &["spin", "a"]).await, [timed_out, &stopped]);
     assert_eq!(run(&chain, &["b", "c"]).await, [stopped.clone(), stopped.clone()]);
-    assert!(chain.status().stopped.is_some_and(|why| stopped.ends_with(&why)));
+    assert!(chain.status().stopped.is_some_and(|reason| stopped.ends_with(&reason)));
     probe.release.store(true, SeqCst);
     chain.term().await;
 }
@@ -476,7 +484,7 @@ async fn suppress_responses_are_applied() {
         ["undelivered 268: exit two: not wanted", "one: leave!!", "a!"],
         "a suppressed exit is not called again"
     );
-    assert_eq!((probe.calls_of("one").len(), probe.calls_of("two").len()), (2, 3));
+    assert_eq!((probe.calls_for("one").len(), probe.calls_for("two").len()), (2, 3));
     let status = chain.status();
     assert!(status.exits[0].suppressed && !status.exits[1].suppressed);
     assert_eq!((status.exits[1].refused, status.exits[1].errors), (1, 0));
@@ -510,7 +518,7 @@ async fn start_error(kind: &str, data: &str) -> String {
 
 #[tokio::test]
 async fn startup_errors_name_the_exit() {
-    let failed = |why: &str| format!("exit two could not be started: {why}");
+    let failed = |reason: &str| format!("exit two could not be started: {reason}");
     assert_eq!(start_error("scripted", "init panics").await, failed("panicked in init: no start"));
     assert_eq!(start_error("scripted", "init fails").await, failed("no table"));
     assert_eq!(start_error("scripted", "init awaits").await, failed("init timed out after 50ms"));
@@ -550,12 +558,12 @@ async fn reload_switches_exits_between_batches() {
         let chain = Arc::clone(&chain);
         async move { run(&chain, &["sleep 50", "a", "b"]).await }
     });
-    eventually("the batch is running", || !old.calls_of("old").is_empty()).await;
+    eventually("the batch is running", || !old.calls_for("old").is_empty()).await;
     chain.reload(start(&new, vec![exit("new")], 1).await.unwrap()).await;
     assert_eq!(running.await.unwrap().len(), 3);
-    assert_eq!((old.calls_of("old").len(), old.terms.load(SeqCst)), (3, 2));
+    assert_eq!((old.calls_for("old").len(), old.terms.load(SeqCst)), (3, 2));
     assert_eq!(run(&chain, &["c"]).await.len(), 1);
-    assert_eq!((old.calls_of("old").len(), new.calls_of("new").len(), new.terms.load(SeqCst)), (3, 1, 0));
+    assert_eq!((old.calls_for("old").len(), new.calls_for("new").len(), new.terms.load(SeqCst)), (3, 1, 0));
     assert_eq!(chain.status().exits[0].calls, 1);
     // If the new chain fails to start, the current one keeps working.
     assert!(start(&new, vec![exit("new").with_data("init fails")], 1).await.is_err());
@@ -596,13 +604,13 @@ async fn cancelled_batch_skips_remaining_messages() {
     let probe: Arc<Probe> = Arc::default();
     let chain = chain(&probe, vec![exit("one")], 1).await;
     let batch = vec![message("take 1"); 10_000];
-    let first_call = eventually("the exit is called", || !probe.calls_of("one").is_empty());
+    let first_call = eventually("the exit is called", || !probe.calls_for("one").is_empty());
     tokio::select! {
         _ = chain.run(batch) => panic!("10,000 messages were quicker than one"),
         () = first_call => {}
     }
     assert_eq!(run(&chain, &["a"]).await, ["a!"]);
-    assert!(probe.calls_of("one").len() < 10_000);
+    assert!(probe.calls_for("one").len() < 10_000);
 }
 
 #[tokio::test]

@@ -160,8 +160,8 @@ impl ChannelExits {
             tokio::select! {
                 biased;
                 result = &mut response => {
-                    let gone = || ExitError::failed("the exit's thread has stopped");
-                    return result.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: gone() })?;
+                    let stopped_error = || ExitError::failed("the exit's thread has stopped");
+                    return result.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: stopped_error() })?;
                 }
                 _ = check_timer.tick() => {}
             }

@@ -53,11 +53,11 @@ impl ExitSet {
             if instance.suppressed {
                 continue;
             }
-            let called = instance.call("receive", |MessageExit { exit, context, .. }| {
+            let call = instance.call("receive", |MessageExit { exit, context, .. }| {
                 context.begin(message.origin(), context.message_number() + 1);
                 exit.receive(context, &mut message)
             });
-            let response = match called.await {
+            let response = match call.await {
                 // The exit works but cannot process this message. Refuse the message, or it would block the
                 // channel forever.
                 Err(EndedByExit::Failed {

@@ -212,11 +212,11 @@ async fn close_or_failure_ends_the_channel() {
     let (host, _) = host(LONG);
     for point in POINTS {
         for action in ["close", "panic", "nonsense"] {
-            let ended =
+            let outcome =
                 call(&start_scripted(&host, point, &[action]).await.unwrap(), point).await.unwrap_err();
-            let decided = action == "close" || (action, point) == ("nonsense", AutoDefinition);
-            assert_eq!(matches!(ended, EndedByExit::Closed { .. }), decided, "{ended}");
-            assert!(ended.to_string().contains(&format!("{point}('{point}')")), "{ended}");
+            let is_deliberate = action == "close" || (action, point) == ("nonsense", AutoDefinition);
+            assert_eq!(matches!(outcome, EndedByExit::Closed { .. }), is_deliberate, "{outcome}");
+            assert!(outcome.to_string().contains(&format!("{point}('{point}')")), "{outcome}");
         }
     }
     let grown = call(&start_scripted(&host, Send, &["grow"]).await.unwrap(), Send).await.unwrap_err();
@@ -228,16 +228,16 @@ async fn close_or_failure_ends_the_channel() {
 async fn hung_exit_uses_at_most_two_threads() {
     let (host, probe) = host(Duration::from_millis(500));
     let host = Arc::new(host);
-    let _shut = probe.gate.write().unwrap();
+    let _gate_guard = probe.gate.write().unwrap();
     let hang = |point| {
         let host = Arc::clone(&host);
         async move {
             for action in ["await", "block", "block"] {
                 let exits = start_scripted(&host, point, &[action]).await.unwrap();
-                let ended = call(&exits, point).await;
+                let outcome = call(&exits, point).await;
                 assert!(
-                    matches!(ended, Err(EndedByExit::Failed { error: ExitError::Late { .. }, .. })),
-                    "{ended:?}"
+                    matches!(outcome, Err(EndedByExit::Failed { error: ExitError::Late { .. }, .. })),
+                    "{outcome:?}"
                 );
                 exits.term().await;
             }
@@ -355,9 +355,10 @@ async fn deflate_round_trips_within_reserved_space() {
             for plain in
                 [segment(&vec![b'x'; length]), segment(&noise.by_ref().take(length).collect::<Vec<u8>>())]
             {
-                let packed = sender.segments(Send, vec![plain.clone()], SEGMENT_BYTES).await.unwrap();
+                let compressed = sender.segments(Send, vec![plain.clone()], SEGMENT_BYTES).await.unwrap();
                 assert!(
-                    receiver.segments(Receive, vec![packed.into()], SEGMENT_BYTES).await.unwrap() == plain,
+                    receiver.segments(Receive, vec![compressed.into()], SEGMENT_BYTES).await.unwrap()
+                        == plain,
                     "{level} {length}"
                 );
             }

@@ -190,12 +190,12 @@ fn ignores_other_structures() {
 
 #[test]
 fn handles_truncated_headers() {
-    let whole = header("INBOX%DEV1", "GW1");
+    let complete = header("INBOX%DEV1", "GW1");
     for length in 0..104 {
-        assert_eq!(rewritten(&whole[..length], &any_qmgr()).0, Outcome::TooShort, "{length}");
+        assert_eq!(rewritten(&complete[..length], &any_qmgr()).0, Outcome::TooShort, "{length}");
     }
     for length in 104..428 {
-        let (outcome, after) = rewritten(&whole[..length], &any_qmgr());
+        let (outcome, after) = rewritten(&complete[..length], &any_qmgr());
         assert_eq!(outcome, Outcome::Rewritten { truncated: true }, "{length}");
         assert_eq!(names(&after, Coding::NATIVE), ("INBOX".into(), "DEV1".into()));
     }
@@ -262,11 +262,11 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..600), strict: bool) {
         rewritten(&bytes, &RewriteOptions { strict, ..any_qmgr() });
-        let mut headed = bytes;
-        if headed.len() >= 8 {
-            headed[..8].copy_from_slice(b"XQH \0\0\0\x01");
+        let mut with_header = bytes;
+        if with_header.len() >= 8 {
+            with_header[..8].copy_from_slice(b"XQH \0\0\0\x01");
         }
-        rewritten(&headed, &RewriteOptions { strict, ..any_qmgr() });
+        rewritten(&with_header, &RewriteOptions { strict, ..any_qmgr() });
     }
 }
 

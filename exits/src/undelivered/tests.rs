@@ -140,8 +140,8 @@ impl UndeliveredRule for BarrierRule {
 async fn cancelled_call_is_abandoned_until_it_returns() {
     let mut registry = Registry::new();
     let barrier = Arc::new(tokio::sync::Barrier::new(2));
-    let rules = Arc::clone(&barrier);
-    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&rules)))));
+    let rule_barrier = Arc::clone(&barrier);
+    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&rule_barrier)))));
     let rule = registry.rule("mine", "", Duration::from_secs(10)).unwrap();
     // Drop the call after it has started, as happens when its source is stopped.
     let call = rule.decide(undelivered(Reason::Q_FULL, false, 1));
@@ -157,14 +157,14 @@ async fn cancelled_call_is_abandoned_until_it_returns() {
 async fn many_sources_can_call_concurrently() {
     const SOURCES: usize = ABANDONED_MAX + 3;
     let mut registry = Registry::new();
-    let all = Arc::new(tokio::sync::Barrier::new(SOURCES));
-    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&all)))));
+    let barrier = Arc::new(tokio::sync::Barrier::new(SOURCES));
+    registry.register_rule("mine", move |_| Ok(Arc::new(BarrierRule(Arc::clone(&barrier)))));
     let rule = Arc::new(registry.rule("mine", "", Duration::from_secs(10)).unwrap());
-    let ask = |_| {
+    let spawn_call = |_| {
         let rule = Arc::clone(&rule);
         tokio::spawn(async move { rule.decide(undelivered(Reason::Q_FULL, false, 1)).await })
     };
-    for call in (0..SOURCES).map(ask).collect::<Vec<_>>() {
+    for call in (0..SOURCES).map(spawn_call).collect::<Vec<_>>() {
         assert_eq!(call.await.unwrap(), UndeliveredAction::Discard);
     }
     assert_eq!(rule.failures(), 0);

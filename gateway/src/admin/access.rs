@@ -42,8 +42,8 @@ pub(super) async fn check_token(
     if PUBLIC_PATHS.contains(&request.uri().path()) {
         return next.run(request).await;
     }
-    let is_given = request.headers().contains_key(header::AUTHORIZATION);
-    let why = if is_given { "invalid token" } else { "missing token" };
+    let has_header = request.headers().contains_key(header::AUTHORIZATION);
+    let reason = if has_header { "invalid token" } else { "missing token" };
     if let Some(guess) = bearer_token(request.headers())
         && let Some(bearer) = identify(&shared, guess, VIA).await
     {
@@ -53,9 +53,9 @@ pub(super) async fn check_token(
     shared
         .backend
         .audit()
-        .record_access(&Entry::new(request_actor(&request), "authenticate", Value::Null).refused(why));
+        .record_access(&Entry::new(request_actor(&request), "authenticate", Value::Null).refused(reason));
     let detail = format!(
-        "{why}; send an operator's token, or the token from admin.token in the service's data directory, as \
+        "{reason}; send an operator's token, or the token from admin.token in the service's data directory, as \
          `Authorization: Bearer TOKEN`"
     );
     ([(header::WWW_AUTHENTICATE, "Bearer")], Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()

@@ -147,19 +147,19 @@ async fn show(
     if page == "login" {
         return console.view.render(StatusCode::OK, "login", &json!({}));
     }
-    let Some(visit) = console.authenticate(&headers, peer).await else {
+    let Some(request) = console.authenticate(&headers, peer).await else {
         let next = format!("{page}?{query}");
         return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "next": next }));
     };
     let query = parse_fields(query.as_bytes());
-    let data = pages::page_data(&page, &query, &visit.api, &console.history).await;
+    let data = pages::page_data(&page, &query, &request.api, &console.history).await;
     // A background refresh does not show notices, so it must not consume them.
-    let notice = if headers.contains_key("mqe-refresh") { None } else { visit.session.take_notice() };
+    let notice = if headers.contains_key("mqe-refresh") { None } else { request.session.take_notice() };
     let data = data.map(|mut data| {
         (data["query"], data["notice"]) = (json!(query), json!(notice));
         data
     });
-    console.page(&visit, &page, data)
+    console.page(&request, &page, data)
 }
 
 async fn submit(
@@ -173,29 +173,29 @@ async fn submit(
     if page == "login" && is_same_origin {
         return console.log_in(&form, peer).await;
     }
-    let Some(visit) = console.authenticate(&headers, peer).await else {
+    let Some(request) = console.authenticate(&headers, peer).await else {
         let error = "You are not logged in, so nothing was changed.";
         return console.view.render(StatusCode::UNAUTHORIZED, "login", &json!({ "error": error }));
     };
     let csrf = form.get("csrf").map_or("", String::as_str);
-    if !is_same_origin || !same_token(csrf.as_bytes(), visit.session.csrf.as_bytes()) {
-        let why = "the form was not sent from this console session; reload the page and try again";
-        console.audit_refusal(peer, why);
-        return console.page(&visit, "error", Err(Problem::new(StatusCode::FORBIDDEN, why)));
+    if !is_same_origin || !same_token(csrf.as_bytes(), request.session.csrf.as_bytes()) {
+        let reason = "the form was not sent from this console session; reload the page and try again";
+        console.audit_refusal(peer, reason);
+        return console.page(&request, "error", Err(Problem::new(StatusCode::FORBIDDEN, reason)));
     }
     match page.as_str() {
         "logout" => {
             ([(header::SET_COOKIE, console.sessions.end(&headers))], Redirect::to("login")).into_response()
         }
-        "act" => match action::perform(&form, &visit.api).await {
-            Ok(Step::Confirm(data)) => console.page(&visit, "confirm", Ok(data)),
+        "act" => match action::perform(&form, &request.api).await {
+            Ok(Step::Confirm(data)) => console.page(&request, "confirm", Ok(data)),
             Ok(Step::Done { notice, next }) => {
-                visit.session.set_notice(notice);
+                request.session.set_notice(notice);
                 Redirect::to(&next).into_response()
             }
-            Err(problem) => console.page(&visit, "error", Err(problem)),
+            Err(problem) => console.page(&request, "error", Err(problem)),
         },
-        _ => console.page(&visit, "error", Err(Problem::not_found("there is no such form"))),
+        _ => console.page(&request, "error", Err(Problem::not_found("there is no such form"))),
     }
 }
 
@@ -219,17 +219,20 @@ impl Console {
         let Ok(cookie) = self.sessions.begin(token) else {
             return Problem::unavailable("the system gave no random bytes for a session").into_response();
         };
-        let who = Actor { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
-        self.shared.backend.audit().record_access(&Entry::new(who, "log-in", Value::Null));
+        let actor = Actor { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
+        self.shared.backend.audit().record_access(&Entry::new(actor, "log-in", Value::Null));
         ([(header::SET_COOKIE, cookie)], Redirect::to(next.unwrap_or("./"))).into_response()
     }
 
-    fn audit_refusal(&self, peer: SocketAddr, why: &str) {
-        let who = Actor { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
-        self.shared.backend.audit().record_access(&Entry::new(who, "authenticate", Value::Null).refused(why));
+    fn audit_refusal(&self, peer: SocketAddr, reason: &str) {
+        let actor = Actor { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
+        self.shared
+            .backend
+            .audit()
+            .record_access(&Entry::new(actor, "authenticate", Value::Null).refused(reason));
     }
 
-    fn page(&self, visit: &AuthenticatedRequest, name: &str, data: Result<Value, Problem>) -> Response {
+    fn page(&self, request: &AuthenticatedRequest, name: &str, data: Result<Value, Problem>) -> Response {
         let (status, template, mut context) = match data {
             Ok(data) => (StatusCode::OK, name, data),
             Err(problem) => {
@@ -239,9 +242,9 @@ impl Console {
             }
         };
         context["session"] = json!({
-            "operator": visit.api.bearer.name,
-            "is_admin": visit.api.is_admin(),
-            "csrf": visit.session.csrf,
+            "operator": request.api.bearer.name,
+            "is_admin": request.api.is_admin(),
+            "csrf": request.session.csrf,
             "gateway": self.history.gateway(),
         });
         self.view.render(status, template, &context)

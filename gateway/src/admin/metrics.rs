@@ -455,7 +455,7 @@ fn encode_descriptor<'a>(
     help: &str,
     out: &'a mut DescriptorEncoder,
 ) -> Result<MetricEncoder<'a>, fmt::Error> {
-    let split = UNITS.iter().find_map(|(end, unit)| Some((name.strip_suffix(end)?, Some(unit))));
+    let split = UNITS.iter().find_map(|(suffix, unit)| Some((name.strip_suffix(suffix)?, Some(unit))));
     let (name, unit) = split.unwrap_or((name, None));
     out.encode_descriptor(name, help, unit, kind)
 }
@@ -497,18 +497,22 @@ fn encode_histogram(
     out: &mut DescriptorEncoder,
 ) -> fmt::Result {
     let HistogramReport { count, sum, buckets, .. } = value(report);
-    let (mut shown, mut counted) = (Vec::new(), 0);
+    let (mut bucket_counts, mut counted) = (Vec::new(), 0);
     for exponent in exponents.clone() {
         // The report's bucket bounds are exclusive, but those of OpenMetrics are inclusive. The values are
         // integers, so subtract one from the bound.
         let below: u64 = buckets.iter().take(exponent + 1).sum();
-        shown.push((((1u64 << exponent) - 1) as f64 / units, below - counted));
+        bucket_counts.push((((1u64 << exponent) - 1) as f64 / units, below - counted));
         counted = below;
     }
-    shown.push((f64::INFINITY, count.saturating_sub(counted)));
+    bucket_counts.push((f64::INFINITY, count.saturating_sub(counted)));
     let sum = *sum as f64 / units;
-    encode_descriptor(name, Kind::Histogram, help, out)?
-        .encode_histogram::<NoLabelSet>(sum, *count, &shown, None)
+    encode_descriptor(name, Kind::Histogram, help, out)?.encode_histogram::<NoLabelSet>(
+        sum,
+        *count,
+        &bucket_counts,
+        None,
+    )
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub fn ensure_token(data: &Path) -> io::Result<String> {
         }
         found => return found,
     }
-    make_token(data)
+    create_token_file(data)
         .map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", file.display())))
 }
 
@@ -68,7 +68,7 @@ pub(super) fn new_token() -> io::Result<String> {
     Ok(hex::encode(bytes))
 }
 
-fn make_token(data: &Path) -> io::Result<String> {
+fn create_token_file(data: &Path) -> io::Result<String> {
     let token = new_token()?;
     // Write to a temporary file first, so that a crash never leaves an empty token file.
     let temp_path = data.join("admin.token.new");

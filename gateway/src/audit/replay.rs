@@ -121,13 +121,13 @@ impl History {
         }
         let mut lines_read = 0;
         for file in &files {
-            let failed = || format!("cannot read {}", file.display());
-            let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(failed)?;
+            let error_context = || format!("cannot read {}", file.display());
+            let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(error_context)?;
             // A crash can leave zero bytes in a file. Replace them, so that only their own line is lost.
             if bytes.starts_with(b"{\"") {
                 bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b'?');
             }
-            let text = user_input::decode(&bytes, Kind::AUDIT).with_context(failed)?;
+            let text = user_input::decode(&bytes, Kind::AUDIT).with_context(error_context)?;
             for (number, line) in (1..).zip(text.lines()) {
                 match serde_json::from_str::<Line>(line) {
                     Ok(line) => {
@@ -180,7 +180,7 @@ impl History {
         )
     }
 
-    /// Adds a line to the history. An action has an `asked` line with all its details, followed by a line
+    /// Adds a line to the history. An action has an `request_line` line with all its details, followed by a line
     /// with its outcome. An action without the second line may have been applied, so it is kept.
     fn add(&mut self, mut line: Line) {
         let result = line.result.take();
@@ -195,16 +195,19 @@ impl History {
                 && (&earlier.act, &earlier.who) == (&line.act, &line.who)
                 && line.details.as_object().into_iter().flatten().all(is_same)
         };
-        let back = self
+        let distance = self
             .actions
             .iter()
             .rev()
             .take(OVERLAP_MAX)
             .position(is_request_line)
             .filter(|_| line.outcome != "asked");
-        let asked = back.map(|back| self.actions.remove(self.actions.len() - 1 - back));
+        let request_line = distance.map(|distance| self.actions.remove(self.actions.len() - 1 - distance));
         if line.outcome != "refused" {
-            self.actions.push(Line { details: asked.map_or(line.details, |asked| asked.details), ..line });
+            self.actions.push(Line {
+                details: request_line.map_or(line.details, |request_line| request_line.details),
+                ..line
+            });
         }
     }
 
@@ -214,18 +217,18 @@ impl History {
         let pending: Vec<_> = self.pending.iter().map(super::action_and_details).collect();
         let later =
             self.actions.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
-        for (act, details) in later.chain(pending.iter().map(|(act, details)| (act, details))) {
-            match super::parse_operation(act, details).as_ref().map(Operation::replay) {
+        for (action, details) in later.chain(pending.iter().map(|(action, details)| (action, details))) {
+            match super::parse_operation(action, details).as_ref().map(Operation::replay) {
                 Some(Replay::Ignored) => {}
                 Some(Replay::NotRepeated(arguments)) => {
-                    plan.not_repeated.push(format!("{act} {}", arguments.join(" ")));
+                    plan.not_repeated.push(format!("{action} {}", arguments.join(" ")));
                 }
                 Some(Replay::Devices(names, change)) => {
                     for name in names {
                         devices.entry(mq_name(name)).or_default().apply(change);
                     }
                 }
-                None => plan.apply(act, details),
+                None => plan.apply(action, details),
             }
         }
         for (name, device) in devices {
@@ -262,9 +265,9 @@ fn mq_name(device: &str) -> String {
 
 impl Plan {
     /// Applies an action that is not an [`Operation`].
-    fn apply(&mut self, act: &str, details: &Value) {
+    fn apply(&mut self, action: &str, details: &Value) {
         let text = |key: &str| details[key].as_str().unwrap_or_default().to_owned();
-        match act {
+        match action {
             "remove-user" => {
                 self.passwords.remove(&text("user"));
                 self.users.insert(text("user"), None);
@@ -288,7 +291,7 @@ impl Plan {
             // A later release may have recorded an operation that this one cannot parse.
             _ if details.get("device").or(details.get("devices")).is_some() => {
                 self.warnings.push(format!(
-                    "the audit trail has an unknown form of {act}, which is not repeated: {details}"
+                    "the audit trail has an unknown form of {action}, which is not repeated: {details}"
                 ));
             }
             _ => {}
@@ -415,9 +418,9 @@ mod tests {
     /// Returns the plan from second 10 onwards, given lines of (second, action, outcome, device).
     fn plan(lines: &[(i64, &str, &str, &str)]) -> Plan {
         let mut history = History::default();
-        for (second, act, outcome, device) in lines {
+        for (second, action, outcome, device) in lines {
             let time = Timestamp::from_second(*second).unwrap();
-            let details = match *act {
+            let details = match *action {
                 "enrol-devices" | "rotate-tokens" => {
                     json!({ "devices": [{ "device": device, "token_sha256": "********" }] })
                 }
@@ -425,7 +428,7 @@ mod tests {
             };
             history.add(Line {
                 time,
-                act: (*act).to_owned(),
+                act: (*action).to_owned(),
                 outcome: (*outcome).to_owned(),
                 who: json!({}),
                 details,
@@ -468,9 +471,9 @@ mod tests {
     #[test]
     fn adoption_keeps_its_recorded_form() {
         let adopt = Operation::MoveDevice { device: "SHOP".to_owned(), to: crate::schema::MoveTarget::Adopt };
-        let (act, details) = crate::audit::action_and_details(&adopt);
+        let (action, details) = crate::audit::action_and_details(&adopt);
         assert_eq!(details, json!({ "device": "SHOP", "to": "@here" }));
-        assert_eq!(crate::audit::parse_operation(&act, &details), Some(adopt));
+        assert_eq!(crate::audit::parse_operation(&action, &details), Some(adopt));
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl std::fmt::Display for Address {
 
 /// Parses a CONNAME into its addresses, in the order in which they are tried.
 pub(super) fn parse_conname(conname: &str) -> Result<Vec<Address>, ConnectError> {
-    conname.split(',').map(|one| parse_address(one.trim())).collect()
+    conname.split(',').map(|entry| parse_address(entry.trim())).collect()
 }
 
 fn parse_address(text: &str) -> Result<Address, ConnectError> {

@@ -38,7 +38,7 @@ impl ChannelServer {
         exposed: bool,
     ) -> Result<bool, Stopped> {
         let (channel, address) = (caller.name, caller.address);
-        match ask_core(core, |answer| ChannelCommand::LookUpModel { channel, address, exposed, answer })
+        match ask_core(core, |responder| ChannelCommand::LookUpModel { channel, address, exposed, responder })
             .await?
         {
             Some(definition) => self.define(core, caller, definition).await,
@@ -59,9 +59,9 @@ impl ChannelServer {
                 definition.attributes.merge(&changes);
                 Ok(())
             }
-            Err(why) => {
-                tracing::warn!(channel = %caller.name, "{why}");
-                Err(match why {
+            Err(detail) => {
+                tracing::warn!(channel = %caller.name, "{detail}");
+                Err(match detail {
                     ExitRefusal::Unavailable(_) => Reason::CCF_USER_EXIT_NOT_AVAILABLE,
                     ExitRefusal::Suppressed(_) => Reason::CCF_SUPPRESSED_BY_EXIT,
                     ExitRefusal::Invalid { .. } => Reason::CCF_CHAD_EXIT_ERROR,
@@ -69,7 +69,8 @@ impl ChannelServer {
             }
         };
         let definition = Box::new(definition);
-        let outcome = ask_core(core, |answer| ChannelCommand::Define { definition, verdict, answer }).await?;
+        let outcome =
+            ask_core(core, |responder| ChannelCommand::Define { definition, verdict, responder }).await?;
         match outcome {
             Ok(()) => tracing::info!(channel = %caller.name, "channel auto-defined"),
             Err(reason) => {
@@ -96,20 +97,20 @@ impl ChannelServer {
         let exits = self.exits.start(caller.clone(), vec![exit]).await;
         let exits = exits.map_err(ExitRefusal::Unavailable)?;
         let model = to_exit_definition(definition);
-        let wanted = exits.define(model.clone()).await.map_err(ExitRefusal::Suppressed)?;
-        read_changes(&model, &wanted)
-            .map_err(|why| ExitRefusal::Invalid { exit: definition.exit.clone(), why })
+        let modified = exits.define(model.clone()).await.map_err(ExitRefusal::Suppressed)?;
+        read_changes(&model, &modified)
+            .map_err(|detail| ExitRefusal::Invalid { exit: definition.exit.clone(), why: detail })
     }
 }
 
 /// Converts a definition to the form that an exit receives.
 fn to_exit_definition(definition: &AutoDefinition) -> ChannelDefinition {
-    let mut shown = ChannelDefinition::default();
+    let mut exit_definition = ChannelDefinition::default();
     for (attribute, value) in definition.attributes.iter() {
-        shown.set_list(&attribute.to_string(), value_to_strings(value));
+        exit_definition.set_list(&attribute.to_string(), value_to_strings(value));
     }
-    shown.set("CHLTYPE", definition.kind.type_words().map_or("", |(_, word)| word));
-    shown
+    exit_definition.set("CHLTYPE", definition.kind.type_words().map_or("", |(_, word)| word));
+    exit_definition
 }
 
 fn value_to_strings(value: &Value) -> Vec<String> {
@@ -124,9 +125,13 @@ fn value_to_strings(value: &Value) -> Vec<String> {
 }
 
 /// Returns the attributes that differ from the model, parsed as an ALTER command.
-fn read_changes(model: &ChannelDefinition, wanted: &ChannelDefinition) -> Result<Attributes, InvalidChanges> {
+fn read_changes(
+    model: &ChannelDefinition,
+    modified: &ChannelDefinition,
+) -> Result<Attributes, InvalidChanges> {
     let mut command = format!("ALTER CHANNEL(NEW) CHLTYPE({})", model.value("CHLTYPE").unwrap_or_default());
-    for (attribute, values) in wanted.iter().filter(|(attribute, values)| model.list(attribute) != *values) {
+    for (attribute, values) in modified.iter().filter(|(attribute, values)| model.list(attribute) != *values)
+    {
         let values: Vec<String> = values.iter().map(|value| quoted(value)).collect();
         let values = if values.is_empty() { quoted("") } else { values.join(",") };
         command += &format!(" {attribute}({values})");
@@ -157,9 +162,9 @@ mod tests {
         let mut model = ChannelDefinition::default();
         model.set("CHLTYPE", "RCVR");
         let with = |attribute: &str, value: &str| {
-            let mut wanted = model.clone();
-            wanted.set(attribute, value);
-            read_changes(&model, &wanted)
+            let mut modified = model.clone();
+            modified.set(attribute, value);
+            read_changes(&model, &modified)
         };
         assert_eq!(with("CHLTYPE", "RCVR").unwrap(), Attributes::new());
         assert_eq!(with("mrrty", "3").unwrap().int(Attribute::MRRTY), Some(3));

@@ -63,8 +63,8 @@ pub(super) enum ChannelError {
     NotStored(Reason),
     #[error("the batch was backed out, and the sender will retry: {0}")]
     Upload(#[from] UploadError),
-    #[error("AMQ9511: {what}; it stays on the transmission queue and blocks later messages: {why}")]
-    NotSent { what: String, why: DisposalError },
+    #[error("AMQ9511: {description}; it stays on the transmission queue and blocks later messages: {error}")]
+    NotSent { description: String, error: DisposalError },
     #[error("{error}")]
     Exit { error: EndedByExit, in_doubt: bool },
     #[error(transparent)]
@@ -76,7 +76,7 @@ pub(super) enum ChannelError {
     #[error("AMQ9665: no TLS connection to the partner: {0}; the channel will retry automatically")]
     Tls(String),
     #[error("AMQ9528: the partner requested that the channel close; the channel will retry")]
-    PartnerCloses,
+    ClosedByPartner,
     #[error("AMQ9528: the channel was stopped")]
     Stopped { in_doubt: bool },
     #[error("the partner will call back")]
@@ -132,7 +132,7 @@ impl ChannelError {
 
     /// Returns `true` if the error needs no operator action.
     pub(super) fn is_benign(&self) -> bool {
-        matches!(self, Self::PartnerCloses | Self::Stopped { .. } | Self::CallsBack | Self::Core { .. })
+        matches!(self, Self::ClosedByPartner | Self::Stopped { .. } | Self::CallsBack | Self::Core { .. })
     }
 }
 
@@ -178,16 +178,16 @@ fn describe_queue_error(reason: Reason) -> String {
 }
 
 fn describe_protocol_error(error: &MessageError) -> String {
-    let safe = "Check that no batch is in doubt (DISPLAY CHSTATUS SAVED at both ends), then run RESET CHANNEL \
+    let advice = "Check that no batch is in doubt (DISPLAY CHSTATUS SAVED at both ends), then run RESET CHANNEL \
          at the sending end";
     match error {
         MessageError::Sequence { found, expected } => format!(
             "AMQ9526: received sequence number {found}, expected {expected}; one end has lost its \
-             channel state. {safe}"
+             channel state. {advice}"
         ),
         MessageError::Refused { code: StatusCode::MSG_SEQUENCE_ERROR, value } => {
             let expected = value.map(|value| format!(", which expects {value}")).unwrap_or_default();
-            format!("AMQ9526: the message sequence number was rejected by the partner{expected}. {safe}")
+            format!("AMQ9526: the message sequence number was rejected by the partner{expected}. {advice}")
         }
         MessageError::Refused { code, .. } => match *code {
             StatusCode::NO_CHANNEL => {

@@ -49,25 +49,26 @@ enum Undecided {
 pub(crate) async fn resolve(server: &ChannelServer, request: ResolveRequest) -> Result<Vec<String>, Problem> {
     let core = server.core.live_connection().await?;
     let name = Name::from(request.channel);
-    let ask = |answer| Command::MessageChannel(ChannelCommand::Plan { name, answer });
+    let ask = |responder| Command::MessageChannel(ChannelCommand::GetPingPlan { name, responder });
     let found = core.ask(Lane::Control, ask).await?;
-    let (plan, Some(doubt)) = found.map_err(refused)? else {
+    let (plan, Some(in_doubt)) = found.map_err(refused)? else {
         return Err(Problem::refused(format!("channel {name} has no in-doubt batch to resolve")));
     };
-    let partner_outcome = query_partner(server, request.channel, &plan, &doubt).await;
-    let mut lines = explain(name, &doubt, &partner_outcome);
+    let partner_outcome = query_partner(server, request.channel, &plan, &in_doubt).await;
+    let mut lines = explain(name, &in_doubt, &partner_outcome);
     let commit = decide(request, partner_outcome.ok())
         .map_err(|error| Problem::refused(format!("{}\n{error}", lines.join("\n"))))?;
-    let what = if commit { "deleted locally" } else { "returned to the transmission queue for resending" };
+    let action = if commit { "deleted locally" } else { "returned to the transmission queue for resending" };
     if request.dry_run {
-        lines.push(format!("dry run: the messages would be {what}"));
+        lines.push(format!("dry run: the messages would be {action}"));
         return Ok(lines);
     }
     let (outcome, after_durable) =
-        super::ask_core(&core, |answer| ChannelCommand::Resolve { name, doubt, commit, answer }).await?;
+        super::ask_core(&core, |responder| ChannelCommand::Resolve { name, in_doubt, commit, responder })
+            .await?;
     outcome.map_err(refused)?;
     core.durable(Some(after_durable)).await?;
-    lines.push(format!("the messages were {what}"));
+    lines.push(format!("the messages were {action}"));
     tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)
 }
@@ -84,8 +85,8 @@ async fn query_partner(
     plan: &PingPlan,
     doubt: &InDoubtReport,
 ) -> Result<bool, QueryError> {
-    let asked = outbound::query_batch(server, channel, &plan.attributes, doubt.batch).await;
-    let (partner, committed): (QMgrName, bool) = asked?;
+    let response = outbound::query_batch(server, channel, &plan.attributes, doubt.batch).await;
+    let (partner, committed): (QMgrName, bool) = response?;
     if partner == doubt.partner {
         return Ok(committed);
     }
@@ -107,8 +108,8 @@ fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, Que
         Ok(false) => {
             format!("{partner} did not receive the batch: backing out resends it; committing would lose it")
         }
-        Err(why) => format!(
-            "cannot query {partner}: {why}. Run DISPLAY CHSTATUS({name}) SAVED ALL there: if it shows \
+        Err(detail) => format!(
+            "cannot query {partner}: {detail}. Run DISPLAY CHSTATUS({name}) SAVED ALL there: if it shows \
              LSTLUWID({}), the batch was received and you should commit; otherwise back out",
             batch.luwid
         ),
@@ -122,8 +123,8 @@ fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool
     match (request.commit, partner_outcome) {
         (None, Some(partner_outcome)) => Ok(partner_outcome),
         (None, None) => Err(Undecided::NoChoice),
-        (Some(wanted), Some(partner_outcome)) if wanted == partner_outcome => Ok(wanted),
-        (Some(wanted), _) if request.force => Ok(wanted),
+        (Some(requested), Some(partner_outcome)) if requested == partner_outcome => Ok(requested),
+        (Some(requested), _) if request.force => Ok(requested),
         (Some(_), Some(_)) => Err(Undecided::Contradicted),
         (Some(_), None) => Err(Undecided::Unconfirmed),
     }

@@ -92,7 +92,7 @@ impl Responder<'_> {
             exit_user: None,
         };
         let (kind, attributes) = self.definition(&call, &context).await?;
-        let tls = self.link.pipe.session();
+        let tls = self.link.pipe.tls_session();
         qmgr::check_tls(&attributes, tls.as_deref())?;
         // A sender channel's exits run only when it calls back.
         if kind != ObjectKind::Sender {
@@ -103,8 +103,12 @@ impl Responder<'_> {
             }
             call.exit_user = self.link.exits.security_end().await?;
         }
-        match ask_core(&self.core, |answer| ChannelCommand::Accept { call: Box::new(call), tls, answer })
-            .await?
+        match ask_core(&self.core, |reply| ChannelCommand::Accept {
+            call: Box::new(call),
+            tls,
+            responder: reply,
+        })
+        .await?
         {
             CallOutcome::Accepted { run, attributes, .. } => Ok(Some(Admitted { run, name, attributes })),
             CallOutcome::CallsBack => {
@@ -122,11 +126,11 @@ impl Responder<'_> {
         context: &ChannelContext,
     ) -> Result<(ObjectKind, Attributes), ChannelError> {
         loop {
-            let tls = self.link.pipe.session();
-            match ask_core(&self.core, |answer| ChannelCommand::LookUp {
+            let tls = self.link.pipe.tls_session();
+            match ask_core(&self.core, |reply| ChannelCommand::LookUp {
                 call: Box::new(call.clone()),
                 tls,
-                answer,
+                responder: reply,
             })
             .await??
             {
@@ -144,16 +148,16 @@ impl Responder<'_> {
     async fn exchange_security(&mut self) -> Result<(), ChannelError> {
         loop {
             let message = self.drive_until(ChannelResponder::poll_security).await?;
-            let Some(answer) = self.link.exits.security_message(message).await? else { return Ok(()) };
-            self.machine.security_reply(clock::now().instant, &answer);
+            let Some(reply) = self.link.exits.security_message(message).await? else { return Ok(()) };
+            self.machine.security_reply(clock::now().instant, &reply);
         }
     }
 
     /// Confirms the channel to the partner, and runs it.
     async fn run(mut self, Admitted { run, name, attributes }: Admitted) {
         let (server, core) = (self.server, Arc::clone(&self.core));
-        let lost = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
-        let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(lost));
+        let on_abort = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
+        let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(on_abort));
         let stop_tokens = server.register(run);
         let channel =
             Channel { server, core: &core, run, name, attributes: &attributes, stop_tokens: &stop_tokens };
@@ -187,15 +191,15 @@ impl Responder<'_> {
         self.drive_until(|machine| machine.is_agreed().then_some(())).await
     }
 
-    /// Drives the state machine until `wanted` returns a value.
+    /// Drives the state machine until `poll` returns a value.
     async fn drive_until<T>(
         &mut self,
-        wanted: impl Fn(&mut ChannelResponder) -> Option<T>,
+        poll: impl Fn(&mut ChannelResponder) -> Option<T>,
     ) -> Result<T, ChannelError> {
         let Self { machine, link, .. } = self;
         loop {
             link.flush(|| machine.poll_output()).await?;
-            if let Some(found) = wanted(machine) {
+            if let Some(found) = poll(machine) {
                 return Ok(found);
             }
             tokio::select! {
@@ -203,7 +207,7 @@ impl Responder<'_> {
                     Some(bytes) => machine.handle_bytes(clock::now().instant, &bytes)?,
                     None => machine.handle_end_of_stream()?,
                 },
-                () = clock::until(machine.poll_timeout()) => machine.handle_timeout(clock::now().instant)?,
+                () = clock::sleep_until(machine.poll_timeout()) => machine.handle_timeout(clock::now().instant)?,
             }
         }
     }

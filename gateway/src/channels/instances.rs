@@ -41,25 +41,28 @@ impl Instances {
         client_max: u32,
     ) -> Result<Instance, InstanceLimit> {
         let mut counts = self.lock();
-        let counted = counts.entry(channel).or_default();
-        let of_client = counted.by_client.get(&client).copied().unwrap_or_default();
-        if counted.all >= all_max || of_client >= client_max {
-            let full = if counted.all >= all_max { InstanceLimit::Channel } else { InstanceLimit::Client };
-            if counted.all == 0 {
+        let channel_counts = counts.entry(channel).or_default();
+        let client_count = channel_counts.by_client.get(&client).copied().unwrap_or_default();
+        if channel_counts.all >= all_max || client_count >= client_max {
+            let full =
+                if channel_counts.all >= all_max { InstanceLimit::Channel } else { InstanceLimit::Client };
+            if channel_counts.all == 0 {
                 counts.remove(&channel);
             }
             return Err(full);
         }
-        counted.all += 1;
-        counted.by_client.insert(client, of_client + 1);
-        let disconnect_requested = counted.disconnect_tokens.entry(client).or_default().child_token();
+        channel_counts.all += 1;
+        channel_counts.by_client.insert(client, client_count + 1);
+        let disconnect_requested = channel_counts.disconnect_tokens.entry(client).or_default().child_token();
         Ok(Instance { instances: self.clone(), channel, client, disconnect_requested })
     }
 
     /// Closes a client's current connections on a channel.
     pub(crate) fn disconnect(&self, channel: ChannelName, client: IpAddr) {
-        if let Some(token) =
-            self.lock().get_mut(&channel).and_then(|counted| counted.disconnect_tokens.remove(&client))
+        if let Some(token) = self
+            .lock()
+            .get_mut(&channel)
+            .and_then(|channel_counts| channel_counts.disconnect_tokens.remove(&client))
         {
             token.cancel();
         }
@@ -67,16 +70,16 @@ impl Instances {
 
     fn leave(&self, channel: &ChannelName, client: &IpAddr) {
         let mut counts = self.lock();
-        let Some(counted) = counts.get_mut(channel) else { return };
-        counted.all = counted.all.saturating_sub(1);
-        if let Some(of_client) = counted.by_client.get_mut(client) {
-            *of_client = of_client.saturating_sub(1);
-            if *of_client == 0 {
-                counted.by_client.remove(client);
-                counted.disconnect_tokens.remove(client);
+        let Some(channel_counts) = counts.get_mut(channel) else { return };
+        channel_counts.all = channel_counts.all.saturating_sub(1);
+        if let Some(client_count) = channel_counts.by_client.get_mut(client) {
+            *client_count = client_count.saturating_sub(1);
+            if *client_count == 0 {
+                channel_counts.by_client.remove(client);
+                channel_counts.disconnect_tokens.remove(client);
             }
         }
-        if counted.all == 0 {
+        if channel_counts.all == 0 {
             counts.remove(channel);
         }
     }

@@ -43,7 +43,7 @@ impl Link {
         channel: ChannelContext,
         attributes: &Attributes,
     ) -> Result<(), ChannelError> {
-        self.pipe.keep_alive(attributes.int(Attribute::KAINT))?;
+        self.pipe.set_keep_alive(attributes.int(Attribute::KAINT))?;
         self.exits = server.exits.start(channel, named_exits(attributes)).await?;
         Ok(())
     }

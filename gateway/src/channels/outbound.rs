@@ -29,9 +29,9 @@ pub(super) async fn start(
 ) {
     let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
-    let lost = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
-    let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(lost));
-    let (stop_tokens, counted) = (server.register(run), server.count.enter());
+    let on_abort = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
+    let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(on_abort));
+    let (stop_tokens, count_guard) = (server.register(run), server.count.enter());
     let channel = Channel {
         server: &server,
         core: &core,
@@ -48,12 +48,12 @@ pub(super) async fn start(
     };
     channel.finish(outcome).await;
     disconnect_guard.disarm();
-    drop(counted);
+    drop(count_guard);
 }
 
 async fn connect_and_run(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelError> {
     let Channel { server, run, name, attributes, .. } = *channel;
-    super::ask_core(channel.core, |answer| ChannelCommand::Open { run, answer })
+    super::ask_core(channel.core, |reply| ChannelCommand::Open { run, responder: reply })
         .await?
         .map_err(ChannelError::from_queue_reason)?;
     let dialler =
@@ -93,15 +93,15 @@ impl Dialler<'_> {
         for address in &addresses {
             let resolved =
                 self.with_timeout(tokio::net::lookup_host((address.host.as_str(), address.port))).await;
-            let partners: Vec<_> = resolved.map(Iterator::collect).unwrap_or_else(|why| {
-                unreachable.push((address.clone(), why));
+            let partners: Vec<_> = resolved.map(Iterator::collect).unwrap_or_else(|detail| {
+                unreachable.push((address.clone(), detail));
                 Vec::new()
             });
             for partner in partners {
                 match self.connect_to(address, partner).await {
                     Ok(reached) => return Ok(reached),
                     Err(error @ ChannelError::Core { .. }) => return Err(error),
-                    Err(ChannelError::NoAddress(why)) => unreachable.push((address.clone(), why)),
+                    Err(ChannelError::NoAddress(detail)) => unreachable.push((address.clone(), detail)),
                     Err(error) => failed.push((address, error)),
                 }
             }
@@ -139,7 +139,7 @@ impl Dialler<'_> {
         let context = ChannelContext { name, partner: QMgrName::BLANK, address: partner.ip(), calls: true };
         link.start_exits(server, context, attributes).await?;
         if let Some(channel) = channel {
-            let (connection, tls) = (address.to_string(), link.pipe.session());
+            let (connection, tls) = (address.to_string(), link.pipe.tls_session());
             channel.notify_core(ChannelCommand::Binding { run: channel.run, connection, tls }).await?;
         }
         let call = negotiate(self, &mut link).await?;
@@ -170,7 +170,7 @@ async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOu
     loop {
         link.flush(|| caller.poll_output()).await?;
         caller = match caller.outcome() {
-            HandshakeOutcome::Goes(goes) => goes,
+            HandshakeOutcome::Goes(in_progress) => in_progress,
             HandshakeOutcome::Opened(opened) => {
                 link.exits.set_partner(opened.terms().partner.qmgr_name).await?;
                 link.exits.security_end().await?;
@@ -201,7 +201,7 @@ async fn handle_input(caller: &mut Caller, link: &mut Link) -> Result<(), Channe
                 return Err(ChannelError::CallsBack);
             }
         },
-        () = clock::until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
+        () = clock::sleep_until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
     }
     let reply = match caller.poll_security() {
         Some(SecurityExitInput::Begin(partner)) => {
@@ -244,7 +244,7 @@ async fn request_once(
     server: &ChannelServer,
     name: ChannelName,
     attributes: &Attributes,
-    ask: impl FnOnce(&mut SendingEnd),
+    send_request: impl FnOnce(&mut SendingEnd),
 ) -> Result<(QMgrName, SendingEvent), ChannelError> {
     let dialler = Dialler { server, name, attributes, sends: true, channel: None };
     let (mut link, HandshakeOutcome::Opened(mut opened)) = dialler.connect().await? else {
@@ -253,13 +253,13 @@ async fn request_once(
     let partner = opened.terms().partner.qmgr_name;
     link.open(&mut opened);
     let mut end = SendingEnd::new(opened).ok_or(ChannelError::CallsBack)?;
-    ask(&mut end);
-    let answer = loop {
+    send_request(&mut end);
+    let reply = loop {
         // Skip a close request, because it is not the response.
-        if let Some(answer) =
+        if let Some(reply) =
             std::iter::from_fn(|| end.poll_event()).find(|event| *event != SendingEvent::CloseWanted)
         {
-            break answer;
+            break reply;
         }
         link.flush(|| end.poll_output()).await?;
         tokio::select! {
@@ -267,11 +267,11 @@ async fn request_once(
                 Some(bytes) => end.handle_bytes(clock::now().instant, &link.run_receive_exits(bytes).await?)?,
                 None => end.handle_end_of_stream()?,
             },
-            () = clock::until(end.poll_timeout()) => end.handle_timeout(clock::now().instant)?,
+            () = clock::sleep_until(end.poll_timeout()) => end.handle_timeout(clock::now().instant)?,
         }
     };
     end.close(clock::now().instant);
     link.flush(|| end.poll_output()).await?;
     link.close().await;
-    Ok((partner, answer))
+    Ok((partner, reply))
 }

@@ -19,9 +19,9 @@ use crate::core::{self, LockedBody};
 /// A message that cannot be sent over the channel.
 #[derive(Debug)]
 pub(super) struct Unsendable {
-    pub(super) why: String,
+    pub(super) detail: String,
     /// The dead letter, or `None` if the message is unreadable.
-    pub(super) letter: Option<Box<UndeliverableMessage>>,
+    pub(super) dead_letter: Option<Box<UndeliverableMessage>>,
 }
 
 /// The reason the partner would reject a message.
@@ -69,11 +69,11 @@ pub(super) async fn prepare_messages(
         let bytes = match outcomes.next() {
             None => before.clone(),
             Some(Ok(passed)) => passed.into_parts().1,
-            Some(Err(Suppressed { reason, why })) => return Err(refused(&before, reason, why)),
+            Some(Err(Suppressed { reason, why: detail })) => return Err(refused(&before, reason, detail)),
         };
         match check(&bytes, &before, terms) {
             Ok(()) => Ok(bytes),
-            Err(why) => Err(refused(&before, why.reason(), why.to_string())),
+            Err(detail) => Err(refused(&before, detail.reason(), detail.to_string())),
         }
     };
     Ok(all.into_iter().map(|read| read.and_then(&mut finish)).collect())
@@ -105,11 +105,11 @@ async fn read(
     channel: &Channel<'_>,
 ) -> Result<(Mqmd, Bytes), Unsendable> {
     let expiry_ms = locked.expiry_ms;
-    let unread = |why: String| Unsendable { why, letter: None };
-    let record = core::read(locked.body).await.map_err(|error| unread(error.to_string()))?;
+    let unreadable = |detail: String| Unsendable { detail, dead_letter: None };
+    let record = core::read(locked.body).await.map_err(|error| unreadable(error.to_string()))?;
     let outer = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
-        .map_err(|error| unread(format!("invalid message descriptor: {error}")))?;
-    let coding = Coding::of_header(outer.encoding, outer.ccsid, &record.body);
+        .map_err(|error| unreadable(format!("invalid message descriptor: {error}")))?;
+    let coding = Coding::detect(outer.encoding, outer.ccsid, &record.body);
     let header = Mqxqh::decode(&mut Reader::new(&record.body, coding));
     let mut header = match header {
         Ok(header) if outer.format == FormatName::XMIT_Q_HEADER => header,
@@ -118,13 +118,13 @@ async fn read(
             let reason = Reason(Feedback::XMIT_Q_MSG_ERROR.0);
             let (queue, q_mgr) =
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);
-            let letter =
+            let dead_letter =
                 Some(Box::new(UndeliverableMessage { reason, queue, q_mgr, md: outer, body: record.body }));
-            return Err(Unsendable { why: "the transmission header is missing".to_owned(), letter });
+            return Err(Unsendable { detail: "the transmission header is missing".to_owned(), dead_letter });
         }
     };
     let mut data = record.body.slice(Mqxqh::LENGTH..);
-    let mut changed = coding != Coding::NATIVE || coding != Coding::of(outer.encoding, outer.ccsid);
+    let mut changed = coding != Coding::NATIVE || coding != Coding::new(outer.encoding, outer.ccsid);
     // An application may have written the header itself. The two values must match, because the partner uses
     // the header's persistence for the batch, and this end uses the outer descriptor's.
     if header.msg_desc.persistence != outer.persistence {
@@ -142,8 +142,11 @@ async fn read(
             &conversion_target(&terms.partner),
         );
         if converted.warning != Reason::NONE {
-            let why = format!("data conversion for the partner failed: {}", converted.warning);
-            return Err(Unsendable { why, letter: Some(letter(converted.warning, header, data)) });
+            let detail = format!("data conversion for the partner failed: {}", converted.warning);
+            return Err(Unsendable {
+                detail,
+                dead_letter: Some(dead_letter_for(converted.warning, header, data)),
+            });
         }
         converted.described.apply_to(&mut header.msg_desc);
         data = converted.data;
@@ -164,13 +167,14 @@ fn decode_header(bytes: &Bytes) -> Result<Mqxqh, DecodeError> {
 
 /// Builds the error for a refused message. The dead letter holds the message as it was before the exits,
 /// because they run again when it is re-driven.
-fn refused(before: &Bytes, reason: Reason, why: String) -> Unsendable {
-    let letter =
-        decode_header(before).ok().map(|header| letter(reason, header, before.slice(Mqxqh::LENGTH..)));
-    Unsendable { why, letter }
+fn refused(before: &Bytes, reason: Reason, detail: String) -> Unsendable {
+    let dead_letter = decode_header(before)
+        .ok()
+        .map(|header| dead_letter_for(reason, header, before.slice(Mqxqh::LENGTH..)));
+    Unsendable { detail, dead_letter }
 }
 
-fn letter(reason: Reason, header: Mqxqh, body: Bytes) -> Box<UndeliverableMessage> {
+fn dead_letter_for(reason: Reason, header: Mqxqh, body: Bytes) -> Box<UndeliverableMessage> {
     let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, .. } = header;
     Box::new(UndeliverableMessage { reason, queue, q_mgr, md, body })
 }

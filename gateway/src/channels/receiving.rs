@@ -26,12 +26,12 @@ pub(super) async fn receive(
     sync_state: ResyncInfo,
     link: &mut Link,
 ) -> Result<(), ChannelError> {
-    let Some(end) = ReceivingEnd::new(opened, sync_state.last, sync_state.next) else { return Ok(()) };
+    let Some(protocol) = ReceivingEnd::new(opened, sync_state.last, sync_state.next) else { return Ok(()) };
     let upload = channel.server.incoming.upload(SenderKind::Server);
     let mut receiving = Receiving {
         channel,
         link,
-        end,
+        protocol,
         upload,
         messages: Vec::new(),
         charges: Vec::new(),
@@ -41,7 +41,7 @@ pub(super) async fn receive(
     let outcome = channel.stop_tokens.immediate.run_until_cancelled(async {
         let outcome = receiving.run().await;
         if let Some(code) = outcome.as_ref().err().and_then(ChannelError::status) {
-            receiving.end.refused(clock::now().instant, code);
+            receiving.protocol.refused(clock::now().instant, code);
         }
         // Ignore a failure to send the status, because the original error is more informative.
         let _ = receiving.flush().await;
@@ -53,7 +53,7 @@ pub(super) async fn receive(
 struct Receiving<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
-    end: ReceivingEnd,
+    protocol: ReceivingEnd,
     /// The messages from the last read that have not been sent to the core yet.
     messages: Vec<ReceivedMessage>,
     /// The memory charges for the long messages in `messages`.
@@ -69,22 +69,22 @@ impl Receiving<'_> {
         let mut alarm = clock::Alarm::new();
         let mut stopping = false;
         loop {
-            while let Some(event) = self.end.poll_event() {
+            while let Some(event) = self.protocol.poll_event() {
                 self.handle_event(event).await?;
             }
             self.deliver().await?;
-            let (received, expected) = self.end.partial_input();
-            let reads = self
+            let (received, expected) = self.protocol.partial_input();
+            let may_read = self
                 .upload
                 .may_read(PartialMessage { received: received + self.link.buffered(), expected }, true);
             // Heartbeats keep the partner from timing out while the channel waits for memory.
-            let beat_at =
-                (!reads).then(|| self.end.pause(clock::now().instant, self.channel.server.write_stall / 2));
+            let heartbeat_at = (!may_read)
+                .then(|| self.protocol.pause(clock::now().instant, self.channel.server.write_stall / 2));
             self.flush().await?;
             if self.is_finished {
                 return Ok(());
             }
-            if stopping && !self.in_batch && self.end.is_idle() {
+            if stopping && !self.in_batch && self.protocol.is_idle() {
                 self.send_stop_status();
                 return Ok(());
             }
@@ -92,15 +92,15 @@ impl Receiving<'_> {
                 biased;
                 () = self.channel.stop_tokens.quiesce.cancelled(), if !stopping => {
                     stopping = true;
-                    self.end.stop();
+                    self.protocol.stop();
                 }
-                read = self.link.read(), if reads => match read? {
-                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
-                    None => self.end.handle_end_of_stream()?,
+                read = self.link.read(), if may_read => match read? {
+                    Some(bytes) => self.protocol.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
+                    None => self.protocol.handle_end_of_stream()?,
                 },
                 outcome = self.upload.watch() => outcome?,
-                () = alarm.until(beat_at.or(self.end.poll_timeout())) => if reads {
-                    self.end.handle_timeout(clock::now().instant)?;
+                () = alarm.sleep_until(heartbeat_at.or(self.protocol.poll_timeout())) => if may_read {
+                    self.protocol.handle_timeout(clock::now().instant)?;
                 },
             }
         }
@@ -108,14 +108,14 @@ impl Receiving<'_> {
 
     fn send_stop_status(&mut self) {
         let is_quiescing = self.channel.server.quiesce.is_cancelled();
-        self.end.refused(
+        self.protocol.refused(
             clock::now().instant,
             if is_quiescing { StatusCode::QM_TERMINATING } else { StatusCode::USER_CLOSED },
         );
     }
 
     async fn flush(&mut self) -> Result<(), ChannelError> {
-        self.link.flush(|| self.end.poll_output()).await
+        self.link.flush(|| self.protocol.poll_output()).await
     }
 
     async fn handle_event(&mut self, event: ReceivingEvent) -> Result<(), ChannelError> {
@@ -142,12 +142,12 @@ impl Receiving<'_> {
         let mut passed = VecDeque::with_capacity(received.len());
         for ReceivedMessage { in_batch, header, data: body } in received {
             let mut message = ChannelMessage { in_batch, header, body, file: None };
-            if let Some(Err(Suppressed { reason, why })) = outcomes
+            if let Some(Err(Suppressed { reason, why: detail })) = outcomes
                 .next()
                 .map(|changed| changed?.map_or(Ok(()), |changed| apply_exit_changes(&mut message, changed)))
             {
                 self.put(std::mem::take(&mut passed)).await?;
-                self.handle_undeliverable(message, reason, &why).await?;
+                self.handle_undeliverable(message, reason, &detail).await?;
                 continue;
             }
             // If the file cannot be written, pass the data inline. The core then detects the disk failure
@@ -184,12 +184,16 @@ impl Receiving<'_> {
         // The number of failed attempts for the first message.
         let mut count = 0_u32;
         while !messages.is_empty() {
-            let (run, traffic, given) = (self.channel.run, self.link.traffic(), messages.len());
-            let put =
-                ask_core(self.channel.core, |answer| ChannelCommand::Put { run, traffic, messages, answer });
-            let Err((reason, left)) = put.await? else { break };
-            count = if left.len() == given { count.saturating_add(1) } else { 1 };
-            messages = left;
+            let (run, traffic, submitted) = (self.channel.run, self.link.traffic(), messages.len());
+            let put = ask_core(self.channel.core, |responder| ChannelCommand::Put {
+                run,
+                traffic,
+                messages,
+                responder,
+            });
+            let Err((reason, remaining)) = put.await? else { break };
+            count = if remaining.len() == submitted { count.saturating_add(1) } else { 1 };
+            messages = remaining;
             let Some(message) = messages.pop_front() else { break };
             if self.wait_for_retry(&message, reason, count).await? {
                 messages.push_front(message);
@@ -225,20 +229,20 @@ impl Receiving<'_> {
         self.channel.notify_core(ChannelCommand::Pause { run: self.channel.run }).await?;
         let until = clock::now().instant + wait;
         loop {
-            let beat = self.end.pause(clock::now().instant, self.channel.server.write_stall / 2);
+            let heartbeat_at = self.protocol.pause(clock::now().instant, self.channel.server.write_stall / 2);
             self.flush().await?;
             if self
                 .channel
                 .stop_tokens
                 .quiesce
-                .run_until_cancelled(clock::until(Some(until.min(beat))))
+                .run_until_cancelled(clock::sleep_until(Some(until.min(heartbeat_at))))
                 .await
                 .is_none()
             {
                 self.send_stop_status();
                 return Err(ChannelError::Stopped { in_doubt: false });
             }
-            if until <= beat {
+            if until <= heartbeat_at {
                 return Ok(true);
             }
         }
@@ -248,24 +252,24 @@ impl Receiving<'_> {
         &self,
         message: ChannelMessage,
         reason: Reason,
-        why: &str,
+        detail: &str,
     ) -> Result<(), ChannelError> {
         let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc, .. } = &message.header;
-        let what = format!(
-            "message {} for {queue} at {q_mgr} could not be delivered ({reason}: {why})",
+        let description = format!(
+            "message {} for {queue} at {q_mgr} could not be delivered ({reason}: {detail})",
             msg_desc.msg_id
         );
         let (run, message) = (self.channel.run, Box::new(message));
-        match ask_core(self.channel.core, |answer| ChannelCommand::Undeliverable {
+        match ask_core(self.channel.core, |responder| ChannelCommand::Undeliverable {
             run,
             message,
             reason,
-            answer,
+            responder,
         })
         .await?
         {
-            Some(Ok(disposal)) => tracing::warn!("AMQ9544: {what}: {disposal}"),
-            Some(Err(nowhere)) => tracing::warn!("AMQ9511: {what}, and {nowhere}"),
+            Some(Ok(disposal)) => tracing::warn!("AMQ9544: {description}: {disposal}"),
+            Some(Err(disposal_error)) => tracing::warn!("AMQ9511: {description}, and {disposal_error}"),
             None => {}
         }
         Ok(())
@@ -275,21 +279,21 @@ impl Receiving<'_> {
         self.deliver().await?;
         let Channel { core, run, .. } = *self.channel;
         let (confirmed, after_durable) =
-            ask_core(core, |answer| ChannelCommand::Confirm { run, last, answer }).await?;
+            ask_core(core, |responder| ChannelCommand::Confirm { run, last, responder }).await?;
         self.in_batch = false;
         let batch = confirmed.map_err(ChannelError::NotStored)?;
         core.durable(Some(after_durable)).await.map_err(|_| ChannelError::Core { in_doubt: false })?;
-        Ok(self.end.committed(clock::now().instant, batch.dead_letters > 0)?)
+        Ok(self.protocol.committed(clock::now().instant, batch.dead_letters > 0)?)
     }
 }
 
 /// Applies the exits' changes to a message.
 fn apply_exit_changes(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
-    let broken = |error| Suppressed {
+    let corrupted = |error| Suppressed {
         reason: Reason::XQH_ERROR,
         why: format!("a message exit corrupted the header: {error}"),
     };
-    message.header = passed.xqh().map_err(broken)?;
+    message.header = passed.xqh().map_err(corrupted)?;
     message.body = passed.into_parts().1.slice(Mqxqh::LENGTH..);
     Ok(())
 }

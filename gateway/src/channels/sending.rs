@@ -36,7 +36,7 @@ pub(super) async fn send(
     sync_state: ResyncInfo,
     link: &mut Link,
 ) -> Result<(), ChannelError> {
-    let Some(end) = SendingEnd::new(opened) else { return Ok(()) };
+    let Some(protocol) = SendingEnd::new(opened) else { return Ok(()) };
     let number = |attribute| {
         channel
             .attributes
@@ -47,12 +47,12 @@ pub(super) async fn send(
     let mut sending = Sending {
         channel,
         link,
-        end,
+        protocol,
         batch_interval: number(Attribute::BATCHINT).map(Duration::from_millis).unwrap_or_default(),
-        check_after: number(Attribute::BATCHHB).map(Duration::from_millis),
+        batch_heartbeat: number(Attribute::BATCHHB).map(Duration::from_millis),
         idle_max: number(Attribute::DISCINT).map(Duration::from_secs),
         next: None,
-        woken: false,
+        is_next_cancelled: false,
         batch: None,
         commit_unreported: false,
         closing: None,
@@ -63,7 +63,7 @@ pub(super) async fn send(
         let outcome = sending.run(sync_state).await;
         if let Err(error @ (ChannelError::Protocol { .. } | ChannelError::Exit { .. })) = &outcome {
             if let Some(code) = error.status() {
-                sending.end.refuse(clock::now().instant, code);
+                sending.protocol.refuse(clock::now().instant, code);
             }
             // Ignore a failure to send the status, because the original error is more informative.
             let _ = sending.flush().await;
@@ -71,25 +71,25 @@ pub(super) async fn send(
         outcome
     });
     let outcome = outcome.await.unwrap_or(Err(ChannelError::Stopped { in_doubt: false }));
-    let doubt = sending.commit_unreported || sending.end.is_in_doubt();
-    outcome.map_err(|error| error.in_doubt(doubt))
+    let in_doubt = sending.commit_unreported || sending.protocol.is_in_doubt();
+    outcome.map_err(|error| error.in_doubt(in_doubt))
 }
 
 struct Sending<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
-    end: SendingEnd,
+    protocol: SendingEnd,
     /// BATCHINT: how long a batch stays open for more messages.
     batch_interval: Duration,
     /// BATCHHB: the silence after which the partner must respond to a heartbeat before confirmation is
     /// requested.
-    check_after: Option<Duration>,
+    batch_heartbeat: Option<Duration>,
     /// DISCINT: the idle time after which the channel closes.
     idle_max: Option<Duration>,
     /// The pending request for the next messages.
     next: Option<oneshot::Receiver<NextResult>>,
     /// Whether the pending request has been cancelled.
-    woken: bool,
+    is_next_cancelled: bool,
     batch: Option<OpenBatch>,
     /// Whether the partner has committed a batch that has not been reported to the core yet.
     commit_unreported: bool,
@@ -112,23 +112,23 @@ enum CloseReason {
     /// No message arrived within DISCINT.
     Idle,
     Stopped,
-    PartnerCloses,
+    ClosedByPartner,
 }
 
 impl Sending<'_> {
     async fn run(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
         let now = clock::now().instant;
         match sync_state.doubt {
-            Some(doubt) => {
-                tracing::info!(luwid = %doubt.luwid, "batch in doubt; querying the partner for its outcome");
-                self.end.resolve(now, doubt);
+            Some(in_doubt) => {
+                tracing::info!(luwid = %in_doubt.luwid, "batch in doubt; querying the partner for its outcome");
+                self.protocol.resolve(now, in_doubt);
             }
             None => self.begin(sync_state).await?,
         }
         let mut alarm = clock::Alarm::new();
         while !self.is_finished {
             self.flush().await?;
-            while let Some(event) = self.end.poll_event() {
+            while let Some(event) = self.protocol.poll_event() {
                 self.handle_event(event, sync_state).await?;
                 self.flush().await?;
             }
@@ -142,14 +142,14 @@ impl Sending<'_> {
                 () = stop_tokens.quiesce.cancelled(), if self.closing.is_none() => self.begin_close(CloseReason::Stopped).await?,
                 result = wait_for_next(&mut self.next), if self.next.is_some() => self.handle_next(result).await?,
                 read = self.link.read() => match read? {
-                    Some(bytes) => self.end.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
-                    None => self.end.handle_end_of_stream()?,
+                    Some(bytes) => self.protocol.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
+                    None => self.protocol.handle_end_of_stream()?,
                 },
-                () = alarm.until(timeout) => self.handle_timeout().await?,
+                () = alarm.sleep_until(timeout) => self.handle_timeout().await?,
             }
         }
         match self.closing {
-            Some(CloseReason::PartnerCloses) => Err(ChannelError::PartnerCloses),
+            Some(CloseReason::ClosedByPartner) => Err(ChannelError::ClosedByPartner),
             _ => Ok(()),
         }
     }
@@ -157,30 +157,30 @@ impl Sending<'_> {
     /// Starts sending, once no batch is in doubt.
     async fn begin(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
         if let Some(next) = sync_state.next {
-            self.end.reset(clock::now().instant, next);
+            self.protocol.reset(clock::now().instant, next);
         }
         self.request_next().await
     }
 
     async fn flush(&mut self) -> Result<(), ChannelError> {
-        self.link.flush(|| self.end.poll_output()).await
+        self.link.flush(|| self.protocol.poll_output()).await
     }
 
     async fn request_next(&mut self) -> Result<(), ChannelError> {
-        let (answer, next) = oneshot::channel();
-        (self.next, self.woken) = (Some(next), false);
+        let (responder, next) = oneshot::channel();
+        (self.next, self.is_next_cancelled) = (Some(next), false);
         let (run, traffic) = (self.channel.run, self.link.traffic());
-        self.channel.notify_core(ChannelCommand::Next { run, traffic, answer }).await
+        self.channel.notify_core(ChannelCommand::Next { run, traffic, responder }).await
     }
 
-    async fn begin_close(&mut self, why: CloseReason) -> Result<(), ChannelError> {
-        self.closing = Some(why);
-        self.wake().await
+    async fn begin_close(&mut self, cause: CloseReason) -> Result<(), ChannelError> {
+        self.closing = Some(cause);
+        self.cancel_next().await
     }
 
-    async fn wake(&mut self) -> Result<(), ChannelError> {
-        if self.next.is_some() && !std::mem::replace(&mut self.woken, true) {
-            self.channel.notify_core(ChannelCommand::Wake { run: self.channel.run }).await?;
+    async fn cancel_next(&mut self) -> Result<(), ChannelError> {
+        if self.next.is_some() && !std::mem::replace(&mut self.is_next_cancelled, true) {
+            self.channel.notify_core(ChannelCommand::CancelNext { run: self.channel.run }).await?;
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl Sending<'_> {
                 self.channel.notify_core(ChannelCommand::BackedOut { run }).await?;
                 Err(ChannelError::BackedOut(code))
             }
-            SendingEvent::CloseWanted => self.begin_close(CloseReason::PartnerCloses).await,
+            SendingEvent::CloseWanted => self.begin_close(CloseReason::ClosedByPartner).await,
             SendingEvent::Pinged => Ok(()),
         }
     }
@@ -221,13 +221,13 @@ impl Sending<'_> {
         if self.closing.is_none() {
             return self.request_next().await;
         }
-        self.end.close(clock::now().instant);
+        self.protocol.close(clock::now().instant);
         self.is_finished = true;
         self.flush().await
     }
 
     async fn handle_next(&mut self, result: Option<NextResult>) -> Result<(), ChannelError> {
-        (self.next, self.woken) = (None, false);
+        (self.next, self.is_next_cancelled) = (None, false);
         let next =
             result.ok_or(ChannelError::Core { in_doubt: false })?.map_err(ChannelError::from_queue_reason)?;
         let Some(next) = next else {
@@ -238,15 +238,16 @@ impl Sending<'_> {
         let now = clock::now().instant;
         self.idle_since = now;
         let Some(batch) = self.batch else { return self.continue_or_close().await };
-        let waits = !full && self.closing.is_none() && (!last || now < batch.since + self.batch_interval);
-        if waits { self.request_next().await } else { self.confirm().await }
+        let keeps_filling =
+            !full && self.closing.is_none() && (!last || now < batch.since + self.batch_interval);
+        if keeps_filling { self.request_next().await } else { self.confirm().await }
     }
 
     async fn send_messages(&mut self, next: NextMessages) -> Result<(), ChannelError> {
-        let NextMessages { luwid, mut before, messages, mut after_durable, .. } = next;
+        let NextMessages { luwid, mut previous_sequence, messages, mut after_durable, .. } = next;
         let bytes = messages.iter().map(|(locked, _)| locked.length).sum();
         let permit = self.channel.server.bodies.acquire(bytes).await;
-        let terms = self.end.terms().clone();
+        let terms = self.protocol.terms().clone();
         let (mut unsent, now) = (0, clock::now().instant);
         let entries: Vec<_> = messages
             .iter()
@@ -261,20 +262,20 @@ impl Sending<'_> {
             let data = match message {
                 Ok(data) => data,
                 Err(unsendable) => {
-                    let aside = self.dispose_unsendable(id, unsendable).await?;
+                    let disposal_position = self.dispose_unsendable(id, unsendable).await?;
                     // Until the removal is durable, the stored batch record still lists this message, so the
                     // partner's commit would delete it.
-                    after_durable = if in_batch { aside } else { after_durable };
+                    after_durable = if in_batch { disposal_position } else { after_durable };
                     continue;
                 }
             };
             unsent += data.len();
             if in_batch {
-                before = next_sequence(before, terms.wrap);
-                self.end.send(now, luwid, before, data);
+                previous_sequence = next_sequence(previous_sequence, terms.wrap);
+                self.protocol.send(now, luwid, previous_sequence, data);
                 self.batch.get_or_insert(OpenBatch { since: now, after_durable });
             } else {
-                self.end.send_unbatched(now, data);
+                self.protocol.send_unbatched(now, data);
             }
             if unsent > UNSENT_BYTES_MAX {
                 self.flush().await?;
@@ -295,21 +296,26 @@ impl Sending<'_> {
         unsendable: outgoing::Unsendable,
     ) -> Result<Position, ChannelError> {
         let Channel { core, run, .. } = *self.channel;
-        let outgoing::Unsendable { why, letter } = unsendable;
-        let Some(letter) = letter else {
-            let what = format!("message {id} on a transmission queue: {why}");
-            core.send(Lane::Complete, Command::Damaged { id, what }).await?;
-            return Ok(ask_core(core, |answer| ChannelCommand::Skip { run, id, answer }).await?);
+        let outgoing::Unsendable { detail: cause, dead_letter } = unsendable;
+        let Some(dead_letter) = dead_letter else {
+            let description = format!("message {id} on a transmission queue: {cause}");
+            core.send(Lane::Complete, Command::Damaged { id, description }).await?;
+            return Ok(ask_core(core, |responder| ChannelCommand::Skip { run, id, responder }).await?);
         };
-        let what = format!(
-            "message {} for {} at {} cannot be sent ({why})",
-            letter.md.msg_id, letter.queue, letter.q_mgr
+        let description = format!(
+            "message {} for {} at {} cannot be sent ({cause})",
+            dead_letter.md.msg_id, dead_letter.queue, dead_letter.q_mgr
         );
-        let (disposed, after_durable) =
-            ask_core(core, |answer| ChannelCommand::SetAside { run, id, letter, answer }).await?;
+        let (disposed, after_durable) = ask_core(core, |responder| ChannelCommand::DisposeUnsendable {
+            run,
+            id,
+            letter: dead_letter,
+            responder,
+        })
+        .await?;
         match disposed.ok_or(ChannelError::Stopped { in_doubt: false })? {
-            Ok(disposal) => tracing::warn!("AMQ9544: {what}: {disposal}"),
-            Err(why) => return Err(ChannelError::NotSent { what, why }),
+            Ok(disposal) => tracing::warn!("AMQ9544: {description}: {disposal}"),
+            Err(cause) => return Err(ChannelError::NotSent { description, error: cause }),
         }
         Ok(after_durable)
     }
@@ -320,13 +326,13 @@ impl Sending<'_> {
         let durable = self.channel.core.durable(Some(batch.after_durable)).await;
         durable.map_err(|_| ChannelError::Core { in_doubt: false })?;
         self.channel.notify_core(ChannelCommand::AwaitingConfirm { run: self.channel.run }).await?;
-        self.end.confirm(clock::now().instant, self.check_after);
+        self.protocol.confirm(clock::now().instant, self.batch_heartbeat);
         self.flush().await
     }
 
     /// Returns the BATCHINT deadline of the open batch, or the DISCINT deadline if there is no batch.
     fn wait_deadline(&self) -> Option<Instant> {
-        if self.next.is_none() || self.woken {
+        if self.next.is_none() || self.is_next_cancelled {
             return None;
         }
         match self.batch {
@@ -336,15 +342,15 @@ impl Sending<'_> {
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        [self.end.poll_timeout(), self.wait_deadline()].into_iter().flatten().min()
+        [self.protocol.poll_timeout(), self.wait_deadline()].into_iter().flatten().min()
     }
 
     async fn handle_timeout(&mut self) -> Result<(), ChannelError> {
         let now = clock::now().instant;
-        self.end.handle_timeout(now)?;
+        self.protocol.handle_timeout(now)?;
         if self.wait_deadline().is_some_and(|at| at <= now) {
             if self.batch.is_some() {
-                return self.wake().await;
+                return self.cancel_next().await;
             }
             tracing::info!("AMQ9545: disconnect interval (DISCINT) expired; closing the channel");
             return self.begin_close(CloseReason::Idle).await;

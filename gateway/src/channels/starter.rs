@@ -29,7 +29,7 @@ impl Starter {
             let Ok(core) = core else { return };
             // Register with each new generation of the core, which restarts the channels that ran before the
             // recovery.
-            let serve = Command::MessageChannel(ChannelCommand::Serve);
+            let serve = Command::MessageChannel(ChannelCommand::EnableStarts);
             if core.send(Lane::Control, serve).await.is_err() {
                 continue;
             }
@@ -58,19 +58,19 @@ impl Starter {
             ToChannels::Request(ChannelRequest::HangUp { channel, address }) => {
                 server.clients.disconnect(channel, address);
             }
-            ToChannels::Ping { name, plan, bytes, answer, result } => {
+            ToChannels::Ping { name, plan, bytes, responder, result } => {
                 self.tracker.spawn(async move {
                     let pinged = outbound::ping(&server, name.channel(), &plan.attributes, bytes).await;
                     let result = match pinged {
                         Ok(()) => result,
                         Err(error) => {
-                            let (message, why) = (Amq::CHANNEL_FAILED, error.to_string());
-                            let outcome = Outcome::Failed(Refusal::State { name, message, why });
+                            let (message, detail) = (Amq::CHANNEL_FAILED, error.to_string());
+                            let outcome = Outcome::Failed(Refusal::State { name, message, why: detail });
                             MqscResult { outcome, ..result }
                         }
                     };
                     // Ignore the error, because the requester may have disconnected.
-                    drop(answer.send(result));
+                    drop(responder.send(result));
                 });
             }
         }

@@ -75,7 +75,7 @@ pub(super) fn run(args: &CheckArgs, registry: &Registry) -> anyhow::Result<()> {
 
 fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     let (file, config, mut problems) =
-        Config::examine(args.settings.place.file().as_deref(), &args.settings.overrides());
+        Config::examine(args.settings.location.file().as_deref(), &args.settings.overrides());
     let name =
         file.map_or_else(|| "the configuration (all defaults)".to_owned(), |file| file.display().to_string());
     problems.extend(startup_errors(&config, registry).into_iter().map(Problem::without_location));
@@ -131,8 +131,8 @@ fn startup_errors(config: &Config, registry: &Registry) -> Vec<String> {
     let known: Vec<&str> = registry.kinds().collect();
     for (number, exit) in (1..).zip(&config.exits) {
         if !known.iter().any(|kind| *kind == exit.kind) {
-            let (kind, near) = (&exit.kind, suggestion(&exit.kind, known.iter().copied()));
-            let expected = format!("expected one of {}{near}", known.join(", "));
+            let (kind, hint) = (&exit.kind, suggestion(&exit.kind, known.iter().copied()));
+            let expected = format!("expected one of {}{hint}", known.join(", "));
             found.push(format!("[[exit]] number {number}: unknown kind {kind:?}; {expected}"));
         } else if let Err(error) = registry.check(exit) {
             found.push(format!("[[exit]] number {number}, {}: {error}", exit.display_name()));
@@ -174,7 +174,7 @@ fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
         // The developer objects stay in the store after `dev_objects` is turned off, so query the store if
         // there is one.
         let stored = || {
-            let service = ServiceArgs::new(None, &settings.place, &mqe_tls::TlsArgs::default());
+            let service = ServiceArgs::new(None, &settings.location, &mqe_tls::TlsArgs::default());
             let mut target = Target::open(&service, Offline::open_read_only)?;
             let mut found = Vec::new();
             for channel in DEVELOPER_CHANNELS {
@@ -233,7 +233,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
             }
         }
         // Report each note once, because a dump repeats the same attributes for every object.
-        for note in notes_on(&located, config.services) {
+        for note in command_notes(&located, config.services) {
             if noted.len() == NOTES_MAX && !noted.contains(&note) {
                 notes += 1;
             } else if noted.insert(note.clone()) {
@@ -255,7 +255,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
 }
 
 /// Returns notes on the parts of a command that are accepted but have no effect.
-fn notes_on(located: &LocatedCommand, services: bool) -> Vec<String> {
+fn command_notes(located: &LocatedCommand, services: bool) -> Vec<String> {
     let Ok(command) = &located.command else { return Vec::new() };
     let attributes = command.rows_without_effect().filter_map(|row| {
         let when = match row.effect() {
@@ -273,10 +273,11 @@ fn notes_on(located: &LocatedCommand, services: bool) -> Vec<String> {
     attributes.chain(rule).chain(insert).collect()
 }
 
-fn problem_at(file: &Path, place: mqsc::SourcePosition, message: String) -> Problem {
+fn problem_at(file: &Path, location: mqsc::SourcePosition, message: String) -> Problem {
     let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
-    let place = Location { file: file.to_owned(), line: count(place.line), column: count(place.column) };
-    Problem { place: Some(place), message }
+    let location =
+        Location { file: file.to_owned(), line: count(location.line), column: count(location.column) };
+    Problem { place: Some(location), message }
 }
 
 fn verdict(problems: usize) -> String {

@@ -76,12 +76,12 @@ impl ConfirmArgs {
 
 /// Asks the service what an operation would do.
 pub(super) fn predict(service: &ServiceArgs, operation: &Operation) -> anyhow::Result<OperationReport> {
-    let answer = service.request("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
+    let reply = service.request("POST", "/operate/dry-run", &serde_json::to_string(operation)?)?;
     // A 404 means that the route is missing, because an unknown device or message is reported with 409, as
     // for real operations.
-    anyhow::ensure!(answer.status != 404, PredictionUnsupported);
-    anyhow::ensure!(answer.status == 200, OperationError::from_response(&answer));
-    response::parse(&answer.body)
+    anyhow::ensure!(reply.status != 404, PredictionUnsupported);
+    anyhow::ensure!(reply.status == 200, OperationError::from_response(&reply));
+    response::parse(&reply.body)
 }
 
 /// Prints what an operation would do.
@@ -113,8 +113,8 @@ pub(super) fn prompt_to_continue(effects: &[String]) -> anyhow::Result<()> {
         writeln!(terminal, "... and {more} more; --dry-run lists all")?;
     }
     write!(terminal, "Continue? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    anyhow::ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), "cancelled; nothing was changed");
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply).context("cannot read the answer")?;
+    anyhow::ensure!(["y", "yes"].contains(&&*reply.trim().to_lowercase()), "cancelled; nothing was changed");
     Ok(())
 }

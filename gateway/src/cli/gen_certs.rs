@@ -29,13 +29,14 @@ pub(super) struct GenCertsArgs {
 pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     let directory = &args.directory;
     let devices: BTreeSet<String> = args.device.iter().map(ToString::to_string).collect();
-    let fixed = ["ca", "server", "client"];
-    if let Some(name) = devices.iter().find(|name| name.contains('/') || fixed.contains(&name.as_str())) {
+    let reserved = ["ca", "server", "client"];
+    if let Some(name) = devices.iter().find(|name| name.contains('/') || reserved.contains(&name.as_str())) {
         anyhow::bail!("the device name {name} cannot be used as a file name here");
     }
     check_hosts(&args.host)?;
-    let stems = fixed.into_iter().chain(devices.iter().map(String::as_str));
-    let mut files = stems.flat_map(|stem| ["pem", "key"].map(|end| directory.join(format!("{stem}.{end}"))));
+    let stems = reserved.into_iter().chain(devices.iter().map(String::as_str));
+    let mut files =
+        stems.flat_map(|stem| ["pem", "key"].map(|extension| directory.join(format!("{stem}.{extension}"))));
     if let Some(file) = files.find(|file| file.symlink_metadata().is_ok()) {
         anyhow::bail!("{} already exists, so nothing was written; choose another directory", file.display());
     }

@@ -36,7 +36,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha status --json")]
     Status {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         /// Print the status as JSON
         #[arg(long)]
         json: bool,
@@ -45,7 +45,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha switch --to node-b")]
     Switch {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         /// The standby [default: the one with the least lag]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
@@ -54,7 +54,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha import --config mqe-gateway.toml")]
     Import {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -65,7 +65,7 @@ enum HaCommand {
         #[arg(value_name = "DIR")]
         to: PathBuf,
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -73,7 +73,7 @@ enum HaCommand {
     #[command(after_help = "Example:\n  mqe-gateway ha restored --config mqe-gateway.toml")]
     Restored {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
         #[command(flatten)]
@@ -82,12 +82,12 @@ enum HaCommand {
 }
 
 pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
-    let (HaCommand::Status { place, .. }
-    | HaCommand::Switch { place, .. }
-    | HaCommand::Import { place, .. }
-    | HaCommand::Export { place, .. }
-    | HaCommand::Restored { place, .. }) = &args.command;
-    let config = place.config()?;
+    let (HaCommand::Status { location, .. }
+    | HaCommand::Switch { location, .. }
+    | HaCommand::Import { location, .. }
+    | HaCommand::Export { location, .. }
+    | HaCommand::Restored { location, .. }) = &args.command;
+    let config = location.config()?;
     let data = config.store.directory.as_path();
     let owner = match &args.command {
         HaCommand::Export { to, .. } => owner::adopt(to, &[data]),
@@ -99,7 +99,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
         "the database has no store in schema {}; start a node, or run `{PROGRAM} ha import`",
         config.ha_schema()
     );
-    let (act, done) = match &args.command {
+    let (action, summary) = match &args.command {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
         HaCommand::Switch { to, .. } => ("ha-switch", switch(&config, &database, to.as_deref())?),
         HaCommand::Import { dry_run, .. } if dry_run.is_on => {
@@ -110,9 +110,9 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             return destructive::print_effects(&[predict_export(&config, &database, to)?]);
         }
         HaCommand::Export { to, .. } => {
-            let done = export(&config, &database, to)?;
+            let summary = export(&config, &database, to)?;
             owner.map_or(Ok(()), |owner| owner.take_ownership(to))?;
-            ("ha-export", done)
+            ("ha-export", summary)
         }
         HaCommand::Restored { dry_run, .. } if dry_run.is_on => {
             return destructive::print_effects(&predict_accept_restore(&config, &database)?);
@@ -124,12 +124,16 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             ("ha-restored", accept_restore(&config, &database)?)
         }
     };
-    writeln!(io::stdout(), "{done}")?;
+    writeln!(io::stdout(), "{summary}")?;
     // Skip the audit entry on an operator's host that has the configuration but no data directory.
     if data.is_dir() {
         owner::adopt(data, &[]);
         Audit::new(data, u64::MAX)
-            .record_blocking(&Entry::new(Actor::this_process(), act, serde_json::json!({ "done": done })))
+            .record_blocking(&Entry::new(
+                Actor::this_process(),
+                action,
+                serde_json::json!({ "done": summary }),
+            ))
             .context("it was done, but could not be recorded in the audit trail")?;
     }
     Ok(())
@@ -154,14 +158,15 @@ fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Res
         database.request_switch(&head, successor)?,
         "the active node has just changed; try again"
     );
-    let now = wait_for(config, database, 3, |now| now.epoch > head.epoch)?;
-    let now = now.with_context(|| format!("no node has taken over yet; see `{PROGRAM} ha status`"))?;
+    let current = wait_for(config, database, 3, |current| current.epoch > head.epoch)?;
+    let current =
+        current.with_context(|| format!("no node has taken over yet; see `{PROGRAM} ha status`"))?;
     anyhow::ensure!(
-        now.node == successor,
+        current.node == successor,
         "node {successor} did not take over in time; node {} has",
-        now.node
+        current.node
     );
-    Ok(format!("node {successor} has taken over from {}, in epoch {}", head.node, now.epoch))
+    Ok(format!("node {successor} has taken over from {}, in epoch {}", head.node, current.epoch))
 }
 
 /// Polls the mirror's head until `is_reached` returns `true`. Returns `None` after `leases` lease periods.
@@ -263,7 +268,7 @@ fn ensure_no_active_node(config: &Config, database: &Database) -> anyhow::Result
     let head = database.head()?;
     let is_held = head.holder.is_some() && head.state == State::Live;
     anyhow::ensure!(
-        !is_held || wait_for(config, database, 1, |now| now.seq != head.seq)?.is_none(),
+        !is_held || wait_for(config, database, 1, |current| current.seq != head.seq)?.is_none(),
         "node {} is active; stop all nodes first",
         head.node
     );

@@ -29,9 +29,9 @@ use crate::schema::{MqscAnswer, MqscRequest, Operation, OperationReport};
 use crate::settings::{Admin, Section};
 
 /// The timeout for connecting to one address.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for each read and write. It exceeds the service's default request timeout.
-const READ_TIME_MAX: Duration = Duration::from_secs(60);
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a response body. A list of 100,000 devices is about 40 MB.
 const RESPONSE_BYTES_MAX: u64 = 512 << 20;
 
@@ -46,7 +46,7 @@ pub(super) struct ServiceArgs {
     #[arg(long, value_name = "ADDR")]
     admin: Option<String>,
     #[command(flatten)]
-    pub(super) place: LocationArgs,
+    pub(super) location: LocationArgs,
     #[command(flatten)]
     pub(super) tls: TlsArgs,
     /// The index in `admin` of the node that was active at the last request.
@@ -99,7 +99,7 @@ pub(super) enum AccessDenied {
 fn connection_error(error: anyhow::Error, address: &str) -> anyhow::Error {
     if error.is::<AccessDenied>() {
         error
-    } else if error.downcast_ref().and_then(TlsError::inside).is_some() {
+    } else if error.downcast_ref().and_then(TlsError::find_in_io_error).is_some() {
         error.context(AccessDenied::Tls(address.to_owned()))
     } else {
         // Convert the error to text, because a broken pipe would otherwise be mistaken for a closed standard
@@ -130,10 +130,10 @@ impl ServiceArgs {
     }
 
     /// Creates the options for the service of a data directory. `admin` overrides the address recorded there.
-    pub(super) fn new(admin: Option<&str>, place: &LocationArgs, tls: &TlsArgs) -> Self {
+    pub(super) fn new(admin: Option<&str>, location: &LocationArgs, tls: &TlsArgs) -> Self {
         Self {
             admin: admin.map(str::to_owned),
-            place: place.clone(),
+            location: location.clone(),
             tls: tls.clone(),
             last_active: Arc::default(),
         }
@@ -157,8 +157,8 @@ impl ServiceArgs {
         if json {
             return Ok(writeln!(out, "{}", serde_json::to_string(&report)?)?);
         }
-        for done in report.done {
-            writeln!(out, "{}", user_input::escape(&done))?;
+        for line in report.done {
+            writeln!(out, "{}", user_input::escape(&line))?;
         }
         Ok(())
     }
@@ -198,7 +198,7 @@ impl ServiceArgs {
             // Reading ahead is safe, because the service sends nothing after the headers until the client has
             // sent data.
             let mut head = Vec::new();
-            while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
+            while !head.windows(4).any(|window| window == b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
                 anyhow::ensure!(stream.read_buf(&mut head).await? > 0, "the response was cut off");
             }
             let head = String::from_utf8_lossy(&head);
@@ -211,7 +211,7 @@ impl ServiceArgs {
             anyhow::ensure!(status.starts_with("HTTP/1.1 101 "), "it responded with {status:?}");
             Ok(stream)
         };
-        let upgraded = tokio::time::timeout(READ_TIME_MAX, upgrade).await;
+        let upgraded = tokio::time::timeout(IO_TIMEOUT, upgrade).await;
         upgraded
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
             .map_err(|error| connection_error(error, &address))
@@ -224,12 +224,12 @@ impl ServiceArgs {
 
     /// Sends a request and returns the response, whatever its status.
     pub(super) fn request(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
-        self.request_with_timeout(Some(READ_TIME_MAX), method, path, body)
+        self.request_with_timeout(Some(IO_TIMEOUT), method, path, body)
     }
 
     fn request_with_timeout(
         &self,
-        time: Option<Duration>,
+        timeout: Option<Duration>,
         method: &str,
         path: &str,
         body: &str,
@@ -238,18 +238,18 @@ impl ServiceArgs {
         // wrong.
         self.token()?;
         let (address, link) = self.link()?;
-        self.request_via(&address, link, time, ApiRequest { method, path, body })
+        self.request_via(&address, link, timeout, ApiRequest { method, path, body })
     }
 
     fn request_via(
         &self,
         address: &str,
         link: Link,
-        time: Option<Duration>,
+        timeout: Option<Duration>,
         request: ApiRequest<'_>,
     ) -> anyhow::Result<Response> {
         let (token, host) = (self.token()?, link.host(address));
-        let send = || exchange(host, host, link, &token, time, request);
+        let send = || send_request(host, host, link, &token, timeout, request);
         // Use a separate thread, because the caller may be inside a Tokio runtime and the TLS transport
         // blocks on its own runtime.
         let response = std::thread::scope(|scope| scope.spawn(send).join());
@@ -264,13 +264,13 @@ impl ServiceArgs {
     }
 
     /// Returns the data directory.
-    pub(super) fn data(&self) -> anyhow::Result<PathBuf> {
+    pub(super) fn data_directory(&self) -> anyhow::Result<PathBuf> {
         // Do not send the installed service's token to an explicit address unless its directory was also
         // specified.
         Ok(if self.has_explicit_address() {
-            self.place.without_system_file().directory()
+            self.location.without_system_file().directory()
         } else {
-            self.place.directory()
+            self.location.directory()
         }?)
     }
 
@@ -279,7 +279,7 @@ impl ServiceArgs {
     /// The admin socket is preferred because it needs no certificate. TCP is the fallback, because a service
     /// may have no socket, and the socket of a killed service or in a copied directory refuses connections.
     fn link(&self) -> anyhow::Result<(String, Link)> {
-        let data = self.admin.is_none().then(|| self.data()).transpose()?;
+        let data = self.admin.is_none().then(|| self.data_directory()).transpose()?;
         match data.and_then(|data| Some((connect_to_socket(&data).ok()?, data))) {
             Some((socket, data)) => {
                 Ok((data.join(store::tools::ADMIN_SOCKET).display().to_string(), Link::Socket(socket)))
@@ -295,9 +295,9 @@ impl ServiceArgs {
 
     fn address(&self) -> anyhow::Result<String> {
         let Some(list) = &self.admin else {
-            return Ok(match read_endpoints(&self.data()?) {
+            return Ok(match read_endpoints(&self.data_directory()?) {
                 Ok(endpoints) => endpoints.listeners.admin,
-                Err(_) => self.place.valid_settings().admin.listen.to_string(),
+                Err(_) => self.location.valid_settings().admin.listen.to_string(),
             });
         };
         let mut nodes =
@@ -314,7 +314,7 @@ impl ServiceArgs {
         for (index, node) in nodes.iter().enumerate().cycle().skip(first).take(nodes.len()) {
             let request = ApiRequest { method: "GET", path: "/ha", body: "" };
             let probe = |(address, link): (String, _)| {
-                self.request_via(&address, link, Some(CONNECT_TIME_MAX), request)
+                self.request_via(&address, link, Some(CONNECT_TIMEOUT), request)
             };
             let reason = match self.link_to(node.clone()).and_then(probe) {
                 Ok(Response { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
@@ -339,9 +339,10 @@ impl ServiceArgs {
         let mut server = mqe_tls::Server::new(address.rsplit_once(':').map_or(address, |(host, _)| host));
         if self.admin.is_none()
             && files.ca.is_none()
-            && let Some(own) = self.place.valid_settings().listener_files(Admin::NAME)
+            && let Some(listener_files) = self.location.valid_settings().listener_files(Admin::NAME)
         {
-            (files.ca, files.password) = (own.cert, files.password.take().or(own.password));
+            (files.ca, files.password) =
+                (listener_files.cert, files.password.take().or(listener_files.password));
             server.is_name_checked_by_caller = true;
             let mut trust_only = files.clone();
             (trust_only.cert, trust_only.key) = (None, None);
@@ -356,7 +357,7 @@ impl ServiceArgs {
         let token = match std::env::var("MQE_ADMIN_TOKEN") {
             Ok(token) if !token.is_empty() => token,
             _ => {
-                let data = self.data()?;
+                let data = self.data_directory()?;
                 read_token(&data).with_context(|| {
                     let file = data.join(TOKEN_FILE);
                     format!(
@@ -407,7 +408,7 @@ fn first_reachable<T>(
     let mut last = anyhow::anyhow!("the host name has no address");
     for address in address.to_socket_addrs().context("invalid address; expected HOST:PORT")? {
         match attempt(address) {
-            Ok(reached) => return Ok(reached),
+            Ok(value) => return Ok(value),
             Err(error) => last = error,
         }
     }
@@ -423,21 +424,21 @@ struct ApiRequest<'a> {
 }
 
 /// Sends one request to the first of `addresses` that accepts a connection. A request is never sent twice.
-fn exchange(
+fn send_request(
     host: &str,
     addresses: impl ToSocketAddrs,
     link: Link,
     token: &str,
-    read_time: Option<Duration>,
+    read_timeout: Option<Duration>,
     ApiRequest { method, path, body }: ApiRequest<'_>,
 ) -> anyhow::Result<Response> {
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)
-        .timeout_connect(Some(CONNECT_TIME_MAX))
-        .timeout_per_read(read_time)
-        .timeout_per_write(Some(READ_TIME_MAX))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_per_read(read_timeout)
+        .timeout_per_write(Some(IO_TIMEOUT))
         .build();
     let agent = Agent::with_parts(config, link, DefaultResolver::default());
     let response = first_reachable(addresses, |address| {
@@ -510,7 +511,7 @@ mod tests {
 
     fn post(addresses: &[SocketAddr]) -> anyhow::Result<Response> {
         let request = ApiRequest { method: "POST", path: "/operate", body: "{}" };
-        exchange("gateway", addresses, Link::Plain, "token", Some(Duration::from_secs(10)), request)
+        send_request("gateway", addresses, Link::Plain, "token", Some(Duration::from_secs(10)), request)
     }
 
     #[test]

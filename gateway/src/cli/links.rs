@@ -45,8 +45,8 @@ fn names(program: &Command) -> impl Iterator<Item = &'static str> {
 
 /// Returns the tool name in `arg0` if the program was invoked through one of its links.
 pub(super) fn invoked_as(program: &Command, arg0: Option<&OsStr>) -> Option<&'static str> {
-    let called = Path::new(arg0?).file_name()?;
-    names(program).find(|name| called == *name)
+    let invoked_name = Path::new(arg0?).file_name()?;
+    names(program).find(|name| invoked_name == *name)
 }
 
 /// Returns the parser and arguments to use. If the program was invoked through a link, the parser treats the
@@ -136,10 +136,10 @@ mod tests {
 
     fn run_install(folder: &Path, force: bool) -> anyhow::Result<String> {
         let mut out = Vec::new();
-        let made =
+        let created =
             install(&folder.join("bin"), &folder.join("program"), &["amqsput", "mqrc"], force, &mut out);
         let shorten = |text: String| text.replace(&folder.display().to_string(), "F");
-        made.map_err(|error| anyhow::anyhow!(shorten(format!("{error:#}"))))?;
+        created.map_err(|error| anyhow::anyhow!(shorten(format!("{error:#}"))))?;
         Ok(shorten(String::from_utf8(out)?))
     }
 
@@ -148,8 +148,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         std::fs::write(folder.join("program"), "").unwrap();
-        let made = "F/bin/amqsput -> F/program\nF/bin/mqrc -> F/program\n";
-        assert_eq!(run_install(folder, false).unwrap(), made);
+        let created = "F/bin/amqsput -> F/program\nF/bin/mqrc -> F/program\n";
+        assert_eq!(run_install(folder, false).unwrap(), created);
         let existing =
             "F/bin/amqsput -> F/program (already exists)\nF/bin/mqrc -> F/program (already exists)\n";
         assert_eq!(run_install(folder, false).unwrap(), existing);
@@ -161,7 +161,7 @@ mod tests {
         let refused = "no links were created: F/bin/mqrc links to something else (use --force to replace it)";
         assert_eq!(run_install(folder, false).unwrap_err().to_string(), refused);
         assert!(!folder.join("bin/amqsput").exists());
-        assert_eq!(run_install(folder, true).unwrap(), made);
+        assert_eq!(run_install(folder, true).unwrap(), created);
         assert_eq!(std::fs::read_link(&mqrc).unwrap(), folder.join("program"));
 
         std::fs::remove_file(&mqrc).unwrap();

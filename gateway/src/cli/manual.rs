@@ -33,7 +33,7 @@ pub(super) fn completions(args: &CompletionsArgs, mut program: Command) -> anyho
 }
 
 /// Writes a man page for the program and one for each command.
-pub(super) fn pages(args: &ManArgs, program: Command) -> anyhow::Result<()> {
+pub(super) fn write_man_pages(args: &ManArgs, program: Command) -> anyhow::Result<()> {
     let directory = &args.directory;
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     clap_mangen::generate_to(program, directory)

@@ -31,7 +31,7 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators list --json")]
     List {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         /// Print the list as JSON
         #[arg(long)]
         json: bool,
@@ -40,7 +40,7 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators add helpdesk --role read-only")]
     Add {
         #[command(flatten)]
-        named: OperatorNameArgs,
+        name_args: OperatorNameArgs,
         /// What the token allows
         #[arg(long, value_enum)]
         role: Role,
@@ -49,7 +49,7 @@ enum OperatorsCommand {
     #[command(after_help = "Example:\n  mqe-gateway operators remove ann")]
     Remove {
         #[command(flatten)]
-        named: OperatorNameArgs,
+        name_args: OperatorNameArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -61,14 +61,14 @@ struct OperatorNameArgs {
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
-    place: LocationArgs,
+    location: LocationArgs,
 }
 
 pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     match &args.command {
-        OperatorsCommand::List { place, json } => {
-            place.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
-            let operators = place.with_accounts(Operators::read)?;
+        OperatorsCommand::List { location, json } => {
+            location.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
+            let operators = location.with_accounts(Operators::read)?;
             let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
             let row = |entry: Value| {
                 ["operator", "role"].map(|key| entry[key].as_str().unwrap_or_default().to_owned()).to_vec()
@@ -79,24 +79,26 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
             };
             Ok(io::stdout().write_all(text.as_bytes())?)
         }
-        OperatorsCommand::Add { named: OperatorNameArgs { name, place }, role } => {
+        OperatorsCommand::Add { name_args: OperatorNameArgs { name, location }, role } => {
             check_identifier("operator", name, NAME_BYTES_MAX)?;
-            let (warning, directory) = (place.unused_directory_warning()?, place.directory_for_writing()?);
-            let token = place.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
+            let (warning, directory) =
+                (location.unused_directory_warning()?, location.directory_for_writing()?);
+            let token =
+                location.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
             record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
             warning.inspect(|warning| eprintln!("{warning}"));
             eprintln!("added operator {name} to the gateway in {}", directory.display());
             Ok(writeln!(io::stdout(), "{token}")?)
         }
-        OperatorsCommand::Remove { named: OperatorNameArgs { name, place }, dry_run } => {
-            let directory = place.directory_for_writing()?;
-            let operators = place.with_accounts(Operators::read)?;
-            let near = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
+        OperatorsCommand::Remove { name_args: OperatorNameArgs { name, location }, dry_run } => {
+            let directory = location.directory_for_writing()?;
+            let operators = location.with_accounts(Operators::read)?;
+            let hint = crate::settings::suggestion(name, operators.iter().map(|(name, _)| name));
             let exists = match dry_run.is_on {
                 true => operators.iter().any(|(known, _)| known == name),
-                false => remove(place, name)?,
+                false => remove(location, name)?,
             };
-            anyhow::ensure!(exists, "operator {name} not found in {}{near}", directory.display());
+            anyhow::ensure!(exists, "operator {name} not found in {}{hint}", directory.display());
             if dry_run.is_on {
                 destructive::print_effects(&[format!(
                     "operator {name} would be removed from {}",
@@ -109,20 +111,20 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
 }
 
 /// Removes an operator and records the removal in the audit trail. Returns `true` if the operator existed.
-pub(super) fn remove(place: &LocationArgs, name: &str) -> anyhow::Result<bool> {
-    let existed = place.with_accounts(|files| {
+pub(super) fn remove(location: &LocationArgs, name: &str) -> anyhow::Result<bool> {
+    let existed = location.with_accounts(|files| {
         let exists = Operators::read(files)?.iter().any(|(known, _)| known == name);
         Ok(exists && Operators::change(files, |operators| Ok(operators.remove(name)))?)
     })?;
     if existed {
-        record(&place.directory()?, "remove-operator", json!({ "operator": name }))?;
+        record(&location.directory()?, "remove-operator", json!({ "operator": name }))?;
     }
     Ok(existed)
 }
 
-fn record(directory: &Path, act: &str, details: Value) -> anyhow::Result<()> {
+fn record(directory: &Path, action: &str, details: Value) -> anyhow::Result<()> {
     // Only the service rotates the file, because it knows the size limit.
     Audit::new(directory, u64::MAX)
-        .record_blocking(&Entry::new(Actor::this_process(), act, details))
+        .record_blocking(&Entry::new(Actor::this_process(), action, details))
         .context("the change was made, but could not be recorded in the audit trail")
 }

@@ -31,7 +31,7 @@ pub(super) struct TestArgs {
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
-    place: LocationArgs,
+    location: LocationArgs,
     /// Write the protocol exchange to this new file, without credentials, for a bug report
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
@@ -61,7 +61,7 @@ struct Preflight<'a> {
 }
 
 pub(super) fn run(args: &TestArgs) -> anyhow::Result<()> {
-    let config = &args.place.config()?;
+    let config = &args.location.config()?;
     let names: Vec<String> = config.sources.iter().map(|source| config.source_name(source)).collect();
     let Some(index) = names.iter().position(|name| *name == args.name) else {
         let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
@@ -111,12 +111,12 @@ impl Preflight<'_> {
         self.outcomes.push(outcome);
         // Replace control characters, because the detail may quote text from the peer.
         let (check, detail) = (check.to_string(), detail.to_string().replace(char::is_control, "?"));
-        let word = match outcome {
+        let label = match outcome {
             Outcome::Ok => "ok",
             Outcome::Warning => "warning",
             Outcome::Failed => "FAILED",
         };
-        let mut text = format!("{word:8} {check}: {detail}\n");
+        let mut text = format!("{label:8} {check}: {detail}\n");
         // Print the fix unindented so that it can be pasted, because an MQSC comment must start in the first
         // column.
         if !fix.is_empty() {

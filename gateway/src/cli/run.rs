@@ -26,7 +26,7 @@ pub(super) struct RunArgs {
 #[derive(Debug, Args)]
 pub(super) struct Settings {
     #[command(flatten)]
-    pub(super) place: LocationArgs,
+    pub(super) location: LocationArgs,
     /// MQSC script to apply at startup, after the configured scripts; can be repeated
     #[arg(long, value_name = "FILE")]
     mqsc: Vec<PathBuf>,
@@ -72,7 +72,7 @@ impl Settings {
             listen_admin: self.listen_admin,
             log_format: self.log_format,
             insecure: self.insecure,
-            ..self.place.overrides()
+            ..self.location.overrides()
         }
     }
 }
@@ -80,8 +80,8 @@ impl Settings {
 pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     // Resolve the file once, so that a reload treats a deleted file as an error instead of reverting to the
     // defaults. Ignore the system-wide file, so that a trial run does not open the installed service's store.
-    let (file, overrides) = (args.settings.place.without_system_file().file(), args.settings.overrides());
-    if let Some(system) = args.settings.place.file().filter(|_| file.is_none()) {
+    let (file, overrides) = (args.settings.location.without_system_file().file(), args.settings.overrides());
+    if let Some(system) = args.settings.location.file().filter(|_| file.is_none()) {
         eprintln!(
             "{PROGRAM}: warning: starting a new gateway in ./mqe-data; to use {}, pass it as --config",
             system.display()

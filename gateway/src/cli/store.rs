@@ -111,7 +111,7 @@ enum StoreCommand {
 #[derive(Debug, Args)]
 struct DataArgs {
     #[command(flatten)]
-    place: LocationArgs,
+    location: LocationArgs,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -151,8 +151,8 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
                 .iter()
                 .for_each(|warning| eprintln!("WARNING: {warning}"));
             let mut plan = history.plan_since(*since);
-            let sentences = replay::apply(&mut plan, &data.place, tls, *dry_run)?;
-            print(data.json, || json!(plan), || sentences.join("\n") + "\n")?;
+            let lines = replay::apply(&mut plan, &data.location, tls, *dry_run)?;
+            print(data.json, || json!(plan), || lines.join("\n") + "\n")?;
             let failed = plan.not_applied.len();
             anyhow::ensure!(
                 failed == 0,
@@ -186,9 +186,9 @@ struct CopyReport {
 impl CopyReport {
     /// Creates the report, adding a list of the files that a copy of `from` omits.
     fn new(from: &Path, mut json: Value, mut text: String) -> Self {
-        let left_out = tools::excluded_files(from);
-        show::append_list(&mut text, "Omitted:", &left_out);
-        json["left_out"] = left_out.into();
+        let excluded = tools::excluded_files(from);
+        show::append_list(&mut text, "Omitted:", &excluded);
+        json["left_out"] = excluded.into();
         Self { json, text }
     }
 
@@ -206,7 +206,7 @@ impl CopyReport {
 }
 
 fn check(data: &DataArgs) -> anyhow::Result<()> {
-    let directory = data.place.directory()?;
+    let directory = data.location.directory()?;
     let report = with_progress("check", || tools::check(&directory));
     let mut report = report.map_err(|error| explain_if_in_use(error, "check"))?;
     // Validate these files here, because the store copies them without parsing them. In a backup, checksums
@@ -248,7 +248,7 @@ fn explain_if_in_use(error: StoreError, command: &str) -> anyhow::Error {
 
 fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<()> {
     if admin.is_none() {
-        let directory = data.place.directory()?;
+        let directory = data.location.directory()?;
         match with_progress("stat", || tools::stat(&directory)) {
             Ok(stat) => {
                 let index = tools::index_stat(&directory).map(IndexReport::from);
@@ -259,7 +259,7 @@ fn stat(data: &DataArgs, admin: Option<&str>, tls: &TlsArgs) -> anyhow::Result<(
             Err(error) => return Err(error.into()),
         }
     }
-    let service = ServiceArgs::new(admin, &data.place, tls);
+    let service = ServiceArgs::new(admin, &data.location, tls);
     let json = service.get_json("/store")?;
     // An older service may not have this route.
     let index = service.get_json("/store/index").ok().map(|json| parse::<IndexReport>(&json)).transpose()?;

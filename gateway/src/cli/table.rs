@@ -11,7 +11,7 @@ pub(super) fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats a table with one row for each item.
-pub(super) fn table_of<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
+pub(super) fn table_from_items<T>(heading: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
     table(heading, &items.iter().map(row).collect::<Vec<_>>())
 }
 
@@ -64,7 +64,7 @@ impl<'a> Table<'a> {
 
 /// Formats name-value pairs as aligned lines. Values may be untrusted, so terminal control characters are
 /// escaped.
-pub(super) fn pairs(lines: &[(&str, String)]) -> String {
+pub(super) fn format_pairs(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     lines.iter().map(|(name, value)| format!("{name:<width$}  {}\n", escape(value))).collect()
 }

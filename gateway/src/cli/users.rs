@@ -35,7 +35,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users list --json")]
     List {
         #[command(flatten)]
-        place: LocationArgs,
+        location: LocationArgs,
         /// Print the list as JSON
         #[arg(long)]
         json: bool,
@@ -44,7 +44,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users add ann --group orders")]
     Add {
         #[command(flatten)]
-        named: UserNameArgs,
+        name_args: UserNameArgs,
         /// Add the user to this group; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
@@ -56,7 +56,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users passwd ann")]
     Passwd {
         #[command(flatten)]
-        named: UserNameArgs,
+        name_args: UserNameArgs,
         /// Read the password from the first line of this file; - is standard input
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
@@ -65,7 +65,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users groups ann orders mqm")]
     Groups {
         #[command(flatten)]
-        named: UserNameArgs,
+        name_args: UserNameArgs,
         /// Group names
         #[arg(value_name = "GROUP")]
         groups: Vec<String>,
@@ -74,7 +74,7 @@ enum UsersCommand {
     #[command(after_help = "Example:\n  mqe-gateway users remove ann")]
     Remove {
         #[command(flatten)]
-        named: UserNameArgs,
+        name_args: UserNameArgs,
         #[command(flatten)]
         dry_run: DryRun,
     },
@@ -86,25 +86,26 @@ struct UserNameArgs {
     #[arg(value_name = "USER")]
     user: String,
     #[command(flatten)]
-    place: LocationArgs,
+    location: LocationArgs,
 }
 
 pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
-    let (act, UserNameArgs { user, place }, groups) = match &args.command {
-        UsersCommand::List { place, .. } => {
-            place.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
+    let (action, UserNameArgs { user, location }, groups) = match &args.command {
+        UsersCommand::List { location, .. } => {
+            location.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
             return apply(args);
         }
-        UsersCommand::Add { named, groups, .. } => ("add-user", named, Some(groups)),
-        UsersCommand::Passwd { named, .. } => ("set-password", named, None),
-        UsersCommand::Groups { named, groups } => ("set-groups", named, Some(groups)),
-        UsersCommand::Remove { named, dry_run } if dry_run.is_on => return predict_removal(named),
-        UsersCommand::Remove { named, .. } => ("remove-user", named, None),
+        UsersCommand::Add { name_args, groups, .. } => ("add-user", name_args, Some(groups)),
+        UsersCommand::Passwd { name_args, .. } => ("set-password", name_args, None),
+        UsersCommand::Groups { name_args, groups } => ("set-groups", name_args, Some(groups)),
+        UsersCommand::Remove { name_args, dry_run } if dry_run.is_on => return predict_removal(name_args),
+        UsersCommand::Remove { name_args, .. } => ("remove-user", name_args, None),
     };
-    let (warning, directory) = (place.unused_directory_warning()?, place.directory_for_writing()?);
+    let (warning, directory) = (location.unused_directory_warning()?, location.directory_for_writing()?);
     warning.inspect(|warning| eprintln!("{warning}"));
     apply(args)?;
-    let entry = Entry::new(Actor::this_process(), act, serde_json::json!({ "user": user, "groups": groups }));
+    let entry =
+        Entry::new(Actor::this_process(), action, serde_json::json!({ "user": user, "groups": groups }));
     // Only the service rotates the audit file, because it knows the size limit.
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)
@@ -119,44 +120,44 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
 
 fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     match &args.command {
-        UsersCommand::List { place, json } => {
-            let users = place.with_accounts(users::read)?;
+        UsersCommand::List { location, json } => {
+            let users = location.with_accounts(users::read)?;
             Ok(io::stdout().write_all(list(&users, *json).as_bytes())?)
         }
-        UsersCommand::Add { named: UserNameArgs { user, place }, groups, password_file } => {
+        UsersCommand::Add { name_args: UserNameArgs { user, location }, groups, password_file } => {
             check_name(user)?;
             let groups = check_groups(groups)?;
             // Check before prompting, so that the password is not typed in vain.
             anyhow::ensure!(
-                !place.with_accounts(users::read)?.contains_key(user),
+                !location.with_accounts(users::read)?.contains_key(user),
                 "user {user} already exists"
             );
             let password = read_password(user, password_file.as_deref(), true)?;
-            change(place, |users| {
+            change(location, |users| {
                 anyhow::ensure!(!users.contains_key(user), "user {user} already exists");
                 users.insert(user.clone(), User::new(password.as_bytes(), groups)?);
                 Ok(())
             })
         }
-        UsersCommand::Passwd { named: UserNameArgs { user, place }, password_file } => {
-            let directory = place.directory()?;
-            find(&mut place.with_accounts(users::read)?, user, &directory)?;
+        UsersCommand::Passwd { name_args: UserNameArgs { user, location }, password_file } => {
+            let directory = location.directory()?;
+            find(&mut location.with_accounts(users::read)?, user, &directory)?;
             let password = read_password(user, password_file.as_deref(), true)?;
-            change(place, |users| find(users, user, &directory)?.set_password(password.as_bytes()))
+            change(location, |users| find(users, user, &directory)?.set_password(password.as_bytes()))
         }
-        UsersCommand::Groups { named: UserNameArgs { user, place }, groups } => {
-            let (groups, directory) = (check_groups(groups)?, place.directory()?);
+        UsersCommand::Groups { name_args: UserNameArgs { user, location }, groups } => {
+            let (groups, directory) = (check_groups(groups)?, location.directory()?);
             // Look the user up first, so that a mistyped command does not create a directory.
-            find(&mut place.with_accounts(users::read)?, user, &directory)?;
-            change(place, |users| {
+            find(&mut location.with_accounts(users::read)?, user, &directory)?;
+            change(location, |users| {
                 find(users, user, &directory)?.groups = groups;
                 Ok(())
             })
         }
-        UsersCommand::Remove { named: UserNameArgs { user, place }, .. } => {
-            let directory = place.directory()?;
-            find(&mut place.with_accounts(users::read)?, user, &directory)?;
-            change(place, |users| {
+        UsersCommand::Remove { name_args: UserNameArgs { user, location }, .. } => {
+            let directory = location.directory()?;
+            find(&mut location.with_accounts(users::read)?, user, &directory)?;
+            change(location, |users| {
                 find(users, user, &directory)?;
                 users.remove(user);
                 if users.is_empty() {
@@ -168,8 +169,8 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     }
 }
 
-fn predict_removal(UserNameArgs { user, place }: &UserNameArgs) -> anyhow::Result<()> {
-    let (directory, mut users) = (place.directory_for_writing()?, place.with_accounts(users::read)?);
+fn predict_removal(UserNameArgs { user, location }: &UserNameArgs) -> anyhow::Result<()> {
+    let (directory, mut users) = (location.directory_for_writing()?, location.with_accounts(users::read)?);
     find(&mut users, user, &directory)?;
     let mut effects = vec![format!("user {user} would be removed from {}", directory.display())];
     effects.extend((users.len() == 1).then(|| format!("warning: {NO_USERS_LEFT}")));
@@ -177,15 +178,15 @@ fn predict_removal(UserNameArgs { user, place }: &UserNameArgs) -> anyhow::Resul
 }
 
 pub(super) fn change(
-    place: &LocationArgs,
+    location: &LocationArgs,
     edit: impl FnOnce(&mut UserTable) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    place.with_accounts(|directory| users::change(directory, edit))
+    location.with_accounts(|directory| users::change(directory, edit))
 }
 
 fn find<'a>(users: &'a mut UserTable, user: &str, directory: &Path) -> anyhow::Result<&'a mut User> {
-    let near = crate::settings::suggestion(user, users.keys().map(String::as_str));
-    users.get_mut(user).with_context(|| format!("user {user} not found in {}{near}", directory.display()))
+    let hint = crate::settings::suggestion(user, users.keys().map(String::as_str));
+    users.get_mut(user).with_context(|| format!("user {user} not found in {}{hint}", directory.display()))
 }
 
 /// Checks that a user name fits in a message descriptor and contains only characters that MQSC allows.

@@ -18,7 +18,7 @@ pub(crate) struct Jump {
     /// The size of the jump, which is positive if the system clock is ahead.
     pub(crate) by_ms: i64,
     /// The time at which the service accepts the jump automatically.
-    pub(crate) until: Instant,
+    pub(crate) hold_until: Instant,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Guard {
         let change = match self.jump {
             _ if by_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| Change::Reverted),
             Some(jump) if jump.by_ms.abs_diff(by_ms) <= JUMP_MS_MIN => {
-                if now < jump.until {
+                if now < jump.hold_until {
                     return (expected_ms, None);
                 }
                 self.jump = None;
@@ -60,7 +60,7 @@ impl Guard {
             }
             // A new jump restarts the hold period.
             _ => {
-                self.jump = Some(Jump { by_ms, until: now + HOLD });
+                self.jump = Some(Jump { by_ms, hold_until: now + HOLD });
                 return (expected_ms, Some(Change::Jumped(by_ms)));
             }
         };
@@ -71,7 +71,7 @@ impl Guard {
     /// Accepts the pending jump as of the next reading, and returns it.
     pub(super) fn accept(&mut self, now: Instant) -> Option<Jump> {
         let jump = self.jump.as_mut()?;
-        jump.until = now;
+        jump.hold_until = now;
         Some(*jump)
     }
 }
@@ -87,10 +87,10 @@ mod tests {
     fn offsets(readings: &[(u64, i64)]) -> Vec<i64> {
         let start = crate::clock::now().instant;
         let mut guard = Guard::new(START, start);
-        let read = |&(second, off_ms): &(u64, i64)| {
-            let right = START + second * 1_000;
+        let read = |&(second, error_ms): &(u64, i64)| {
+            let true_ms = START + second * 1_000;
             let at = start + Duration::from_secs(second);
-            guard.read(right.saturating_add_signed(off_ms), at).0 as i64 - right as i64
+            guard.read(true_ms.saturating_add_signed(error_ms), at).0 as i64 - true_ms as i64
         };
         readings.iter().map(read).collect()
     }
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn temporary_jump_is_ignored() {
-        for off in [MONTH, -MONTH] {
-            assert_eq!(offsets(&[(1, off), (500, off), (501, 0), (2_000, 0)]), [0; 4]);
+        for error_ms in [MONTH, -MONTH] {
+            assert_eq!(offsets(&[(1, error_ms), (500, error_ms), (501, 0), (2_000, 0)]), [0; 4]);
         }
     }
 

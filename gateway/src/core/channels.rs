@@ -26,46 +26,46 @@ use crate::schema::{ChannelsReport, StatusReport};
 #[derive(Debug)]
 pub(crate) enum ChannelCommand {
     /// Enables starting channels, once there is a task to run them.
-    Serve,
+    EnableStarts,
     /// Opens a channel whose start was requested.
-    Open { run: ChannelRun, answer: oneshot::Sender<Result<(), Reason>> },
+    Open { run: ChannelRun, responder: oneshot::Sender<Result<(), Reason>> },
     /// Looks up the channel that an inbound partner connection requests.
     LookUp {
         call: Box<PartnerCall>,
         tls: Option<Arc<TlsSession>>,
-        answer: oneshot::Sender<Result<CalledChannel, CallRefusal>>,
+        responder: oneshot::Sender<Result<CalledChannel, CallRefusal>>,
     },
     /// Checks whether an unknown channel that a client requests would be auto-defined.
     LookUpModel {
         channel: ChannelName,
         address: IpAddr,
         exposed: bool,
-        answer: oneshot::Sender<Option<AutoDefinition>>,
+        responder: oneshot::Sender<Option<AutoDefinition>>,
     },
     /// Completes an auto-definition with the verdict of CHADEXIT.
     Define {
         definition: Box<AutoDefinition>,
         verdict: Result<(), Reason>,
-        answer: oneshot::Sender<Result<(), Reason>>,
+        responder: oneshot::Sender<Result<(), Reason>>,
     },
     /// Starts the channel for an inbound partner that has passed the security exit.
-    Accept { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, answer: oneshot::Sender<CallOutcome> },
+    Accept { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, responder: oneshot::Sender<CallOutcome> },
     /// Records the address at which the partner was reached.
     Binding { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
     /// Records that negotiation is complete. The returned channel state may be sent to the partner once the
     /// returned position is durable.
     Bound {
         run: ChannelRun,
-        bound: NegotiatedParameters,
-        answer: oneshot::Sender<(Option<Result<ResyncInfo, QMgrName>>, Position)>,
+        parameters: NegotiatedParameters,
+        responder: oneshot::Sender<(Option<Result<ResyncInfo, QMgrName>>, Position)>,
     },
     /// Records the outcome of the batch that was in doubt.
     Resolved { run: ChannelRun, committed: bool },
     /// Requests the next messages to send. Waits until there are some, or returns `None` after
-    /// [`ChannelCommand::Wake`].
-    Next { run: ChannelRun, traffic: Traffic, answer: NextReply },
+    /// [`ChannelCommand::CancelNext`].
+    Next { run: ChannelRun, traffic: Traffic, responder: NextReply },
     /// Cancels a pending [`ChannelCommand::Next`].
-    Wake { run: ChannelRun },
+    CancelNext { run: ChannelRun },
     /// Records that the partner is being asked to confirm the batch.
     AwaitingConfirm { run: ChannelRun },
     /// The partner has committed the batch.
@@ -73,20 +73,20 @@ pub(crate) enum ChannelCommand {
     /// The partner has backed out the batch.
     BackedOut { run: ChannelRun },
     /// Removes a message that cannot be sent from the transmission queue.
-    SetAside {
+    DisposeUnsendable {
         run: ChannelRun,
         id: Id,
         letter: Box<UndeliverableMessage>,
-        answer: oneshot::Sender<(DisposalResult, Position)>,
+        responder: oneshot::Sender<(DisposalResult, Position)>,
     },
     /// Leaves an unreadable message out of the batch.
-    Skip { run: ChannelRun, id: Id, answer: oneshot::Sender<Position> },
+    Skip { run: ChannelRun, id: Id, responder: oneshot::Sender<Position> },
     /// Puts received messages. If one is refused, it is returned with all messages after it.
     Put {
         run: ChannelRun,
         traffic: Traffic,
         messages: VecDeque<ChannelMessage>,
-        answer: oneshot::Sender<Result<(), (Reason, VecDeque<ChannelMessage>)>>,
+        responder: oneshot::Sender<Result<(), (Reason, VecDeque<ChannelMessage>)>>,
     },
     /// Marks the channel as PAUSED until it retries a message.
     Pause { run: ChannelRun },
@@ -95,26 +95,26 @@ pub(crate) enum ChannelCommand {
         run: ChannelRun,
         message: Box<ChannelMessage>,
         reason: Reason,
-        answer: oneshot::Sender<DisposalResult>,
+        responder: oneshot::Sender<DisposalResult>,
     },
     /// Commits a batch that was received completely.
     Confirm {
         run: ChannelRun,
         last: LastBatch,
-        answer: oneshot::Sender<(Result<ConfirmedBatch, Reason>, Position)>,
+        responder: oneshot::Sender<(Result<ConfirmedBatch, Reason>, Position)>,
     },
     /// Sets the next sequence number, after a RESET CHANNEL at the partner.
     Reset { run: ChannelRun, sequence: u32 },
     /// The channel has ended.
     Ended { run: ChannelRun, ending: ChannelEnding },
     /// Requests the settings for contacting a channel's partner, and the batch that is in doubt, if any.
-    Plan { name: Name, answer: oneshot::Sender<Result<(PingPlan, Option<InDoubtReport>), Refusal>> },
+    GetPingPlan { name: Name, responder: oneshot::Sender<Result<(PingPlan, Option<InDoubtReport>), Refusal>> },
     /// Applies an operator's decision on a batch that is in doubt.
     Resolve {
         name: Name,
-        doubt: InDoubtReport,
+        in_doubt: InDoubtReport,
         commit: bool,
-        answer: oneshot::Sender<(Result<(), Refusal>, Position)>,
+        responder: oneshot::Sender<(Result<(), Refusal>, Position)>,
     },
 }
 
@@ -129,7 +129,7 @@ pub(crate) type NextReply = oneshot::Sender<Result<Option<NextMessages>, Reason>
 pub(crate) struct NextMessages {
     pub(crate) luwid: Luwid,
     /// The sequence number just before the first of these messages that belongs to the batch.
-    pub(crate) before: u32,
+    pub(crate) previous_sequence: u32,
     /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,
     /// Whether there is nothing more to add now, because the batch is full or the queue is empty.
@@ -146,7 +146,13 @@ pub(crate) enum ToChannels {
     /// A request from the queue manager.
     Request(ChannelRequest),
     /// Runs PING CHANNEL: contacts the partner, then responds to the command.
-    Ping { name: Name, plan: PingPlan, bytes: usize, answer: oneshot::Sender<MqscResult>, result: MqscResult },
+    Ping {
+        name: Name,
+        plan: PingPlan,
+        bytes: usize,
+        responder: oneshot::Sender<MqscResult>,
+        result: MqscResult,
+    },
 }
 
 /// The channels that are waiting for messages.
@@ -156,80 +162,84 @@ impl Core {
     pub(super) fn channel_command(&mut self, command: ChannelCommand, turn: &mut Turn) {
         let now = turn.qmgr_now();
         let Turn { batch, mq: out, .. } = turn;
-        let queues = &mut self.queue_manager;
+        let manager = &mut self.queue_manager;
         match command {
-            ChannelCommand::Serve => queues.serve_channels(),
-            ChannelCommand::Open { run, answer } => reply(answer, queues.open_channel(now, run, batch)),
-            ChannelCommand::LookUp { call, tls, answer } => {
-                reply(answer, queues.called_channel_with_tls(now, &call, tls.as_deref(), batch, out));
+            ChannelCommand::EnableStarts => manager.serve_channels(),
+            ChannelCommand::Open { run, responder } => {
+                reply(responder, manager.open_channel(now, run, batch))
             }
-            ChannelCommand::LookUpModel { channel, address, exposed, answer } => {
-                reply(answer, queues.auto_definition_for_client(channel, address, exposed));
+            ChannelCommand::LookUp { call, tls, responder } => {
+                reply(responder, manager.called_channel_with_tls(now, &call, tls.as_deref(), batch, out));
             }
-            ChannelCommand::Define { definition, verdict, answer } => {
-                reply(answer, queues.auto_define(now, *definition, verdict, batch, out));
+            ChannelCommand::LookUpModel { channel, address, exposed, responder } => {
+                reply(responder, manager.auto_definition_for_client(channel, address, exposed));
             }
-            ChannelCommand::Accept { call, tls, answer } => {
-                reply(answer, queues.channel_called_with_tls(now, &call, tls, batch, out));
+            ChannelCommand::Define { definition, verdict, responder } => {
+                reply(responder, manager.auto_define(now, *definition, verdict, batch, out));
+            }
+            ChannelCommand::Accept { call, tls, responder } => {
+                reply(responder, manager.channel_called_with_tls(now, &call, tls, batch, out));
             }
             ChannelCommand::Binding { run, connection, tls } => {
-                queues.channel_connected(run, connection);
-                queues.channel_secured(run, tls);
+                manager.channel_connected(run, connection);
+                manager.channel_secured(run, tls);
             }
-            ChannelCommand::Bound { run, bound, answer } => {
-                reply(answer, (queues.channel_bound(run, bound, batch), batch.position()));
+            ChannelCommand::Bound { run, parameters, responder } => {
+                reply(responder, (manager.channel_bound(run, parameters, batch), batch.position()));
             }
             ChannelCommand::Resolved { run, committed } => {
-                queues.channel_resolved(now, run, committed, batch, out);
+                manager.channel_resolved(now, run, committed, batch, out);
             }
-            ChannelCommand::Next { run, traffic, answer } => {
-                queues.channel_traffic(run, traffic);
-                self.next_messages(run, answer, turn);
+            ChannelCommand::Next { run, traffic, responder } => {
+                manager.channel_traffic(run, traffic);
+                self.next_messages(run, responder, turn);
             }
-            ChannelCommand::Wake { run } => {
-                if let Some(answer) = self.channels.remove(&run) {
-                    reply(answer, Ok(None));
+            ChannelCommand::CancelNext { run } => {
+                if let Some(responder) = self.channels.remove(&run) {
+                    reply(responder, Ok(None));
                 }
             }
-            ChannelCommand::AwaitingConfirm { run } => queues.channel_confirm_requested(run),
-            ChannelCommand::Committed { run } => queues.channel_committed(run, batch),
-            ChannelCommand::BackedOut { run } => queues.channel_backed_out(now, run, batch, out),
-            ChannelCommand::SetAside { run, id, letter, answer } => {
-                let done = queues.channel_dispose_unsendable(now, run, id, *letter, batch, out);
-                reply(answer, (done, batch.position()));
+            ChannelCommand::AwaitingConfirm { run } => manager.channel_confirm_requested(run),
+            ChannelCommand::Committed { run } => manager.channel_committed(run, batch),
+            ChannelCommand::BackedOut { run } => manager.channel_backed_out(now, run, batch, out),
+            ChannelCommand::DisposeUnsendable { run, id, letter, responder } => {
+                let outcome = manager.channel_dispose_unsendable(now, run, id, *letter, batch, out);
+                reply(responder, (outcome, batch.position()));
             }
-            ChannelCommand::Skip { run, id, answer } => {
-                queues.channel_skip_message(run, id, batch);
-                reply(answer, batch.position());
+            ChannelCommand::Skip { run, id, responder } => {
+                manager.channel_skip_message(run, id, batch);
+                reply(responder, batch.position());
             }
-            ChannelCommand::Put { run, traffic, mut messages, answer } => {
-                queues.channel_traffic(run, traffic);
+            ChannelCommand::Put { run, traffic, mut messages, responder } => {
+                manager.channel_traffic(run, traffic);
                 while let Some(message) = messages.front() {
-                    if let Err(reason) = queues.channel_put(now, run, message, batch, out) {
-                        return reply(answer, Err((reason, messages)));
+                    if let Err(reason) = manager.channel_put(now, run, message, batch, out) {
+                        return reply(responder, Err((reason, messages)));
                     }
                     messages.pop_front();
                 }
-                reply(answer, Ok(()));
+                reply(responder, Ok(()));
             }
-            ChannelCommand::Pause { run } => queues.pause_channel(run),
-            ChannelCommand::Undeliverable { run, message, reason, answer } => {
-                reply(answer, queues.channel_abandon_put(now, run, *message, reason, batch, out));
+            ChannelCommand::Pause { run } => manager.pause_channel(run),
+            ChannelCommand::Undeliverable { run, message, reason, responder } => {
+                reply(responder, manager.channel_abandon_put(now, run, *message, reason, batch, out));
             }
-            ChannelCommand::Confirm { run, last, answer } => {
-                let confirmed = queues.channel_commit_received(now, run, last, batch, out);
-                reply(answer, (confirmed, batch.position()));
+            ChannelCommand::Confirm { run, last, responder } => {
+                let confirmed = manager.channel_commit_received(now, run, last, batch, out);
+                reply(responder, (confirmed, batch.position()));
             }
-            ChannelCommand::Reset { run, sequence } => queues.channel_was_reset(run, sequence, batch),
+            ChannelCommand::Reset { run, sequence } => manager.channel_was_reset(run, sequence, batch),
             ChannelCommand::Ended { run, ending } => {
                 self.channels.remove(&run);
                 self.queue_manager.channel_ended(now, run, ending, batch, out);
             }
-            ChannelCommand::Plan { name, answer } => reply(answer, queues.channel_in_doubt(name)),
-            ChannelCommand::Resolve { name, doubt, commit, answer } => {
+            ChannelCommand::GetPingPlan { name, responder } => {
+                reply(responder, manager.channel_in_doubt(name))
+            }
+            ChannelCommand::Resolve { name, in_doubt, commit, responder } => {
                 reply(
-                    answer,
-                    (queues.resolve_batch(now, (name, &doubt), commit, batch, out), batch.position()),
+                    responder,
+                    (manager.resolve_batch(now, (name, &in_doubt), commit, batch, out), batch.position()),
                 );
             }
         }
@@ -263,13 +273,13 @@ impl Core {
     }
 
     /// Fetches a channel's next messages, or keeps the request until some arrive.
-    fn next_messages(&mut self, run: ChannelRun, answer: NextReply, turn: &mut Turn) {
+    fn next_messages(&mut self, run: ChannelRun, responder: NextReply, turn: &mut Turn) {
         match self.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
-            Ok(Some(next)) => turn.channels.push((answer, next)),
+            Ok(Some(next)) => turn.channels.push((responder, next)),
             Ok(None) => {
-                self.channels.insert(run, answer);
+                self.channels.insert(run, responder);
             }
-            Err(reason) => reply(answer, Err(reason)),
+            Err(reason) => reply(responder, Err(reason)),
         }
     }
 
@@ -279,8 +289,8 @@ impl Core {
             return;
         }
         for run in self.queue_manager.ready_channels() {
-            if let Some(answer) = self.channels.remove(&run) {
-                self.next_messages(run, answer, turn);
+            if let Some(responder) = self.channels.remove(&run) {
+                self.next_messages(run, responder, turn);
             }
         }
     }
@@ -288,8 +298,8 @@ impl Core {
     /// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
     /// bodies are readable.
     pub(super) fn reply_to_channels(&self, batches: Vec<(NextReply, ChannelBatch)>, after_durable: Position) {
-        for (answer, next) in batches {
-            let ChannelBatch { luwid, before, messages, last, full } = next;
+        for (responder, next) in batches {
+            let ChannelBatch { luwid, before: previous_sequence, messages, last, full } = next;
             let messages = messages.into_iter().map(|locked| {
                 let body = LockedBody {
                     body: self.store().body(locked.id, locked.place),
@@ -298,9 +308,15 @@ impl Core {
                 };
                 (body, locked.persistent)
             });
-            let next =
-                NextMessages { luwid, before, messages: messages.collect(), last, full, after_durable };
-            reply(answer, Ok(Some(next)));
+            let next = NextMessages {
+                luwid,
+                previous_sequence,
+                messages: messages.collect(),
+                last,
+                full,
+                after_durable,
+            };
+            reply(responder, Ok(Some(next)));
         }
     }
 }

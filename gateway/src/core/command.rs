@@ -44,7 +44,7 @@ pub(crate) enum Command {
     /// Reports that a stored message is unreadable.
     Damaged {
         id: Id,
-        what: String,
+        description: String,
     },
     /// An operator's query about devices or their messages.
     Inspect(super::Inspection),
@@ -125,7 +125,7 @@ pub(crate) enum ToDevice {
     /// A hosted session has opened. Sent instead of WELCOME.
     Joined { after_durable: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
     /// Closes the connection.
-    Close { why: ErrorCode },
+    Close { code: ErrorCode },
 }
 
 /// A HELLO, with the transport's information about the sender.
@@ -149,7 +149,7 @@ pub(crate) struct DevicePutOptions {
     /// The dead letter to write if the put is refused, for a device that cannot be notified of a refusal.
     pub(crate) dead_letter: Option<Box<DevicePutBody>>,
     /// Whether an unauthorised put is refused without a dead letter.
-    pub(crate) no_letter_if_forbidden: bool,
+    pub(crate) no_dead_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
     pub(crate) refusal_closes: bool,
 }
@@ -162,7 +162,7 @@ pub(crate) struct DevicePut {
     pub(crate) device: DeviceName,
     /// The message to put, or the reason why it is refused.
     pub(crate) body: Result<DevicePutBody, Reason>,
-    pub(crate) terms: DevicePutOptions,
+    pub(crate) options: DevicePutOptions,
 }
 
 /// The message and destination of a device's put.
@@ -216,13 +216,13 @@ pub(crate) enum Delivery {
     /// Stores the message for a device.
     Device { device: DeviceName, message: Box<DeviceMessage> },
     /// Parks the message until the device is known.
-    Park { device: DeviceName, message: Box<DeviceMessage>, why: String },
+    Park { device: DeviceName, message: Box<DeviceMessage>, detail: String },
     /// Adds a retried dead letter to a source's outbox.
     Outbox { source: String, message: Box<DeviceMessage> },
     /// Puts the message to one of the gateway's own queues, or to the target of a reply token.
     Queue { message: Box<DeviceMessage> },
     /// The message has no valid destination. It is always refused, so that the undelivered rule decides.
-    Undeliverable { reason: Reason, why: String },
+    Undeliverable { reason: Reason, detail: String },
     /// Puts the message to the dead-letter queue, unless its report options ask to discard it.
     DeadLetter(Reason),
     /// Discards the message. If it requests an exception report, the report carries this reason.
@@ -264,10 +264,10 @@ pub(crate) struct TransferResult {
 pub(crate) struct Refused {
     pub(crate) key: MessageKey,
     pub(crate) reason: Reason,
-    pub(crate) why: String,
+    pub(crate) detail: String,
     /// Whether a retry may succeed without intervention.
     pub(crate) temporary: bool,
-    pub(crate) by: RefusedBy,
+    pub(crate) refused_by: RefusedBy,
 }
 
 /// The destination that refused a message.

@@ -27,16 +27,16 @@ pub(crate) struct DisplayPage {
 #[derive(Debug)]
 pub(crate) struct Exchange {
     /// The lock owner of the messages to delete.
-    pub(crate) holder: LockOwner,
+    pub(crate) lock_owner: LockOwner,
     /// The messages to delete. Any that have lost their lock are skipped.
-    pub(crate) taken: Vec<Id>,
+    pub(crate) to_delete: Vec<Id>,
     pub(crate) putter: Putter,
     /// The user whose message chose the destinations, if any. That user must be authorised to put there.
-    pub(crate) asked_by: Option<UserId>,
+    pub(crate) requested_by: Option<UserId>,
     /// The messages to put, each with the body file that holds the tail of its data, if any.
     pub(crate) puts: Vec<(UnitPut, Option<BodyFile>)>,
     /// Whether a refused put becomes a dead letter. Otherwise it fails the whole exchange.
-    pub(crate) dead_letters: bool,
+    pub(crate) dead_letter_on_refusal: bool,
 }
 
 impl Core {
@@ -44,18 +44,18 @@ impl Core {
     pub(super) fn lock_next(
         &mut self,
         queue: Option<QName>,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         limits: BatchLimits,
-        answer: LockReply,
+        responder: LockReply,
         turn: &mut Turn,
     ) {
         let BatchLimits { messages_max, bytes_max } = limits;
-        let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
+        let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
         let locked = match queue {
-            Some(queue) => queues.lock_next(now, &queue, holder, messages_max, bytes_max),
-            None => queues.next_commands(now, holder, messages_max, bytes_max),
+            Some(queue) => manager.lock_next(now, &queue, lock_owner, messages_max, bytes_max),
+            None => manager.next_commands(now, lock_owner, messages_max, bytes_max),
         };
-        self.reply_with_locked(locked, answer, turn);
+        self.reply_with_locked(locked, responder, turn);
     }
 
     /// Responds with the locked messages. Bodies come from the open batch if necessary, so that a task
@@ -63,12 +63,12 @@ impl Core {
     pub(super) fn reply_with_locked(
         &self,
         locked: Result<Vec<qmgr::LockedMessage>, Reason>,
-        answer: LockReply,
+        responder: LockReply,
         turn: &mut Turn,
     ) {
         match locked {
             // Messages relocated by compaction are readable only after the batch is submitted.
-            Ok(locked) if turn.moved => turn.locked.push((answer, locked)),
+            Ok(locked) if turn.has_relocations => turn.locked.push((responder, locked)),
             Ok(locked) => {
                 let body = |locked: qmgr::LockedMessage| LockedBody {
                     body: turn
@@ -78,23 +78,23 @@ impl Core {
                     length: locked.body_length as usize,
                     expiry_ms: locked.expiry_ms,
                 };
-                reply(answer, Ok(locked.into_iter().map(body).collect()));
+                reply(responder, Ok(locked.into_iter().map(body).collect()));
             }
-            Err(reason) => reply(answer, Err(reason)),
+            Err(reason) => reply(responder, Err(reason)),
         }
     }
 
-    /// Runs commands until `ends` matches an outcome. Returns the outcomes and the position at which they are
+    /// Runs commands until `should_stop` matches an outcome. Returns the outcomes and the position at which they are
     /// durable.
     pub(super) fn run_script(
         &mut self,
         commands: &[mqsc::Command],
-        ends: fn(&Outcome) -> bool,
+        should_stop: fn(&Outcome) -> bool,
         turn: &mut Turn,
     ) -> (Vec<Outcome>, Position) {
         let mut outcomes = Vec::with_capacity(commands.len());
         for command in commands {
-            if outcomes.last().is_some_and(ends) {
+            if outcomes.last().is_some_and(should_stop) {
                 break;
             }
             outcomes.push(self.queue_manager.run(turn.qmgr_now(), command, &mut turn.batch, &mut turn.mq));
@@ -108,7 +108,7 @@ impl Core {
         display: &Arc<Display>,
         user: Option<UserId>,
         after: Option<DisplayCursor>,
-        answer: oneshot::Sender<DisplayPage>,
+        responder: oneshot::Sender<DisplayPage>,
         turn: &Turn,
     ) {
         if after.is_none() {
@@ -119,27 +119,27 @@ impl Core {
             objects = self.queue_manager.filter_visible(user, objects);
         }
         let after_durable = Some(self.position(turn));
-        reply(answer, DisplayPage { objects, after, after_durable });
+        reply(responder, DisplayPage { objects, after, after_durable });
     }
 
     /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
     /// changes nothing.
     pub(super) fn exchange(&mut self, exchange: Exchange, turn: &mut Turn) -> Result<Position, Reason> {
-        let Exchange { holder, taken, putter, asked_by, puts, dead_letters } = exchange;
+        let Exchange { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } = exchange;
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let mut outcome = Ok(());
         for (put, file) in puts {
             let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
             let copy = put.clone();
-            let queues = &mut self.queue_manager;
-            let allowed = asked_by.map_or(Ok(()), |user| queues.may_put_for(user, put.queue, put.q_mgr));
-            let done = allowed.and_then(|()| {
-                queues.put_in_unit_with_file(now, &putter, put, file.clone(), &mut commit, batch)
+            let manager = &mut self.queue_manager;
+            let allowed = requested_by.map_or(Ok(()), |user| manager.may_put_for(user, put.queue, put.q_mgr));
+            let result = allowed.and_then(|()| {
+                manager.put_in_unit_with_file(now, &putter, put, file.clone(), &mut commit, batch)
             });
-            let Err(reason) = done else { continue };
+            let Err(reason) = result else { continue };
             let UnitPut { queue, q_mgr, md, body } = copy;
-            outcome = match dead_letters {
+            outcome = match dead_letter_on_refusal {
                 true => self.put_dead_letter_only(
                     DeadLetter { reason, queue, q_mgr, md, body, file },
                     &mut commit,
@@ -155,7 +155,7 @@ impl Core {
             self.queue_manager.unit_dropped(unit, &mut turn.batch);
             return Err(reason);
         }
-        self.queue_manager.take_locked(holder, &taken, &mut commit);
+        self.queue_manager.take_locked(lock_owner, &to_delete, &mut commit);
         turn.batch.commit(commit);
         self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
         Ok(turn.batch.position())

@@ -72,20 +72,20 @@ impl Core {
     /// Applies puts that have run through the exits, in sequence order. After one gets BUSY, so do all later
     /// ones, to preserve their order (exactly-once.md#device-to-mq).
     pub(super) fn device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
-        let mut held = false;
+        let mut is_busy = false;
         for put in puts {
-            if held {
+            if is_busy {
                 self.area.put_busy(conn, put.request, put.sequence, busy_retry_ms(conn), &mut turn.area);
             } else {
-                held = !self.device_put(conn, put, turn);
+                is_busy = !self.device_put(conn, put, turn);
             }
         }
     }
 
     /// Applies one put. Returns `false` if it was refused temporarily, and so is still undecided.
     fn device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
-        let DevicePut { request, sequence, device, body, mut terms } = put;
-        let mut written = self.write_or_dead_letter(device, body, &mut terms, true, turn);
+        let DevicePut { request, sequence, device, body, mut options } = put;
+        let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
         let entry = match written.outcome {
             Ok(entry) => entry,
             Err(reason) => {
@@ -94,9 +94,9 @@ impl Core {
                     self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area);
                     return false;
                 }
-                self.note_refused_put(device, "a put", &written.msg_id, reason);
+                self.record_refused_put(device, "a put", &written.msg_id, reason);
                 self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
-                if terms.refusal_closes {
+                if options.refusal_closes {
                     // Close the session, because the device will repeat this put forever, and would also
                     // repeat any later put that was accepted.
                     self.area.closed(conn);
@@ -110,7 +110,7 @@ impl Core {
         };
         let outcome = match decided {
             Ok(()) => {
-                self.area.remember_put(conn, terms.claim, terms.correlation, &mut written.commit);
+                self.area.remember_put(conn, options.claim, options.correlation, &mut written.commit);
                 self.commit_put(device, written, turn);
                 if entry.is_some() {
                     self.area.put_waits(turn.mqe_now(), conn, request, sequence);
@@ -118,9 +118,9 @@ impl Core {
                 }
                 PutOutcome::Taken
             }
-            Err(gone) => {
+            Err(conflict) => {
                 self.discard_put(&written, turn);
-                let PutConflict::Seen(outcome) = gone else { return true };
+                let PutConflict::Seen(outcome) = conflict else { return true };
                 outcome
             }
         };
@@ -134,7 +134,7 @@ impl Core {
         &mut self,
         device: DeviceName,
         body: Result<DevicePutBody, Reason>,
-        terms: &mut DevicePutOptions,
+        options: &mut DevicePutOptions,
         can_wait: bool,
         turn: &mut Turn,
     ) -> UncommittedPut {
@@ -151,12 +151,14 @@ impl Core {
             }
             self.route_device_message(device, body, &mut msg_id, unit, &mut commit, turn)
         });
-        if let (Err(reason), Some(letter)) = (outcome, terms.dead_letter.take())
+        if let (Err(reason), Some(letter)) = (outcome, options.dead_letter.take())
             && !(can_wait && is_temporary(reason))
         {
             dead_letter_reason = Some(reason);
-            let dead = self.dead_letter_for(device, *letter, reason, terms, turn);
-            outcome = dead.and_then(|dead| self.put_dead_letter(dead, &mut commit, turn)).map(|()| None);
+            let dead_letter = self.dead_letter_for(device, *letter, reason, options, turn);
+            outcome = dead_letter
+                .and_then(|dead_letter| self.put_dead_letter(dead_letter, &mut commit, turn))
+                .map(|()| None);
         }
         UncommittedPut { unit, commit, msg_id, new_token, dead_letter_reason, outcome }
     }
@@ -164,7 +166,12 @@ impl Core {
     fn commit_put(&mut self, device: DeviceName, mut written: UncommittedPut, turn: &mut Turn) {
         match written.dead_letter_reason {
             Some(reason) => {
-                self.note_refused_put(device, "a put, which is now a dead letter,", &written.msg_id, reason);
+                self.record_refused_put(
+                    device,
+                    "a put, which is now a dead letter,",
+                    &written.msg_id,
+                    reason,
+                );
             }
             None => self.area.note_put(&device, &written.msg_id, None),
         }
@@ -175,7 +182,7 @@ impl Core {
     }
 
     fn discard_put(&mut self, written: &UncommittedPut, turn: &mut Turn) {
-        written.new_token.iter().for_each(|token| self.tokens.forget(token));
+        written.new_token.iter().for_each(|token| self.tokens.remove(token));
         self.drop_unit(written.unit, turn);
     }
 
@@ -200,12 +207,12 @@ impl Core {
         device: DeviceName,
         body: DevicePutBody,
         reason: Reason,
-        terms: &DevicePutOptions,
+        options: &DevicePutOptions,
         turn: &Turn,
     ) -> Result<DeadLetter, Reason> {
         let is_forbidden = reason == Reason::NOT_AUTHORIZED
             || (!body.queue.is_blank() && self.authorise_put(device, &body).is_err());
-        if is_forbidden && terms.no_letter_if_forbidden {
+        if is_forbidden && options.no_dead_letter_if_forbidden {
             return Err(Reason::NOT_AUTHORIZED);
         }
         let DevicePutBody { mut queue, mut q_mgr, mut message, .. } = body;
@@ -228,10 +235,16 @@ impl Core {
     }
 
     /// Records a refused put for the log, `trace` and `devices show`.
-    fn note_refused_put(&mut self, device: DeviceName, what: &'static str, msg_id: &MsgId, reason: Reason) {
+    fn record_refused_put(
+        &mut self,
+        device: DeviceName,
+        action: &'static str,
+        msg_id: &MsgId,
+        reason: Reason,
+    ) {
         tracing::info!(%device, %reason, "device put refused");
         self.area.note_put(&device, msg_id, Some(reason));
-        self.inspector.refusals.record(device, what, &reason.to_string());
+        self.inspector.refusals.record(device, action, &reason.to_string());
     }
 
     /// Routes a device's message to another device, an outbox or the embedded queue manager.
@@ -252,31 +265,31 @@ impl Core {
         // A device that has the name of this queue manager, a source's queue manager or the gateway must not
         // receive their messages.
         let is_gateway = self.wiring.names.contains(&q_mgr);
-        let is_ours = q_mgr == self.queue_manager.name() || is_gateway;
-        let is_named = !q_mgr.is_blank() && !is_ours;
+        let is_local = q_mgr == self.queue_manager.name() || is_gateway;
+        let is_named = !q_mgr.is_blank() && !is_local;
         if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
             message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, QMgrName::BLANK, message, unit, turn);
         }
-        let other = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
-        if let Some(other) = other.filter(|other| self.area.device(other).is_some()) {
-            return self.put_to_device(&other, message, unit, commit, turn).map(|()| None);
+        let target = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
+        if let Some(target) = target.filter(|target| self.area.device(target).is_some()) {
+            return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
         }
-        let default = self.wiring.device_puts.clone().filter(|_| !is_ours);
-        let is_device = other.is_some_and(|other| self.area.may_enrol(&other));
+        let default = self.wiring.default_source.clone().filter(|_| !is_local);
+        let is_device = target.is_some_and(|target| self.area.may_enrol(&target));
         if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
             tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
             return Err(Reason::Q_MGR_QUIESCING);
         }
         if let Some(source) = default {
             // An unknown name that may enrol is treated as a device. MQ resolves any other name.
-            if let Some(other) = other.filter(|_| is_device) {
-                return self.put_to_device(&other, message, unit, commit, turn).map(|()| None);
+            if let Some(target) = target.filter(|_| is_device) {
+                return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
             }
             message.check_properties_for_mq()?;
             return self.put_into_outbox(&source, &device, q_mgr, message, unit, turn);
         }
-        let is_ours = !is_named;
+        let is_local = !is_named;
         message.check_properties_for_mq()?;
         let Some((md, payload)) = message.to_mq_with_properties(turn.now.wall_ms) else {
             // The message expired in transit, so accept it without a put.
@@ -299,8 +312,8 @@ impl Core {
                 Ok(None)
             }
             // The name is not a known queue manager, but may be a device that is not enrolled yet.
-            Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_ours => match DeviceName::try_from(q_mgr) {
-                Ok(other) => self.put_to_device(&other, message, unit, commit, turn).map(|()| None),
+            Err(Reason::UNKNOWN_REMOTE_Q_MGR) if !is_local => match DeviceName::try_from(q_mgr) {
+                Ok(target) => self.put_to_device(&target, message, unit, commit, turn).map(|()| None),
                 Err(_) => Err(Reason::UNKNOWN_REMOTE_Q_MGR),
             },
             Err(Reason::NOT_AUTHORIZED) => {
@@ -312,13 +325,13 @@ impl Core {
 
     fn put_to_device(
         &mut self,
-        other: &DeviceName,
+        target: &DeviceName,
         message: DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        match self.area.accept(turn.mqe_now(), other, &message, unit, &mut turn.batch) {
+        match self.area.accept(turn.mqe_now(), target, &message, unit, &mut turn.batch) {
             Ok(Accepted::Stored(_) | Accepted::Expired) => Ok(()),
             // Dead-letter the message, as for messages from MQ, so that a full device that never connects
             // cannot block the sender.
@@ -327,16 +340,16 @@ impl Core {
                 | Undelivered::ClassFull { .. }
                 | Undelivered::Disabled { .. }),
             ) => {
-                let (queue, q_mgr) = message.address(other);
+                let (queue, q_mgr) = message.address(target);
                 let remaining_md =
                     message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
                 let (md, body) = message.to_mq_with_descriptor(remaining_md);
-                let dead =
+                let dead_letter =
                     DeadLetter { reason: undelivered.reason(), queue, q_mgr, md, body, file: message.file };
-                self.put_dead_letter(dead, commit, turn)
+                self.put_dead_letter(dead_letter, commit, turn)
             }
             // The device is unknown only until the enrolment rate limit admits it.
-            Err(Undelivered::UnknownDevice { .. }) if self.area.may_enrol(other) => {
+            Err(Undelivered::UnknownDevice { .. }) if self.area.may_enrol(target) => {
                 Err(Reason::Q_SPACE_NOT_AVAILABLE)
             }
             Err(undelivered) => Err(undelivered.reason()),
@@ -388,8 +401,9 @@ impl Core {
         // A rejected message is dead-lettered even if it has expired.
         let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.to_mq_with_descriptor(remaining_md);
-        let dead = DeadLetter { reason, queue, q_mgr, md, body, file };
-        if let Err(reason) = self.dead_letter_to_origin(&device, message.origin_qmgr, dead, &mut commit, turn)
+        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file };
+        if let Err(reason) =
+            self.dead_letter_to_origin(&device, message.origin_qmgr, dead_letter, &mut commit, turn)
         {
             // The message stays in doubt, and this is retried when the device repeats the rejection.
             tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");

@@ -29,7 +29,7 @@ impl Core {
                         | SourceCommand::LockNext { .. }
                         | SourceCommand::Exchange { .. }
                 )
-                | Command::Object(ObjectCommand::Show { .. })
+                | Command::Object(ObjectCommand::DisplayStep { .. })
         );
         match command {
             Command::Mq(command) => self.mq_command(command, turn),
@@ -46,7 +46,7 @@ impl Core {
                 self.on_load_result(done, turn);
                 self.inspect_loaded(turn);
             }
-            Command::Damaged { id, what } => self.record_damaged(id, what),
+            Command::Damaged { id, description } => self.record_damaged(id, description),
             Command::Inspect(inspection) => self.inspect(inspection, turn),
             Command::Quiesce => {
                 self.queue_manager.quiesce(&mut turn.mq);

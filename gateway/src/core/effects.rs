@@ -24,7 +24,7 @@ impl Core {
             Effect::Answer { reply: Reply::Got(_), .. } if moved => false,
             Effect::Answer { conn, call, needs: None, reply: Reply::Got(got) } => {
                 if let Some(out) = self.mq.get(conn) {
-                    let body = |id, place| batch.body(id).unwrap_or_else(|| self.store.body(id, place));
+                    let body = |id, location| batch.body(id).unwrap_or_else(|| self.store.body(id, location));
                     let records = Records::locate(got.id, got.place, &got.parts, body);
                     let reply = MqReply::Got(got.clone(), records);
                     let _ = out.send(ToMq { call: *call, after_durable: None, reply });
@@ -49,8 +49,8 @@ impl Core {
                 self.run_request(request);
                 true
             }
-            Effect::Warn(what) => {
-                tracing::warn!("{what}");
+            Effect::Warn(warning) => {
+                tracing::warn!("{warning}");
                 true
             }
             Effect::Channel(request) => {
@@ -70,29 +70,29 @@ impl Core {
                 self.reads.queue_get(conn, call, &first);
             }
             Effect::ReadExpired { id, .. } => self.reads.expired(id),
-            Effect::Answer { conn, call, needs, reply } => {
+            Effect::Answer { conn, call, needs: after_durable, reply } => {
                 if !self.mq.contains_key(&conn) {
                     return;
                 }
                 let reply = match reply {
                     Reply::Got(got) => {
-                        let body = |id, place| self.store.body(id, place);
+                        let body = |id, location| self.store.body(id, location);
                         let records = Records::locate(got.id, got.place, &got.parts, body);
                         MqReply::Got(got, records)
                     }
                     reply => MqReply::Plain(reply),
                 };
-                let answer = ToMq { call, after_durable: needs, reply };
-                let waits = needs.is_some_and(|needs| needs > self.store.durable());
+                let response = ToMq { call, after_durable, reply };
+                let waits = after_durable.is_some_and(|after_durable| after_durable > self.store.durable());
                 if waits && !async_puts.contains(&(conn, call)) {
-                    self.waiting.push((conn, answer));
+                    self.waiting_replies.push((conn, response));
                 } else {
-                    self.send_to_mq(conn, answer);
+                    self.send_to_mq(conn, response);
                 }
             }
             Effect::Arrived { queue } => self.notify_arrival(queue),
             Effect::Run(request) => self.run_request(&request),
-            Effect::Warn(what) => tracing::warn!("{what}"),
+            Effect::Warn(warning) => tracing::warn!("{warning}"),
             Effect::Channel(request) => self.channel_request(&request),
             Effect::Refused(refused) => log_refused(&refused, &self.wiring.audit),
         }
@@ -109,7 +109,7 @@ impl Core {
 
     /// Forwards a request to start or stop a listener or service. The send fails only during shutdown.
     fn run_request(&self, request: &RunRequest) {
-        let _ = self.wiring.runs.send(request.clone());
+        let _ = self.wiring.run_requests.send(request.clone());
     }
 
     /// Forwards a request to the task that starts channels. The send fails only during shutdown.
@@ -120,23 +120,23 @@ impl Core {
     /// Sends the waiting responses whose positions have become durable.
     pub(super) fn send_durable_replies(&mut self) {
         let durable = self.store.durable();
-        if self.waiting.is_empty() || durable == self.replies_checked_at {
+        if self.waiting_replies.is_empty() || durable == self.replies_checked_at {
             return;
         }
         self.replies_checked_at = durable;
-        let waiting = std::mem::take(&mut self.waiting);
-        for (conn, answer) in waiting {
-            match answer.after_durable {
-                Some(needs) if needs > durable => self.waiting.push((conn, answer)),
-                _ => self.send_to_mq(conn, answer),
+        let waiting = std::mem::take(&mut self.waiting_replies);
+        for (conn, response) in waiting {
+            match response.after_durable {
+                Some(after_durable) if after_durable > durable => self.waiting_replies.push((conn, response)),
+                _ => self.send_to_mq(conn, response),
             }
         }
     }
 
     /// Sends a response. A failure is ignored, because a closed connection notifies the core separately.
-    fn send_to_mq(&self, conn: ConnId, answer: ToMq) {
+    fn send_to_mq(&self, conn: ConnId, response: ToMq) {
         if let Some(out) = self.mq.get(&conn) {
-            let _ = out.send(answer);
+            let _ = out.send(response);
         }
     }
 
@@ -157,17 +157,17 @@ impl Core {
             AreaEffect::Frame { conn, needs: after_durable, request, frame } => {
                 self.send_to_device(conn, ToDevice::Frame { after_durable, request, frame });
             }
-            AreaEffect::Message { conn, needs: after_durable, request, head, id, place, bytes } => {
-                let body = self.store.body(id, place);
+            AreaEffect::Message { conn, needs: after_durable, request, head, id, place: location, bytes } => {
+                let body = self.store.body(id, location);
                 self.send_to_device(conn, ToDevice::Message { after_durable, request, head, body, bytes });
             }
-            AreaEffect::Close { conn, why } => self.send_to_device(conn, ToDevice::Close { why }),
-            AreaEffect::Owes { id, place, device, owed } => {
-                let body = self.store.body(id, place);
-                self.read_for_pending_report(id, device, owed, body);
+            AreaEffect::Close { conn, why: code } => self.send_to_device(conn, ToDevice::Close { code }),
+            AreaEffect::Owes { id, place: location, device, owed: pending } => {
+                let body = self.store.body(id, location);
+                self.read_for_pending_report(id, device, pending, body);
             }
-            AreaEffect::DeadLetter { device, uid, place, reason } => {
-                let body = self.store.body(uid.id, place);
+            AreaEffect::DeadLetter { device, uid, place: location, reason } => {
+                let body = self.store.body(uid.id, location);
                 self.read_rejected_message(device, uid, body, reason);
             }
         }
@@ -175,8 +175,9 @@ impl Core {
 
     /// Sends a WELCOME that is the only effect since `before`, if it does not depend on the open batch.
     pub(super) fn send_welcome_early(&mut self, turn: &mut Turn, before: usize) {
-        if let [AreaEffect::Frame { needs, frame: Frame::Welcome(_), .. }] = &turn.area[before..]
-            && *needs < Some(turn.batch.position())
+        if let [AreaEffect::Frame { needs: after_durable, frame: Frame::Welcome(_), .. }] =
+            &turn.area[before..]
+            && *after_durable < Some(turn.batch.position())
             && let Some(welcome) = turn.area.pop()
         {
             self.dispatch_area_effect(welcome);

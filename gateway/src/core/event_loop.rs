@@ -75,20 +75,20 @@ pub(crate) struct Core {
     pub(super) mq: HashMap<ConnId, mpsc::UnboundedSender<ToMq>>,
     /// Responses that are waiting for their positions to become durable. Keeping them here wakes a connection
     /// once for each response, and only for its own.
-    pub(super) waiting: Vec<(ConnId, ToMq)>,
-    /// The durable position when `waiting` was last checked.
+    pub(super) waiting_replies: Vec<(ConnId, ToMq)>,
+    /// The durable position when `waiting_replies` was last checked.
     pub(super) replies_checked_at: Position,
     /// The position of the last submitted batch.
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
     pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
-    pub(super) maintained: Instant,
+    pub(super) last_maintenance: Instant,
     last_write: LastWrite,
     pub(super) enrolment_times: EnrolmentTimes,
     pub(super) uptime: Uptime,
     /// The durable position, and the last time that it advanced or no batch was in flight.
     pub(super) synced: (Position, Instant),
-    jumps_followed: u64,
+    clock_jumps_seen: u64,
     pub(super) stopped: bool,
     pub(super) space: SpaceMonitor,
     pub(super) device_scans: DeviceScans,
@@ -101,7 +101,7 @@ pub(crate) struct Core {
     /// it.
     pub(super) dead_letter_refusal: Option<Reason>,
     /// The message whose pending report or dead letter was refused last, and why.
-    pub(super) pending_refused: Option<(Id, Reason)>,
+    pub(super) last_report_refusal: Option<(Id, Reason)>,
     /// The message channels that are waiting for messages.
     pub(super) channels: channels::WaitingChannels,
     pub(super) links: Links,
@@ -136,12 +136,12 @@ pub(crate) struct Turn {
     /// for the disk instead.
     pub(super) async_puts: HashSet<(ConnId, CallId)>,
     /// The time when the batch was opened.
-    begun: Instant,
+    opened_at: Instant,
     /// Whether the batch must be submitted as soon as possible. Otherwise it may stay open for
     /// [`BATCH_LINGER`].
     pub(super) urgent: bool,
     /// Whether compaction relocated messages in this batch. They are readable only after it is submitted.
-    pub(super) moved: bool,
+    pub(super) has_relocations: bool,
 }
 
 impl Turn {
@@ -202,7 +202,7 @@ impl Core {
             history: None,
             apply_us: store::Histogram::default(),
         });
-        process.generations.update(|newest| *newest = Arc::clone(&generation));
+        process.generations.update(|latest| *latest = Arc::clone(&generation));
         Self {
             store,
             queue_manager,
@@ -215,17 +215,17 @@ impl Core {
             generation,
             durable,
             mq: HashMap::new(),
-            waiting: Vec::new(),
+            waiting_replies: Vec::new(),
             replies_checked_at: Position::default(),
             submitted: Position::default(),
             dropped_reports,
             devices: HashMap::new(),
-            maintained: now,
+            last_maintenance: now,
             last_write,
             enrolment_times,
             uptime,
             synced: (Position::default(), now),
-            jumps_followed: clock::jumps_accepted(),
+            clock_jumps_seen: clock::jumps_accepted(),
             stopped: false,
             space,
             device_scans: DeviceScans::new(),
@@ -234,7 +234,7 @@ impl Core {
             index_is_ready: true,
             reads: Reads::new(),
             dead_letter_refusal: None,
-            pending_refused: None,
+            last_report_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: Links::default(),
             wiring,
@@ -259,7 +259,7 @@ impl Core {
             // The linger timer is needed only if no response is pending and the committer is idle. Otherwise
             // the completion of the previous batch wakes the loop.
             let lingers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
-            let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.begun + BATCH_LINGER);
+            let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.opened_at + BATCH_LINGER);
             let offload = self.next_offload().filter(|_| turn.is_none());
             let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
             // While a full batch waits for the committer, new commands stay in the lanes.
@@ -269,7 +269,7 @@ impl Core {
                 () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
                 () = tokio::task::yield_now(), if !self.device_scans.is_empty() => {}
-                () = alarm.until(timeout) => {}
+                () = alarm.sleep_until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
                 // Cancel before the lanes close, so that a task that finds them closed can see the cause.
@@ -277,7 +277,7 @@ impl Core {
                 return Some(error);
             }
             let fresh = turn.is_none();
-            let mut current = turn.take().unwrap_or_else(|| self.begin());
+            let mut current = turn.take().unwrap_or_else(|| self.begin_turn());
             current.now = clock::now();
             self.area.set_wall_clock(current.now.wall_ms);
             self.check_disk_space();
@@ -325,14 +325,14 @@ impl Core {
         Ok(self.store.close()?)
     }
 
-    pub(super) fn begin(&mut self) -> Turn {
+    pub(super) fn begin_turn(&mut self) -> Turn {
         self.measure_stored_bytes();
         let now = clock::now();
         Turn {
             now,
-            begun: now.instant,
+            opened_at: now.instant,
             urgent: false,
-            moved: false,
+            has_relocations: false,
             batch: self.store.begin(),
             mq: Vec::new(),
             mq_checked: 0,
@@ -349,29 +349,31 @@ impl Core {
     fn submit_if_ready(&mut self, mut turn: Turn) -> Option<Turn> {
         // Send responses that depend on no write immediately, so that a non-persistent put or get never waits
         // for another client's sync.
-        let Turn { mq, mq_checked, batch, moved, .. } = &mut turn;
+        let Turn { mq, mq_checked, batch, has_relocations, .. } = &mut turn;
         if mq.len() > *mq_checked {
             let new = mq.split_off(*mq_checked);
-            mq.extend(new.into_iter().filter(|effect| !self.try_send_immediately(effect, batch, *moved)));
+            mq.extend(
+                new.into_iter().filter(|effect| !self.try_send_immediately(effect, batch, *has_relocations)),
+            );
             *mq_checked = mq.len();
         }
         let in_flight = self.store.in_flight();
         let free = in_flight == 0
             || (turn.batch.bytes() >= BATCH_BYTES_FULL && in_flight < BATCHES_IN_FLIGHT_MAX)
             || turn.batch.is_empty();
-        let wanted = turn.urgent
+        let is_due = turn.urgent
             || !(turn.mq.is_empty()
                 && turn.area.is_empty()
                 && turn.locked.is_empty()
                 && turn.channels.is_empty()
                 && turn.outbox.is_empty())
             || turn.batch.is_empty()
-            || turn.now.instant >= turn.begun + BATCH_LINGER;
-        if (free && wanted) || self.stopped {
+            || turn.now.instant >= turn.opened_at + BATCH_LINGER;
+        if (free && is_due) || self.stopped {
             self.submit(turn);
             return None;
         }
-        if !turn.moved {
+        if !turn.has_relocations {
             self.begin_reads();
         }
         Some(turn)
@@ -383,9 +385,9 @@ impl Core {
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
         let position = batch.position();
-        let newest = self.store.submit(batch);
-        self.submitted = newest;
-        self.reply_to_links(now.instant, newest);
+        let latest = self.store.submit(batch);
+        self.submitted = latest;
+        self.reply_to_links(now.instant, latest);
         self.load_and_offload(now);
         self.record_history(CHUNK_EVENTS);
         self.log_notices();
@@ -395,14 +397,14 @@ impl Core {
         for effect in area {
             self.dispatch_area_effect(effect);
         }
-        for (answer, locked) in locked {
+        for (responder, locked) in locked {
             let bodies = locked.into_iter().map(|locked| LockedBody {
                 body: self.store.body(locked.id, locked.place),
                 length: locked.body_length as usize,
                 expiry_ms: locked.expiry_ms,
             });
             // The requester may have exited during shutdown, which also ends its locks.
-            reply(answer, Ok(bodies.collect()));
+            reply(responder, Ok(bodies.collect()));
         }
         self.reply_to_channels(channels, position);
         self.reply_to_outboxes(outbox, position);
@@ -412,7 +414,7 @@ impl Core {
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        let maintain = Some(self.maintained + MAINTAIN_EVERY);
+        let maintain = Some(self.last_maintenance + MAINTAIN_EVERY);
         [self.queue_manager.poll_timeout(), self.area.poll_timeout(), maintain].into_iter().flatten().min()
     }
 
@@ -426,20 +428,20 @@ impl Core {
         if due(self.area.poll_timeout()) {
             self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
         }
-        let maintain = now >= self.maintained + MAINTAIN_EVERY;
+        let maintain = now >= self.last_maintenance + MAINTAIN_EVERY;
         if maintain || self.stopped {
             self.area.save_last_seen(&mut turn.batch);
         }
         if maintain {
-            self.maintained = now;
+            self.last_maintenance = now;
             self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
             if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {
                 self.synced = (self.store.durable(), now);
             }
-            let followed = clock::jumps_accepted();
-            if std::mem::replace(&mut self.jumps_followed, followed) != followed {
+            let jumps = clock::jumps_accepted();
+            if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
                 // Otherwise the device store would pause its sweep for a clock jump that was just held back
                 // or accepted.
                 self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
@@ -453,11 +455,11 @@ impl Core {
 
     /// Records that a stored message is unreadable. It is logged only once, because every retry fails in the
     /// same way.
-    pub(super) fn record_damaged(&mut self, id: Id, what: String) {
+    pub(super) fn record_damaged(&mut self, id: Id, description: String) {
         let damaged = &mut self.process.damaged;
         if damaged.len() < DAMAGED_MAX && !damaged.contains_key(&id) {
-            tracing::error!(what, "cannot read a stored message");
-            damaged.insert(id, what);
+            tracing::error!(what = description, "cannot read a stored message");
+            damaged.insert(id, description);
         }
     }
 
@@ -478,8 +480,8 @@ impl Core {
 
 /// Sends a response to a task. A dropped receiver is ignored, because it means a closed connection or a
 /// shutdown.
-pub(super) fn reply<T>(answer: oneshot::Sender<T>, value: T) {
-    drop(answer.send(value));
+pub(super) fn reply<T>(responder: oneshot::Sender<T>, value: T) {
+    drop(responder.send(value));
 }
 
 /// The MAXMSGL for a channel that does not set one, which is the queue manager's limit.

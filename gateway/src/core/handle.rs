@@ -72,16 +72,16 @@ impl CoreHandle {
 
     /// Like [`Self::connection`], but waits for a live generation if the store is recovering.
     pub(crate) async fn live_connection(&self) -> Result<Self, Stopped> {
-        let is_live = |newest: &Arc<Generation>| (!newest.ended.is_cancelled()).then_some(());
+        let is_live = |latest: &Arc<Generation>| (!latest.ended.is_cancelled()).then_some(());
         // The sender is dropped when the core exits.
         self.generations.wait(is_live).await.map_err(|_| Stopped)?;
-        let newest = self.connection();
+        let latest = self.connection();
         // A recovery ends the generation before it closes the lanes, but a stop only closes them. Without
         // this check, callers that reconnect in a loop would spin on a stopped core.
-        if newest.lanes.is_closed() && !newest.generation.ended.is_cancelled() {
+        if latest.lanes.is_closed() && !latest.generation.ended.is_cancelled() {
             return Err(Stopped);
         }
-        Ok(newest)
+        Ok(latest)
     }
 
     /// Waits until the journal fails, which invalidates all of this connection's state.
@@ -114,9 +114,9 @@ impl CoreHandle {
         lane: Lane,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, Stopped> {
-        let (answer, answered) = oneshot::channel();
-        self.lanes.send(lane, command(answer)).await?;
-        answered.await.map_err(|_| Stopped)
+        let (responder, response) = oneshot::channel();
+        self.lanes.send(lane, command(responder)).await?;
+        response.await.map_err(|_| Stopped)
     }
 
     /// Sends a read-only command to the live generation. Waits and retries if the store is recovering.
@@ -125,9 +125,9 @@ impl CoreHandle {
         command: impl Fn(oneshot::Sender<T>) -> Command,
     ) -> Result<T, Stopped> {
         loop {
-            let newest = self.live_connection().await?;
-            match newest.ask(Lane::Control, &command).await {
-                Err(Stopped) if newest.generation.ended.is_cancelled() => {}
+            let latest = self.live_connection().await?;
+            match latest.ask(Lane::Control, &command).await {
+                Err(Stopped) if latest.generation.ended.is_cancelled() => {}
                 outcome => return outcome,
             }
         }
@@ -139,16 +139,17 @@ impl CoreHandle {
         &self,
         read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
     ) -> Result<T, Stopped> {
-        self.ask_with_retry(|answer| {
+        self.ask_with_retry(|responder| {
             let read = read.clone();
-            Command::Admin(AdminCommand::Query(Query(Box::new(move |core| reply(answer, read(core))))))
+            Command::Admin(AdminCommand::Query(Query(Box::new(move |core| reply(responder, read(core))))))
         })
         .await
     }
 
     /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelSettings>, Stopped> {
-        self.ask(Lane::Control, |answer| Command::Mq(MqCommand::ChannelSettings { channel, answer })).await
+        self.ask(Lane::Control, |responder| Command::Mq(MqCommand::ChannelSettings { channel, responder }))
+            .await
     }
 
     /// Waits for proof that this node still held the lease after this call began. Returns immediately if the
@@ -171,8 +172,8 @@ impl CoreHandle {
     ) -> Result<Result<(), NameClash>, Stopped> {
         self.confirm_lease().await?;
         let (source, q_mgr_id) = (source.to_owned(), q_mgr_id.to_owned());
-        let connected = |answer| OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer };
-        self.ask(Lane::Control, |answer| Command::Outbox { command: connected(answer) }).await
+        let connected = |responder| OutboxCommand::Connected { source, q_mgr, q_mgr_id, responder };
+        self.ask(Lane::Control, |responder| Command::Outbox { command: connected(responder) }).await
     }
 
     /// Waits until the position is durable.
@@ -209,7 +210,7 @@ impl CoreHandle {
     /// Waits until there is enough disk space for new messages.
     pub(crate) async fn wait_for_disk_space(&self) -> Result<(), Stopped> {
         // The sender is dropped when the generation ends.
-        let enough = |room: &DiskSpace| (*room == DiskSpace::Enough).then_some(());
+        let enough = |space: &DiskSpace| (*space == DiskSpace::Enough).then_some(());
         self.generation.disk_space.wait(enough).await.map_err(|_| Stopped)
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum JmsCommand {
     /// Cancels a get if it is still waiting.
     CancelGet { conn: ConnId, call: CallId },
     /// Cancels the waiting gets of `target`.
-    Interrupt { by: ConnId, target: ConnId, answer: oneshot::Sender<()> },
+    Interrupt { by: ConnId, target: ConnId, responder: oneshot::Sender<()> },
     /// A selector scan has finished.
     Scanned(Scan),
 }
@@ -34,9 +34,9 @@ impl Core {
             JmsCommand::Attached { conn, socket } => manager.connection_attached(conn, socket),
             JmsCommand::Call { conn, call, verb, extras } => self.mq_call(conn, call, verb, extras, turn),
             JmsCommand::CancelGet { conn, call } => manager.cancel_get(conn, call, &mut turn.mq),
-            JmsCommand::Interrupt { by, target, answer } => {
+            JmsCommand::Interrupt { by, target, responder } => {
                 manager.interrupt(by, target, &mut turn.mq);
-                reply(answer, ());
+                reply(responder, ());
             }
             JmsCommand::Scanned(scan) => manager.scanned(now, scan, &mut turn.batch, &mut turn.mq),
         }

@@ -62,12 +62,12 @@ impl Core {
                 .map(|device| self.predict_removal(device, new.remove.unwrap_or_default(), false));
             return added.chain(removed).collect();
         }
-        let mut done = Vec::new();
+        let mut lines = Vec::new();
         for device in to_add {
-            done.extend(self.add_device(&device.to_string(), turn)?);
+            lines.extend(self.add_device(&device.to_string(), turn)?);
         }
         for device in to_remove {
-            done.extend(self.remove_device(
+            lines.extend(self.remove_device(
                 &device.to_string(),
                 new.remove.unwrap_or_default(),
                 false,
@@ -76,7 +76,7 @@ impl Core {
         }
         self.area.set_rules(new.rules);
         (self.wiring.device_rights, self.wiring.state_factory) = (new.rights, new.state_factory);
-        Ok(done)
+        Ok(lines)
     }
 
     fn check_unlisted_removal(

@@ -42,7 +42,7 @@ use crate::core::{AdminCommand, MqCommand, ObjectCommand, SourceCommand};
 use crate::source::{self, Addressing};
 
 const APPLICATION: ConnId = ConnId(1);
-const HOLDER: LockOwner = LockOwner(1);
+const LOCK_OWNER: LockOwner = LockOwner(1);
 
 fn name(text: &str) -> QMgrName {
     QMgrName::new(text).unwrap()
@@ -85,15 +85,15 @@ fn wiring(notifier: Arc<DurabilityNotifier>) -> Wiring {
         arrived: Arc::default(),
         redriven: Arc::default(),
         tasks: Default::default(),
-        local: true,
+        drains_local_queue: true,
         commands: Arc::default(),
-        runs: mpsc::unbounded_channel().0,
+        run_requests: mpsc::unbounded_channel().0,
         channels: mpsc::unbounded_channel().0,
         bodies: Bodies::new(1 << 20),
         names: Arc::from([name("GATE1")]),
         outboxes: [("hq".to_owned(), Arc::new(OutboxShared { put_wait: true, ..OutboxShared::default() }))]
             .into(),
-        device_puts: None,
+        default_source: None,
         serving: Arc::new(AtomicBool::new(true)),
         state_factory: Arc::new(DEFAULT_FACTORY),
     }
@@ -133,7 +133,7 @@ impl Harness {
 
     /// Runs a turn with one command, and returns its journal operations.
     fn turn(&mut self, command: Command) -> Vec<Op> {
-        let mut turn: Turn = self.core.begin();
+        let mut turn: Turn = self.core.begin_turn();
         self.core.check_disk_space();
         self.core.apply(command, &mut turn);
         let ops = turn.batch.ops().to_vec();
@@ -144,8 +144,7 @@ impl Harness {
     fn call(&mut self, verb: Verb) -> Reply {
         self.calls += 1;
         self.turn(Command::Mq(MqCommand::Call { conn: APPLICATION, call: CallId(self.calls), verb }));
-        match self.responses.try_recv().expect("the in-memory store responds immediately").reply
-        {
+        match self.responses.try_recv().expect("the in-memory store responds immediately").reply {
             MqReply::Plain(reply) => reply,
             MqReply::Got(got, _) => Reply::Got(got),
         }
@@ -167,7 +166,7 @@ impl Harness {
         let put =
             qmgr::Put1Request { od, md, pmo, body, passed: None, properties: qmgr::Properties::default() };
         let reply = self.call(Verb::Put1(Box::new(put)));
-        assert!(matches!(&reply, Reply::Put(done) if done.cc == CompCode::OK), "{reply:?}");
+        assert!(matches!(&reply, Reply::Put(result) if result.cc == CompCode::OK), "{reply:?}");
     }
 
     /// Gets a message's record from a queue.
@@ -196,17 +195,17 @@ impl Harness {
     }
 
     fn lock(&mut self) -> Vec<LockedBody> {
-        let (answer, mut answered) = oneshot::channel();
+        let (responder, mut receiver) = oneshot::channel();
         let limits = BatchLimits { messages_max: 100, bytes_max: 1 << 20 };
         let queue = QName::new("GATE1").unwrap();
         self.turn(Command::Source(SourceCommand::Lock {
             queue,
-            further: Arc::default(),
-            holder: HOLDER,
+            extra_queues: Arc::default(),
+            lock_owner: LOCK_OWNER,
             limits,
-            answer,
+            responder,
         }));
-        answered.try_recv().unwrap().unwrap()
+        receiver.try_recv().unwrap().unwrap()
     }
 
     /// Converts locked messages to transfers as a source would, and rewrites the destinations like the
@@ -235,36 +234,41 @@ impl Harness {
 
     #[track_caller]
     fn transfer(&mut self, deliveries: impl Into<VecDeque<Transfer>>) -> (TransferResult, Vec<Op>) {
-        let ((answer, mut answered), deliveries) = (oneshot::channel(), deliveries.into());
-        let ops = self.turn(Command::Source(SourceCommand::Transfer { holder: HOLDER, deliveries, answer }));
-        (answered.try_recv().unwrap(), ops)
+        let ((responder, mut receiver), deliveries) = (oneshot::channel(), deliveries.into());
+        let ops = self.turn(Command::Source(SourceCommand::Transfer {
+            lock_owner: LOCK_OWNER,
+            deliveries,
+            responder,
+        }));
+        (receiver.try_recv().unwrap(), ops)
     }
 
     /// Like `transfer`, but dead-letters messages that their destination refuses, as the shipped rules
     /// eventually do. The transfer stops if the dead-letter queue refuses one.
     #[track_caller]
     fn transfer_or_dead_letter(&mut self, deliveries: Vec<Transfer>) -> TransferResult {
-        let (mut done, _) = self.transfer(deliveries);
+        let (mut result, _) = self.transfer(deliveries);
         loop {
-            let by_destination = |refused: &&Refused| refused.by == RefusedBy::Destination;
-            let reasons: HashMap<MessageKey, Reason> = done
+            let by_destination = |refused: &&Refused| refused.refused_by == RefusedBy::Destination;
+            let reasons: HashMap<MessageKey, Reason> = result
                 .refused
                 .iter()
                 .filter(by_destination)
                 .map(|refused| (refused.key, refused.reason))
                 .collect();
             if reasons.is_empty() {
-                return done;
+                return result;
             }
-            let mut again = std::mem::take(&mut done.remaining);
+            let mut again = std::mem::take(&mut result.remaining);
             for transfer in &mut again {
                 if let Some(reason) = reasons.get(&transfer.key) {
                     transfer.delivery = Delivery::DeadLetter(*reason);
                 }
             }
             let (next, _) = self.transfer(again);
-            let (moved, dead_lettered) = (done.moved + next.moved, done.dead_lettered + next.dead_lettered);
-            done = TransferResult { moved, dead_lettered, ..next };
+            let (moved, dead_lettered) =
+                (result.moved + next.moved, result.dead_lettered + next.dead_lettered);
+            result = TransferResult { moved, dead_lettered, ..next };
         }
     }
 }
@@ -283,13 +287,13 @@ fn transfer_writes_one_commit_record() {
     let locked = harness.lock();
     let (result, ops) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, result.dead_lettered, result.remaining.len()), (2, 0, 0));
-    let ahead =
+    let uncommitted =
         ops.iter().filter(|op| matches!(op, Op::Message(_, message) if message.unit.is_some())).count();
     let commits: Vec<_> = ops
         .iter()
         .filter_map(|op| if let Op::Commit(commit) = op { commit.unit.map(|_| commit) } else { None })
         .collect();
-    assert_eq!((ahead, commits.len()), (2, 1), "{ops:?}");
+    assert_eq!((uncommitted, commits.len()), (2, 1), "{ops:?}");
     assert_eq!(commits[0].kills.len(), 2, "the commit deletes the originals");
     assert_eq!((harness.depth("GATE1"), harness.waiting("DEV1"), harness.waiting("DEV2")), (0, 1, 1));
 }
@@ -300,7 +304,7 @@ fn transfer_skips_message_that_lost_its_lock() {
     harness.put("ORDERS%DEV1", "GATE1", "one");
     let locked = harness.lock();
     // The lock is released while the exits run, and another application gets the message.
-    harness.turn(Command::Source(SourceCommand::Unlock { holder: HOLDER }));
+    harness.turn(Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }));
     assert!(harness.get("GATE1").is_some());
     let (result, ops) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, ops.len()), (0, 0), "{ops:?}");
@@ -341,10 +345,15 @@ fn dead_letter_keeps_original_destination() {
 fn honours_exception_and_discard_options() {
     let mut harness = Harness::new();
     let reply_to_q = QName::new("DEV.QUEUE.1").unwrap();
-    let asking = |report| Mqmd { report, reply_to_q, ..Mqmd::default() };
+    let with_report = |report| Mqmd { report, reply_to_q, ..Mqmd::default() };
     let exception = ReportOptions::EXCEPTION_WITH_FULL_DATA;
-    harness.put_md("ORDERS%STRANGER", "GATE1", asking(exception), "for nobody");
-    harness.put_md("ORDERS%STRANGER", "GATE1", asking(exception | ReportOptions::DISCARD_MSG), "for the bin");
+    harness.put_md("ORDERS%STRANGER", "GATE1", with_report(exception), "for nobody");
+    harness.put_md(
+        "ORDERS%STRANGER",
+        "GATE1",
+        with_report(exception | ReportOptions::DISCARD_MSG),
+        "for the bin",
+    );
     let locked = harness.lock();
     harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     assert_eq!((harness.depth("GATE1"), harness.depth("DEV.DEAD.LETTER.QUEUE")), (0, 1));
@@ -376,7 +385,7 @@ fn reports_arrival_and_expiry_to_sender() {
         |record: &Record| Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).unwrap().feedback;
     assert_eq!(feedback(&harness.get("DEV.QUEUE.1").unwrap()), mq_wire::Feedback::COA);
     // Advance the clock, so that the device store expires the message and has a pending report.
-    let mut turn = harness.core.begin();
+    let mut turn = harness.core.begin_turn();
     turn.now.wall_ms += 60_000;
     turn.now.instant += std::time::Duration::from_secs(60);
     let (now, later) = (turn.mqe_now(), turn.now);
@@ -385,12 +394,14 @@ fn reports_arrival_and_expiry_to_sender() {
     }
     let effect = turn.area.pop().unwrap();
     harness.core.submit(turn);
-    let mqe::area::AreaEffect::Owes { id, place, device, owed } = effect else { panic!("{effect:?}") };
-    let record = harness.core.store().body(id, place).read();
-    let mut turn = harness.core.begin();
+    let mqe::area::AreaEffect::Owes { id, place: location, device, owed: pending } = effect else {
+        panic!("{effect:?}")
+    };
+    let record = harness.core.store().body(id, location).read();
+    let mut turn = harness.core.begin_turn();
     turn.now = later;
     harness.core.send_pending_report(
-        super::delivery::reports::PendingReportRecord::new(id, device, owed, record),
+        super::delivery::reports::PendingReportRecord::new(id, device, pending, record),
         &mut turn,
     );
     harness.core.submit(turn);
@@ -421,9 +432,9 @@ fn reply_token_routes_to_device_queue() {
 #[test]
 fn refuses_gateway_queue_that_loops() {
     let mut harness = Harness::new();
-    let (answer, _answered) = oneshot::channel();
+    let (responder, _receiver) = oneshot::channel();
     let command = mqsc::read_command("DEFINE QREMOTE(LOOP) RNAME(LOOP) RQMNAME(GATE1)").unwrap();
-    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), responder }));
     harness.put("LOOP", "GATE1", "round and round");
     let locked = harness.lock();
     let (result, _) = harness.transfer(Harness::deliveries(&locked));
@@ -447,10 +458,10 @@ fn full_device_does_not_block_others() {
 #[test]
 fn message_stays_locked_without_dead_letter_queue() {
     let mut harness = Harness::new();
-    let (answer, mut answered) = oneshot::channel();
+    let (responder, mut receiver) = oneshot::channel();
     let command = mqsc::read_command("ALTER QMGR DEADQ(' ')").unwrap();
-    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
-    let outcome = answered.try_recv().unwrap().outcome;
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), responder }));
+    let outcome = receiver.try_recv().unwrap().outcome;
     assert!(matches!(outcome, mqsc::Outcome::Done { .. }), "{outcome:?}");
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     harness.put("ORDERS%DEV1", "GATE1", "for somebody");
@@ -459,7 +470,7 @@ fn message_stays_locked_without_dead_letter_queue() {
     assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
     assert_eq!((result.moved, result.remaining.len()), (0, 2));
     assert_eq!(harness.lock().len(), 0, "the refused message stays locked");
-    harness.turn(Command::Source(SourceCommand::Unlock { holder: HOLDER }));
+    harness.turn(Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }));
     assert_eq!(harness.lock().len(), 2, "unlocked messages can be retried");
 }
 
@@ -475,12 +486,12 @@ fn refused_message_is_not_overtaken() {
     let (result, _) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, result.refused.len(), result.remaining.len()), (3, 1, 3));
     let refused = &result.refused[0];
-    assert_eq!((refused.reason, refused.by), (Reason::Q_FULL, RefusedBy::Destination));
+    assert_eq!((refused.reason, refused.refused_by), (Reason::Q_FULL, RefusedBy::Destination));
     assert_eq!(refused.key, result.remaining[0].key);
     // Once the fourth is dead-lettered, the fifth is decided.
-    let mut left = result.remaining;
-    left[0].delivery = Delivery::DeadLetter(Reason::Q_FULL);
-    let (result, _) = harness.transfer(left);
+    let mut remaining = result.remaining;
+    remaining[0].delivery = Delivery::DeadLetter(Reason::Q_FULL);
+    let (result, _) = harness.transfer(remaining);
     assert_eq!((result.dead_lettered, result.refused.len(), result.remaining.len()), (1, 1, 2));
 }
 
@@ -488,24 +499,24 @@ fn refused_message_is_not_overtaken() {
 fn status_reports_damage_and_refused_dead_letters() {
     let mut harness = Harness::new();
     let problems = |harness: &mut Harness| {
-        let (answer, mut answered) = oneshot::channel();
-        harness.turn(Command::Admin(AdminCommand::Status { answer }));
-        answered.try_recv().unwrap().problems
+        let (responder, mut receiver) = oneshot::channel();
+        harness.turn(Command::Admin(AdminCommand::Status { responder }));
+        receiver.try_recv().unwrap().problems
     };
     assert_eq!(problems(&mut harness), Vec::<String>::new());
     for _ in 0..2 {
-        let what = "message 1-7 for a device: 00000001.seg is damaged".to_owned();
-        harness.turn(Command::Damaged { id: store::Id::new(1, 7), what });
+        let description = "message 1-7 for a device: 00000001.seg is damaged".to_owned();
+        harness.turn(Command::Damaged { id: store::Id::new(1, 7), description });
     }
     assert_eq!(problems(&mut harness), ["damaged: message 1-7 for a device: 00000001.seg is damaged"]);
-    let (answer, _answered) = oneshot::channel();
+    let (responder, _receiver) = oneshot::channel();
     let command = mqsc::read_command("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)").unwrap();
-    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), answer }));
+    harness.turn(Command::Object(ObjectCommand::Mqsc { command: Box::new(command), responder }));
     harness.put("ORDERS%STRANGER", "GATE1", "for nobody");
     let locked = harness.lock();
     let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     let refused = &result.refused[0];
-    assert_eq!((refused.reason, refused.by), (Reason::PUT_INHIBITED, RefusedBy::DeadLetterQueue));
+    assert_eq!((refused.reason, refused.refused_by), (Reason::PUT_INHIBITED, RefusedBy::DeadLetterQueue));
     let found = problems(&mut harness);
     assert!(found.iter().any(|problem| problem.contains("2051")), "{found:?}");
 }
@@ -517,7 +528,7 @@ fn large_display_runs_in_steps() {
         let command = mqsc::read_command(&format!("DEFINE QLOCAL(MANY.{number:05})")).unwrap();
         harness.turn(Command::Object(ObjectCommand::Mqsc {
             command: Box::new(command),
-            answer: oneshot::channel().0,
+            responder: oneshot::channel().0,
         }));
     }
     let Ok(mqsc::Command::Display(display)) = mqsc::read_command("DISPLAY QLOCAL(MANY*) CURDEPTH") else {
@@ -525,17 +536,17 @@ fn large_display_runs_in_steps() {
     };
     let (display, mut after, mut lengths) = (Arc::new(display), None, Vec::new());
     loop {
-        let (answer, mut answered) = oneshot::channel();
-        harness.turn(Command::Object(ObjectCommand::Show {
+        let (responder, mut receiver) = oneshot::channel();
+        harness.turn(Command::Object(ObjectCommand::DisplayStep {
             display: Arc::clone(&display),
             user: None,
             after,
-            answer,
+            responder,
         }));
-        let shown = answered.try_recv().unwrap();
-        lengths.push(shown.objects.len());
+        let page = receiver.try_recv().unwrap();
+        lengths.push(page.objects.len());
         // Round-trip the cursor through text, as an external client would.
-        after = shown.after.map(|after| after.to_string().parse().unwrap());
+        after = page.after.map(|after| after.to_string().parse().unwrap());
         if after.is_none() {
             break;
         }
@@ -546,21 +557,21 @@ fn large_display_runs_in_steps() {
 #[test]
 fn large_device_scan_runs_in_steps() {
     let mut harness = Harness::new();
-    let mut turn = harness.core.begin();
+    let mut turn = harness.core.begin_turn();
     for number in 0..2_500 {
         let device = DeviceName::new(&format!("LIST{number:05}")).unwrap();
         harness.core.area.add_device(device, &mut turn.batch).unwrap();
     }
     harness.core.submit(turn);
-    let (answer, mut status) = oneshot::channel();
-    harness.turn(Command::Admin(AdminCommand::Status { answer }));
+    let (responder, mut status) = oneshot::channel();
+    harness.turn(Command::Admin(AdminCommand::Status { responder }));
     let query = crate::schema::DeviceQuery { limit: Some(10_000), ..Default::default() };
     let list = Box::new(super::Listing::new(query, 0).unwrap());
-    let (answer, mut devices) = oneshot::channel();
-    harness.turn(Command::Inspect(super::Inspection::Devices { list, answer }));
+    let (responder, mut devices) = oneshot::channel();
+    harness.turn(Command::Inspect(super::Inspection::Devices { list, responder }));
     assert!(status.try_recv().is_err());
     // Remove a device that was already counted. The scan must restart, so that its sums are consistent.
-    let (mut turn, first) = (harness.core.begin(), DeviceName::new("LIST00000").unwrap());
+    let (mut turn, first) = (harness.core.begin_turn(), DeviceName::new("LIST00000").unwrap());
     harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area).unwrap();
     harness.core.submit(turn);
     (0..2).for_each(|_| harness.core.step_device_scan());

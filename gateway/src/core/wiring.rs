@@ -25,11 +25,11 @@ pub(crate) struct Wiring {
     /// Supervises the core's helper tasks.
     pub(crate) tasks: Supervisor,
     /// Whether the gateway's transmission queue in the embedded queue manager is drained.
-    pub(crate) local: bool,
+    pub(crate) drains_local_queue: bool,
     /// Notified when a command message arrives, or the command server must start or stop.
     pub(crate) commands: Arc<Notify>,
     /// Requests to start or stop listeners and services.
-    pub(crate) runs: mpsc::UnboundedSender<RunRequest>,
+    pub(crate) run_requests: mpsc::UnboundedSender<RunRequest>,
     /// Requests to start or stop message channels.
     pub(crate) channels: mpsc::UnboundedSender<ToChannels>,
     /// The memory budget for the core's own body reads.
@@ -40,7 +40,7 @@ pub(crate) struct Wiring {
     pub(crate) outboxes: BTreeMap<String, Arc<OutboxShared>>,
     /// The source that takes device puts for a blank or unknown queue manager. `None` means the embedded
     /// queue manager.
-    pub(crate) device_puts: Option<String>,
+    pub(crate) default_source: Option<String>,
     /// The destinations that devices may put to.
     pub(crate) device_rights: crate::core::DeviceRights,
     /// Whether the service has started and is not yet stopping. A failed journal is recovered only in that

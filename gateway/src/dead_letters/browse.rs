@@ -28,12 +28,12 @@ impl Browser {
     /// Returns up to `limit` dead letters after the first `skip`.
     pub(crate) async fn page(&mut self, skip: usize, limit: usize) -> Result<Page<DeadLetter>, ClientError> {
         let (mut items, mut position) = (Vec::new(), 0);
-        while let Some(got) = self.next(MsgId::NONE, Mqdlh::length(1) as u32).await? {
+        while let Some(browsed) = self.next(MsgId::NONE, Mqdlh::length(1) as u32).await? {
             if items.len() == limit {
                 return Ok(Page { items, next: Some(position.to_string()) });
             }
             if position >= skip {
-                items.push(summary(&got));
+                items.push(summary(&browsed));
             }
             position += 1;
         }
@@ -43,13 +43,17 @@ impl Browser {
     /// Returns the first dead letter with this message id.
     pub(crate) async fn find(&mut self, id: MsgId) -> Result<Option<DeadLetterContent>, ClientError> {
         // Compare the id again, because an all-zero id matches every message in an MQGET.
-        while let Some(got) = self.next(id, CONTENT_BYTES_MAX).await? {
-            if got.md.msg_id == id {
-                let (message, mut decoded) = (Message::browsed(1, &got, None), Vec::new());
+        while let Some(browsed) = self.next(id, CONTENT_BYTES_MAX).await? {
+            if browsed.md.msg_id == id {
+                let (message, mut decoded) = (Message::browsed(1, &browsed, None), Vec::new());
                 // Writing to a vector cannot fail.
                 let _ = text::print(&message, &mut decoded);
                 let decoded = String::from_utf8_lossy(&decoded).into_owned();
-                return Ok(Some(DeadLetterContent { letter: summary(&got), text: message.text(), decoded }));
+                return Ok(Some(DeadLetterContent {
+                    letter: summary(&browsed),
+                    text: message.text(),
+                    decoded,
+                }));
             }
         }
         Ok(None)
@@ -67,13 +71,15 @@ impl Browser {
     }
 }
 
-fn summary(got: &GetResult) -> DeadLetter {
+fn summary(browsed: &GetResult) -> DeadLetter {
     let plain = DeadLetter {
-        message_id: got.md.msg_id.to_string(),
-        bytes: got.total_length,
+        message_id: browsed.md.msg_id.to_string(),
+        bytes: browsed.total_length,
         ..DeadLetter::default()
     };
-    let Some(Letter { header, .. }) = Letter::parse(got.md.clone(), got.data.clone()) else { return plain };
+    let Some(Letter { header, .. }) = Letter::parse(browsed.md.clone(), browsed.data.clone()) else {
+        return plain;
+    };
     let (reason_name, meaning) = name_and_meaning(header.reason);
     DeadLetter {
         reason: Some(header.reason.0),

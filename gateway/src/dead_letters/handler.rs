@@ -65,8 +65,8 @@ struct PredictedGroup {
 /// Identifies a dead letter on the queue.
 type Key = (MsgId, CorrelId, MsgToken);
 
-fn key(got: &GetResult) -> Key {
-    (got.md.msg_id, got.md.correl_id, got.gmo.msg_token)
+fn key(message: &GetResult) -> Key {
+    (message.md.msg_id, message.md.correl_id, message.gmo.msg_token)
 }
 
 /// The handler's state for a dead letter that is still on the queue.
@@ -98,7 +98,7 @@ pub(crate) struct Handler<W> {
     queue: QName,
     handle: i32,
     settings: Settings,
-    records: HashMap<Key, LetterState>,
+    states: HashMap<Key, LetterState>,
     /// For `re-drive`, the dead letters that were on the queue at the start.
     initial: Option<HashSet<Key>>,
     /// Whether a dead letter was put to a device or another queue manager, which accepts or refuses it only
@@ -142,7 +142,7 @@ impl<W: Write> Handler<W> {
             queue,
             handle,
             settings,
-            records: HashMap::new(),
+            states: HashMap::new(),
             initial: None,
             resubmitted: false,
             put_counts: HashMap::new(),
@@ -164,8 +164,8 @@ impl<W: Write> Handler<W> {
             // A dead letter that is refused again returns with a new token, and must not be retried in the
             // same run.
             let mut initial = HashSet::new();
-            while let Some(got) = self.browse(initial.is_empty(), Duration::ZERO).await? {
-                initial.insert(key(&got));
+            while let Some(message) = self.browse(initial.is_empty(), Duration::ZERO).await? {
+                initial.insert(key(&message));
             }
             self.initial = Some(initial);
         }
@@ -174,9 +174,9 @@ impl<W: Write> Handler<W> {
         let mut next_pass = last_progress + retry_after;
         let mut first = true;
         loop {
-            let mut got = self.browse(first, Duration::ZERO).await?;
+            let mut message = self.browse(first, Duration::ZERO).await?;
             first = false;
-            if got.is_none() {
+            if message.is_none() {
                 if self.unit != (0, 0) {
                     // Commit and keep browsing, because the messages that were put may return to this queue.
                     self.commit().await?;
@@ -189,10 +189,10 @@ impl<W: Write> Handler<W> {
                 let Some(wait) = self.wait_time(clock::now().instant, last_progress, next_pass) else {
                     return self.finish();
                 };
-                got = match self.browse(false, wait).await {
+                message = match self.browse(false, wait).await {
                     // A handler that runs as a SERVICE object exits when the queue manager quiesces.
                     Err(error) if error.reason() == Reason::Q_MGR_QUIESCING => return self.finish(),
-                    got => got?,
+                    message => message?,
                 };
                 let now = clock::now().instant;
                 if now >= next_pass {
@@ -200,9 +200,9 @@ impl<W: Write> Handler<W> {
                     (first, next_pass) = (true, now + retry_after);
                 }
             }
-            if let Some(got) = got {
+            if let Some(message) = message {
                 let before = (self.totals, self.unit);
-                first |= self.handle(got).await? == Step::Restart;
+                first |= self.handle(message).await? == Step::Restart;
                 if (self.totals, self.unit) != before {
                     last_progress = clock::now().instant;
                 }
@@ -213,12 +213,12 @@ impl<W: Write> Handler<W> {
     /// Returns how long to wait for another dead letter, or `None` if the handler should exit.
     fn wait_time(&self, now: Instant, last_progress: Instant, next_pass: Instant) -> Option<Duration> {
         let to_pass = next_pass.saturating_duration_since(now).max(Duration::from_millis(1));
-        let is_pending = self.records.values().any(|record| !record.settled);
+        let is_pending = self.states.values().any(|state| !state.settled);
         match self.settings.table.control.wait {
             _ if self.settings.dry_run => None,
             Wait::For(limit) if !is_pending => {
-                let left = (last_progress + limit).saturating_duration_since(now);
-                (left > Duration::ZERO).then_some(left.min(to_pass))
+                let remaining = (last_progress + limit).saturating_duration_since(now);
+                (remaining > Duration::ZERO).then_some(remaining.min(to_pass))
             }
             _ => Some(to_pass),
         }
@@ -226,14 +226,14 @@ impl<W: Write> Handler<W> {
 
     /// Starts a new pass, and forgets the dead letters that are gone from the queue.
     fn begin_pass(&mut self) {
-        let ended = self.pass;
-        self.records.retain(|_, record| record.seen_in == ended);
+        let previous_pass = self.pass;
+        self.states.retain(|_, state| state.seen_in == previous_pass);
         self.pass += 1;
     }
 
     /// Returns the get option that keeps a dead letter's properties with its data, whatever the queue's
     /// `PROPCTL`.
-    fn properties(&self) -> GetOptions {
+    fn properties_option(&self) -> GetOptions {
         if supports_properties(&self.connection) {
             GetOptions::PROPERTIES_FORCE_MQRFH2
         } else {
@@ -249,36 +249,36 @@ impl<W: Write> Handler<W> {
             | waits
             | GetOptions::FAIL_IF_QUIESCING
             | GetOptions::ACCEPT_TRUNCATED_MSG
-            | self.properties();
+            | self.properties_option();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
         self.connection.get(self.handle, match_any_descriptor(), gmo, Mqdlh::length(1) as u32).await
     }
 
-    async fn handle(&mut self, got: GetResult) -> Result<Step, HandlerError> {
-        let key = key(&got);
-        let (pass, unread) = (self.pass, (got.total_length as usize).saturating_sub(got.data.len()));
-        let mut record = self.records.get(&key).copied().unwrap_or_default();
-        record.seen_in = pass;
-        if !record.settled && record.tried_in < pass {
-            let is_selected = self.settings.only.is_none_or(|id| id == got.md.msg_id)
+    async fn handle(&mut self, message: GetResult) -> Result<Step, HandlerError> {
+        let key = key(&message);
+        let (pass, unread) = (self.pass, (message.total_length as usize).saturating_sub(message.data.len()));
+        let mut state = self.states.get(&key).copied().unwrap_or_default();
+        state.seen_in = pass;
+        if !state.settled && state.tried_in < pass {
+            let is_selected = self.settings.only.is_none_or(|id| id == message.md.msg_id)
                 && self.initial.as_ref().is_none_or(|initial| initial.contains(&key));
-            match Letter::parse(got.md, got.data).filter(|_| is_selected) {
+            match Letter::parse(message.md, message.data).filter(|_| is_selected) {
                 Some(letter) if self.settings.dry_run => {
                     let outcome = self.predict(&letter, unread).await?;
                     self.record_prediction(&letter, &outcome)?;
-                    record.settled = true;
+                    state.settled = true;
                 }
-                Some(letter) => return self.apply_next_rule(key, record, letter).await,
+                Some(letter) => return self.apply_next_rule(key, state, letter).await,
                 None => {
-                    record.settled = true;
+                    state.settled = true;
                     if is_selected {
                         writeln!(self.out, "message {}: no dead-letter header; left on the queue", key.0)?;
                     }
                 }
             }
         }
-        self.records.insert(key, record);
+        self.states.insert(key, state);
         Ok(Step::Next)
     }
 
@@ -296,9 +296,9 @@ impl<W: Write> Handler<W> {
                         let (od, length) = (put.descriptor(rule.as_user), put.data.len() + unread);
                         self.forecast.predict_put(&mut self.connection, od, rule.as_user, length).await?
                     }
-                    loops => loops,
+                    loop_error => loop_error,
                 },
-                Err(why) => Some(why.to_string()),
+                Err(reason) => Some(reason.to_string()),
             };
             if refused.is_none() {
                 let (line, action) = (rule.line, &rule.action);
@@ -327,38 +327,38 @@ impl<W: Write> Handler<W> {
     async fn apply_next_rule(
         &mut self,
         key: Key,
-        mut record: LetterState,
+        mut state: LetterState,
         letter: Letter,
     ) -> Result<Step, HandlerError> {
         let rules = &self.settings.table.rules;
-        let next = rules.iter().enumerate().skip(record.rule).find(|(_, rule)| rule.matches(&letter));
-        let Some((at, rule)) = next else { return Ok(self.leave_on_queue(key, record)) };
+        let next = rules.iter().enumerate().skip(state.rule).find(|(_, rule)| rule.matches(&letter));
+        let Some((index, rule)) = next else { return Ok(self.leave_on_queue(key, state)) };
         let (rule, line) = (rule.clone(), rule.line);
-        if at != record.rule {
-            (record.rule, record.tries) = (at, 0);
+        if index != state.rule {
+            (state.rule, state.tries) = (index, 0);
         }
         if rule.action == Action::Ignore {
-            return Ok(self.leave_on_queue(key, record));
+            return Ok(self.leave_on_queue(key, state));
         }
         self.throttle().await;
         let letter = match self.get_under_cursor().await {
             Ok(Some(letter)) => letter,
             Ok(None) => return Ok(Step::Next),
-            Err(why @ ClientError::TooLongForChannel { .. }) => {
-                writeln!(self.out, "message {}: {why}; left on the queue", key.0)?;
-                return Ok(self.leave_on_queue(key, record));
+            Err(reason @ ClientError::TooLongForChannel { .. }) => {
+                writeln!(self.out, "message {}: {reason}; left on the queue", key.0)?;
+                return Ok(self.leave_on_queue(key, state));
             }
             Err(error) => return Err(error.into()),
         };
         let letter = Letter::parse(letter.md, letter.data);
-        let failed = match letter.as_ref().map(|letter| rule.put(letter)) {
+        let failure = match letter.as_ref().map(|letter| rule.put(letter)) {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
-            Some(Err(why)) => Some(why.to_string()),
+            Some(Err(reason)) => Some(reason.to_string()),
             None => Some("it no longer has a dead-letter header".to_owned()),
         };
-        let Some(why) = failed else {
-            self.records.remove(&key);
+        let Some(reason) = failure else {
+            self.states.remove(&key);
             if rule.action == Action::Discard {
                 self.unit.1 += 1;
             } else {
@@ -377,29 +377,29 @@ impl<W: Write> Handler<W> {
             return Ok(Step::Restart);
         }
         self.one_by_one = false;
-        (record.tries, record.tried_in) = (record.tries + 1, self.pass);
-        let (id, tries, action) = (key.0, record.tries, &rule.action);
+        (state.tries, state.tried_in) = (state.tries + 1, self.pass);
+        let (id, tries, action) = (key.0, state.tries, &rule.action);
         if self.settings.is_re_drive {
-            writeln!(self.out, "message {id}: left on the queue: {why}")?;
+            writeln!(self.out, "message {id}: left on the queue: {reason}")?;
         } else {
             writeln!(
                 self.out,
-                "message {id}: line {line}, attempt {tries} of {}, {action}: {why}",
+                "message {id}: line {line}, attempt {tries} of {}, {action}: {reason}",
                 rule.tries
             )?;
         }
-        if record.tries >= rule.tries {
+        if state.tries >= rule.tries {
             // The attempts are exhausted, so try the next rule immediately.
-            record = LetterState { rule: at + 1, seen_in: self.pass, ..LetterState::default() };
+            state = LetterState { rule: index + 1, seen_in: self.pass, ..LetterState::default() };
             self.rescan = true;
         }
-        self.records.insert(key, record);
+        self.states.insert(key, state);
         Ok(Step::Next)
     }
 
     /// Leaves a dead letter on the queue permanently.
-    fn leave_on_queue(&mut self, key: Key, record: LetterState) -> Step {
-        self.records.insert(key, LetterState { settled: true, ..record });
+    fn leave_on_queue(&mut self, key: Key, state: LetterState) -> Step {
+        self.states.insert(key, LetterState { settled: true, ..state });
         Step::Next
     }
 
@@ -409,18 +409,18 @@ impl<W: Write> Handler<W> {
         let options = GetOptions::MSG_UNDER_CURSOR
             | GetOptions::SYNCPOINT
             | GetOptions::FAIL_IF_QUIESCING
-            | self.properties();
+            | self.properties_option();
         let gmo = Mqgmo { options, ..Mqgmo::default() };
         match self.connection.get_whole(self.handle, match_any_descriptor(), gmo).await {
             Err(ClientError::Call { reason: Reason::NO_MSG_UNDER_CURSOR, .. }) => Ok(None),
-            got => got,
+            message => message,
         }
     }
 
     /// Puts the message with its original context. Returns the reason if the put is refused.
     async fn put(&mut self, put: Put, as_user: bool) -> Result<Option<String>, ClientError> {
-        if let Some(why) = self.loop_error(&put) {
-            return Ok(Some(why));
+        if let Some(reason) = self.loop_error(&put) {
+            return Ok(Some(reason));
         }
         let identity =
             [&put.md.msg_id.0[..], put.md.put_date.as_bytes(), put.md.put_time.as_bytes(), &put.data];
@@ -500,7 +500,7 @@ impl<W: Write> Handler<W> {
                 "Letters for devices or other queue managers return if the cause persists: check with --dry-run."
             )?;
         }
-        self.totals.left = self.records.len() as u64;
+        self.totals.left = self.states.len() as u64;
         self.out.flush()?;
         Ok(self.totals)
     }

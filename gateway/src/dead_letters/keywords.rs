@@ -29,12 +29,12 @@ impl Clause {
 /// Parses the keywords of an entry. Stops at the first syntax error.
 pub(super) fn parse_clauses(entry: &Entry) -> Result<Vec<Clause>, TableError> {
     let text = &entry.text;
-    let mut words = Vec::new();
+    let mut clauses = Vec::new();
     let mut at = 0;
     loop {
         at += count_while(&text[at..], |c| c.is_whitespace() || c == ',');
         if at == text.len() {
-            return Ok(words);
+            return Ok(clauses);
         }
         let length = count_while(&text[at..], |c| c.is_alphanumeric() || c == '_');
         let position = entry.position(at);
@@ -42,15 +42,15 @@ pub(super) fn parse_clauses(entry: &Entry) -> Result<Vec<Clause>, TableError> {
             return Err(TableError { position, keyword: None, kind: ErrorKind::ExpectedKeyword(text[at]) });
         }
         let keyword: String = text[at..at + length].iter().collect();
-        let mut word = Clause { position, keyword: keyword.to_uppercase(), value: None };
+        let mut clause = Clause { position, keyword: keyword.to_uppercase(), value: None };
         at += length;
         let open = at + count_while(&text[at..], char::is_whitespace);
         if text.get(open) == Some(&'(') {
-            let (value, length) = value(&text[open + 1..]).map_err(|why| word.error(why))?;
-            word.value = value;
+            let (value, length) = value(&text[open + 1..]).map_err(|message| clause.error(message))?;
+            clause.value = value;
             at = open + 1 + length;
         }
-        words.push(word);
+        clauses.push(clause);
     }
 }
 

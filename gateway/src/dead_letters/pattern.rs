@@ -48,8 +48,15 @@ impl Field {
 
     /// Returns the value of a named MQ constant, if it is valid for this field.
     fn constant(self, name: &str) -> Option<i32> {
-        fn find<T: Copy>(all: &[T], name: &str, of: fn(T) -> (Option<&'static str>, i32)) -> Option<i32> {
-            all.iter().map(|code| of(*code)).find(|(known, _)| *known == Some(name)).map(|(_, number)| number)
+        fn find<T: Copy>(
+            all: &[T],
+            name: &str,
+            name_and_value: fn(T) -> (Option<&'static str>, i32),
+        ) -> Option<i32> {
+            all.iter()
+                .map(|code| name_and_value(*code))
+                .find(|(known, _)| *known == Some(name))
+                .map(|(_, number)| number)
         }
         let reason = || Reason::from_name(name).filter(|_| name.starts_with("MQRC")).map(|reason| reason.0);
         let feedback = || find(Feedback::ALL, name, |code| (code.name(), code.0));
@@ -74,8 +81,8 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
-    pub(super) fn parse(word: &Clause, field: Field, length: usize) -> Result<Self, ErrorKind> {
-        let Some(value) = &word.value else { return Err(ErrorKind::MissingPattern) };
+    pub(super) fn parse(clause: &Clause, field: Field, length: usize) -> Result<Self, ErrorKind> {
+        let Some(value) = &clause.value else { return Err(ErrorKind::MissingPattern) };
         if length == 0 {
             return match number_pattern(&value.text, field)? {
                 Self::Number(2..) if field == Field::Persistence => Err(ErrorKind::ImpossiblePersistence),
@@ -85,8 +92,8 @@ impl Pattern {
         check_unquoted(value, "?*")?;
         let is_name =
             matches!(field, Field::DestQName | Field::DestQMgrName | Field::ReplyToQ | Field::ReplyToQMgr);
-        let is_foreign = |c: &char| !"*?".contains(*c) && !u8::try_from(*c).is_ok_and(mq_wire::is_name_byte);
-        if let Some(found) = value.text.trim_end().chars().find(is_foreign).filter(|_| is_name) {
+        let is_invalid = |c: &char| !"*?".contains(*c) && !u8::try_from(*c).is_ok_and(mq_wire::is_name_byte);
+        if let Some(found) = value.text.trim_end().chars().find(is_invalid).filter(|_| is_name) {
             return Err(ErrorKind::ImpossibleName(found));
         }
         let characters = value.text.chars().filter(|c| *c != '*').count();

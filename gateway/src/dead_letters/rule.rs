@@ -23,7 +23,7 @@ impl Letter {
         if md.format != FormatName::DEAD_LETTER_HEADER {
             return None;
         }
-        let mut reader = Reader::new(&data, Coding::of_header(md.encoding, md.ccsid, &data));
+        let mut reader = Reader::new(&data, Coding::detect(md.encoding, md.ccsid, &data));
         let header = Mqdlh::decode(&mut reader).ok()?;
         let header_length = reader.position();
         Some(Self { md, header, data, header_length })

@@ -68,13 +68,13 @@ impl Table {
     pub(crate) fn parse(text: &str) -> Result<Self, Vec<TableError>> {
         let (mut control, mut rules, mut errors) = (Control::default(), Vec::new(), Vec::new());
         for (entry, number) in entries(text).iter().zip(0..) {
-            let begin = entry.position(entry.text.iter().take_while(|c| c.is_whitespace()).count());
+            let start = entry.position(entry.text.iter().take_while(|c| c.is_whitespace()).count());
             let read = match parse_clauses(entry) {
                 Err(error) => Err(vec![error]),
-                Ok(words) if number == 0 && words.iter().any(is_control) => {
-                    parse_control(begin, &words).map(|found| control = found)
+                Ok(clauses) if number == 0 && clauses.iter().any(is_control) => {
+                    parse_control(start, &clauses).map(|found| control = found)
                 }
-                Ok(words) => parse_rule(begin, &words).map(|rule| rules.push(rule)),
+                Ok(clauses) => parse_rule(start, &clauses).map(|rule| rules.push(rule)),
             };
             errors.extend(read.err().into_iter().flatten());
         }
@@ -86,40 +86,40 @@ impl Table {
     }
 }
 
-fn is_control(word: &Clause) -> bool {
-    CONTROL.contains(&word.keyword.as_str())
+fn is_control(clause: &Clause) -> bool {
+    CONTROL.contains(&clause.keyword.as_str())
 }
 
 /// Returns an error for each occurrence of a keyword after its first.
-fn duplicate_keywords(words: &[Clause]) -> impl Iterator<Item = TableError> {
+fn duplicate_keywords(clauses: &[Clause]) -> impl Iterator<Item = TableError> {
     let mut seen = BTreeSet::new();
-    words
+    clauses
         .iter()
-        .filter(move |word| !seen.insert(&word.keyword))
-        .map(|word| word.error(ErrorKind::DuplicateKeyword))
+        .filter(move |clause| !seen.insert(&clause.keyword))
+        .map(|clause| clause.error(ErrorKind::DuplicateKeyword))
 }
 
-fn parse_control(begin: Position, words: &[Clause]) -> Result<Control, Vec<TableError>> {
-    if !words.iter().all(is_control) {
-        return Err(vec![TableError { position: begin, keyword: None, kind: ErrorKind::MixedEntry }]);
+fn parse_control(start: Position, clauses: &[Clause]) -> Result<Control, Vec<TableError>> {
+    if !clauses.iter().all(is_control) {
+        return Err(vec![TableError { position: start, keyword: None, kind: ErrorKind::MixedEntry }]);
     }
     let mut control = Control::default();
-    let mut errors: Vec<TableError> = duplicate_keywords(words).collect();
-    for word in words {
-        if let Err(why) = set_control(&mut control, word) {
-            errors.push(word.error(why));
+    let mut errors: Vec<TableError> = duplicate_keywords(clauses).collect();
+    for clause in clauses {
+        if let Err(message) = set_control(&mut control, clause) {
+            errors.push(clause.error(message));
         }
     }
     if errors.is_empty() { Ok(control) } else { Err(errors) }
 }
 
-fn set_control(control: &mut Control, word: &Clause) -> Result<(), ErrorKind> {
-    let value = word.value.as_ref().ok_or(ErrorKind::MissingValue)?;
+fn set_control(control: &mut Control, clause: &Clause) -> Result<(), ErrorKind> {
+    let value = clause.value.as_ref().ok_or(ErrorKind::MissingValue)?;
     let seconds = |text: &str| {
         let seconds: Option<u32> = text.parse().ok().filter(|seconds| *seconds <= NUMBER_MAX);
         seconds.map(|seconds| Duration::from_secs(seconds.into()))
     };
-    match word.keyword.as_str() {
+    match clause.keyword.as_str() {
         "INPUTQ" => control.queue = parse_name(value, QName::new)?,
         "INPUTQM" => control.q_mgr = parse_name(value, QMgrName::new)?,
         "RETRYINT" => {
@@ -150,27 +150,27 @@ fn parse_name<T>(value: &Value, new: fn(&str) -> Result<T, NameError>) -> Result
     new(text).map(Some).map_err(|error| ErrorKind::InvalidName { text: text.to_owned(), error })
 }
 
-fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>> {
-    let mut errors: Vec<TableError> = duplicate_keywords(words).collect();
+fn parse_rule(start: Position, clauses: &[Clause]) -> Result<Rule, Vec<TableError>> {
+    let mut errors: Vec<TableError> = duplicate_keywords(clauses).collect();
     let mut patterns = Vec::new();
-    for word in words {
-        if let Some((_, field, length)) = Field::ALL.iter().find(|(keyword, ..)| *keyword == word.keyword) {
-            match Pattern::parse(word, *field, *length) {
+    for clause in clauses {
+        if let Some((_, field, length)) = Field::ALL.iter().find(|(keyword, ..)| *keyword == clause.keyword) {
+            match Pattern::parse(clause, *field, *length) {
                 Ok(pattern) => patterns.push((*field, pattern)),
-                Err(why) => errors.push(word.error(why)),
+                Err(message) => errors.push(clause.error(message)),
             }
-        } else if is_control(word) {
-            errors.push(word.error(ErrorKind::LateControlData));
-        } else if !ACTIONS.contains(&word.keyword.as_str()) {
-            errors.push(word.error(ErrorKind::UnknownKeyword(word.keyword.clone())));
+        } else if is_control(clause) {
+            errors.push(clause.error(ErrorKind::LateControlData));
+        } else if !ACTIONS.contains(&clause.keyword.as_str()) {
+            errors.push(clause.error(ErrorKind::UnknownKeyword(clause.keyword.clone())));
         }
     }
-    let keyword = |name: &str| words.iter().find(|word| word.keyword == name);
+    let keyword = |name: &str| clauses.iter().find(|clause| clause.keyword == name);
     let mut read = |name: &str, parse: &mut dyn FnMut(&str, &Value) -> Result<(), ErrorKind>| {
-        let Some(word) = keyword(name) else { return };
-        let done =
-            word.value.as_ref().map_or(Err(ErrorKind::MissingValue), |value| parse(&value.text, value));
-        errors.extend(done.err().map(|why| word.error(why)));
+        let Some(clause) = keyword(name) else { return };
+        let result =
+            clause.value.as_ref().map_or(Err(ErrorKind::MissingValue), |value| parse(&value.text, value));
+        errors.extend(result.err().map(|message| clause.error(message)));
     };
     let (mut queue, mut q_mgr, mut header) = (None, Target::Named(QMgrName::BLANK), true);
     let (mut tries, mut as_user, mut action) = (1, false, None);
@@ -210,11 +210,11 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
     });
     let forwards = matches!(action, Some(Action::Forward { .. }));
     for name in ["FWDQ", "FWDQM", "HEADER"] {
-        if let Some(word) = keyword(name).filter(|_| action.is_some() && !forwards) {
-            errors.push(word.error(ErrorKind::RequiresForward));
+        if let Some(clause) = keyword(name).filter(|_| action.is_some() && !forwards) {
+            errors.push(clause.error(ErrorKind::RequiresForward));
         }
     }
-    let missing = |kind| vec![TableError { position: begin, keyword: None, kind }];
+    let missing = |kind| vec![TableError { position: start, keyword: None, kind }];
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -224,7 +224,7 @@ fn parse_rule(begin: Position, words: &[Clause]) -> Result<Rule, Vec<TableError>
         (Some(Action::Forward { .. }), Some(queue)) => Action::Forward { queue, q_mgr, header },
         (Some(other), _) => other,
     };
-    Ok(Rule { line: begin.line, patterns, action, tries, as_user })
+    Ok(Rule { line: start.line, patterns, action, tries, as_user })
 }
 
 /// Parses a choice between two values, and returns `true` for the first.
@@ -235,9 +235,9 @@ fn parse_choice(text: &str, [first, second]: [&'static str; 2]) -> Result<bool, 
 }
 
 pub(super) fn unknown_keyword_message(keyword: &str) -> String {
-    if let Some((_, correction)) = SUGGESTIONS.iter().find(|(word, _)| *word == keyword) {
+    if let Some((_, correction)) = SUGGESTIONS.iter().find(|(clause, _)| *clause == keyword) {
         return format!("unknown keyword, did you mean {correction}?");
     }
-    let known = Field::ALL.iter().map(|(word, ..)| *word).chain(ACTIONS).chain(CONTROL);
+    let known = Field::ALL.iter().map(|(clause, ..)| *clause).chain(ACTIONS).chain(CONTROL);
     format!("unknown keyword{}", suggestion(keyword, known))
 }

@@ -30,25 +30,25 @@ fn tables_parse_or_fail_as_expected() {
                 assert_eq!(expected["valid"], true, "{file}");
                 assert_eq!(control_json(&table.control), expected["control"], "{file}");
                 let rules: Vec<Value> = table.rules.iter().map(rule_json).collect();
-                let wanted = expected["rules"].as_array().unwrap();
-                assert_eq!(rules.len(), wanted.len(), "{file}");
-                for (rule, wanted) in rules.iter().zip(wanted) {
-                    for (key, value) in wanted.as_object().unwrap() {
-                        assert_eq!(&rule[key], value, "{file}: {key} of {wanted}");
+                let expectation = expected["rules"].as_array().unwrap();
+                assert_eq!(rules.len(), expectation.len(), "{file}");
+                for (rule, expectation) in rules.iter().zip(expectation) {
+                    for (key, value) in expectation.as_object().unwrap() {
+                        assert_eq!(&rule[key], value, "{file}: {key} of {expectation}");
                     }
                 }
                 check_matching_rules(file, &table, expected);
             }
             Err(errors) => {
                 assert_eq!(expected["valid"], false, "{file}: {errors:?}");
-                let wanted = expected["errors"].as_array().unwrap();
-                for (error, wanted) in errors.iter().zip(wanted) {
-                    if wanted["line"].is_number() {
-                        assert_eq!(error.position.line, wanted["line"], "{file}: {error} {wanted}");
+                let expectation = expected["errors"].as_array().unwrap();
+                for (error, expectation) in errors.iter().zip(expectation) {
+                    if expectation["line"].is_number() {
+                        assert_eq!(error.position.line, expectation["line"], "{file}: {error} {expectation}");
                     }
-                    assert_eq!(json!(error.keyword), wanted["word"], "{file}: {error} {wanted}");
+                    assert_eq!(json!(error.keyword), expectation["word"], "{file}: {error} {expectation}");
                 }
-                assert_eq!(errors.len(), wanted.len(), "{file}: {errors:#?}");
+                assert_eq!(errors.len(), expectation.len(), "{file}: {errors:#?}");
             }
         }
     }
@@ -107,10 +107,10 @@ fn rule_json(rule: &Rule) -> Value {
 fn check_matching_rules(file: &str, table: &Table, expected: &Value) {
     for case in expected["tries"].as_array().into_iter().flatten() {
         let letter = letter(&case["message"]);
-        let fit: Vec<usize> =
+        let matching: Vec<usize> =
             (1..).zip(&table.rules).filter(|(_, rule)| rule.matches(&letter)).map(|(at, _)| at).collect();
         // The expected list includes the rules after an IGNORE, although the handler never reaches them.
-        assert_eq!(json!(fit), case["rules"], "{file}: {case}");
+        assert_eq!(json!(matching), case["rules"], "{file}: {case}");
     }
 }
 

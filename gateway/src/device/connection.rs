@@ -20,7 +20,7 @@ use super::core_connection::{
 use super::peer_link::Link;
 use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
-use super::{DeviceServer, mover, handshake};
+use super::{DeviceServer, handshake, mover};
 use crate::clock;
 use crate::core::{Command, DeviceCommand, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
 use crate::net::{Accepted, PartialMessage, Pipe, SenderKind, Upload};
@@ -53,7 +53,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
-    let counted = server.count.enter();
+    let count_guard = server.count.enter();
     async {
         let needs_tls = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS").to_bytes(RequestId(0));
         let tls = server.certificates.devices.as_ref();
@@ -75,7 +75,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             pending_login: Some(pending_login),
             device: None,
             paused_until: None,
-            pong_at: None,
+            next_pong_at: None,
             unsettled: BTreeMap::new(),
             upload: server.incoming.upload(SenderKind::Device),
             parts: PartialMessage::default(),
@@ -93,27 +93,27 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
                 tracing::debug!("ended")
             }
             Err(CloseReason::Peer(mut link)) => {
-                drop(counted);
+                drop(count_guard);
                 // Boxed, so that this future does not enlarge the task of every device.
                 let rounds = Box::pin(mover::serve(&core, &server.incoming, &mut link, &mut pipe));
-                if let Some(Err(why)) = server.quiesce.run_until_cancelled(rounds).await {
-                    tracing::warn!(peer = %link.peer, "peer gateway link closed: {why:#}");
+                if let Some(Err(reason)) = server.quiesce.run_until_cancelled(rounds).await {
+                    tracing::warn!(peer = %link.peer, "peer gateway link closed: {reason:#}");
                 }
                 return;
             }
             // Close at once and log at debug level, because the descriptor is needed now and there may be
             // thousands of evictions.
-            Err(CloseReason::Failure(why @ Failure::Evicted)) => {
-                return tracing::debug!(%why, "connection closed");
+            Err(CloseReason::Failure(reason @ Failure::Evicted)) => {
+                return tracing::debug!(why = %reason, "connection closed");
             }
             Err(_) if pipe.client_attempted_tls() => {
                 tracing::info!("refused: the caller uses TLS, but [devices] lacks tls = true");
             }
-            Err(why) if is_empty => tracing::debug!(%why, "closed without sending anything"),
-            Err(why) => tracing::info!(%why, "connection closed"),
+            Err(reason) if is_empty => tracing::debug!(why = %reason, "closed without sending anything"),
+            Err(reason) => tracing::info!(why = %reason, "connection closed"),
         }
         pipe.close().await;
-        drop(counted);
+        drop(count_guard);
     }
     .instrument(span)
     .await;
@@ -151,7 +151,7 @@ struct Connection<'a> {
     device: Option<DeviceName>,
     /// The time until which reads are paused, because the device exceeded its request rate.
     paused_until: Option<Instant>,
-    pong_at: Option<Instant>,
+    next_pong_at: Option<Instant>,
     /// The messages sent on this connection that the device has not settled, with their delivery counts.
     unsettled: BTreeMap<Uid, u8>,
     upload: Upload,
@@ -197,10 +197,10 @@ impl<'a> Connection<'a> {
                 let CoreConnection { core, conn, server, .. } = self.core_conn;
                 self.put_task = Some(Box::pin(puts::submit(core, conn, server, puts)));
             }
-            let reads = self.may_read();
+            let may_read = self.may_read();
             // Do not time out a device while its reads are paused or its messages are delayed.
-            let silent_at = self.transport.machine.poll_timeout().filter(|_| !self.upload.is_waiting());
-            let timeout = self.paused_until.or(pong_at).or(silent_at);
+            let idle_deadline = self.transport.machine.poll_timeout().filter(|_| !self.upload.is_waiting());
+            let timeout = self.paused_until.or(pong_at).or(idle_deadline);
             tokio::select! {
                 biased;
                 () = &mut stop => return Err(Stopped.into()),
@@ -213,7 +213,7 @@ impl<'a> Connection<'a> {
                 }
                 outcome = puts_finished(&mut self.put_task) => outcome?,
                 response = self.core_conn.next_response() => self.send_responses(response?).await?,
-                read = self.transport.pipe.read(), if reads => match read {
+                read = self.transport.pipe.read(), if may_read => match read {
                     Ok(Some(bytes)) => self.transport.machine.handle_bytes(clock::now().instant, &bytes),
                     Ok(None) => return self.on_socket_closed(Failure::Closed).await,
                     Err(error) => return self.on_socket_closed(error.into()).await,
@@ -223,7 +223,7 @@ impl<'a> Connection<'a> {
                     self.transport.machine.handle_bytes(clock::now().instant, &[]);
                 }
                 () = evicted(&mut self.pending_login) => return Err(Failure::Evicted.into()),
-                () = alarm.until(timeout) => match (self.paused_until, clock::now().instant) {
+                () = alarm.sleep_until(timeout) => match (self.paused_until, clock::now().instant) {
                     (None, now) => self.transport.machine.handle_timeout(now),
                     (Some(until), now) => self.paused_until = Some(until).filter(|until| *until > now),
                 },
@@ -233,20 +233,20 @@ impl<'a> Connection<'a> {
 
     /// Sends a PONG every heartbeat while messages are delayed, and returns when the next is due.
     fn pong_while_delayed(&mut self) -> Option<Instant> {
-        if self.core_conn.backlog.is_empty() && self.pong_at.is_none() {
+        if self.core_conn.backlog.is_empty() && self.next_pong_at.is_none() {
             return None;
         }
         let now = clock::now().instant;
         self.transport.machine.handle_bytes(now, &[]);
         if self
-            .pong_at
+            .next_pong_at
             .take_if(|at| *at <= now || self.core_conn.backlog.is_empty())
             .is_some_and(|at| at <= now)
         {
             self.transport.machine.send(RequestId(0), &Frame::Pong);
         }
         let heartbeat = Duration::from_millis(self.server.limits.heartbeat_ms.into());
-        (!self.core_conn.backlog.is_empty()).then(|| *self.pong_at.get_or_insert(now + heartbeat))
+        (!self.core_conn.backlog.is_empty()).then(|| *self.next_pong_at.get_or_insert(now + heartbeat))
     }
 
     /// Handles a socket that the device closed. Counts a failed delivery if the device had read its only
@@ -317,7 +317,7 @@ impl<'a> Connection<'a> {
             // Boxed to keep the task small.
             Frame::Hello(hello) => return Box::pin(self.handle_hello(request, hello)).await.map(|()| None),
             Frame::Peer { gateway, .. } => {
-                let proof = Box::pin(Link::accept(
+                let handshake = Box::pin(Link::accept(
                     self.server.names.gateway,
                     &self.server.peers,
                     gateway,
@@ -326,12 +326,12 @@ impl<'a> Connection<'a> {
                 ));
                 return Err(tokio::select! {
                     biased;
-                    proof = proof => match proof {
+                    handshake = handshake => match handshake {
                         Ok(link) => CloseReason::Peer(Box::new(link)),
-                        Err(why) => CloseReason::PeerAuthFailed(gateway, why),
+                        Err(reason) => CloseReason::PeerAuthFailed(gateway, reason),
                     },
                     () = evicted(&mut self.pending_login) => Failure::Evicted.into(),
-                    () = clock::until(self.transport.machine.poll_timeout()) => EndReason::HandshakeTimeout.into(),
+                    () = clock::sleep_until(self.transport.machine.poll_timeout()) => EndReason::HandshakeTimeout.into(),
                 });
             }
             Frame::Put(put) => {
@@ -424,9 +424,9 @@ impl<'a> Connection<'a> {
 
     /// Sends the responses that are ready, each once it is durable.
     async fn send_responses(&mut self, response: Box<ToDevice>) -> Result<(), CloseReason> {
-        let begun = clock::now().instant;
+        let started = clock::now().instant;
         let mut next = Some(response);
-        let mut bytes_gathered = 0;
+        let mut bytes_buffered = 0;
         while let Some(response) = next {
             match *response {
                 ToDevice::Frame { after_durable, request, mut frame } => {
@@ -439,21 +439,22 @@ impl<'a> Connection<'a> {
                     // Do not track resent messages, because a resend may cross the device's confirm.
                     self.unsettled.extend((request != RequestId(0)).then_some((head.uid, head.deliveries)));
                     self.transport.machine.send_message(request, head, record.envelope, record.body);
-                    bytes_gathered += bytes as usize;
+                    bytes_buffered += bytes as usize;
                 }
                 ToDevice::Joined { .. } => {}
-                ToDevice::Close { why } => {
+                ToDevice::Close { code: reason } => {
                     self.flush().await?;
-                    return Err(CloseReason::Refused(why));
+                    return Err(CloseReason::Refused(reason));
                 }
             }
             // Coalesce a window of messages into few writes.
-            let gathers = bytes_gathered < COALESCE_BYTES_MAX && clock::now().instant < begun + SLOW_WRITE;
-            next = if gathers { self.core_conn.try_next_response() } else { None };
+            let coalesces =
+                bytes_buffered < COALESCE_BYTES_MAX && clock::now().instant < started + SLOW_WRITE;
+            next = if coalesces { self.core_conn.try_next_response() } else { None };
         }
         self.flush().await?;
         let now = clock::now().instant;
-        if bytes_gathered > 0 && now >= begun + SLOW_WRITE {
+        if bytes_buffered > 0 && now >= started + SLOW_WRITE {
             self.core_conn.backlog.mark_slow(now);
         }
         Ok(())

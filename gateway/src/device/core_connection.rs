@@ -149,12 +149,12 @@ impl<'a> CoreConnection<'a> {
         match self.flow.admit(clock::now().instant) {
             Ok(delay) if delay.is_zero() => {}
             Ok(delay) => {
-                let wait = clock::until(Some(clock::now().instant + delay));
+                let wait = clock::sleep_until(Some(clock::now().instant + delay));
                 self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
             }
-            Err(RetryLater { why, retry_after }) => {
-                tracing::warn!("refused: {why}");
-                return Err(Refusal::new(ErrorCode::LATER, retry_after.as_millis() as u32, why).into());
+            Err(RetryLater { detail, retry_after }) => {
+                tracing::warn!("refused: {detail}");
+                return Err(Refusal::new(ErrorCode::LATER, retry_after.as_millis() as u32, detail).into());
             }
         }
         Ok(self
@@ -203,7 +203,7 @@ impl<'a> CoreConnection<'a> {
 
     /// Waits until the core has applied this connection's commands.
     pub(super) async fn barrier(&mut self) -> Result<(), Stopped> {
-        self.core.ask(Lane::Complete, |answer| Command::Hosted(HostedCommand::Barrier { answer })).await
+        self.core.ask(Lane::Complete, |responder| Command::Hosted(HostedCommand::Barrier { responder })).await
     }
 
     /// Waits until the journal position that a response depends on is durable.
@@ -237,8 +237,10 @@ impl<'a> CoreConnection<'a> {
     /// Reports an unreadable message. It stays in doubt, and blocks the device's later messages until an
     /// operator intervenes.
     pub(super) async fn report_damaged(&mut self, uid: Uid, error: String) -> Failure {
-        let what = format!("message {uid} for a device: {error}");
-        if let Err(stopped) = self.core.send(Lane::Control, Command::Damaged { id: uid.id, what }).await {
+        let description = format!("message {uid} for a device: {error}");
+        if let Err(stopped) =
+            self.core.send(Lane::Control, Command::Damaged { id: uid.id, description }).await
+        {
             return stopped.into();
         }
         let text = "the gateway cannot read a message; contact its operator";

@@ -83,14 +83,14 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             request.extensions_mut().insert(connection.clone());
             router.call(request)
         });
-        let served = http1::Builder::new()
+        let serving = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(server.handshake_timeout)
             .max_headers(HEADERS_MAX)
             .max_buf_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(io), service)
             .with_upgrades();
-        let mut served = std::pin::pin!(served);
+        let mut serving = std::pin::pin!(serving);
         let evicted = async {
             if logged_in.run_until_cancelled(pending_login.evicted()).await.is_none() {
                 drop(pending_login);
@@ -99,11 +99,11 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
         };
         let outcome = tokio::select! {
             biased;
-            outcome = served.as_mut() => outcome,
+            outcome = serving.as_mut() => outcome,
             () = evicted => return,
             () = server.quiesce.cancelled() => {
-                served.as_mut().graceful_shutdown();
-                server.stop.run_until_cancelled(served).await.unwrap_or(Ok(()))
+                serving.as_mut().graceful_shutdown();
+                server.stop.run_until_cancelled(serving).await.unwrap_or(Ok(()))
             }
         };
         if connection.receipt.is_confirmed() {

@@ -101,9 +101,12 @@ impl Metadata {
             .iter()
             .partition(|(name, _)| counts[name.as_str()] == 1 && is_usr_property_name(name));
         let others = (!others.is_empty()).then(|| serde_json::json!(others).to_string());
-        let own = [(CONTENT_TYPE, &self.content_type), (OTHER_PROPERTIES, &others)];
-        let own = own.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        for (name, value) in plain.into_iter().map(|(name, value)| (name.as_str(), value)).chain(own) {
+        let gateway_properties = [(CONTENT_TYPE, &self.content_type), (OTHER_PROPERTIES, &others)];
+        let gateway_properties =
+            gateway_properties.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        for (name, value) in
+            plain.into_iter().map(|(name, value)| (name.as_str(), value)).chain(gateway_properties)
+        {
             message.properties.set(name, Value::Unicode(value.clone()))?;
         }
         Ok(message)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mqe::ConnId;
-use mqe::peer::{self, Answer, Request};
+use mqe::peer::{self, Request, Response};
 use store::BodyRef;
 
 use super::DeviceServer;
@@ -26,8 +26,8 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     let work = async {
         // Each journal recovery starts a new generation of the core.
         while let Ok(core) = server.core.live_connection().await {
-            let Err(Stopped) = keep_linked(&server, &core, &mut peer).await;
-            clock::until(Some(clock::now().instant + RETRY_FIRST)).await;
+            let Err(Stopped) = maintain_link(&server, &core, &mut peer).await;
+            clock::sleep_until(Some(clock::now().instant + RETRY_FIRST)).await;
         }
     };
     server.quiesce.run_until_cancelled(work).await;
@@ -61,19 +61,20 @@ pub(super) async fn serve(
                 _ => {}
             }
         }
-        let command = |answer| Command::Peer(PeerCommand::Requests { peer, link: conn, requests, answer });
-        let (answers, after_durable) = core
+        let command =
+            |responder| Command::Peer(PeerCommand::Requests { peer, link: conn, requests, responder });
+        let (results, after_durable) = core
             .ask(Lane::Intake, command)
             .await
             .ok()
             .context("replaced by a newer link, or the core has stopped")?;
         core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
-        link.send(pipe, &peer::encode_answers(&answers)).await?;
+        link.send(pipe, &peer::encode_responses(&results)).await?;
     }
     Ok(())
 }
 
-async fn keep_linked(
+async fn maintain_link(
     server: &DeviceServer,
     core: &CoreHandle,
     peer: &mut Peer,
@@ -81,20 +82,22 @@ async fn keep_linked(
     let mut retry = RETRY_FIRST;
     loop {
         wait_for_work(core, peer).await?;
-        let ended = run_link(server, core, peer, &mut retry).await;
-        let trouble = ended.err().map(|error| format!("{error:#}"));
+        let outcome = run_link(server, core, peer, &mut retry).await;
+        let last_error = outcome.err().map(|error| format!("{error:#}"));
         // Log once per outage. Status keeps reporting the error.
-        if let Some(trouble) = trouble.as_ref().filter(|_| retry == RETRY_FIRST) {
-            tracing::warn!(peer = %peer.name, trouble, "device moves and forwarding are suspended");
+        if let Some(last_error) = last_error.as_ref().filter(|_| retry == RETRY_FIRST) {
+            tracing::warn!(peer = %peer.name, trouble = last_error, "device moves and forwarding are suspended");
         }
-        core.send(Lane::Complete, Command::Peer(PeerCommand::Ended { peer: peer.name, trouble })).await?;
-        clock::until(Some(clock::now().instant + retry)).await;
+        core.send(Lane::Complete, Command::Peer(PeerCommand::Closed { peer: peer.name, error: last_error }))
+            .await?;
+        clock::sleep_until(Some(clock::now().instant + retry)).await;
         retry = RETRY_MAX.min(retry * 2);
     }
 }
 
 async fn wait_for_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
-    core.ask(Lane::Complete, |answer| Command::Peer(PeerCommand::Wait { peer: peer.name, answer })).await
+    core.ask(Lane::Complete, |responder| Command::Peer(PeerCommand::Wait { peer: peer.name, responder }))
+        .await
 }
 
 /// Opens one link and uses it until it fails or has been idle for a while.
@@ -109,14 +112,14 @@ async fn run_link(
         Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
     // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
-    let ended = send_rounds(core, peer, link, pipe, retry).await;
-    let ended = ended.with_context(|| format!("the link to {} failed", peer.addresses[0]));
-    if ended.is_err() {
+    let outcome = send_rounds(core, peer, link, pipe, retry).await;
+    let outcome = outcome.with_context(|| format!("the link to {} failed", peer.addresses[0]));
+    if outcome.is_err() {
         // Try the next address first, because the peer's standby may have taken over and a hung node would
         // delay the next attempt.
         peer.addresses.rotate_left(1);
     }
-    ended
+    outcome
 }
 
 async fn send_rounds(
@@ -126,40 +129,45 @@ async fn send_rounds(
     mut pipe: Pipe,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
-    let mut used = clock::now().instant;
+    let mut last_used = clock::now().instant;
     // Close an idle link before the peer times it out.
     while let Ok(woken) =
-        tokio::time::timeout_at((used + IDLE_TIMEOUT / 2).into(), wait_for_work(core, peer)).await
+        tokio::time::timeout_at((last_used + IDLE_TIMEOUT / 2).into(), wait_for_work(core, peer)).await
     {
         woken?;
-        let next = |answer| Command::Peer(PeerCommand::Next { peer: peer.name, answer });
+        let next = |responder| Command::Peer(PeerCommand::Next { peer: peer.name, responder });
         let (round, after_durable) = core.ask(Lane::Complete, next).await?;
         core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
-        let (requests, mut answers) = system::blocking(move || {
-            let (mut requests, mut unread) = (Vec::new(), Vec::new());
+        let (requests, mut results) = system::blocking(move || {
+            let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
             let read = |body: BodyRef| body.read().map(|record| (record.envelope, record.body));
             for (device, request) in round {
                 match request.try_map(read) {
                     Ok(request) => requests.push((device, request)),
                     // An unreadable message blocks only its own device.
                     Err(error) => {
-                        unread.push((device, Answer::Refused(format!("cannot read a message: {error}"))));
+                        unreadable
+                            .push((device, Response::Refused(format!("cannot read a message: {error}"))));
                     }
                 }
             }
-            (requests, unread)
+            (requests, unreadable)
         })
         .await?;
         if !requests.is_empty() {
             link.send(&mut pipe, &peer::encode_requests(&requests)).await?;
             let response = link.receive(&mut pipe).await?.context("the peer closed the connection")?;
-            let responses = peer::decode_answers(&response)?;
+            let responses = peer::decode_responses(&response)?;
             let (received, sent) = (responses.len(), requests.len());
             anyhow::ensure!(received == sent, "the peer sent {received} responses to {sent} requests");
-            answers.extend(requests.into_iter().map(|(device, _)| device).zip(responses));
-            (used, *retry) = (clock::now().instant, RETRY_FIRST);
+            results.extend(requests.into_iter().map(|(device, _)| device).zip(responses));
+            (last_used, *retry) = (clock::now().instant, RETRY_FIRST);
         }
-        core.send(Lane::Complete, Command::Peer(PeerCommand::Answered { peer: peer.name, answers })).await?;
+        core.send(
+            Lane::Complete,
+            Command::Peer(PeerCommand::Responses { peer: peer.name, responses: results }),
+        )
+        .await?;
     }
     Ok(())
 }

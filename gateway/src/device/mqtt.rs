@@ -133,7 +133,7 @@ async fn run_connection(
     origin: Origin,
     pending_login: PendingLogin<'_>,
 ) {
-    let _counted = server.count.enter();
+    let _count_guard = server.count.enter();
     let mut id = None;
     let outcome = async {
         // Boxed, so that an idle connection's task does not reserve space for the handshake.
@@ -143,9 +143,9 @@ async fn run_connection(
         })?;
         id = Some(device);
         let takeovers = &server.traffic.takeovers;
-        let waits = !takeovers.contains(device.name())
+        let should_wait = !takeovers.contains(device.name())
             || Box::pin(credentials_are_valid(core, server, device, &origin, &connect)).await?;
-        let (ticket, caught_up) = takeovers.enter(device.name(), ConnId(core.conn().0), waits);
+        let (ticket, caught_up) = takeovers.enter(device.name(), ConnId(core.conn().0), should_wait);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut core_conn, has_will) =
@@ -186,7 +186,7 @@ async fn await_connect(
             biased;
             () = server.quiesce.cancelled() => return Err(crate::core::Stopped.into()),
             () = pending_login.evicted() => return Err(Failure::Evicted.into()),
-            () = clock::until(deadline) => {
+            () = clock::sleep_until(deadline) => {
                 return Err(Fault::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
             }
             read = wire.read() => read.map(drop)?,
@@ -272,8 +272,8 @@ async fn accept<'a>(
 }
 
 /// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
-fn refusal_command(id: DeviceId, why: String) -> HostedCommand {
-    HostedCommand::Refused { device: id.name(), what: "an MQTT connection with this name", why }
+fn refusal_command(id: DeviceId, detail: String) -> HostedCommand {
+    HostedCommand::Refused { device: id.name(), action: "an MQTT connection with this name", detail }
 }
 
 /// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.
@@ -292,8 +292,8 @@ async fn close_connection(
         }
         // Close at once and log at debug level, because the descriptor is needed now and there may be
         // thousands of evictions.
-        Err(CloseReason::Failure(why @ Failure::Evicted)) => {
-            return tracing::debug!(%why, "connection closed");
+        Err(CloseReason::Failure(detail @ Failure::Evicted)) => {
+            return tracing::debug!(why = %detail, "connection closed");
         }
         Err(_) if wire.client_attempted_tls() => {
             tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true");
@@ -307,7 +307,9 @@ async fn close_connection(
                 host,
             );
         }
-        Err(CloseReason::Failure(why)) => return tracing::info!(device, %why, "connection closed"),
+        Err(CloseReason::Failure(detail)) => {
+            return tracing::info!(device, why = %detail, "connection closed");
+        }
         Err(CloseReason::Fault(fault)) => {
             tracing::info!(device, why = fault.text, "connection closed");
             wire.refuse(&fault, None);

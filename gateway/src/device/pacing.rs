@@ -153,7 +153,7 @@ async fn wait_for_gate(gate: &mut Gate<'_>) {
         Gate::Open | Gate::Granted(_) => std::future::pending().await,
         Gate::Rate(until) => {
             // Boxed to keep an idle connection's task small.
-            Box::pin(clock::until(Some(*until))).await;
+            Box::pin(clock::sleep_until(Some(*until))).await;
             Gate::Open
         }
         Gate::Memory(permit) => Gate::Granted(permit.await),

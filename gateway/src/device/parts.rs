@@ -61,7 +61,7 @@ impl MultipartPuts {
     /// Drops interrupted puts whenever other uploads wait for memory. Never returns.
     pub(super) async fn sweep(&self) {
         loop {
-            clock::until(Some(clock::now().instant + SWEEP_INTERVAL)).await;
+            clock::sleep_until(Some(clock::now().instant + SWEEP_INTERVAL)).await;
             if !self.budget.is_contended() {
                 continue;
             }

@@ -77,14 +77,14 @@ impl Link {
     /// Tries the peer's addresses in order, each for at most `timeout`, until one completes the handshake.
     /// That address is then first in the list.
     pub(super) async fn connect(
-        own: QMgrName,
+        own_name: QMgrName,
         peer: &mut Peer,
         tls: Option<&Connector>,
         timeout: Duration,
     ) -> anyhow::Result<(Self, Pipe)> {
         let mut failures = Vec::new();
         for _ in 0..peer.addresses.len() {
-            match Self::connect_to_host(own, peer, tls, timeout).await {
+            match Self::connect_to_host(own_name, peer, tls, timeout).await {
                 Ok(linked) => return Ok(linked),
                 Err(error) => failures.push(format!("cannot connect to {}: {error:#}", peer.addresses[0])),
             }
@@ -97,7 +97,7 @@ impl Link {
 
     /// Tries each IP address of the first host in the list.
     async fn connect_to_host(
-        own: QMgrName,
+        own_name: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
         timeout: Duration,
@@ -105,7 +105,8 @@ impl Link {
         let found = tokio::time::timeout(timeout, tokio::net::lookup_host(&peer.addresses[0])).await;
         let mut failures = Vec::new();
         for address in found.ok().context("host name resolution timed out")?? {
-            match tokio::time::timeout(timeout, Self::connect_to_address(own, peer, tls, address)).await {
+            match tokio::time::timeout(timeout, Self::connect_to_address(own_name, peer, tls, address)).await
+            {
                 Ok(Ok(linked)) => return Ok(linked),
                 Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
                 Err(_) => failures.push(format!("{address}: no response")),
@@ -115,28 +116,32 @@ impl Link {
     }
 
     async fn connect_to_address(
-        own: QMgrName,
+        own_name: QMgrName,
         peer: &Peer,
         tls: Option<&Connector>,
         address: std::net::SocketAddr,
     ) -> anyhow::Result<(Self, Pipe)> {
-        let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own)?);
+        let (mut pipe, greeting) = (net::dial(address, &[]).await?, greeting(own_name)?);
         if let Some(tls) = tls {
             let host = peer.addresses[0].rsplit_once(':').map_or("", |(host, _)| host);
             pipe = pipe.start_tls(|socket| tls.connect(socket, host, IDLE_TIMEOUT)).await?;
         }
         pipe.write(greeting.clone(), IDLE_TIMEOUT).await?;
-        let answer = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe, None).await?;
-        let answer = match Frame::decode(&answer.context("the peer closed the connection")?)?.1 {
-            Decoded::Frame(answer @ Frame::Peer { gateway, .. }) if gateway == peer.name => answer,
+        let response = next_frame(&mut Splitter::new(HELLO_BYTES_MAX), &mut pipe, None).await?;
+        let response = match Frame::decode(&response.context("the peer closed the connection")?)?.1 {
+            Decoded::Frame(response @ Frame::Peer { gateway, .. }) if gateway == peer.name => response,
             Decoded::Frame(Frame::Peer { gateway, .. }) => {
                 anyhow::bail!("the gateway at that address is {gateway}")
             }
             Decoded::Frame(Frame::Error { text, .. }) => anyhow::bail!("the peer reported: {text}"),
             _ => anyhow::bail!("the address is not a gateway's device listener"),
         };
-        let mut link =
-            Self::new(peer.name, &peer.secret.current(), [&greeting, &answer.to_bytes(RequestId(0))], true)?;
+        let mut link = Self::new(
+            peer.name,
+            &peer.secret.current(),
+            [&greeting, &response.to_bytes(RequestId(0))],
+            true,
+        )?;
         link.send(&mut pipe, &[]).await?;
         link.receive(&mut pipe)
             .await?
@@ -146,14 +151,14 @@ impl Link {
 
     /// Completes the handshake with a client whose PEER frame claims to be from the gateway `caller`.
     pub(super) async fn accept(
-        own: QMgrName,
+        own_name: QMgrName,
         peers: &[Peer],
         caller: QMgrName,
         peer_frame: &Frame,
         pipe: &mut Pipe,
     ) -> anyhow::Result<Self> {
         let Some(peer) = peers.iter().find(|peer| peer.name == caller) else {
-            let text = format!("the configuration of {own} has no [[peer]] {caller}");
+            let text = format!("the configuration of {own_name} has no [[peer]] {caller}");
             pipe.write(
                 Frame::error(ErrorCode::NOT_AUTHENTICATED, 0, &text).to_bytes(RequestId(0)),
                 IDLE_TIMEOUT,
@@ -161,7 +166,7 @@ impl Link {
             .await?;
             anyhow::bail!(text);
         };
-        let greeting = greeting(own)?;
+        let greeting = greeting(own_name)?;
         let mut link = Self::new(
             peer.name,
             &peer.secret.current(),
@@ -195,11 +200,11 @@ impl Link {
     fn new(
         peer: QMgrName,
         secret: &[u8],
-        [call, answer]: [&[u8]; 2],
+        [request, response]: [&[u8]; 2],
         is_initiator: bool,
     ) -> anyhow::Result<Self> {
         let key = Hmac::<Sha256>::new_from_slice(secret).ok().context("the secret is not a valid key")?;
-        let mac = key.chain_update(call).chain_update(answer);
+        let mac = key.chain_update(request).chain_update(response);
         Ok(Self { peer, mac, is_initiator, sent: 0, received: 0, splitter: Splitter::new(TAG_BYTES) })
     }
 
@@ -268,19 +273,19 @@ mod tests {
 
     #[test]
     fn rejects_forged_reordered_and_replayed_frames() {
-        let (mut caller, mut called) = (link_end(b"secret", b"1", true), link_end(b"secret", b"1", false));
+        let (mut caller, mut responder) = (link_end(b"secret", b"1", true), link_end(b"secret", b"1", false));
         let [first, second] = [b"one", b"two"].map(|body| caller.seal(body).slice(LENGTH_BYTES..));
         assert!(link_end(b"other", b"1", false).open(first.clone()).is_err(), "another secret");
         assert!(link_end(b"secret", b"2", false).open(first.clone()).is_err(), "another link");
         assert!(caller.open(first.clone()).is_err(), "reflected to its sender");
-        assert!(called.open(second.clone()).is_err(), "out of order");
+        assert!(responder.open(second.clone()).is_err(), "out of order");
         for at in 0..first.len() {
             let mut changed = first.to_vec();
             changed[at] ^= 1;
-            assert!(called.open(changed.into()).is_err() && called.open(first.slice(..at)).is_err());
+            assert!(responder.open(changed.into()).is_err() && responder.open(first.slice(..at)).is_err());
         }
-        assert_eq!(called.open(first.clone()).unwrap(), "one");
-        assert!(called.open(first).is_err(), "repeated");
-        assert_eq!(called.open(second).unwrap(), "two");
+        assert_eq!(responder.open(first.clone()).unwrap(), "one");
+        assert!(responder.open(first).is_err(), "repeated");
+        assert_eq!(responder.open(second).unwrap(), "two");
     }
 }

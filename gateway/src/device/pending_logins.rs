@@ -36,10 +36,10 @@ impl PendingLogins {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).len() as u64
     }
 
-    /// Adds an accepted socket. Evicts the oldest one if the set is full, or if `short` is set.
-    pub(super) fn enter(&self, conn: ConnId, short: bool) -> PendingLogin<'_> {
+    /// Adds an accepted socket. Evicts the oldest one if the set is full, or if `lacks_descriptors` is set.
+    pub(super) fn enter(&self, conn: ConnId, lacks_descriptors: bool) -> PendingLogin<'_> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.len() >= self.waiting_max || short {
+        if waiting.len() >= self.waiting_max || lacks_descriptors {
             waiting.pop_first();
         }
         let (sender, evicted) = oneshot::channel();

@@ -110,7 +110,7 @@ fn enrolment_key(file: &Path) -> anyhow::Result<TokenDigest> {
 /// Returns the default size limit for all devices together: half of the file system.
 fn half_of_disk(directory: &Path) -> u64 {
     let disk = rustix::fs::statvfs(directory).ok();
-    half_of(disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))).unwrap_or_else(|| {
+    half_size(disk.map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize))).unwrap_or_else(|| {
         tracing::warn!(
             directory = %directory.display(),
             "the size of the file system is unknown, so devices have no total size limit; set [devices] \
@@ -122,7 +122,7 @@ fn half_of_disk(directory: &Path) -> u64 {
 
 /// Halves a file system size. Zero counts as unknown, because some file systems, such as FUSE, report it when
 /// they have no size.
-fn half_of(size: Option<u64>) -> Option<u64> {
+fn half_size(size: Option<u64>) -> Option<u64> {
     size.and_then(|size| limit(size / 2))
 }
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn unknown_file_system_size_means_no_limit() {
-        assert_eq!([Some(1_000), Some(0), None].map(half_of), [Some(500), None, None]);
+        assert_eq!([Some(1_000), Some(0), None].map(half_size), [Some(500), None, None]);
         assert_eq!(half_of_disk("/proc".as_ref()), u64::MAX, "it reports no blocks");
     }
 }

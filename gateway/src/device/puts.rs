@@ -45,7 +45,7 @@ impl AddressingRules {
 pub(super) struct Submission {
     pub(super) request: RequestId,
     pub(super) put: Put,
-    pub(super) terms: DevicePutOptions,
+    pub(super) options: DevicePutOptions,
     /// Whether a refusal can be reported to the device. If not, see [`DevicePutOptions::dead_letter`].
     pub(super) can_refuse: bool,
     /// The reason the put was refused before it reached the exits. It is submitted only to create a dead
@@ -64,7 +64,7 @@ impl Submission {
         Self {
             request,
             put,
-            terms: DevicePutOptions::default(),
+            options: DevicePutOptions::default(),
             can_refuse: true,
             refusal: None,
             late_refusal: None,
@@ -83,8 +83,8 @@ pub(super) async fn submit(
 ) -> Result<(), Stopped> {
     let arrived = puts.iter().map(|Submission { request, put, .. }| (*request, put.sequence)).collect();
     let new = core
-        .ask(Lane::Intake, |answer| {
-            Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, answer })
+        .ask(Lane::Intake, |responder| {
+            Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, responder })
         })
         .await?;
     let new = puts.into_iter().zip(new).filter_map(|(put, device)| Some((device?, put)));
@@ -111,16 +111,16 @@ pub(super) async fn prepare(
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = run_exits(core, server, valid).await.into_iter();
     let puts = puts.into_iter().filter_map(|(device, new)| {
-        let Submission { request, put, mut terms, can_refuse, refusal, late_refusal, .. } = new;
+        let Submission { request, put, mut options, can_refuse, refusal, late_refusal, .. } = new;
         let (sequence, body) = (put.sequence, refusal.or(late_refusal).map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
-            terms.dead_letter =
+            options.dead_letter =
                 body.clone().or_else(|_| original_body(&device, put, server.names)).ok().map(Box::new);
         }
-        if let Some(letter) = terms.dead_letter.as_mut().filter(|_| refusal.is_some()) {
+        if let Some(letter) = options.dead_letter.as_mut().filter(|_| refusal.is_some()) {
             letter.queue = QName::BLANK;
         }
-        Some(DevicePut { request, sequence, device, body, terms })
+        Some(DevicePut { request, sequence, device, body, options })
     });
     puts.collect()
 }
@@ -134,31 +134,31 @@ async fn run_exits(
     let names = server.names;
     let (mut waiting, mut messages) = (Vec::new(), Vec::new());
     for (device, put) in puts {
-        let (sequence, unnamed) = (put.sequence, put.queue_manager.is_blank());
+        let (sequence, has_blank_q_mgr) = (put.sequence, put.queue_manager.is_blank());
         let content = wrap_for_exits(&device, put, names).map(|(message, token, wrapped)| {
             messages.push(wrapped);
             (message, token)
         });
-        waiting.push(PendingPut { sequence, device, unnamed, content });
+        waiting.push(PendingPut { sequence, device, has_blank_q_mgr, content });
     }
     let mut verdicts = server.chain.run(messages).await.into_iter();
     let mut bodies = Vec::with_capacity(waiting.len());
-    for PendingPut { sequence, device, unnamed, content } in waiting {
+    for PendingPut { sequence, device, has_blank_q_mgr, content } in waiting {
         let body = content.and_then(|(message, token)| match verdicts.next() {
             Some(Verdict::Pass(passed)) => unwrap_from_exits(message, token, passed).map(|mut body| {
                 // Restore the blank name, because the core decides which queue manager it means.
-                if unnamed && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
+                if has_blank_q_mgr && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
                     body.q_mgr = QMgrName::BLANK;
                 }
                 body
             }),
-            Some(Verdict::Undelivered { reason, why, .. }) => {
-                tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
+            Some(Verdict::Undelivered { reason, why: detail, .. }) => {
+                tracing::info!(%device, %sequence, %reason, why = detail, "put refused by an exit");
                 Err(reason)
             }
             // The put gets no final outcome. It and later puts wait for an operator.
-            Some(Verdict::CloseChannel { why } | Verdict::Stopped { why }) => {
-                tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
+            Some(Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail }) => {
+                tracing::warn!(%device, %sequence, why = detail, "puts are blocked because the exits have stopped");
                 Err(Reason::Q_MGR_QUIESCING)
             }
             None => Err(Reason::UNEXPECTED_ERROR),
@@ -193,7 +193,7 @@ struct PendingPut {
     sequence: Sequence,
     device: DeviceName,
     /// Whether the put named no queue manager.
-    unnamed: bool,
+    has_blank_q_mgr: bool,
     content: Result<(DeviceMessage, Option<ReplyToken>), Reason>,
 }
 
@@ -242,7 +242,7 @@ fn unwrap_from_exits(
 ) -> Result<DevicePutBody, Reason> {
     // Do not use `source::split`, because an MQMDE in a device's payload belongs to the payload.
     let (outer, data) = passed.into_parts();
-    let mut reader = Reader::new(&data, Coding::of_header(outer.encoding, outer.ccsid, &data));
+    let mut reader = Reader::new(&data, Coding::detect(outer.encoding, outer.ccsid, &data));
     let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };
     let payload = data.slice(reader.position()..);
     let before = message.descriptor;
@@ -308,16 +308,16 @@ mod tests {
 
     #[test]
     fn device_reply_to_is_routed_via_gateway() {
-        let home = ("ANSWERS%DEV00042".to_owned(), "GATE1".to_owned(), None);
-        assert_eq!(rewritten_reply_to("ANSWERS", ""), home);
-        assert_eq!(rewritten_reply_to("ANSWERS", "DEV00042"), home);
+        let via_gateway = ("ANSWERS%DEV00042".to_owned(), "GATE1".to_owned(), None);
+        assert_eq!(rewritten_reply_to("ANSWERS", ""), via_gateway);
+        assert_eq!(rewritten_reply_to("ANSWERS", "DEV00042"), via_gateway);
         assert_eq!(rewritten_reply_to("ANSWERS", "QM1"), ("ANSWERS".to_owned(), "QM1".to_owned(), None));
         assert_eq!(rewritten_reply_to("", ""), (String::new(), String::new(), None));
         let long = "Q".repeat(40);
         let (queue, q_mgr, token) = rewritten_reply_to(&long, "");
-        let (token, stands_for) = token.unwrap();
+        let (token, token_queue) = token.unwrap();
         assert_eq!((queue, q_mgr), (token.to_string(), "GATE1".to_owned()));
-        assert_eq!(stands_for.to_string(), long);
+        assert_eq!(token_queue.to_string(), long);
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) struct Traffic {
 /// The reason and retry delay for refusing a HELLO with LATER.
 #[derive(Debug)]
 pub(super) struct RetryLater {
-    pub(super) why: &'static str,
+    pub(super) detail: &'static str,
     pub(super) retry_after: Duration,
 }
 
@@ -98,23 +98,26 @@ impl FlowControl<'_> {
     /// Admits a login, and returns how long it must wait under the login rate limit.
     pub(super) fn admit(&mut self, now: Instant) -> Result<Duration, RetryLater> {
         let traffic = self.traffic;
-        let later = |why, at_least: Duration| {
+        let retry_later = |detail, at_least: Duration| {
             let delay = lock(&traffic.login_retries).take_within(now, RETRY_MAX);
             RetryLater {
-                why,
+                detail,
                 retry_after: delay.map_or(RETRY_MAX, |delay| (at_least + delay).min(RETRY_MAX)),
             }
         };
         if DESCRIPTORS.is_exceeded(SocketKind::Device, traffic.pending_logins.len()) {
             DESCRIPTORS.count_refusal();
-            return Err(later("the gateway has reached its limit of open files (ulimit -n)", FULL_RETRY));
+            return Err(retry_later(
+                "the gateway has reached its limit of open files (ulimit -n)",
+                FULL_RETRY,
+            ));
         }
         let full = "the gateway has reached [limits] device_connections_max";
-        let slot = traffic.slots.try_acquire().map_err(|_| later(full, FULL_RETRY))?;
+        let slot = traffic.slots.try_acquire().map_err(|_| retry_later(full, FULL_RETRY))?;
         let delay_max = Duration::from_secs(traffic.limits.handshake_seconds_max.into()) / 2;
         let delay = lock(&traffic.hellos).take_within(now, delay_max);
-        let rush = "the connection rate exceeds [limits] hellos_per_second_max";
-        let delay = delay.ok_or_else(|| later(rush, delay_max))?;
+        let rate_exceeded = "the connection rate exceeds [limits] hellos_per_second_max";
+        let delay = delay.ok_or_else(|| retry_later(rate_exceeded, delay_max))?;
         self.slot = Some(slot);
         Ok(delay)
     }
@@ -228,10 +231,10 @@ mod tests {
         assert_eq!(first.iter().flatten().count(), 3_000, "the burst, and five seconds");
         let mut in_second = BTreeMap::<u64, u32>::new();
         for outcome in first {
-            let again = |RetryLater { retry_after, .. }| {
+            let retry = |RetryLater { retry_after, .. }| {
                 retry_after + traffic.flow().admit(start + retry_after).unwrap()
             };
-            *in_second.entry(outcome.unwrap_or_else(again).as_secs()).or_default() += 1;
+            *in_second.entry(outcome.unwrap_or_else(retry).as_secs()).or_default() += 1;
         }
         assert!(in_second.values().skip(1).all(|count| *count <= 500), "{in_second:?}");
         assert_eq!(in_second.len(), 20);

@@ -55,10 +55,10 @@ mod tests {
 
     #[test]
     fn digests_ignore_node_specific_settings() {
-        let of = |file: &str, text: &str| digests(&Config::parse(file.as_ref(), text).0, "token");
+        let digests_for = |file: &str, text: &str| digests(&Config::parse(file.as_ref(), text).0, "token");
         let local = "[store]\ndirectory = 'd'\n[devices]\nlisten = '127.0.0.1:1'\n[ha]\nnode = 'b'";
-        assert_eq!(of("a/f.toml", ""), of("b/f.toml", local));
+        assert_eq!(digests_for("a/f.toml", ""), digests_for("b/f.toml", local));
         let listed = |last: &str| format!("[devices]\nlisted = [{}'{last}']", "'DEVICE', ".repeat(50));
-        assert_ne!(of("f.toml", &listed("A")), of("f.toml", &listed("B")));
+        assert_ne!(digests_for("f.toml", &listed("A")), digests_for("f.toml", &listed("B")));
     }
 }

@@ -20,7 +20,7 @@ const PCF: [FormatName; 3] = [FormatName::ADMIN, FormatName::EVENT, FormatName::
 pub(super) struct Parts {
     pub(super) headers: Vec<Header>,
     /// The format, encoding and CCSID of the data, from the last header or the descriptor.
-    pub(super) described: DataDescription,
+    pub(super) description: DataDescription,
     /// The offset at which the data starts.
     pub(super) data_offset: usize,
     /// The reason why an expected header could not be decoded and is shown as data.
@@ -79,33 +79,33 @@ struct DecodedHeader {
 
 impl Parts {
     /// Decodes all the headers at the start of `data`.
-    pub(super) fn parse(described: DataDescription, data: &[u8]) -> Self {
-        let mut parts = Self { headers: Vec::new(), described, data_offset: 0, problem: None };
+    pub(super) fn parse(description: DataDescription, data: &[u8]) -> Self {
+        let mut parts = Self { headers: Vec::new(), description, data_offset: 0, problem: None };
         while parts.headers.len() < HEADERS_MAX {
-            let DataDescription { format, encoding, ccsid } = parts.described;
-            let coding = Coding::of(encoding, ccsid);
+            let DataDescription { format, encoding, ccsid } = parts.description;
+            let coding = Coding::new(encoding, ccsid);
             if PCF.contains(&format) && parts.data_offset < data.len() {
                 parts.decode_pcf(coding, data);
                 return parts;
             }
             let rest = &data[parts.data_offset..];
-            let mut reader = Reader::new(rest, Coding::of_header(encoding, ccsid, rest));
-            let read = match decode_header(format, &mut reader) {
+            let mut reader = Reader::new(rest, Coding::detect(encoding, ccsid, rest));
+            let decoded = match decode_header(format, &mut reader) {
                 None => break,
-                Some(Ok(read)) => read,
+                Some(Ok(decoded)) => decoded,
                 Some(Err(error)) => {
                     parts.problem = Some(format!("malformed header: {error}"));
                     return parts;
                 }
             };
-            let DecodedHeader { name, fields, folders, next } = read;
+            let DecodedHeader { name, fields, folders, next } = decoded;
             let length = reader.position();
             parts.headers.push(Header { name, offset: parts.data_offset, length, fields, folders });
             parts.data_offset += length;
-            let none = DataDescription { format: FormatName::NONE, ..parts.described };
-            parts.described = next.map_or(none, |next| inherit_unspecified(next, parts.described));
+            let no_format = DataDescription { format: FormatName::NONE, ..parts.description };
+            parts.description = next.map_or(no_format, |next| inherit_unspecified(next, parts.description));
         }
-        parts.problem = unsupported_header_note(parts.described.format, parts.data_offset < data.len());
+        parts.problem = unsupported_header_note(parts.description.format, parts.data_offset < data.len());
         parts
     }
 
@@ -116,7 +116,7 @@ impl Parts {
                 let (offset, length) = (self.data_offset, data.len() - self.data_offset);
                 self.headers.push(Header { name: "PCF", offset, length, fields, folders: Vec::new() });
                 self.data_offset = data.len();
-                self.described.format = FormatName::NONE;
+                self.description.format = FormatName::NONE;
             }
             Err(error) => self.problem = Some(format!("invalid PCF message: {error}")),
         }
@@ -124,9 +124,9 @@ impl Parts {
 }
 
 /// Fills in the CCSID and encoding that `next` leaves unspecified from the preceding description.
-fn inherit_unspecified(next: DataDescription, before: DataDescription) -> DataDescription {
-    let ccsid = if matches!(next.ccsid, Ccsid::INHERIT | Ccsid::Q_MGR) { before.ccsid } else { next.ccsid };
-    let encoding = if next.encoding.0 == 0 { before.encoding } else { next.encoding };
+fn inherit_unspecified(next: DataDescription, previous: DataDescription) -> DataDescription {
+    let ccsid = if matches!(next.ccsid, Ccsid::INHERIT | Ccsid::Q_MGR) { previous.ccsid } else { next.ccsid };
+    let encoding = if next.encoding.0 == 0 { previous.encoding } else { next.encoding };
     DataDescription { format: next.format, encoding, ccsid }
 }
 

@@ -96,11 +96,11 @@ impl Field {
         Self::labeled("Encoding", encoding.0, joined("MQENC_", names))
     }
 
-    /// Creates the `CodedCharSetId` field. `zero` is the constant name for 0, which differs between
+    /// Creates the `CodedCharSetId` field. `zero_name` is the constant name for 0, which differs between
     /// structures.
-    pub(super) fn ccsid(ccsid: Ccsid, zero: &'static str) -> Self {
+    pub(super) fn ccsid(ccsid: Ccsid, zero_name: &'static str) -> Self {
         let label = match ccsid.0 {
-            0 => zero,
+            0 => zero_name,
             -1 => "MQCCSI_EMBEDDED",
             -2 => "MQCCSI_INHERIT",
             -3 => "MQCCSI_APPL",
@@ -139,14 +139,14 @@ impl Field {
 
     pub(super) fn put_date(date: Chars<8>) -> Self {
         let digits = digits(&date);
-        let read = digits.map(|d| format!("{}-{}-{}", &d[..4], &d[4..6], &d[6..])).unwrap_or_default();
-        Self::new("PutDate", Value::Text(date.text(), read))
+        let formatted = digits.map(|d| format!("{}-{}-{}", &d[..4], &d[4..6], &d[6..])).unwrap_or_default();
+        Self::new("PutDate", Value::Text(date.text(), formatted))
     }
 
     pub(super) fn put_time(time: Chars<8>) -> Self {
         let digits = digits(&time);
-        let read = |d: String| format!("{}:{}:{}.{} GMT", &d[..2], &d[2..4], &d[4..6], &d[6..]);
-        Self::new("PutTime", Value::Text(time.text(), digits.map(read).unwrap_or_default()))
+        let formatted = |d: String| format!("{}:{}:{}.{} GMT", &d[..2], &d[2..4], &d[4..6], &d[6..]);
+        Self::new("PutTime", Value::Text(time.text(), digits.map(formatted).unwrap_or_default()))
     }
 
     pub(super) fn msg_flags(flags: MessageFlags) -> Self {
@@ -189,9 +189,9 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(shown: &Field, expected: &str) {
-        match &shown.value {
-            Value::Number(_, label) | Value::Text(_, label) => assert_eq!(label, expected, "{shown:?}"),
+    fn check(field: &Field, expected: &str) {
+        match &field.value {
+            Value::Number(_, label) | Value::Text(_, label) => assert_eq!(label, expected, "{field:?}"),
             other => panic!("{other:?}"),
         }
     }

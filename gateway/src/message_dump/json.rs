@@ -19,7 +19,7 @@ const CHUNK_BYTES: usize = 3 * 4096;
 /// Writes `message` as one line of JSON.
 pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     let (length, data) = (message.data_length(), message.data());
-    let DataDescription { format, encoding, ccsid } = message.parts.described;
+    let DataDescription { format, encoding, ccsid } = message.parts.description;
     let mut object = json!({
         "number": message.number,
         "descriptor": object(&message.descriptor),
@@ -37,8 +37,8 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     let head = object.to_string();
     let head = head.strip_suffix('}').unwrap_or(&head);
     write!(out, "{head},\"data_base64\":\"")?;
-    for piece in data.chunks(CHUNK_BYTES) {
-        out.write_all(BASE64_STANDARD.encode(piece).as_bytes())?;
+    for chunk in data.chunks(CHUNK_BYTES) {
+        out.write_all(BASE64_STANDARD.encode(chunk).as_bytes())?;
     }
     out.write_all(b"\"")?;
     if let Some(text) = Text::decode(data, encoding, ccsid) {
@@ -50,34 +50,34 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
 
 /// Message data that can be represented as text.
 enum Text<'a> {
-    Whole(Cow<'a, str>),
+    Decoded(Cow<'a, str>),
     /// Data in a single-byte character set, with its decoding table. It is converted in chunks.
-    Bytes(&'a [u8], Box<[Option<char>; 256]>),
+    SingleByte(&'a [u8], Box<[Option<char>; 256]>),
 }
 
 impl<'a> Text<'a> {
     /// Interprets `data` as text in its own character set, or else as UTF-8. Returns `None` if neither works.
     fn decode(data: &'a [u8], encoding: Encoding, ccsid: Ccsid) -> Option<Self> {
         let decoded = if ccsid.is_utf_16() {
-            utf_16(data, encoding).map(|text| Self::Whole(text.into()))
+            utf_16(data, encoding).map(|text| Self::Decoded(text.into()))
         } else if ccsid == Ccsid::UTF_8 || !ccsid.is_known() {
             None
         } else {
             let characters = Box::new(characters(ccsid));
             let is_text = data.iter().all(|byte| characters[usize::from(*byte)].is_some());
-            is_text.then_some(Self::Bytes(data, characters))
+            is_text.then_some(Self::SingleByte(data, characters))
         };
-        decoded.or_else(|| std::str::from_utf8(data).ok().map(|text| Self::Whole(text.into())))
+        decoded.or_else(|| std::str::from_utf8(data).ok().map(|text| Self::Decoded(text.into())))
     }
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
-            Self::Whole(text) => Ok(serde_json::to_writer(out, text.as_ref())?),
-            Self::Bytes(data, characters) => {
+            Self::Decoded(text) => Ok(serde_json::to_writer(out, text.as_ref())?),
+            Self::SingleByte(data, characters) => {
                 out.write_all(b"\"")?;
-                for piece in data.chunks(CHUNK_BYTES) {
+                for chunk in data.chunks(CHUNK_BYTES) {
                     let text: String =
-                        piece.iter().filter_map(|byte| characters[usize::from(*byte)]).collect();
+                        chunk.iter().filter_map(|byte| characters[usize::from(*byte)]).collect();
                     let quoted = serde_json::to_string(&text)?;
                     out.write_all(&quoted.as_bytes()[1..quoted.len() - 1])?;
                 }
@@ -109,8 +109,8 @@ fn object(fields: &[Field]) -> Json {
         };
         // A PCF group that occurs more than once becomes an array.
         match object.get_mut(&**name) {
-            Some(Json::Array(before)) if matches!(value, Json::Object(_)) => before.push(value),
-            Some(before) if before.is_object() => *before = Json::Array(vec![before.take(), value]),
+            Some(Json::Array(existing)) if matches!(value, Json::Object(_)) => existing.push(value),
+            Some(existing) if existing.is_object() => *existing = Json::Array(vec![existing.take(), value]),
             _ => _ = object.insert(name.clone().into_owned(), value),
         }
         if !label.is_empty() {
@@ -135,13 +135,13 @@ fn header(header: &Header) -> Json {
 
 fn folder(folder: &Rfh2Folder) -> Json {
     match &folder.parsed {
-        Ok(read) => {
+        Ok(parsed) => {
             let property = |p: &DisplayProperty| match p.kind {
                 "" => json!({ "name": p.name, "value": p.value }),
                 kind => json!({ "name": p.name, "type": kind, "value": p.value }),
             };
-            let properties: Vec<_> = read.properties.iter().map(property).collect();
-            json!({ "name": read.name, "text": folder.text, "properties": properties })
+            let properties: Vec<_> = parsed.properties.iter().map(property).collect();
+            json!({ "name": parsed.name, "text": folder.text, "properties": properties })
         }
         Err(problem) => json!({ "text": folder.text, "problem": problem.to_string() }),
     }

@@ -417,6 +417,6 @@ fn prints_pcf_event_with_parameter_names() {
     let fields = &json["headers"][0]["fields"];
     assert_eq!(fields["MQGACF_Q_STATISTICS_DATA"][1]["MQIA_CURRENT_Q_DEPTH"], 6);
     assert_eq!(fields["MQIAMO_PUTS"], serde_json::json!([1, 2]));
-    let cut = text_after_descriptor(&plain(FormatName::ADMIN), &data[..50]);
-    assert!(cut.contains("invalid PCF message: "), "{cut}");
+    let truncated = text_after_descriptor(&plain(FormatName::ADMIN), &data[..50]);
+    assert!(truncated.contains("invalid PCF message: "), "{truncated}");
 }

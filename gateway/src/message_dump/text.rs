@@ -14,7 +14,7 @@ const NAMES_WIDTH: usize = 17;
 pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Message {}", message.number)?;
     writeln!(out, "  Message descriptor")?;
-    fields(&message.descriptor, 4, out)?;
+    print_fields(&message.descriptor, 4, out)?;
     for header in &message.parts.headers {
         print_header(header, out)?;
     }
@@ -24,11 +24,11 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
     let (length, data) = (message.data_length(), message.data());
     let truncation_note =
         if data.len() == length { String::new() } else { format!("; showing the first {}", data.len()) };
-    let format = match message.parts.described.format.text() {
+    let format = match message.parts.description.format.text() {
         format if format.is_empty() => "no format".to_owned(),
         format => format!("format {}", sanitize(&format)),
     };
-    let (at, ccsid) = (message.parts.data_offset, message.parts.described.ccsid);
+    let (at, ccsid) = (message.parts.data_offset, message.parts.description.ccsid);
     writeln!(
         out,
         "  Data: {length} bytes at offset {at}, {format}, character set {}{truncation_note}",
@@ -40,7 +40,7 @@ pub(crate) fn print(message: &Message<'_>, out: &mut impl Write) -> io::Result<(
 
 fn print_header(header: &Header, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "  {} at offset {}, {} bytes", header.name, header.offset, header.length)?;
-    fields(&header.fields, 4, out)?;
+    print_fields(&header.fields, 4, out)?;
     for folder in &header.folders {
         print_folder(folder, out)?;
     }
@@ -48,14 +48,14 @@ fn print_header(header: &Header, out: &mut impl Write) -> io::Result<()> {
 }
 
 fn print_folder(folder: &Rfh2Folder, out: &mut impl Write) -> io::Result<()> {
-    let read = match &folder.parsed {
-        Ok(read) => read,
+    let parsed = match &folder.parsed {
+        Ok(parsed) => parsed,
         Err(problem) => {
             return writeln!(out, "    {}: {}", sanitize(&problem.to_string()), sanitize(&folder.text));
         }
     };
-    writeln!(out, "    folder {}", sanitize(&read.name))?;
-    for DisplayProperty { name, kind, value } in &read.properties {
+    writeln!(out, "    folder {}", sanitize(&parsed.name))?;
+    for DisplayProperty { name, kind, value } in &parsed.properties {
         let kind = if kind.is_empty() { String::new() } else { format!(" ({kind})") };
         let value = value.as_str().map_or_else(|| value.to_string(), quoted);
         let label = format!("{}{kind}", sanitize(name));
@@ -64,8 +64,8 @@ fn print_folder(folder: &Rfh2Folder, out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-fn fields(shown: &[Field], indent: usize, out: &mut impl Write) -> io::Result<()> {
-    for Field { name, value } in shown {
+fn print_fields(fields: &[Field], indent: usize, out: &mut impl Write) -> io::Result<()> {
+    for Field { name, value } in fields {
         write!(out, "{:indent$}{name:NAMES_WIDTH$}:", "")?;
         match value {
             Value::Number(number, meaning) => write!(out, " {number}{}", in_parentheses(meaning))?,
@@ -88,7 +88,7 @@ fn fields(shown: &[Field], indent: usize, out: &mut impl Write) -> io::Result<()
             }
             Value::Structure(inner) => {
                 writeln!(out)?;
-                fields(inner, indent + 2, out)?;
+                print_fields(inner, indent + 2, out)?;
                 continue;
             }
         }

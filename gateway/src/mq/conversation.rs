@@ -41,7 +41,7 @@ impl Conversation {
     }
 
     /// Closes the core connection, which backs out any open unit of work.
-    pub(super) async fn end(self) {
+    pub(super) async fn close(self) {
         self.guard.notify().await;
     }
 

@@ -26,7 +26,7 @@ pub(super) struct PendingCall {
 /// The parts of a request that are needed to build its reply.
 #[derive(Debug)]
 pub(super) enum ReplyContext {
-    Nothing,
+    Empty,
     /// MQCONN: the connection id to return to the client, and the delay before a refusal.
     Connect {
         connection_id: [u8; 24],
@@ -40,7 +40,7 @@ pub(super) enum ReplyContext {
     /// the data must be converted.
     Get {
         request: Box<qmgr::GetRequest>,
-        wanted: Option<(Encoding, Ccsid)>,
+        conversion: Option<(Encoding, Ccsid)>,
     },
     /// MQCLOSE: the handle whose saved context is dropped.
     Close {
@@ -77,7 +77,7 @@ pub(super) fn to_verb(
             let passed = passed(pmo.context);
             let properties = properties(&md, &data)?;
             let put = qmgr::PutRequest { handle, md, pmo, body: data, passed, properties };
-            (Verb::Put(Box::new(put)), ReplyContext::Nothing)
+            (Verb::Put(Box::new(put)), ReplyContext::Empty)
         }
         Request::Put1 { od, md, pmo, data } => {
             let passed = passed(pmo.context);
@@ -100,21 +100,24 @@ pub(super) fn to_verb(
                 buffer_length,
             };
             let converts = request.gmo.options.contains(GetOptions::CONVERT);
-            let wanted = converts.then_some((md.encoding, md.ccsid));
-            (Verb::Get(Box::new(request.clone())), ReplyContext::Get { request: Box::new(request), wanted })
+            let conversion = converts.then_some((md.encoding, md.ccsid));
+            (
+                Verb::Get(Box::new(request.clone())),
+                ReplyContext::Get { request: Box::new(request), conversion },
+            )
         }
         Request::Inquire { handle, selectors, int_count, char_length } => {
             let selectors = selectors.into_iter().map(|selector| selector.0).collect();
-            (Verb::Inquire { handle, selectors, int_count, char_length }, ReplyContext::Nothing)
+            (Verb::Inquire { handle, selectors, int_count, char_length }, ReplyContext::Empty)
         }
         Request::Set { handle, selectors, ints, chars } => {
             let selectors = selectors.into_iter().map(|selector| selector.0).collect();
             let request = qmgr::SetRequest { handle, selectors, integers: ints, characters: chars.into() };
-            (Verb::Set(Box::new(request)), ReplyContext::Nothing)
+            (Verb::Set(Box::new(request)), ReplyContext::Empty)
         }
-        Request::Reserve => (Verb::Reserve, ReplyContext::Nothing),
-        Request::Commit => (Verb::Commit, ReplyContext::Nothing),
-        Request::Back => (Verb::Back, ReplyContext::Nothing),
+        Request::Reserve => (Verb::Reserve, ReplyContext::Empty),
+        Request::Commit => (Verb::Commit, ReplyContext::Empty),
+        Request::Back => (Verb::Back, ReplyContext::Empty),
         Request::Disconnect => (Verb::Disconnect, ReplyContext::Disconnect),
     })
 }

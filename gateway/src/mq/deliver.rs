@@ -39,9 +39,9 @@ pub(super) enum DeliveryResult {
         /// The ids of the message and all of its segments.
         ids: Vec<Id>,
         /// Whether the get removed the message from its queue.
-        taken: bool,
+        removed: bool,
         /// A description of the damage.
-        what: String,
+        description: String,
     },
     /// The journal failed.
     NotDurable,
@@ -88,14 +88,14 @@ async fn deliver_message(
     q_mgr_ccsid: Ccsid,
     reply_context: &ReplyContext,
 ) -> DeliveryResult {
-    let ReplyContext::Get { request, wanted } = reply_context else {
+    let ReplyContext::Get { request, conversion } = reply_context else {
         // Only a get can return a message.
         return DeliveryResult::plain(Reply::failed(Reason::UNEXPECTED_ERROR));
     };
-    let needed = bytes_needed(&got, wanted.is_some());
+    let needed = bytes_needed(&got, conversion.is_some());
     let bytes = records.bytes_up_to(needed, got.body_length as usize + got.skip as usize);
     // Conversion briefly holds two copies of the data.
-    let permit = bodies.acquire(if wanted.is_some() { 2 * bytes } else { bytes }).await;
+    let permit = bodies.acquire(if conversion.is_some() { 2 * bytes } else { bytes }).await;
     let record = match records.read_up_to(needed).await {
         Ok(record) => record,
         Err(error) => return damaged(&got, &error),
@@ -103,15 +103,15 @@ async fn deliver_message(
     let Some(md) = convert::descriptor(&got, &record) else {
         return damaged(&got, &"cannot read the message descriptor");
     };
-    if got.check.as_ref().is_some_and(|check| !check.fits(&md)) {
+    if got.check.as_ref().is_some_and(|check| !check.matches(&md)) {
         // The hash matched but the id does not, so the core continues the search after this message.
         let record = (record.envelope, record.body);
         let request = (**request).clone();
         return DeliveryResult::Mismatched(Box::new(qmgr::Mismatch { got: *got, record, request }));
     }
     // A message that was browsed or left on its queue saves no context (MQOO_SAVE_ALL_CONTEXT).
-    let context = got.taken.then(|| (got.handle, Box::new(Context::of(&md))));
-    let wanted = wanted.map(|(encoding, ccsid)| ConvertOptions {
+    let context = got.taken.then(|| (got.handle, Box::new(Context::from_descriptor(&md))));
+    let conversion = conversion.map(|(encoding, ccsid)| ConvertOptions {
         encoding,
         ccsid,
         q_mgr_ccsid,
@@ -120,16 +120,16 @@ async fn deliver_message(
         newline: EbcdicNewline::default(),
     });
     let (body, buffer_length) = (record.body, request.buffer_length);
-    if body.len() <= INLINE_CONVERT_BYTES_MAX || (wanted.is_none() && got.skip == 0) {
+    if body.len() <= INLINE_CONVERT_BYTES_MAX || (conversion.is_none() && got.skip == 0) {
         return DeliveryResult::Reply {
-            reply: reply(&got, md, body, wanted, buffer_length),
+            reply: reply(&got, md, body, conversion, buffer_length),
             context,
             permit,
         };
     }
     let read = got.clone();
-    let made = system::blocking(move || reply(&read, md, body, wanted, buffer_length)).await;
-    match made {
+    let result = system::blocking(move || reply(&read, md, body, conversion, buffer_length)).await;
+    match result {
         Ok(reply) => DeliveryResult::Reply { reply, context, permit },
         Err(panicked) => damaged(&got, &panicked),
     }
@@ -142,13 +142,17 @@ const INLINE_CONVERT_BYTES_MAX: usize = 1 << 20;
 /// Returns how much of the data must be read. Conversion and property removal need all of it. So does a
 /// removed message that may turn out to have another id, because the core must then store it again.
 fn bytes_needed(got: &GetResult, converts: bool) -> usize {
-    let may_be_other = got.taken && got.check.is_some();
-    if converts || got.skip > 0 || may_be_other { usize::MAX } else { got.deliver_length as usize }
+    let may_mismatch = got.taken && got.check.is_some();
+    if converts || got.skip > 0 || may_mismatch { usize::MAX } else { got.deliver_length as usize }
 }
 
-fn damaged(got: &GetResult, what: &dyn std::fmt::Display) -> DeliveryResult {
+fn damaged(got: &GetResult, description: &dyn std::fmt::Display) -> DeliveryResult {
     let ids = std::iter::once(got.id).chain(got.parts.iter().map(|part| part.id)).collect();
-    DeliveryResult::Damaged { ids, taken: got.taken, what: format!("message {}: {what}", got.id) }
+    DeliveryResult::Damaged {
+        ids,
+        removed: got.taken,
+        description: format!("message {}: {description}", got.id),
+    }
 }
 
 /// Builds the reply to a get, with the message in the requested form.
@@ -156,7 +160,7 @@ fn reply(
     got: &GetResult,
     mut md: Mqmd,
     body: Bytes,
-    wanted: Option<ConvertOptions>,
+    conversion: Option<ConvertOptions>,
     buffer_length: u32,
 ) -> Reply {
     let (mut described, mut data) = (DataDescription::from_md(&md), body);
@@ -164,8 +168,8 @@ fn reply(
         (described, data) = mq_wire::without_properties(described, &data);
     }
     let mut reason = got.reason;
-    if let Some(wanted) = &wanted {
-        let converted = mq_wire::convert_message(described, &data, wanted);
+    if let Some(conversion) = &conversion {
+        let converted = mq_wire::convert_message(described, &data, conversion);
         (described, data) = (converted.described, converted.data);
         // Truncation takes precedence over a conversion warning.
         if reason == Reason::NONE {
@@ -183,7 +187,7 @@ fn reply(
     described.apply_to(&mut md);
     let cc = if reason == Reason::NONE { got.cc } else { CompCode::WARNING };
     // A message with several records may have been read only in part.
-    let is_as_stored = wanted.is_none() && got.skip == 0;
+    let is_as_stored = conversion.is_none() && got.skip == 0;
     let data_length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let total_length = if is_as_stored { got.body_length } else { data_length };
     let data = data.slice(..data.len().min(buffer_length as usize));
@@ -230,14 +234,14 @@ mod tests {
     async fn deliver_segments(
         options: GetOptions,
         buffer_bytes: u32,
-        wanted: Option<(Encoding, Ccsid)>,
+        conversion: Option<(Encoding, Ccsid)>,
         bad_from: usize,
     ) -> DeliveryResult {
         let (core, request, got, mut records) = get_three_segments(options, buffer_bytes);
         for (record, _) in records.rest.iter_mut().skip(bad_from) {
             *record = BodyRef::new(record.id(), Location::default(), Arc::new(FailingReader));
         }
-        let reply_context = ReplyContext::Get { request: Box::new(request), wanted };
+        let reply_context = ReplyContext::Get { request: Box::new(request), conversion };
         let reply = MqReply::Got(got, records);
         deliver(Arc::new(core), Bodies::new(1 << 20), None, reply, Ccsid::UTF_8, &reply_context).await
     }
@@ -258,15 +262,15 @@ mod tests {
             }
         }
         // A message that needs conversion is read completely.
-        let wanted = Some((Encoding::NATIVE, Ccsid::UTF_8));
-        let damaged = deliver_segments(GetOptions::BROWSE_FIRST, 2, wanted, 1).await;
-        assert!(matches!(damaged, DeliveryResult::Damaged { taken: false, .. }), "{damaged:?}");
+        let conversion = Some((Encoding::NATIVE, Ccsid::UTF_8));
+        let damaged = deliver_segments(GetOptions::BROWSE_FIRST, 2, conversion, 1).await;
+        assert!(matches!(damaged, DeliveryResult::Damaged { removed: false, .. }), "{damaged:?}");
     }
 
     #[tokio::test]
     async fn damaged_message_lists_all_segments() {
         match deliver_segments(GetOptions::SYNCPOINT, 50, None, 1).await {
-            DeliveryResult::Damaged { ids, taken, .. } => assert_eq!((ids.len(), taken), (3, true)),
+            DeliveryResult::Damaged { ids, removed, .. } => assert_eq!((ids.len(), removed), (3, true)),
             other => panic!("{other:?}"),
         }
     }
@@ -277,8 +281,8 @@ mod tests {
             let text = "a".repeat(length);
             let (core, request, got, records) =
                 get_segmented(&[&text], GetOptions::BROWSE_FIRST, length as u32);
-            let wanted = Some((Encoding::NATIVE, Ccsid(500)));
-            let reply_context = ReplyContext::Get { request: Box::new(request), wanted };
+            let conversion = Some((Encoding::NATIVE, Ccsid(500)));
+            let reply_context = ReplyContext::Get { request: Box::new(request), conversion };
             let reply = MqReply::Got(got, records);
             match deliver(Arc::new(core), Bodies::new(1 << 23), None, reply, Ccsid::UTF_8, &reply_context)
                 .await

@@ -95,7 +95,7 @@ pub(super) enum CloseReason {
     #[error("an operator stopped the channel")]
     ByOperator,
     #[error("the caller is a queue manager, not a client")]
-    Partner(Bytes),
+    MessageChannel(Bytes),
 }
 
 /// Serves one client until it disconnects.
@@ -104,7 +104,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
     let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
     let span = telemetry::mq_connection(core.conn(), accepted.peer);
-    let counted = server.count.enter();
+    let count_guard = server.count.enter();
     async {
         tracing::debug!("connected");
         let Accepted { mut pipe, peer, over_limit, exposed, permit, admin } = accepted;
@@ -131,7 +131,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             out,
             channel: None,
             exits: None,
-            first: Some(BytesMut::new()),
+            first_bytes: Some(BytesMut::new()),
             over_limit,
             exposed,
             admin,
@@ -160,7 +160,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         drop((machine, pending_ops, upload, charges));
         // Notify the core first, so that units of work are backed out while the socket drains.
         for conversation in conversations.into_values() {
-            conversation.end().await;
+            conversation.close().await;
         }
         match outcome {
             _ if pipe.count_if_no_input() => tracing::debug!("closed without sending anything"),
@@ -168,22 +168,22 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
                 tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true");
             }
             Ok(()) => tracing::debug!("ended"),
-            Err(CloseReason::Partner(_)) if let Some(limit) = over_limit => log_refusal(limit),
-            Err(CloseReason::Partner(first)) => {
+            Err(CloseReason::MessageChannel(_)) if let Some(limit) = over_limit => log_refusal(limit),
+            Err(CloseReason::MessageChannel(first_bytes)) => {
                 // Box the future, or it would enlarge every client's task.
-                Box::pin(channels::serve(&server.channels, pipe, peer, exposed, first)).await;
-                return drop((permit, counted));
+                Box::pin(channels::serve(&server.channels, pipe, peer, exposed, first_bytes)).await;
+                return drop((permit, count_guard));
             }
-            Err(CloseReason::Exit(why)) => tracing::warn!("{why}"),
-            Err(why @ CloseReason::Stopped(_)) => tracing::debug!(%why, "connection closed"),
-            Err(why) => tracing::info!(%why, "connection closed"),
+            Err(CloseReason::Exit(cause)) => tracing::warn!("{cause}"),
+            Err(cause @ CloseReason::Stopped(_)) => tracing::debug!(why = %cause, "connection closed"),
+            Err(cause) => tracing::info!(why = %cause, "connection closed"),
         }
         drop(channel);
         pipe.close().await;
         if let Some(socket) = exits {
             socket.exits.term().await;
         }
-        drop((permit, counted));
+        drop((permit, count_guard));
     }
     .instrument(span)
     .await;
@@ -220,7 +220,7 @@ struct Socket<'a> {
     /// The channel's exits, boxed because few channels have any.
     exits: Option<Box<SocketExits>>,
     /// The initial bytes, buffered until they show whether the peer is a client or a queue manager.
-    first: Option<BytesMut>,
+    first_bytes: Option<BytesMut>,
     over_limit: Option<Limit>,
     /// Whether the socket belongs to the admin listener, which needs no channel and grants all permissions.
     admin: bool,
@@ -293,7 +293,7 @@ impl Socket<'_> {
             tokio::select! {
                 biased;
                 () = &mut stopped => return self.stop().await,
-                () = clock::until(close_at), if close_at.is_some() => return self.stop().await,
+                () = clock::sleep_until(close_at), if close_at.is_some() => return self.stop().await,
                 () = &mut quiesced, if !quiescing => {
                     quiescing = true;
                     self.idle_since = clock::now().instant;
@@ -330,13 +330,13 @@ impl Socket<'_> {
                 },
                 outcome = self.upload.watch() => match outcome {
                     Ok(()) => {}
-                    Err(why @ UploadError::NoMemory) => {
-                        tracing::warn!(%why, "a put was refused");
+                    Err(cause @ UploadError::NoMemory) => {
+                        tracing::warn!(why = %cause, "a put was refused");
                         self.machine.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
                     }
-                    Err(why) => return Err(why.into()),
+                    Err(cause) => return Err(cause.into()),
                 },
-                () = alarm.until(timeout) => {
+                () = alarm.sleep_until(timeout) => {
                     if self.upload.is_waiting() {
                         // The client's heartbeat response cannot be read while reads are paused.
                         self.machine.handle_bytes(clock::now().instant, &[])?;
@@ -360,15 +360,15 @@ impl Socket<'_> {
 
     /// Buffers the first segment until it shows whether the peer is a client or another queue manager.
     fn classify_peer(&mut self, bytes: Bytes) -> Result<Option<Bytes>, CloseReason> {
-        let Some(mut first) = self.first.take() else { return Ok(Some(bytes)) };
-        first.extend_from_slice(&bytes);
-        match FirstSegment::detect(&first) {
+        let Some(mut first_bytes) = self.first_bytes.take() else { return Ok(Some(bytes)) };
+        first_bytes.extend_from_slice(&bytes);
+        match FirstSegment::detect(&first_bytes) {
             FirstSegment::Unclear => {
-                self.first = Some(first);
+                self.first_bytes = Some(first_bytes);
                 Ok(None)
             }
-            FirstSegment::MessageChannel => Err(CloseReason::Partner(first.freeze())),
-            FirstSegment::Other => Ok(Some(first.freeze())),
+            FirstSegment::MessageChannel => Err(CloseReason::MessageChannel(first_bytes.freeze())),
+            FirstSegment::Other => Ok(Some(first_bytes.freeze())),
         }
     }
 
@@ -437,7 +437,7 @@ impl Socket<'_> {
     async fn end_conversation(&mut self, conversation: u32) {
         self.pending.retain(|_, pending| pending.conversation != conversation);
         if let Some(conversation) = self.conversations.remove(&conversation) {
-            conversation.end().await;
+            conversation.close().await;
         }
     }
 
@@ -457,7 +457,7 @@ impl Socket<'_> {
         if let Request::Connect(connect) = request {
             // Checking a password is slow, so it runs in the background.
             let pending =
-                PendingCall { call, conversation, reply_context: ReplyContext::Nothing, in_unit: false };
+                PendingCall { call, conversation, reply_context: ReplyContext::Empty, in_unit: false };
             self.pending.insert(id, pending);
             let users = Arc::clone(&self.server.users);
             // Ignore the password unless the channel requested it in a readable form.
@@ -487,10 +487,10 @@ impl Socket<'_> {
             let after_durable = state.required_position(None);
             let reply =
                 core::MqReply::Plain(qmgr::Reply::Plain { cc: mq_wire::CompCode::OK, reason: Reason::NONE });
-            let nothing =
-                || PendingCall { call, conversation, reply_context: ReplyContext::Nothing, in_unit: false };
-            let pending = nothing();
-            self.pending.insert(id, nothing());
+            let new_pending =
+                || PendingCall { call, conversation, reply_context: ReplyContext::Empty, in_unit: false };
+            let pending = new_pending();
+            self.pending.insert(id, new_pending());
             self.deliver(ToMq { call: id, after_durable, reply }, pending);
             return Ok(());
         }
@@ -560,7 +560,7 @@ impl Socket<'_> {
             state.record_put(pending.in_unit, reply);
         }
         // Keep the call outstanding, because the conversation may end before the reply is ready.
-        let open = PendingCall { reply_context: ReplyContext::Nothing, ..pending };
+        let open = PendingCall { reply_context: ReplyContext::Empty, ..pending };
         self.pending.insert(response.call, open);
         self.deliver(response, pending);
         Ok(())
@@ -627,19 +627,19 @@ impl Socket<'_> {
                 drop(permit);
                 Ok(())
             }
-            DeliveryResult::Mismatched(found) => {
-                let command = Command::Mq(MqCommand::Mismatched { conn: state.conn(), call: id, found });
+            DeliveryResult::Mismatched(mismatch) => {
+                let command = Command::Mq(MqCommand::Mismatched { conn: state.conn(), call: id, mismatch });
                 let core = Arc::clone(&state.core);
                 self.pending.insert(id, pending);
                 Ok(core.send(Lane::Complete, command).await?)
             }
-            DeliveryResult::Damaged { ids, taken, what } => {
-                tracing::error!(what, "cannot deliver a stored message");
+            DeliveryResult::Damaged { ids, removed, description } => {
+                tracing::error!(what = description, "cannot deliver a stored message");
                 let (core, conn) = (Arc::clone(&state.core), state.conn());
                 if let Some(id) = ids.first().copied() {
-                    core.send(Lane::Control, Command::Damaged { id, what }).await?;
+                    core.send(Lane::Control, Command::Damaged { id, description }).await?;
                 }
-                if taken {
+                if removed {
                     // Notify the core before the client's next call, because an MQCMIT must not delete a
                     // message that was never delivered. A message retrieved outside syncpoint was already
                     // deleted by the get, on disk too if it was persistent, so the log line above is its only

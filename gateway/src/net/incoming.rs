@@ -24,7 +24,7 @@ const PROGRESS_BYTES: usize = 1024;
 const EVICTED_BYTES_MIN: usize = 16 * 1024;
 /// The minimum size of a release that wakes waiting uploads. They notice smaller ones within [`RECHECK`].
 const WAKING_BYTES_MIN: usize = 64 * 1024;
-const RECHECK: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A handle to the memory budget. Clones share the same budget.
 #[derive(Debug, Clone)]
@@ -270,21 +270,21 @@ impl Upload {
         }
     }
 
-    async fn wait_for_stall(&self, progressed: Instant) -> UploadError {
+    async fn wait_for_stall(&self, last_progress: Instant) -> UploadError {
         let budget = &self.charge.budget;
-        let deadline = progressed + budget.0.stall_max;
+        let deadline = last_progress + budget.0.stall_max;
         let mut check_at = match self.charge.bytes {
             ..EVICTED_BYTES_MIN => deadline,
-            _ => progressed + self.sender.contended_stall_max(),
+            _ => last_progress + self.sender.contended_stall_max(),
         };
         loop {
-            clock::until(Some(check_at.min(deadline))).await;
+            clock::sleep_until(Some(check_at.min(deadline))).await;
             let now = clock::now().instant;
             if now >= deadline || budget.is_contended() {
                 budget.usage().stalled += 1;
-                return UploadError::Stalled((now - progressed).as_secs());
+                return UploadError::Stalled((now - last_progress).as_secs());
             }
-            check_at = now + RECHECK;
+            check_at = now + RECHECK_INTERVAL;
         }
     }
 
@@ -303,7 +303,7 @@ impl Upload {
             tokio::select! {
                 biased;
                 () = released => {}
-                () = clock::until(Some(deadline.min(now + RECHECK))) => {}
+                () = clock::sleep_until(Some(deadline.min(now + RECHECK_INTERVAL))) => {}
             }
         }
     }

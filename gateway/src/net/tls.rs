@@ -81,7 +81,7 @@ pub(crate) struct Certificates {
 #[derive(Debug, Clone)]
 struct WatchedFiles {
     /// The configuration section that uses the files.
-    user: String,
+    section: String,
     files: Arc<dyn Reload>,
     /// The error of the last reload, if it failed.
     error: Option<FileError>,
@@ -131,8 +131,8 @@ impl Certificates {
     }
 
     /// Registers more certificate files for reloading and for `status`.
-    pub(crate) fn watch(&self, user: impl Into<String>, files: impl Reload + 'static) {
-        self.watched().push(WatchedFiles { user: user.into(), files: Arc::new(files), error: None });
+    pub(crate) fn watch(&self, section: impl Into<String>, files: impl Reload + 'static) {
+        self.watched().push(WatchedFiles { section: section.into(), files: Arc::new(files), error: None });
     }
 
     /// Rereads all files. Returns a line for each set that changed, or an error for the sets that could not
@@ -143,7 +143,7 @@ impl Certificates {
             return Ok(Vec::new());
         }
         let reload =
-            move || watched.iter().enumerate().filter_map(|(at, one)| this.reload_one(at, one)).collect();
+            move || watched.iter().enumerate().filter_map(|(at, entry)| this.reload_one(at, entry)).collect();
         let before = self.findings();
         let mut changed: Vec<String> = crate::system::blocking(reload).await?;
         for finding in self.findings().iter().filter(|finding| !before.contains(finding)) {
@@ -158,8 +158,8 @@ impl Certificates {
     /// Fails if [`Certificates::reload`] would, and changes nothing.
     pub(crate) async fn check_reload(&self) -> anyhow::Result<()> {
         let watched = self.watched().clone();
-        let check = |WatchedFiles { user, files, .. }: &WatchedFiles| {
-            files.check_reload().with_context(|| format!("{user} would keep its previous certificates"))
+        let check = |WatchedFiles { section, files, .. }: &WatchedFiles| {
+            files.check_reload().with_context(|| format!("{section} would keep its previous certificates"))
         };
         crate::system::blocking(move || watched.iter().try_for_each(check)).await?
     }
@@ -167,17 +167,17 @@ impl Certificates {
     fn reload_one(
         &self,
         index: usize,
-        WatchedFiles { user, files, error: before }: &WatchedFiles,
+        WatchedFiles { section, files, error: before }: &WatchedFiles,
     ) -> Option<String> {
         let outcome = files.reload();
         self.watched()[index].error = outcome.clone().err();
         match outcome {
             Ok(true) => {
-                tracing::info!(user, "certificates reloaded");
-                return Some(format!("{user}: certificates reloaded"));
+                tracing::info!(user = section, "certificates reloaded");
+                return Some(format!("{section}: certificates reloaded"));
             }
             Err(error) if before.as_ref() != Some(&error) => {
-                tracing::warn!(user, %error, "cannot reload certificates; the previous ones stay in use");
+                tracing::warn!(user = section, %error, "cannot reload certificates; the previous ones stay in use");
             }
             _ => {}
         }
@@ -196,17 +196,17 @@ impl Certificates {
     /// Describes the files that could not be reloaded.
     pub(crate) fn errors(&self) -> Vec<String> {
         // Group by error, because listeners often share their files.
-        let mut users_by_error: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for WatchedFiles { user, error, .. } in self.watched().iter() {
+        let mut sections_by_error: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for WatchedFiles { section, error, .. } in self.watched().iter() {
             if let Some(error) = error {
-                users_by_error.entry(error.to_string()).or_default().push(user.clone());
+                sections_by_error.entry(error.to_string()).or_default().push(section.clone());
             }
         }
-        let describe = |(error, users): (String, Vec<String>)| {
-            let verb = if users.len() == 1 { "keeps its" } else { "keep their" };
-            format!("{} {verb} previous certificates: {error}", users.join(", "))
+        let describe = |(error, sections): (String, Vec<String>)| {
+            let verb = if sections.len() == 1 { "keeps its" } else { "keep their" };
+            format!("{} {verb} previous certificates: {error}", sections.join(", "))
         };
-        users_by_error.into_iter().map(describe).collect()
+        sections_by_error.into_iter().map(describe).collect()
     }
 
     /// Returns the problems found in the files in use, most serious first. Duplicates are removed, because

@@ -15,7 +15,7 @@ use crate::remote::{LinkError, RemoteSettings};
 use crate::source::SourceControl;
 
 /// The maximum number of bytes of puts sent in one write.
-const GATHERED_BYTES_MAX: usize = 64 * 1024;
+const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 impl OpenConnection {
     /// Returns whether all entries are now in the unit of work. If not, the unit of work is empty.
@@ -38,17 +38,17 @@ impl OpenConnection {
                 _ => return Ok(false),
             }
         }
-        self.link.connection.gather_puts(GATHERED_BYTES_MAX);
-        let (mut unanswered, mut refused) = (0, false);
+        self.link.connection.gather_puts(WRITE_BYTES_MAX);
+        let (mut async_count, mut refused) = (0, false);
         for (entry, (md, body)) in messages {
             control.record_progress(Duration::ZERO);
             match self.put1(settings, &entry, md, body, PutOptions::ASYNC_RESPONSE).await {
-                Ok(put) => unanswered += i64::from(!put.answered),
+                Ok(put) => async_count += i64::from(!put.answered),
                 Err(LinkError::Refused(..) | LinkError::Unit(..)) => {
                     refused = true;
                     break;
                 }
-                Err(failed) => return Err(failed),
+                Err(failure) => return Err(failure),
             }
         }
         // Call MQSTAT even after a refusal, because it resets the counts for the next batch.
@@ -56,10 +56,10 @@ impl OpenConnection {
             Ok(puts) => {
                 !refused
                     && puts.failures == 0
-                    && i64::from(puts.successes) + i64::from(puts.warnings) == unanswered
+                    && i64::from(puts.successes) + i64::from(puts.warnings) == async_count
             }
             Err(LinkError::Refused(..)) => false,
-            Err(failed) => return Err(failed),
+            Err(failure) => return Err(failure),
         };
         if !is_complete {
             tracing::debug!(source = settings.name, "repeating a batch with synchronous puts");

@@ -69,7 +69,7 @@ pub(super) fn count_local_outcome(outcome: LocalOutcome, report: &mut SourceRepo
         LocalOutcome::Parked => report.parked += 1,
         LocalOutcome::Discarded => report.discarded += 1,
         // A refusal is counted for its device instead.
-        LocalOutcome::Refused | LocalOutcome::Gone => {}
+        LocalOutcome::Refused | LocalOutcome::AlreadyDropped => {}
     }
 }
 
@@ -90,8 +90,8 @@ impl OpenConnection {
             EntryKind::Put => {
                 match self.put1(settings, entry, md.clone(), body.clone(), PutOptions::empty()).await {
                     Ok(_) => None,
-                    Err(LinkError::Refused(reason, why)) => Some((reason, why)),
-                    Err(failed) => return Err(failed),
+                    Err(LinkError::Refused(reason, detail)) => Some((reason, detail)),
+                    Err(failure) => return Err(failure),
                 }
             }
             EntryKind::Report => {
@@ -101,43 +101,43 @@ impl OpenConnection {
                     return self.put_report(report, EntryOutcome::Forwarded).await;
                 }
                 // An exception report may be the only trace of its message, so it is never dropped.
-                return Ok(match self.letters.try_put_report(&mut self.link, &report).await? {
+                return Ok(match self.dead_letters.try_put_report(&mut self.link, &report).await? {
                     None => PutResult::Done(EntryOutcome::Forwarded),
                     Some(Refusal { reason, .. }) if is_temporary(reason) => PutResult::Deferred(reason),
-                    Some(Refusal { reason, why, .. }) => PutResult::Refused(reason, why),
+                    Some(Refusal { reason, detail, .. }) => PutResult::Refused(reason, detail),
                 });
             }
             EntryKind::DeadLetter(reason) => Some((reason, String::new())),
         };
-        let Some((reason, why)) = refused else { return Ok(PutResult::Done(EntryOutcome::Forwarded)) };
+        let Some((reason, detail)) = refused else { return Ok(PutResult::Done(EntryOutcome::Forwarded)) };
         if is_temporary(reason) && entry.kind == EntryKind::Put {
             return Ok(PutResult::Deferred(reason));
         }
         if awaited {
-            return Ok(PutResult::Refused(reason, why));
+            return Ok(PutResult::Refused(reason, detail));
         }
         if entry.kind == EntryKind::Put {
             let source = &settings.name;
-            tracing::warn!(source, queue = %message.queue, %reason, why, "put redirected to the remote dead-letter queue");
+            tracing::warn!(source, queue = %message.queue, %reason, why = detail, "put redirected to the remote dead-letter queue");
         }
         let (queue, q_mgr) = match entry.kind {
             EntryKind::DeadLetter(_) => (message.via_queue, message.via_qmgr),
             _ => (message.queue, if entry.q_mgr.is_blank() { self.link.q_mgr } else { entry.q_mgr }),
         };
         let discarded = md.report.contains(ReportOptions::DISCARD_MSG);
-        let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
-        Ok(match self.letters.put(&mut self.link, &dead, false).await? {
+        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
+        Ok(match self.dead_letters.put(&mut self.link, &letter, false).await? {
             None => {
                 PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })
             }
-            Some(Refusal { reason: refused, why: letter_why, .. }) if is_permanent(refused) => {
+            Some(Refusal { reason: refused, detail: letter_detail, .. }) if is_permanent(refused) => {
                 match entry.kind {
-                    EntryKind::Put => PutResult::Refused(reason, format!("{why}; {letter_why}")),
-                    _ => PutResult::Refused(refused, letter_why),
+                    EntryKind::Put => PutResult::Refused(reason, format!("{detail}; {letter_detail}")),
+                    _ => PutResult::Refused(refused, letter_detail),
                 }
             }
-            Some(Refusal { reason, why, .. }) => {
-                tracing::warn!(source = settings.name, %reason, why, "the remote dead-letter queue refused the message");
+            Some(Refusal { reason, detail, .. }) => {
+                tracing::warn!(source = settings.name, %reason, why = detail, "the remote dead-letter queue refused the message");
                 PutResult::Deferred(reason)
             }
         })
@@ -147,8 +147,8 @@ impl OpenConnection {
     async fn put_expiry_report(&mut self, entry: &OutboxEntry) -> Result<PutResult, LinkError> {
         let md = Mqmd { expiry: FALLBACK_EXPIRY, ..entry.message.descriptor.clone() };
         let (md, data) = entry.message.to_mq_with_descriptor(md);
-        let (this, kind) = (self.link.q_mgr, ReportKind::Expiration);
-        match report_message(qmgr_now(), this, kind, &md, &data, md.expiry) {
+        let (reporting_q_mgr, kind) = (self.link.q_mgr, ReportKind::Expiration);
+        match report_message(qmgr_now(), reporting_q_mgr, kind, &md, &data, md.expiry) {
             Some(report) => self.put_report(report, EntryOutcome::Expired).await,
             None => Ok(PutResult::Done(EntryOutcome::Expired)),
         }
@@ -160,7 +160,7 @@ impl OpenConnection {
         report: ReportMessage,
         entry_outcome: EntryOutcome,
     ) -> Result<PutResult, LinkError> {
-        match self.letters.put_report(&mut self.link, report).await {
+        match self.dead_letters.put_report(&mut self.link, report).await {
             Err(LinkError::Refused(reason, _)) => Ok(PutResult::Deferred(reason)),
             outcome => outcome.map(|()| PutResult::Done(entry_outcome)),
         }

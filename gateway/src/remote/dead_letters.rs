@@ -28,8 +28,8 @@ pub(crate) struct DeadLetterWriter {
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) reason: Reason,
-    pub(crate) why: String,
-    pub(crate) by: RefusedBy,
+    pub(crate) detail: String,
+    pub(crate) refused_by: RefusedBy,
 }
 
 pub(crate) fn qmgr_now() -> qmgr::Now {
@@ -49,9 +49,10 @@ impl DeadLetterWriter {
             return Ok(());
         }
         let reports = std::mem::take(&mut self.dropped);
-        let count = |answer| Command::Outbox { command: OutboxCommand::ReportsDropped { reports, answer } };
-        let needs = core.ask(Lane::Complete, count).await?;
-        core.durable(Some(needs)).await.map_err(|_| Stopped)
+        let count =
+            |responder| Command::Outbox { command: OutboxCommand::ReportsDropped { reports, responder } };
+        let after_durable = core.ask(Lane::Complete, count).await?;
+        core.durable(Some(after_durable)).await.map_err(|_| Stopped)
     }
 
     /// Forgets the dropped reports of a unit of work that was backed out.
@@ -64,19 +65,20 @@ impl DeadLetterWriter {
     pub(crate) async fn put(
         &mut self,
         link: &mut Link,
-        dead: &DeadLetter,
+        dead_letter: &DeadLetter,
         discard: bool,
     ) -> Result<Option<Refusal>, LinkError> {
         let now = qmgr_now();
-        let kind = ReportKind::Exception(Feedback(dead.reason.0));
-        let report = report_message(now, link.q_mgr, kind, &dead.md, &dead.body, dead.md.expiry);
-        if discard || dead.md.report.contains(ReportOptions::DISCARD_MSG) {
+        let kind = ReportKind::Exception(Feedback(dead_letter.reason.0));
+        let report =
+            report_message(now, link.q_mgr, kind, &dead_letter.md, &dead_letter.body, dead_letter.md.expiry);
+        if discard || dead_letter.md.report.contains(ReportOptions::DISCARD_MSG) {
             let Some(report) = report else { return Ok(None) };
             return self.try_put_report(link, &report).await;
         }
-        let (md, body) = dead_letter_message(dead, now.wall_ms);
-        if let Some((reason, why)) = self.put_dead_letter(link, md, body).await? {
-            return Ok(Some(Refusal { reason, why, by: RefusedBy::DeadLetterQueue }));
+        let (md, body) = dead_letter_message(dead_letter, now.wall_ms);
+        if let Some((reason, detail)) = self.put_dead_letter(link, md, body).await? {
+            return Ok(Some(Refusal { reason, detail, refused_by: RefusedBy::DeadLetterQueue }));
         }
         if let Some(report) = report {
             self.put_report(link, report).await?;
@@ -91,11 +93,11 @@ impl DeadLetterWriter {
         link: &mut Link,
         report: ReportMessage,
     ) -> Result<(), LinkError> {
-        let Some(Refusal { reason, why, .. }) = self.try_put_report(link, &report).await? else {
+        let Some(Refusal { reason, detail, .. }) = self.try_put_report(link, &report).await? else {
             return Ok(());
         };
         if is_temporary(reason) && report.md.persistence == Persistence::PERSISTENT {
-            return Err(LinkError::Refused(reason, why));
+            return Err(LinkError::Refused(reason, detail));
         }
         self.dropped.push(DroppedReport::new(&report.md, report.queue, report.q_mgr, reason));
         Ok(())
@@ -113,24 +115,29 @@ impl DeadLetterWriter {
         let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
         let pmo =
             Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
-        let (reason, why) =
+        let (reason, detail) =
             match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(LinkError::from) {
                 Ok(_) => return Ok(None),
-                Err(LinkError::Refused(reason, why)) => (reason, why),
-                Err(failed) => return Err(failed),
+                Err(LinkError::Refused(reason, detail)) => (reason, detail),
+                Err(link_error) => return Err(link_error),
             };
-        let dead = DeadLetter { reason, queue, q_mgr, md, body, file: None };
-        let (md, body) = dead_letter_message(&dead, clock::now().wall_ms);
-        let Some((of_letter, letter_why)) = self.put_dead_letter(link, md, body).await? else {
+        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
+        let (md, body) = dead_letter_message(&dead_letter, clock::now().wall_ms);
+        let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, md, body).await?
+        else {
             return Ok(None);
         };
         if report.md.report.contains(ReportOptions::DISCARD_MSG) {
             self.dropped.push(DroppedReport::new(&report.md, queue, q_mgr, reason));
             return Ok(None);
         }
-        let reason = if is_temporary(of_letter) && !is_temporary(reason) { of_letter } else { reason };
-        let why = format!("cannot put a report to {queue}: {why}; {letter_why}");
-        Ok(Some(Refusal { reason, why, by: RefusedBy::ReportQueues }))
+        let reason = if is_temporary(dead_letter_reason) && !is_temporary(reason) {
+            dead_letter_reason
+        } else {
+            reason
+        };
+        let detail = format!("cannot put a report to {queue}: {detail}; {dead_letter_detail}");
+        Ok(Some(Refusal { reason, detail, refused_by: RefusedBy::ReportQueues }))
     }
 
     /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.
@@ -141,18 +148,18 @@ impl DeadLetterWriter {
         body: bytes::Bytes,
     ) -> Result<Option<(Reason, String)>, LinkError> {
         let Some(queue) = self.queue else {
-            let why = "the queue manager has no dead-letter queue".to_owned();
-            return Ok(Some((Reason::UNKNOWN_OBJECT_NAME, why)));
+            let detail = "the queue manager has no dead-letter queue".to_owned();
+            return Ok(Some((Reason::UNKNOWN_OBJECT_NAME, detail)));
         };
-        let (handle, sets) = match self.handle {
+        let (handle, sets_context) = match self.handle {
             Some(handle) => handle,
             None => match open(link, queue).await {
                 Ok(handle) => *self.handle.insert(handle),
-                Err(LinkError::Refused(reason, why)) => return Ok(Some((reason, why))),
-                Err(failed) => return Err(failed),
+                Err(LinkError::Refused(reason, detail)) => return Ok(Some((reason, detail))),
+                Err(link_error) => return Err(link_error),
             },
         };
-        let context = if sets { PutOptions::SET_ALL_CONTEXT } else { PutOptions::empty() };
+        let context = if sets_context { PutOptions::SET_ALL_CONTEXT } else { PutOptions::empty() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | context;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         match link.connection.put(handle, md, pmo, body).await {
@@ -164,8 +171,8 @@ impl DeadLetterWriter {
 
 fn refusal(error: ClientError, queue: QName) -> Result<Option<(Reason, String)>, LinkError> {
     match LinkError::from(error) {
-        LinkError::Refused(reason, why) => Ok(Some((reason, format!("{queue}: {why}")))),
-        failed => Err(failed),
+        LinkError::Refused(reason, detail) => Ok(Some((reason, format!("{queue}: {detail}")))),
+        link_error => Err(link_error),
     }
 }
 

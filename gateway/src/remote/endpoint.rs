@@ -50,8 +50,9 @@ impl Endpoint {
         }
         let files = [&source.ca_file, &source.cert_file, &source.key_file, &source.key_password_file];
         let has_tls_keys = files.into_iter().any(Option::is_some) || source.sni != Sni::default();
-        if let Some(plain) =
-            all.iter().find(|one| one.cipher.is_none() && (has_tls_keys || one.peer_name.is_some()))
+        if let Some(plain) = all
+            .iter()
+            .find(|candidate| candidate.cipher.is_none() && (has_tls_keys || candidate.peer_name.is_some()))
         {
             anyhow::bail!("{plain} has TLS options but would not use TLS; set tls = true");
         }

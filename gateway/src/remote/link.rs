@@ -50,29 +50,29 @@ pub(crate) enum LinkError {
 }
 
 impl LinkError {
-    pub(crate) fn why(&self) -> &str {
+    pub(crate) fn description(&self) -> &str {
         match self {
-            Self::Disconnected(why)
-            | Self::Refused(_, why)
-            | Self::Unit(_, why)
-            | Self::OutcomeUnknown(why) => why,
+            Self::Disconnected(detail)
+            | Self::Refused(_, detail)
+            | Self::Unit(_, detail)
+            | Self::OutcomeUnknown(detail) => detail,
         }
     }
 }
 
 impl From<ClientError> for LinkError {
     fn from(error: ClientError) -> Self {
-        let (reason, why) = (error.reason(), error.to_string());
+        let (reason, detail) = (error.reason(), error.to_string());
         match error {
-            ClientError::OutcomeUnknown { .. } => Self::OutcomeUnknown(why),
+            ClientError::OutcomeUnknown { .. } => Self::OutcomeUnknown(detail),
             // In both a controlled and an immediate shutdown, this and all later calls fail in this way.
-            _ if is_disconnect(reason) => Self::Disconnected(why),
+            _ if is_disconnect(reason) => Self::Disconnected(detail),
             ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
-                Self::Unit(reason, why)
+                Self::Unit(reason, detail)
             }
-            ClientError::Call { reason, .. } => Self::Refused(reason, why),
-            ClientError::TooLongForChannel { .. } => Self::Refused(reason, why),
-            _ => Self::Disconnected(why),
+            ClientError::Call { reason, .. } => Self::Refused(reason, detail),
+            ClientError::TooLongForChannel { .. } => Self::Refused(reason, detail),
+            _ => Self::Disconnected(detail),
         }
     }
 }
@@ -109,14 +109,14 @@ impl Link {
                 Ok(connection) => Self::from_connection(connection, address.to_string()).await,
                 Err(error) => Err(ConnectError::Client(error)),
             };
-            let why = match connected {
-                Ok(link) => match settings.q_mgr.filter(|wanted| *wanted != link.q_mgr) {
+            let detail = match connected {
+                Ok(link) => match settings.q_mgr.filter(|expected| *expected != link.q_mgr) {
                     None => return Ok(link),
-                    Some(wanted) => ConnectError::WrongQueueManager { found: link.q_mgr, wanted },
+                    Some(expected) => ConnectError::WrongQueueManager { found: link.q_mgr, wanted: expected },
                 },
-                Err(why) => why,
+                Err(detail) => detail,
             };
-            errors.push((address.to_string(), why));
+            errors.push((address.to_string(), detail));
         }
         Err(ConnectError::AllFailed(errors))
     }
@@ -153,7 +153,7 @@ impl Link {
         let od = Mqod { object_name: ObjectName::from(queue), ..Mqod::default() };
         let opened = self.connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await;
         opened.map(|opened| opened.handle).map_err(|error| match LinkError::from(error) {
-            LinkError::Refused(reason, why) => LinkError::Refused(reason, format!("{queue}: {why}")),
+            LinkError::Refused(reason, detail) => LinkError::Refused(reason, format!("{queue}: {detail}")),
             other => other,
         })
     }

@@ -11,8 +11,8 @@ use super::endpoint::{Endpoint, certificate_files};
 use crate::settings::{Config, MessageContext, PutsWhenStopped, SecretFile, SourceSection};
 
 /// The timeouts for connecting to one address, and for any reply.
-const CONNECT_MAX: Duration = Duration::from_secs(15);
-const REPLY_MAX: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a remote source and its outbox.
 #[derive(Debug, Clone)]
@@ -76,14 +76,14 @@ impl RemoteSettings {
 
     /// Returns the options for connecting to `endpoint`. Rereads the password file.
     pub(crate) fn connect_options(&self, endpoint: &Endpoint) -> (ConnectOptions, Option<TlsOptions>) {
-        let of_file = self.password_file.as_ref().map(|file| Password::new(file.current()));
+        let file_password = self.password_file.as_ref().map(|file| Password::new(file.current()));
         let options = ConnectOptions {
             qmgr_name: self.q_mgr.unwrap_or(QMgrName::BLANK),
             user: self.user.clone(),
-            password: of_file.or_else(|| self.password.clone()),
+            password: file_password.or_else(|| self.password.clone()),
             appl_name: ApplName::truncated(crate::core::APPL_NAME),
-            connect_timeout: CONNECT_MAX,
-            reply_timeout: REPLY_MAX,
+            connect_timeout: CONNECT_TIMEOUT,
+            reply_timeout: REPLY_TIMEOUT,
             ..endpoint.options.clone()
         };
         (options, self.connector.as_ref().and_then(|connector| endpoint.tls(connector)))

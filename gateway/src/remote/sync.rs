@@ -148,11 +148,11 @@ impl SyncQueue {
     async fn browse(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
         let md = Mqmd { correl_id: self.key.correl_id(), ..Mqmd::default() };
         let gmo = Self::correl_id_gmo(GetOptions::BROWSE_FIRST);
-        let got = link.connection.get_whole(self.handle, md, gmo).await?;
-        let Some(got) = got else { return Ok(SyncLookup::None) };
-        Ok(match self.key.decode_body(&got.data) {
+        let message = link.connection.get_whole(self.handle, md, gmo).await?;
+        let Some(message) = message else { return Ok(SyncLookup::None) };
+        Ok(match self.key.decode_body(&message.data) {
             Some((number, entries)) => {
-                self.current = Some(got.md.msg_id);
+                self.current = Some(message.md.msg_id);
                 SyncLookup::Message { number, entries }
             }
             None => SyncLookup::Foreign,

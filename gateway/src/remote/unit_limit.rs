@@ -24,7 +24,7 @@ impl UnitLimit {
     }
 
     /// Records a commit.
-    pub(crate) fn committed(&mut self) {
+    pub(crate) fn record_commit(&mut self) {
         self.backed_out = false;
         self.commits += 1;
         if self.commits == COMMITS_BEFORE_GROWING {
@@ -35,8 +35,8 @@ impl UnitLimit {
 
     /// Records why a unit of work with this many messages failed, and halves the limit if the unit was too
     /// large. One back-out can have any cause; a second one in a row suggests a full log.
-    pub(crate) fn failed(&mut self, source: &str, failed: &LinkError, messages: usize) {
-        let LinkError::Unit(reason, _) = failed else { return };
+    pub(crate) fn record_failure(&mut self, source: &str, error: &LinkError, messages: usize) {
+        let LinkError::Unit(reason, _) = error else { return };
         if *reason == Reason::BACKED_OUT && !std::mem::replace(&mut self.backed_out, true) {
             return;
         }
@@ -54,14 +54,14 @@ mod tests {
     fn limit_halves_on_overflow_and_grows_back() {
         let mut limit = UnitLimit::default();
         let mut fail = |reason, messages| {
-            limit.failed("hq", &LinkError::Unit(reason, String::new()), messages);
+            limit.record_failure("hq", &LinkError::Unit(reason, String::new()), messages);
             limit.apply(50)
         };
         assert_eq!(fail(Reason::BACKED_OUT, 50), 50);
         assert_eq!(fail(Reason::BACKED_OUT, 50), 25);
         assert_eq!(fail(Reason::SYNCPOINT_LIMIT_REACHED, 20), 10);
         assert_eq!(fail(Reason::SYNCPOINT_LIMIT_REACHED, 1), 1);
-        (0..COMMITS_BEFORE_GROWING).for_each(|_| limit.committed());
+        (0..COMMITS_BEFORE_GROWING).for_each(|_| limit.record_commit());
         assert_eq!(limit.apply(50), 2);
     }
 }

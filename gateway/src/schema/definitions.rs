@@ -30,7 +30,7 @@ pub(crate) fn full_type_name(name: &str) -> &str {
 
 /// Builds the object filter for `dmpmqcfg -t TYPE -n NAME`.
 pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Pattern), FilterError> {
-    let spaces: &[(&str, &[Namespace])] = &[
+    let namespaces: &[(&str, &[Namespace])] = &[
         ("all", &[]),
         ("qmgr", &[Namespace::QueueManager]),
         ("queue", &[Namespace::Queue]),
@@ -48,10 +48,10 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
         ("authrec", &[Namespace::Authority]),
     ];
     let kind = full_type_name(kind);
-    let found = spaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
+    let found = namespaces.iter().find(|(word, _)| word.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         FilterError::UnknownType {
             kind: kind.to_owned(),
-            known: spaces.iter().map(|(word, _)| *word).collect(),
+            known: namespaces.iter().map(|(word, _)| *word).collect(),
         }
     })?;
     let is_selected = |kind: &ObjectKind| {
@@ -62,8 +62,8 @@ pub(crate) fn definition_filter(kind: &str, name: &str) -> Result<(Kinds, Patter
         has_definition && (found.1.is_empty() || found.1.contains(&kind.namespace()))
     };
     let kinds: Vec<ObjectKind> = ObjectKind::ALL.iter().copied().filter(is_selected).collect();
-    let (beginning, generic) = name.strip_suffix('*').map_or((name, false), |beginning| (beginning, true));
-    let object = match beginning {
+    let (prefix, generic) = name.strip_suffix('*').map_or((name, false), |prefix| (prefix, true));
+    let object = match prefix {
         "" => QName(Chars::truncated("")),
         text => QName::new(text).map_err(|error| FilterError::Name { name: name.to_owned(), error })?,
     };

@@ -77,8 +77,8 @@ pub(crate) fn node_problems(nodes: &[&NodeReport]) -> Vec<String> {
     if !nodes.iter().any(|node| node.role == NodeRole::Standby) {
         problems.push("no standby is running, so nothing would take over".to_owned());
     }
-    for (at, NodeReport { node: name, problem, .. }) in nodes.iter().enumerate() {
-        if nodes[..at].iter().any(|earlier| earlier.node == *name) {
+    for (index, NodeReport { node: name, problem, .. }) in nodes.iter().enumerate() {
+        if nodes[..index].iter().any(|earlier| earlier.node == *name) {
             problems.push(format!("two nodes are named {name}: give each its own [ha] node"));
         }
         problems.extend(problem.iter().map(|problem| format!("node {name}: {problem}")));

@@ -162,7 +162,7 @@ impl From<Stat> for StoreReport {
     fn from(stat: Stat) -> Self {
         let records: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.records)).sum();
         let live: u64 = stat.by_segment.iter().map(|segment| u64::from(segment.live)).sum();
-        let share = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 / whole as f64 };
+        let share = |part: u64, total: u64| if total == 0 { 0.0 } else { part as f64 / total as f64 };
         // Skip empty segments, whose live fraction is undefined.
         let with_records = stat.by_segment.iter().filter(|segment| segment.records > 0);
         let lowest =

@@ -58,7 +58,7 @@ impl Service {
             listening.add(
                 name,
                 socket.local_addr()?,
-                tls(acceptor.is_some(), config.devices.require_certificate),
+                listener_tls(acceptor.is_some(), config.devices.require_certificate),
             );
         }
         Ok(())
@@ -74,7 +74,7 @@ impl Service {
         listening.add(
             "admin",
             listener.local_addr()?,
-            tls(config.admin.tls, config.admin.client_ca_file.is_some()),
+            listener_tls(config.admin.tls, config.admin.client_ca_file.is_some()),
         );
         let socket = open_admin_socket(directory);
         match &socket {
@@ -125,7 +125,7 @@ pub(super) fn mq_tls(server: &MqServer) -> ListenerTls {
     }
 }
 
-fn tls(is_on: bool, needs_client_certificate: bool) -> ListenerTls {
+fn listener_tls(is_on: bool, needs_client_certificate: bool) -> ListenerTls {
     match (is_on, needs_client_certificate) {
         (false, _) => ListenerTls::Off,
         (true, false) => ListenerTls::Required,

@@ -56,40 +56,40 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
     let mut watcher = Watcher::new(Arc::clone(&state))?;
     state.check(&state.config())?;
     let sockets = Arc::new(PersistentSockets::bind(&state.config())?);
-    let _chores = maintenance::start(Arc::clone(&state))?;
-    let watched = Arc::clone(&state);
-    runtime.spawn(systemd::feed_watchdog_unless(move || watched.is_serving()));
+    let _maintenance = maintenance::start(Arc::clone(&state))?;
+    let watchdog_state = Arc::clone(&state);
+    runtime.spawn(systemd::feed_watchdog_unless(move || watchdog_state.is_serving()));
     loop {
         let active;
-        (watcher, active) = runtime.block_on(stand_by(watcher, &state, &sockets, &mut signals))?;
+        (watcher, active) = runtime.block_on(run_standby(watcher, &state, &sockets, &mut signals))?;
         let Some(active) = active else { break };
         let lease = Arc::clone(active.lease());
         tracing::info!(epoch = lease.epoch(), "taking over");
         state.reload();
         state.set_lease(Some(Arc::clone(&lease)));
         let term = Term { active, state: Arc::clone(&state), sockets: Arc::clone(&sockets) };
-        let ended = serve(&term, &mut signals);
-        if let Some(failure) = ended.as_ref().err().and_then(|error| error.downcast_ref::<StoreError>()) {
+        let result = serve(&term, &mut signals);
+        if let Some(failure) = result.as_ref().err().and_then(|error| error.downcast_ref::<StoreError>()) {
             lease.abandon(failure);
         }
-        let end = lease.end();
+        let lease_end = lease.end();
         // Do not release a lease that was fenced or has expired. After an expiry, the database is unlikely to
         // respond.
-        if !matches!(end, Some(LeaseEnd::Fenced | LeaseEnd::Expired(_)))
+        if !matches!(lease_end, Some(LeaseEnd::Fenced | LeaseEnd::Expired(_)))
             && let Err(error) = lease.release()
         {
             tracing::warn!(%error, "cannot free the lease; a standby takes over when it expires");
         }
         state.set_lease(None);
-        match (ended, end) {
+        match (result, lease_end) {
             (Ok(ExitReason::Stopped), _) => break,
             (Err(error), None) => return Err(error),
             (Ok(ExitReason::SteppedDown), None) => {
                 tracing::info!("handing over, as an operator has requested")
             }
-            (_, Some(end)) => {
-                tracing::error!("stepping down: {end}");
-                watcher.on_step_down(&end);
+            (_, Some(lease_end)) => {
+                tracing::error!("stepping down: {lease_end}");
+                watcher.on_step_down(&lease_end);
             }
         }
     }
@@ -99,14 +99,14 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
 fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<ExitReason> {
     let (runtime, config) = (super::runtime()?, term.state.config());
     let invocation = term.state.invocation.clone();
-    let ended = runtime.block_on(super::serve(Arc::clone(&config), invocation, signals, Some(term)));
+    let result = runtime.block_on(super::serve(Arc::clone(&config), invocation, signals, Some(term)));
     runtime.shutdown_timeout(config.ha.lease());
-    ended
+    result
 }
 
 /// Follows the database and refuses clients. Returns the lease after a takeover, or `None` after a stop
 /// signal.
-async fn stand_by(
+async fn run_standby(
     mut watcher: Watcher,
     state: &Arc<NodeState>,
     sockets: &PersistentSockets,
@@ -118,8 +118,8 @@ async fn stand_by(
     let mut refusing = Box::pin(refuse_clients(state, sockets.duplicate()?, stop.clone()));
     let stopped = stop.clone();
     let mut following = std::pin::pin!(system::blocking(move || {
-        let taken = watcher.follow_until_takeover(&stopped);
-        (watcher, taken)
+        let takeover = watcher.follow_until_takeover(&stopped);
+        (watcher, takeover)
     }));
     loop {
         tokio::select! {
@@ -128,8 +128,8 @@ async fn stand_by(
             followed = &mut following => {
                 stop.cancel();
                 refusing.await?;
-                let (watcher, taken) = followed?;
-                return Ok((watcher, taken?));
+                let (watcher, takeover) = followed?;
+                return Ok((watcher, takeover?));
             }
             signal = signals.next() => match signal {
                 SignalRequest::Stop => break,
@@ -144,12 +144,12 @@ async fn stand_by(
     tracing::info!("stopping");
     systemd::stopping();
     stop.cancel();
-    let (watcher, taken) = following.await?;
+    let (watcher, takeover) = following.await?;
     let directory = &state.config().store.directory;
     if let Ok(endpoints) = admin::read_endpoints(directory) {
         super::record_stage(directory, Stage::Running, &Endpoints { stage: Stage::Ended, ..endpoints });
     }
-    if let Ok(Some(active)) = taken {
+    if let Ok(Some(active)) = takeover {
         // If the release fails, the lease expires anyway.
         let _ = system::blocking(move || active.lease().release()).await;
     }
@@ -194,7 +194,7 @@ async fn refuse_clients(
     tasks.spawn(Arc::clone(&certificates).poll(stop.clone()));
     systemd::ready();
     tracing::info!(node, "standby");
-    super::print_line(&format!("standby node={node}"), &endpoints.listeners, &optional, directory);
+    super::print_role_line(&format!("standby node={node}"), &endpoints.listeners, &optional, directory);
     standby::refuse(&config, standby::Listeners { mq, devices, mqtt, http }, certificates, stop).await?;
     tasks.join_all().await;
     Ok(())

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::api::dry_run::RouteContext;
 use super::objects::execute;
-use super::{CoreParts, close, start_chain, start_core};
+use super::{CoreParts, close_store, start_chain, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, Stopped};
 use crate::schema::{MqscAnswer, MqscRequest, Problem, RouteReport};
@@ -93,7 +93,7 @@ impl Offline {
             // Sending fails only if the core has already stopped.
             let _ = parts.core.send(Lane::Control, Command::Stop).await;
             drop(parts);
-            close(task).await
+            close_store(task).await
         });
         runtime.shutdown_timeout(Duration::from_secs(5));
         closed

@@ -1,5 +1,5 @@
 //! Reloads the configuration file while the service runs. Every step that can fail is tried before anything
-//! changes. `Config::reloaded` defines which keys take effect.
+//! changes. `Config::after_reload` defines which keys take effect.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,9 +84,9 @@ impl Reloader {
         let config = Config { exits: self.load_config()?.exits, ..Config::clone(&current.config) };
         let chain = start_chain(&config, &self.invocation.registry).await?;
         current.config = Arc::new(config);
-        let done = self.switch_chain(chain).await;
-        tracing::info!("{done}");
-        Ok(done)
+        let summary = self.switch_chain(chain).await;
+        tracing::info!("{summary}");
+        Ok(summary)
     }
 
     async fn apply(&self, remove: Option<RemoveMode>, scope: ReloadScope) -> anyhow::Result<Vec<String>> {
@@ -99,7 +99,7 @@ impl Reloader {
             false => self.certificates.reload().await?,
         };
         let from_file = self.load_config()?;
-        let config = Arc::new(current.config.reloaded(&from_file));
+        let config = Arc::new(current.config.after_reload(&from_file));
         let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_device_listener(section));
         if let Some((section, address)) = exposed.filter(|_| !config.insecure) {
             anyhow::bail!(
@@ -120,9 +120,9 @@ impl Reloader {
             config: Arc::clone(&config),
             ..current.clone()
         };
-        let mut done = current.config.changes(&config);
+        let mut summary = current.config.changes(&config);
         if enrolment_keys(&current.rules.classes) != enrolment_keys(&new.rules.classes) {
-            done.push("the enrolment keys have changed".to_owned());
+            summary.push("the enrolment keys have changed".to_owned());
         }
         let mut chain = None;
         // An exit's data may name a file, which is reread only when the exit restarts.
@@ -134,9 +134,9 @@ impl Reloader {
         if let Some(unused) = chain.take_if(|_| dry_run || devices.is_err()) {
             unused.term().await;
         }
-        done.extend(devices?);
+        summary.extend(devices?);
         if let Some(chain) = chain {
-            done.push(self.switch_chain(chain).await);
+            summary.push(self.switch_chain(chain).await);
         }
         let restart_notes: Vec<_> =
             config.changes(&from_file).iter().map(|line| format!("needs a restart: {line}")).collect();
@@ -144,16 +144,16 @@ impl Reloader {
             *current = new;
             self.changed.notify_one();
             self.needs_restart.send_replace(config.changes(&from_file));
-            done.iter().for_each(|line| tracing::info!(what = line, "reload"));
+            summary.iter().for_each(|line| tracing::info!(what = line, "reload"));
             restart_notes.iter().for_each(|line| tracing::warn!(what = line, "reload"));
         }
-        done.extend(certificates.into_iter().chain(restart_notes));
-        if done.is_empty() {
-            done.push("no change".to_owned());
+        summary.extend(certificates.into_iter().chain(restart_notes));
+        if summary.is_empty() {
+            summary.push("no change".to_owned());
         } else if dry_run {
-            done.push("dry run: nothing was applied".to_owned());
+            summary.push("dry run: nothing was applied".to_owned());
         }
-        Ok(done)
+        Ok(summary)
     }
 
     /// Records the differences between the file and the configuration that a takeover has just applied.
@@ -197,11 +197,11 @@ impl Reloader {
             dry_run,
         });
         let core = self.core.live_connection().await?;
-        let (done, after_durable) = core
-            .ask(Lane::Control, |answer| Command::Admin(AdminCommand::Reconfigure { new, answer }))
+        let (summary, after_durable) = core
+            .ask(Lane::Control, |responder| Command::Admin(AdminCommand::Reconfigure { new, responder }))
             .await?;
         core.durable(Some(after_durable)).await?;
-        Ok(done?)
+        Ok(summary?)
     }
 
     async fn switch_chain(&self, chain: Chain) -> String {

@@ -45,7 +45,7 @@ async fn retire_unseen(
 ) -> Result<(), Problem> {
     let core = backend.core.live_connection().await?;
     let uptime = core
-        .ask(Lane::Control, |answer| Command::Admin(AdminCommand::RecordUptime { started_ms, answer }))
+        .ask(Lane::Control, |responder| Command::Admin(AdminCommand::RecordUptime { started_ms, responder }))
         .await?;
     let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
@@ -89,8 +89,8 @@ fn is_due(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Up
 async fn retire(backend: &Backend, device: String) {
     let operation =
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
-    let (act, details) = action_and_details(&operation);
-    let entry = Entry::new(Actor::named("gateway", "retirement"), &act, details);
+    let (action, details) = action_and_details(&operation);
+    let entry = Entry::new(Actor::named("gateway", "retirement"), &action, details);
     match backend.audit().perform(entry, backend.operate(operation)).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
         Err(error) if error.is_unavailable() => {

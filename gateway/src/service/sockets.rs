@@ -32,7 +32,7 @@ pub(super) struct PersistentSockets {
 
 impl PersistentSockets {
     pub(super) fn bind(config: &Config) -> anyhow::Result<Self> {
-        let bind = |what, address| anyhow::Ok(net::listen(what, address)?.into_std()?);
+        let bind = |name, address| anyhow::Ok(net::listen(name, address)?.into_std()?);
         Ok(Self {
             mq: bind("mq", config.queue_manager.listen)?,
             devices: bind("devices", config.devices.listen)?,

@@ -53,7 +53,7 @@ impl SourceTasks {
             messages_max: messages_max as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
         };
-        let local = |name, queues: (_, _), holder, arrived: &Arc<_>| {
+        let local = |name, queues: (_, _), lock_owner, arrived: &Arc<_>| {
             let control = SourceControl::new(name, &queues.0, SourceKind::Local, DesiredState::Run);
             let (q_mgr, bodies) = (config.queue_manager.name, parts.bodies.clone());
             Listener {
@@ -62,7 +62,7 @@ impl SourceTasks {
                     q_mgr,
                     queues.0,
                     queues.1,
-                    holder,
+                    lock_owner,
                     bodies,
                     Arc::clone(arrived),
                     Arc::clone(&control),
@@ -79,7 +79,7 @@ impl SourceTasks {
                 LOCAL_SOURCE,
                 (config.transmission_queue(), config.further_queue_patterns()),
                 LOCAL_LOCK_OWNER,
-                &parts.arrived,
+                &parts.message_arrived,
             );
             sources.add(Arc::clone(&listener.control));
             tasks.locals.push(listener);

@@ -41,19 +41,24 @@ async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()>
     let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
     let (mut last, mut failed) = (None, BTreeSet::new());
     for operation in &operations {
-        let (act, details) = crate::audit::action_and_details(operation);
-        let entry = Entry::new(Actor::named("data-directory", REPLAY_FILE), &act, details);
+        let (action, details) = crate::audit::action_and_details(operation);
+        let entry = Entry::new(Actor::named("data-directory", REPLAY_FILE), &action, details);
         match operations::apply(backend, operation.clone()).await {
             Ok(applied) => {
                 backend.core.audit().record_unsynced(entry.with_result(json!(applied.report))).await;
                 last = Some(applied);
             }
             Err(problem) if problem.is_unavailable() => return Err(problem.into()),
-            Err(Problem { detail: why, .. }) => {
+            Err(Problem { detail, .. }) => {
                 let device = replay::target_device(operation);
                 let status = backend.device(device).await.map_or_else(|problem| problem.status, |_| 200);
                 if !replay::was_unnecessary(operation, status) {
-                    tracing::error!(act, device, why, "an operation of `store replay` was not applied");
+                    tracing::error!(
+                        act = action,
+                        device,
+                        why = detail,
+                        "an operation of `store replay` was not applied"
+                    );
                     failed.insert(device.to_owned());
                 }
             }

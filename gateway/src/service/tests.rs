@@ -122,7 +122,7 @@ impl TestService {
         self.service.shut_down(Duration::ZERO).await;
         // An injected failure that the test did not reach may hit a batch during shutdown, when there is no
         // recovery.
-        if let Err(error) = close(self.core_task).await {
+        if let Err(error) = close_store(self.core_task).await {
             // The final batch, which records when devices were last seen, fails during the close.
             let planned = ["cannot write the journal", "cannot sync journal"];
             assert!(planned.iter().any(|text| error.to_string().starts_with(text)), "{error}");
@@ -133,12 +133,12 @@ impl TestService {
 
 /// Puts a persistent message, retrying with a different text until a put is acknowledged. Returns the
 /// acknowledged text.
-async fn put(running: &TestService, queue: &str, q_mgr: &str, attempts: &mut u32) -> String {
+async fn put(fixture: &TestService, queue: &str, q_mgr: &str, attempts: &mut u32) -> String {
     loop {
         *attempts += 1;
         let text = format!("{queue} {attempts}");
         let (od, md, pmo) = put_args(queue, q_mgr, PutOptions::NO_SYNCPOINT);
-        let Ok(mut connection) = Connection::connect(&running.mq()).await else { continue };
+        let Ok(mut connection) = Connection::connect(&fixture.mq()).await else { continue };
         if connection.put1(od, md, pmo, Bytes::from(text.clone())).await.is_ok() {
             // The put is acknowledged, so a broken connection does not matter any more.
             let _ = connection.disconnect().await;
@@ -158,22 +158,22 @@ fn put_args(queue: &str, q_mgr: &str, options: PutOptions) -> (Mqod, Mqmd, Mqpmo
 }
 
 /// Browses all messages on a queue. Restarts from the beginning if the connection is dropped.
-async fn browse_all(running: &TestService, queue: &str) -> Vec<String> {
+async fn browse_all(fixture: &TestService, queue: &str) -> Vec<String> {
     loop {
-        if let Ok(found) = try_browse(running, queue).await {
+        if let Ok(found) = try_browse(fixture, queue).await {
             return found;
         }
     }
 }
 
-async fn try_browse(running: &TestService, queue: &str) -> Result<Vec<String>, ClientError> {
-    let mut connection = Connection::connect(&running.mq()).await?;
+async fn try_browse(fixture: &TestService, queue: &str) -> Result<Vec<String>, ClientError> {
+    let mut connection = Connection::connect(&fixture.mq()).await?;
     let od = Mqod { object_name: ObjectName(Chars::truncated(queue)), ..Mqod::default() };
     let opened = connection.open(od, Mqoo::BROWSE).await?;
     let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
     let mut found = Vec::new();
-    while let Some(got) = connection.get(opened.handle, Mqmd::default(), gmo.clone(), 10_000).await? {
-        found.push(String::from_utf8_lossy(&got.data).into_owned());
+    while let Some(message) = connection.get(opened.handle, Mqmd::default(), gmo.clone(), 10_000).await? {
+        found.push(String::from_utf8_lossy(&message.data).into_owned());
     }
     connection.disconnect().await?;
     Ok(found)
@@ -181,15 +181,15 @@ async fn try_browse(running: &TestService, queue: &str) -> Result<Vec<String>, C
 
 /// Sends two messages to a device that replies to each. This covers put, transfer, delivery, confirmation and
 /// device puts. Returns the acknowledged texts, the received texts and the replies.
-async fn round_trip(running: &TestService, name: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
+async fn round_trip(fixture: &TestService, name: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
     let mut attempts = 0;
     let mut acknowledged = Vec::new();
     for _ in 0..2 {
-        acknowledged.push(put(running, &format!("ORDERS%{name}"), "GATE1", &mut attempts).await);
+        acknowledged.push(put(fixture, &format!("ORDERS%{name}"), "GATE1", &mut attempts).await);
     }
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
-        ..DeviceOptions::new(running.service.backend.listeners.devices.clone(), name.parse().unwrap())
+        ..DeviceOptions::new(fixture.service.backend.listeners.devices.clone(), name.parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
     let mut delivered = Vec::new();
@@ -212,24 +212,24 @@ async fn round_trip(running: &TestService, name: &str) -> (Vec<String>, Vec<Stri
         delivered.push(String::from_utf8(received.message.payload.to_vec()).unwrap());
     }
     device.close(TIMEOUT).await.unwrap();
-    let replies = browse_all(running, "DEV.QUEUE.1").await;
+    let replies = browse_all(fixture, "DEV.QUEUE.1").await;
     (acknowledged, delivered, replies)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn round_trip_is_exactly_once_despite_failures() {
-    let running = TestService::start().await;
-    let begun = running.disk.batches();
-    round_trip(&running, "DEV1").await;
-    let total = running.disk.batches();
-    running.shut_down().await;
+    let fixture = TestService::start().await;
+    let batches_before = fixture.disk.batches();
+    round_trip(&fixture, "DEV1").await;
+    let total = fixture.disk.batches();
+    fixture.shut_down().await;
     // Under load, more steps share a batch, so this is only a lower bound.
-    assert!(total >= begun + 5, "{begun} {total}");
+    assert!(total >= batches_before + 5, "{batches_before} {total}");
     let mut recovered = 0;
-    for fail_at in begun + 1..=total {
-        let running = TestService::start().await;
-        running.disk.fail_at([fail_at]);
-        let (acknowledged, delivered, replies) = round_trip(&running, "DEV1").await;
+    for fail_at in batches_before + 1..=total {
+        let fixture = TestService::start().await;
+        fixture.disk.fail_at([fail_at]);
+        let (acknowledged, delivered, replies) = round_trip(&fixture, "DEV1").await;
         let mut count: BTreeMap<&str, u32> = BTreeMap::new();
         delivered.iter().for_each(|text| *count.entry(text).or_default() += 1);
         assert!(count.values().all(|count| *count == 1), "failure at {fail_at}: {delivered:?}");
@@ -240,33 +240,33 @@ async fn round_trip_is_exactly_once_despite_failures() {
         found.sort();
         assert_eq!(found, expected, "failure at {fail_at}");
         assert!(replies.len() >= acknowledged.len());
-        let report = running.status().await;
+        let report = fixture.status().await;
         recovered += report.store.recoveries;
         assert!(report.store.recoveries <= 1);
         assert_eq!(report.area.in_doubt, 0, "failure at {fail_at}");
-        running.shut_down().await;
+        fixture.shut_down().await;
     }
     // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
-    assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
+    assert!(recovered >= (total - batches_before) * 2 / 3, "{recovered} of {}", total - batches_before);
 }
 
 /// Has a device reject a message permanently, which sends it to the dead-letter queue. Returns the rejected
 /// texts and the dead letters.
-async fn reject_message(running: &TestService) -> (Vec<String>, Vec<String>) {
+async fn reject_message(fixture: &TestService) -> (Vec<String>, Vec<String>) {
     let mut attempts = 0;
-    let acknowledged = put(running, "ORDERS%DEV1", "GATE1", &mut attempts).await;
+    let acknowledged = put(fixture, "ORDERS%DEV1", "GATE1", &mut attempts).await;
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
         intake: sim::Intake::Ask,
-        ..DeviceOptions::new(running.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
+        ..DeviceOptions::new(fixture.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();
-    let mut refused = Vec::new();
-    while !refused.contains(&acknowledged) {
+    let mut rejected = Vec::new();
+    while !rejected.contains(&acknowledged) {
         let received = device.next(TIMEOUT).await.unwrap().expect("acknowledged messages are delivered");
         let text = String::from_utf8(received.message.payload.to_vec()).unwrap();
         match device.reject(received.uid, mq_wire::Reason::FORMAT_ERROR).await {
-            Ok(()) => refused.push(text),
+            Ok(()) => rejected.push(text),
             // The connection broke before the rejection was sent, so the message is redelivered.
             Err(sim::DeviceError::TooLate) => {}
             Err(error) => panic!("{error}"),
@@ -274,35 +274,35 @@ async fn reject_message(running: &TestService) -> (Vec<String>, Vec<String>) {
     }
     assert!(device.settle(TIMEOUT).await.unwrap());
     device.close(TIMEOUT).await.unwrap();
-    let letters = browse_all(running, "DEV.DEAD.LETTER.QUEUE").await;
-    (refused, letters)
+    let letters = browse_all(fixture, "DEV.DEAD.LETTER.QUEUE").await;
+    (rejected, letters)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejection_dead_letters_once_despite_failures() {
-    let running = TestService::start().await;
-    let begun = running.disk.batches();
-    reject_message(&running).await;
-    let total = running.disk.batches();
-    running.shut_down().await;
-    for fail_at in begun + 1..=total {
-        let running = TestService::start().await;
-        running.disk.fail_at([fail_at]);
-        let (refused, letters) = reject_message(&running).await;
+    let fixture = TestService::start().await;
+    let batches_before = fixture.disk.batches();
+    reject_message(&fixture).await;
+    let total = fixture.disk.batches();
+    fixture.shut_down().await;
+    for fail_at in batches_before + 1..=total {
+        let fixture = TestService::start().await;
+        fixture.disk.fail_at([fail_at]);
+        let (rejected, letters) = reject_message(&fixture).await;
         // A put that was not acknowledged may have been stored too.
-        for text in &refused {
+        for text in &rejected {
             let found = letters.iter().filter(|letter| letter.ends_with(text.as_str())).count();
             assert_eq!(found, 1, "{text}, failure at {fail_at}: {letters:?}");
         }
-        assert!(letters.len() <= refused.len(), "failure at {fail_at}: {letters:?}");
-        running.shut_down().await;
+        assert!(letters.len() <= rejected.len(), "failure at {fail_at}: {letters:?}");
+        fixture.shut_down().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fleet_request_reply_survives_journal_failures() {
-    let running = TestService::start().await;
-    running.disk.fail_at([20, 45, 46, 90]);
+    let fixture = TestService::start().await;
+    fixture.disk.fail_at([20, 45, 46, 90]);
     let options = FleetOptions {
         devices: 10,
         messages: 12,
@@ -312,48 +312,48 @@ async fn fleet_request_reply_survives_journal_failures() {
         mq_connections: 1,
         seed: 7,
         ..FleetOptions::new(
-            running.service.backend.listeners.devices.clone(),
-            running.mq(),
+            fixture.service.backend.listeners.devices.clone(),
+            fixture.mq(),
             QMgrName::new("GATE1").unwrap(),
         )
     };
     let report = fleet::run(options).await.unwrap();
     assert!(report.exact, "{report}");
-    let status = running.status().await;
+    let status = fixture.status().await;
     assert!(status.store.recoveries >= 3, "{}", status.store.recoveries);
     assert_eq!((status.area.messages, status.area.in_doubt), (0, 0));
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn source_resumes_when_disk_space_returns() {
-    let running = TestService::start().await;
-    let waiting = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
+    let fixture = TestService::start().await;
+    let waiting = async || fixture.service.backend.device("DEV1").await.ok().map(|found| found.device);
     // Put while there is free space, and commit to the transmission queue after the disk has filled.
-    let mut connection = Connection::connect(&running.mq()).await.unwrap();
+    let mut connection = Connection::connect(&fixture.mq()).await.unwrap();
     let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::SYNCPOINT);
     connection.put1(od, md, pmo, Bytes::from_static(b"one")).await.unwrap();
-    running.disk.set_disk_space(DiskSpace::Short);
-    until(async || running.service.core.connection().disk_space() == DiskSpace::Short).await;
+    fixture.disk.set_disk_space(DiskSpace::Short);
+    wait_until(async || fixture.service.core.connection().disk_space() == DiskSpace::Short).await;
     connection.commit().await.unwrap();
-    until(async || running.status().await.sources[0].state == "RETRYING").await;
-    let report = running.status().await;
+    wait_until(async || fixture.status().await.sources[0].state == "RETRYING").await;
+    let report = fixture.status().await;
     assert!(
         report.problems.iter().any(|problem| problem.contains("RETRYING: the disk is full")),
         "{report:?}"
     );
-    running.disk.set_disk_space(DiskSpace::Enough);
-    until(async || waiting().await.is_some_and(|device| device.waiting == 1)).await;
-    assert_eq!(running.status().await.sources[0].state, "RUNNING");
-    running.shut_down().await;
+    fixture.disk.set_disk_space(DiskSpace::Enough);
+    wait_until(async || waiting().await.is_some_and(|device| device.waiting == 1)).await;
+    assert_eq!(fixture.status().await.sources[0].state, "RUNNING");
+    fixture.shut_down().await;
 }
 
 /// Polls until the condition is true.
-async fn until(condition: impl AsyncFn() -> bool) {
-    let ask = async {
+async fn wait_until(condition: impl AsyncFn() -> bool) {
+    let polling = async {
         while !condition().await {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, ask).await.expect("timed out waiting for the condition");
+    tokio::time::timeout(TIMEOUT, polling).await.expect("timed out waiting for the condition");
 }

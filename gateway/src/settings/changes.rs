@@ -17,11 +17,11 @@ use super::{
 const SHOWN_BYTES_MAX: usize = 100;
 
 impl Config {
-    /// Returns this configuration with those settings from `wanted` that can be applied without a restart.
-    pub(crate) fn reloaded(&self, wanted: &Self) -> Self {
+    /// Returns this configuration with those settings from `requested` that can be applied without a restart.
+    pub(crate) fn after_reload(&self, requested: &Self) -> Self {
         // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
-        let Self { devices, classes, park, exits, .. } = wanted.clone();
+        let Self { devices, classes, park, exits, .. } = requested.clone();
         let devices = Devices {
             listen: fixed.listen,
             tls: fixed.tls,
@@ -82,7 +82,7 @@ impl Config {
         if *exits != new.exits {
             // List only the exits' names, because their data may be secret.
             let names: Vec<String> = new.exits.iter().map(|exit| exit.display_name().to_string()).collect();
-            lines.push(format!("[[exit]]: the chain changed to {}", names.shown()));
+            lines.push(format!("[[exit]]: the chain changed to {}", names.display_value()));
         }
         lines
     }
@@ -125,74 +125,74 @@ fn diff_keys<S: Section>(title: &str, old: &S, new: &S) -> Vec<String> {
         .collect()
 }
 
-fn diff_line(what: &str, old: String, new: String) -> Option<String> {
+fn diff_line(label: &str, old: String, new: String) -> Option<String> {
     let truncate = |text: String| match text.floor_char_boundary(SHOWN_BYTES_MAX) {
         end if end < text.len() => format!("{}...", &text[..end]),
         _ => text,
     };
-    (old != new).then(|| format!("{what}: {} -> {}", truncate(old), truncate(new)))
+    (old != new).then(|| format!("{label}: {} -> {}", truncate(old), truncate(new)))
 }
 
 /// Formats a setting's value for display. Different values must produce different text.
 pub(super) trait DisplaySetting {
-    fn shown(&self) -> String;
+    fn display_value(&self) -> String;
 }
 
-macro_rules! shown_as_displayed {
+macro_rules! impl_display_setting {
     ($($ty:ty)+) => { $(
         impl DisplaySetting for $ty {
-            fn shown(&self) -> String {
+            fn display_value(&self) -> String {
                 self.to_string()
             }
         }
     )+ };
 }
 
-shown_as_displayed! {
+impl_display_setting! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
     Replication Servers
 }
 
 impl DisplaySetting for String {
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         format!("{self:?}")
     }
 }
 
 impl DisplaySetting for PathBuf {
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         self.display().to_string()
     }
 }
 
 impl DisplaySetting for QueuePattern {
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         self.0.to_string()
     }
 }
 
 impl DisplaySetting for Addresses {
-    fn shown(&self) -> String {
-        self.0.shown()
+    fn display_value(&self) -> String {
+        self.0.display_value()
     }
 }
 
 impl DisplaySetting for Destinations {
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         self.q_mgr.as_ref().map_or_else(|| self.queue.clone(), |q_mgr| format!("{}@{q_mgr}", self.queue))
     }
 }
 
 impl<T: DisplaySetting> DisplaySetting for Option<T> {
-    fn shown(&self) -> String {
-        self.as_ref().map_or_else(|| "(none)".to_owned(), T::shown)
+    fn display_value(&self) -> String {
+        self.as_ref().map_or_else(|| "(none)".to_owned(), T::display_value)
     }
 }
 
 impl<T: DisplaySetting> DisplaySetting for Vec<T> {
-    fn shown(&self) -> String {
-        format!("[{}]", Vec::from_iter(self.iter().map(T::shown)).join(", "))
+    fn display_value(&self) -> String {
+        format!("[{}]", Vec::from_iter(self.iter().map(T::display_value)).join(", "))
     }
 }
 
@@ -201,10 +201,10 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(old: &str, new: &str, now: &[&str], after_restart: &[&str]) {
+    fn check(old: &str, new: &str, on_reload: &[&str], after_restart: &[&str]) {
         let [old, new] = [old, new].map(|text| Config::parse("f.toml".as_ref(), text).0);
-        assert_eq!(old.changes(&old.reloaded(&new)), now);
-        assert_eq!(old.reloaded(&new).changes(&new), after_restart);
+        assert_eq!(old.changes(&old.after_reload(&new)), on_reload);
+        assert_eq!(old.after_reload(&new).changes(&new), after_restart);
     }
 
     #[test]

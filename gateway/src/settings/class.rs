@@ -91,7 +91,7 @@ impl FromStr for Destinations {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let part = |part: &str| {
-            let fits = !part.is_empty()
+            let is_valid = !part.is_empty()
                 && part.replace('*', "").len() <= 48
                 && part.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte));
             let invalid = || {
@@ -100,7 +100,7 @@ impl FromStr for Destinations {
                      % and the wildcard *"
                 )
             };
-            fits.then(|| part.to_owned()).ok_or_else(invalid)
+            is_valid.then(|| part.to_owned()).ok_or_else(invalid)
         };
         match text.split_once('@') {
             Some((queue, q_mgr)) => Ok(Self { queue: part(queue)?, q_mgr: Some(part(q_mgr)?) }),
@@ -118,8 +118,9 @@ impl Setting for Destinations {
 impl Setting for mq_wire::UserId {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = String::read(value)?;
-        let fits = (1..=12).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-        fits.then(|| Self::truncated(&text))
+        let is_valid = (1..=12).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
+        is_valid
+            .then(|| Self::truncated(&text))
             .ok_or_else(|| format!("invalid user {text:?}: expected 1 to 12 visible ASCII characters"))
     }
 }

@@ -98,7 +98,7 @@ impl Config {
                 "bytes_max must be 0, or at least four times [store] segment_bytes",
             ),
         ];
-        let failed = checks.into_iter().filter(|(is_wrong, _)| *is_wrong);
+        let failed = checks.into_iter().filter(|(is_invalid, _)| *is_invalid);
         problems.extend(failed.map(|(_, message)| Problem::without_location(format!("[ha]: {message}"))));
     }
 }

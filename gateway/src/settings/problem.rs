@@ -98,7 +98,8 @@ impl<'a> Source<'a> {
 
     /// Returns the problems, sorted by their position in the file.
     pub(super) fn finish(mut self) -> Vec<Problem> {
-        self.problems.sort_by_key(|problem| problem.place.as_ref().map(|place| (place.line, place.column)));
+        self.problems
+            .sort_by_key(|problem| problem.place.as_ref().map(|location| (location.line, location.column)));
         if self.omitted > 0 {
             self.problems.push(Problem::without_location(format!(
                 "{}: and {} more",
@@ -120,11 +121,11 @@ impl<'a> Source<'a> {
         }
         let before = &self.text[..self.text.floor_char_boundary(span.start)];
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        let place = Location {
+        let location = Location {
             file: self.file.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
         };
-        self.problems.push(Problem { place: Some(place), message: message.into() });
+        self.problems.push(Problem { place: Some(location), message: message.into() });
     }
 }

@@ -160,7 +160,7 @@ impl fmt::Display for Route {
 impl Setting for Route {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = read_text("a route such as \"sensors/{id}/# -> READINGS\"", value)?;
-        text.parse().map_err(|why| format!("invalid route {text:?}: {why}"))
+        text.parse().map_err(|reason| format!("invalid route {text:?}: {reason}"))
     }
 }
 

@@ -32,9 +32,9 @@ impl SecretFile {
     /// Rereads the file and returns the secret. If the file is missing or invalid, such as while it is being
     /// replaced, returns the last valid secret.
     pub(crate) fn current(&self) -> Vec<u8> {
-        let read = read(&self.path, self.parse);
+        let result = read(&self.path, self.parse);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        match read {
+        match result {
             Ok(secret) => *last = secret,
             // Log at debug level, because anyone can trigger this line by connecting as a peer. `reload` and
             // `check` report the problem.

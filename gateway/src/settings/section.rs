@@ -129,7 +129,7 @@ macro_rules! section {
 
             fn shown(&self, key: &str) -> String {
                 match key {
-                    $(stringify!($key) => $crate::settings::changes::DisplaySetting::shown(&self.$key),)+
+                    $(stringify!($key) => $crate::settings::changes::DisplaySetting::display_value(&self.$key),)+
                     _ => String::new(),
                 }
             }

@@ -19,8 +19,8 @@ fn annotated_template_equals_defaults() {
 /// Returns the annotated template with its commented-out example tables enabled.
 fn uncommented_template() -> String {
     let line = |line: &str| {
-        let shown = line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' '));
-        format!("{}\n", shown.unwrap_or(line))
+        let value = line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' '));
+        format!("{}\n", value.unwrap_or(line))
     };
     ANNOTATED.lines().map(line).collect()
 }
@@ -61,10 +61,10 @@ fn annotated_template_lists_every_key() {
         let value = value.as_array().map_or(value, |array| &array[0]);
         in_file.extend(value.as_table().unwrap().keys().map(|key| format!("{section}.{key}")));
     }
-    let of_source = ("source", SourceSection::KEYS);
+    let source_keys = ("source", SourceSection::KEYS);
     let all = sections().iter().copied().chain([
         ("exit", EXIT_KEYS),
-        of_source,
+        source_keys,
         ("peer", PeerSection::KEYS),
         ("class", &DeviceClass::KEYS[..2]),
     ]);
@@ -255,8 +255,8 @@ fn parses_further_transmission_queue_patterns() {
     };
     let (config, problems) = read(r#"["DEV*", "WEST"]"#);
     assert_eq!(problems, []);
-    let shown: Vec<String> = config.further_queue_patterns().iter().map(ToString::to_string).collect();
-    assert_eq!(shown, ["DEV*", "WEST"]);
+    let value: Vec<String> = config.further_queue_patterns().iter().map(ToString::to_string).collect();
+    assert_eq!(value, ["DEV*", "WEST"]);
     for (names, expected_error) in [
         (r#"["*"]"#, "specify a name prefix"),
         (r#"["D V*"]"#, "\"D V\""),

@@ -64,16 +64,18 @@ struct ListenerTlsSettings<'a> {
 impl Config {
     /// Returns the TLS files for the listener configured in `section`, or `None` if it does not use TLS.
     pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
-        let (_, own) =
-            self.listener_tls_settings().into_iter().find(|(name, own)| *name == section && own.tls)?;
+        let (_, listener) = self
+            .listener_tls_settings()
+            .into_iter()
+            .find(|(name, listener)| *name == section && listener.tls)?;
         let mut files = self.tls.shared();
-        if own.cert.is_some() {
-            (files.cert, files.key) = (own.cert.clone(), own.key.clone());
+        if listener.cert.is_some() {
+            (files.cert, files.key) = (listener.cert.clone(), listener.key.clone());
         }
         // The admin listener does not inherit the client CA, because the CA that signs device certificates
         // must not admit administrators.
         let inherited = self.tls.client_ca_file.clone().filter(|_| section != Admin::NAME);
-        files.ca = own.client_ca.clone().or(inherited);
+        files.ca = listener.client_ca.clone().or(inherited);
         Some(files)
     }
 
@@ -82,7 +84,7 @@ impl Config {
     }
 
     fn listener_tls_settings(&self) -> [(&'static str, ListenerTlsSettings<'_>); 5] {
-        macro_rules! of {
+        macro_rules! settings_of {
             ($section:ident) => {{
                 let own = &self.$section;
                 ListenerTlsSettings {
@@ -94,11 +96,11 @@ impl Config {
             }};
         }
         [
-            (QueueManager::NAME, of!(queue_manager)),
-            (Devices::NAME, of!(devices)),
-            (Mqtt::NAME, of!(mqtt)),
-            (Http::NAME, of!(http)),
-            (Admin::NAME, of!(admin)),
+            (QueueManager::NAME, settings_of!(queue_manager)),
+            (Devices::NAME, settings_of!(devices)),
+            (Mqtt::NAME, settings_of!(mqtt)),
+            (Http::NAME, settings_of!(http)),
+            (Admin::NAME, settings_of!(admin)),
         ]
     }
 

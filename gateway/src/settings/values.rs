@@ -67,7 +67,7 @@ impl FromStr for QueuePattern {
             |text: &str| QName::new(text).map(Name::from).map_err(|error| format!("{text:?}: {error}"));
         match text.strip_suffix('*') {
             Some("") => Err("\"*\" would match every transmission queue; specify a name prefix".to_owned()),
-            Some(beginning) => name(beginning).map(|name| Self(Pattern::Generic(name))),
+            Some(prefix) => name(prefix).map(|name| Self(Pattern::Generic(name))),
             None => name(text).map(|name| Self(Pattern::Specific(name))),
         }
     }
@@ -313,7 +313,7 @@ impl FromStr for Addresses {
         let list = mq_client::ConnectOptions::parse_list(text).map_err(|error| error.to_string())?;
         Ok(Self(
             list.into_iter()
-                .map(|to| Address { channel: to.channel, host: to.host, port: to.port })
+                .map(|options| Address { channel: options.channel, host: options.host, port: options.port })
                 .collect(),
         ))
     }

@@ -28,7 +28,7 @@ pub(crate) fn resolve_delivery(
     original: &ExitMessage,
     expiry_ms: u64,
 ) -> Delivery {
-    let undeliverable = |reason, why: &str| Delivery::Undeliverable { reason, why: why.to_owned() };
+    let undeliverable = |reason, detail: &str| Delivery::Undeliverable { reason, detail: detail.to_owned() };
     let outer_expiry = message.descriptor().expiry;
     let Some((mut xqh, payload)) = split_xqh(message) else {
         return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
@@ -53,11 +53,11 @@ pub(crate) fn resolve_delivery(
     if addressing.names.contains(&xqh.remote_q_mgr_name) {
         return Delivery::Queue { message };
     }
-    match DeviceName::or_class(&xqh.remote_q_mgr_name.to_string()) {
+    match DeviceName::parse_name_or_class(&xqh.remote_q_mgr_name.to_string()) {
         Ok(device) => Delivery::Device { device, message },
         Err(error) => {
-            let why = format!("{} is not a valid device name: {error}", xqh.remote_q_mgr_name);
-            undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &why)
+            let detail = format!("{} is not a valid device name: {error}", xqh.remote_q_mgr_name);
+            undeliverable(Reason::UNKNOWN_REMOTE_Q_MGR, &detail)
         }
     }
 }

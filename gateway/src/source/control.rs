@@ -119,15 +119,15 @@ impl SourceControl {
     }
 
     /// Counts a committed batch.
-    pub(crate) fn count(&self, done: &crate::core::TransferResult) {
+    pub(crate) fn count(&self, result: &crate::core::TransferResult) {
         if self.kind() == SourceKind::Remote {
-            self.add_remote_dead_letters(done.dead_lettered);
+            self.add_remote_dead_letters(result.dead_lettered);
         }
         self.edit(|report| {
-            report.moved += done.moved;
-            report.parked += done.parked;
-            report.dead_lettered += done.dead_lettered;
-            report.discarded += done.discarded;
+            report.moved += result.moved;
+            report.parked += result.parked;
+            report.dead_lettered += result.dead_lettered;
+            report.discarded += result.discarded;
         });
     }
 
@@ -194,8 +194,8 @@ impl SourceControl {
             state.name().clone_into(&mut report.state);
             report.reason = reason;
             report.next_try_ms = next_try.map(|at| {
-                let left = at.saturating_duration_since(now.instant).as_millis();
-                now.wall_ms.saturating_add(u64::try_from(left).unwrap_or(u64::MAX))
+                let remaining_ms = at.saturating_duration_since(now.instant).as_millis();
+                now.wall_ms.saturating_add(u64::try_from(remaining_ms).unwrap_or(u64::MAX))
             });
         });
     }
@@ -222,7 +222,7 @@ pub(crate) async fn wait_to_resume(
         () = stop.cancelled() => false,
         // This cannot fail, because the control lives as long as its source.
         _ = desired.changed() => true,
-        () = clock::until(until) => true,
+        () = clock::sleep_until(until) => true,
     }
 }
 

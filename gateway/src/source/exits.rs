@@ -27,7 +27,7 @@ pub(crate) struct Exits {
 
 /// The destinations of a chunk's messages, up to the first that could not be processed.
 #[derive(Debug, Default)]
-pub(super) struct Addressed {
+pub(super) struct ResolvedChunk {
     pub(super) deliveries: Vec<Transfer>,
     /// The reason why the remaining messages were not processed.
     pub(super) interruption: Option<Interruption>,
@@ -39,28 +39,29 @@ impl Exits {
         &self,
         core: &CoreHandle,
         q_mgr: QMgrName,
-        taken: Vec<SourceMessage>,
-    ) -> Addressed {
+        fetched: Vec<SourceMessage>,
+    ) -> ResolvedChunk {
         let addressing =
             Addressing { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments };
-        let mut addressed = Addressed::default();
+        let mut resolved = ResolvedChunk::default();
         let mut outboxes = Vec::new();
-        for taken in taken.iter().filter(|_| self.redrives) {
-            let (_, q_mgr) = address::original_destination(&taken.message);
-            let ask = |answer| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, answer } };
-            match core.ask(Lane::Control, ask).await {
+        for fetched in fetched.iter().filter(|_| self.redrives) {
+            let (_, q_mgr) = address::original_destination(&fetched.message);
+            let command =
+                |responder| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, responder } };
+            match core.ask(Lane::Control, command).await {
                 Ok(source) => outboxes.push(source),
-                Err(stopped) => return Addressed { interruption: Some(stopped.into()), ..addressed },
+                Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
             }
         }
-        outboxes.resize(taken.len(), None);
+        outboxes.resize(fetched.len(), None);
         // Dead letters bound for an outbox bypass the exits, because a device's put has already run through
         // them.
-        let inbound = taken.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
+        let inbound = fetched.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
         let mut verdicts =
-            self.chain.run(inbound.map(|(taken, _)| taken.message.clone()).collect()).await.into_iter();
+            self.chain.run(inbound.map(|(fetched, _)| fetched.message.clone()).collect()).await.into_iter();
         for (SourceMessage { key, message: original, file, expiry_ms }, outbox) in
-            taken.into_iter().zip(outboxes)
+            fetched.into_iter().zip(outboxes)
         {
             let mut delivery = match outbox.ok_or_else(|| verdicts.next()) {
                 Ok(source) => {
@@ -72,11 +73,11 @@ impl Exits {
                 Err(Some(Verdict::Pass(message))) => {
                     address::resolve_delivery(message, &addressing, &original, expiry_ms)
                 }
-                Err(Some(Verdict::Undelivered { reason, why, .. })) => {
-                    Delivery::Undeliverable { reason, why }
+                Err(Some(Verdict::Undelivered { reason, why: detail, .. })) => {
+                    Delivery::Undeliverable { reason, detail }
                 }
-                Err(Some(Verdict::CloseChannel { why } | Verdict::Stopped { why })) => {
-                    addressed.interruption = Some(Interruption::Stop(why));
+                Err(Some(Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail })) => {
+                    resolved.interruption = Some(Interruption::Stop(detail));
                     break;
                 }
             };
@@ -84,24 +85,24 @@ impl Exits {
             | Delivery::Queue { message }
             | Delivery::Outbox { message, .. } = &mut delivery
             {
-                let same =
+                let reusable =
                     file.as_ref().filter(|file| has_same_tail(&message.payload, original.bytes(), file));
-                message.file = match same {
+                message.file = match reusable {
                     Some(file) => Some(file.clone()),
                     None => match write_body_file(core, &message.payload).await {
                         Ok(file) => file,
                         Err(error) => {
-                            let why = format!("large message: {error}");
-                            addressed.interruption =
-                                Some(Interruption::Retry { why, after: super::RETRY_AFTER });
+                            let detail = format!("large message: {error}");
+                            resolved.interruption =
+                                Some(Interruption::Retry { detail, after: super::RETRY_AFTER });
                             break;
                         }
                     },
                 };
             }
-            addressed.deliveries.push(Transfer { key, original, file, delivery });
+            resolved.deliveries.push(Transfer { key, original, file, delivery });
         }
-        addressed
+        resolved
     }
 }
 

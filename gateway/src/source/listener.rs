@@ -25,16 +25,16 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::control::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
-use super::exits::{Addressed, Exits};
+use super::exits::{Exits, ResolvedChunk};
 use super::undelivered::UndeliveredHandler;
 use crate::clock;
 use crate::core::{BatchLimits, CoreHandle, MessageKey, Stopped, Transfer, TransferResult};
 
 impl BatchLimits {
     /// Subtracts these messages from the limits, which leaves the allowance for the rest of the batch.
-    fn subtract(&mut self, taken: &[SourceMessage]) {
-        self.messages_max = self.messages_max.saturating_sub(taken.len());
-        let bytes: usize = taken.iter().map(|taken| taken.message.bytes().len()).sum();
+    fn subtract(&mut self, fetched: &[SourceMessage]) {
+        self.messages_max = self.messages_max.saturating_sub(fetched.len());
+        let bytes: usize = fetched.iter().map(|fetched| fetched.message.bytes().len()).sum();
         self.bytes_max = self.bytes_max.saturating_sub(bytes);
     }
 
@@ -55,7 +55,7 @@ pub(crate) enum Interruption {
     /// The disk is full.
     DiskFull,
     /// A temporary error occurred. Retry after the delay.
-    Retry { why: String, after: Duration },
+    Retry { detail: String, after: Duration },
     /// An error occurred that needs an operator.
     Stop(String),
 }
@@ -97,7 +97,7 @@ pub(crate) trait TransmissionQueue: Send {
     fn open(&mut self, core: &Arc<CoreHandle>) -> impl Future<Output = Result<(), Interruption>> + Send;
 
     /// Fetches a chunk of the batch. An empty result means that no more messages are available.
-    fn take(
+    fn fetch(
         &mut self,
         chunk: Chunk,
         limits: BatchLimits,
@@ -169,15 +169,15 @@ impl<Q: TransmissionQueue> Listener<Q> {
                     continue;
                 }
                 Interruption::Operator | Interruption::DiskFull => continue,
-                Interruption::Retry { why, after } => {
+                Interruption::Retry { detail, after } => {
                     let at = clock::now().instant + after;
-                    self.control.set(State::Retrying, Some(why), Some(at));
+                    self.control.set(State::Retrying, Some(detail), Some(at));
                     Some(at)
                 }
-                Interruption::Stop(why) => {
+                Interruption::Stop(detail) => {
                     if current == DesiredState::Run {
                         self.queue.close().await;
-                        self.control.set(State::Stopped, Some(why), None);
+                        self.control.set(State::Stopped, Some(detail), None);
                     }
                     None
                 }
@@ -198,7 +198,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         let core = tokio::select! {
             biased;
             () = self.stop.cancelled() => return Interruption::Shutdown,
-            newest = self.core.live_connection() => newest,
+            latest = self.core.live_connection() => latest,
         };
         // The core has stopped, so the service is shutting down.
         let Ok(core) = core else { return Interruption::Shutdown };
@@ -263,8 +263,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 Ok(first) => first,
                 Err(interruption) => return interruption,
             };
-            let (batch, mut interruption) = match self.fetch_and_address(core, first, limits).await {
-                Ok(addressed) => addressed,
+            let (batch, mut interruption) = match self.fetch_and_resolve(core, first, limits).await {
+                Ok(resolved) => resolved,
                 Err(interruption) => return interruption,
             };
             if interruption.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
@@ -276,13 +276,13 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !batch.is_empty() {
                 match self.move_batch(batch.into(), pending_counts).await {
                     Ok(BatchOutcome::Complete) => {}
-                    Ok(BatchOutcome::Blocked { first, later }) => {
+                    Ok(BatchOutcome::Blocked { first, cause }) => {
                         if first > 0 {
                             self.queue.release().await;
                             next_max = Some(first);
                             continue;
                         }
-                        interruption = Some(later);
+                        interruption = Some(cause);
                     }
                     Err(interruption) => return interruption,
                 }
@@ -302,7 +302,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         pending_counts: &mut PendingCounts,
     ) -> Result<Vec<SourceMessage>, Interruption> {
         if self.undelivered.is_waiting() {
-            let chunk = self.queue.take(Chunk::FirstNoWait, limits).await?;
+            let chunk = self.queue.fetch(Chunk::FirstNoWait, limits).await?;
             if !chunk.is_empty() {
                 return Ok(chunk);
             }
@@ -310,12 +310,12 @@ impl<Q: TransmissionQueue> Listener<Q> {
             self.undelivered.reset();
             self.control.set(State::Running, None, None);
         }
-        let mut take = std::pin::pin!(self.queue.take(Chunk::First, limits));
+        let mut fetch = std::pin::pin!(self.queue.fetch(Chunk::First, limits));
         loop {
             tokio::select! {
                 biased;
                 () = stop_or_pause_requested(desired) => return Err(Interruption::Operator),
-                chunk = &mut take => return chunk,
+                chunk = &mut fetch => return chunk,
                 // An error needs no handling here, because it ends the generation.
                 Ok(()) = core.durable(pending_counts.last_position()), if pending_counts.last_position().is_some() => {
                     pending_counts.count_durable(core, &self.control);
@@ -326,7 +326,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
 
     /// Fetches the rest of a batch, each chunk while the exits process the previous one. Returns the messages
     /// to transfer, and the reason why any others were left.
-    async fn fetch_and_address(
+    async fn fetch_and_resolve(
         &mut self,
         core: &CoreHandle,
         first: Vec<SourceMessage>,
@@ -339,16 +339,16 @@ impl<Q: TransmissionQueue> Listener<Q> {
             let (queue, exits) = (&mut self.queue, &self.exits);
             let exits_done = AtomicBool::new(false);
             let run_exits = async {
-                let addressed = exits.run(core, q_mgr, chunk).await;
+                let resolved = exits.run(core, q_mgr, chunk).await;
                 exits_done.store(true, Ordering::Relaxed);
-                addressed
+                resolved
             };
             // Keep fetching while the exits run, because waiting for them after each chunk would leave the
             // queue manager idle.
             let next = async {
                 let mut next = Vec::new();
                 while !remaining.is_reached() && (next.is_empty() || !exits_done.load(Ordering::Relaxed)) {
-                    let more = queue.take(Chunk::Next, remaining).await?;
+                    let more = queue.fetch(Chunk::Next, remaining).await?;
                     if more.is_empty() {
                         remaining.messages_max = 0;
                     }
@@ -357,7 +357,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 }
                 Ok::<_, Interruption>(next)
             };
-            let (Addressed { deliveries, interruption }, next) = tokio::join!(run_exits, next);
+            let (ResolvedChunk { deliveries, interruption }, next) = tokio::join!(run_exits, next);
             batch.extend(deliveries);
             if interruption.is_some() {
                 return Ok((batch, interruption));
@@ -375,13 +375,13 @@ impl<Q: TransmissionQueue> Listener<Q> {
     ) -> Result<BatchOutcome, Interruption> {
         self.undelivered.begin_batch();
         loop {
-            let TransferResult { refused, remaining: left, .. } =
+            let TransferResult { refused, remaining, .. } =
                 pending_counts.add(self.queue.transfer(batch).await?);
             if refused.is_empty() {
                 self.undelivered.reset();
                 return Ok(BatchOutcome::Complete);
             }
-            batch = left;
+            batch = remaining;
             let mut candidates = batch.iter_mut().enumerate();
             for refused in &refused {
                 let Some((at, transfer)) = candidates.find(|(_, transfer)| transfer.key == refused.key)
@@ -390,7 +390,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 };
                 match self.undelivered.decide(self.queue.q_mgr(), transfer, refused).await {
                     Ok(delivery) => transfer.delivery = delivery,
-                    Err(later) => return Ok(BatchOutcome::Blocked { first: at, later }),
+                    Err(cause) => return Ok(BatchOutcome::Blocked { first: at, cause }),
                 }
             }
         }
@@ -403,7 +403,7 @@ enum BatchOutcome {
     /// A message is blocked. The `first` messages ahead of it can be moved as a smaller batch.
     Blocked {
         first: usize,
-        later: Interruption,
+        cause: Interruption,
     },
 }
 
@@ -438,8 +438,8 @@ impl PendingCounts {
 
     /// Adds the counts of the durable batches to the source's report.
     fn count_durable(&mut self, core: &CoreHandle, control: &SourceControl) {
-        while let Some(done) = self.batches.pop_front_if(|batch| core.is_durable(batch.after_durable)) {
-            control.count(&done);
+        while let Some(result) = self.batches.pop_front_if(|batch| core.is_durable(batch.after_durable)) {
+            control.count(&result);
         }
     }
 

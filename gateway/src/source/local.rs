@@ -27,9 +27,9 @@ const POLL_EVERY: Duration = Duration::from_secs(10);
 pub(crate) struct LocalQueue {
     q_mgr: QMgrName,
     queue: QName,
-    further: Arc<[Pattern]>,
+    extra_queues: Arc<[Pattern]>,
     origin: Origin,
-    holder: LockOwner,
+    lock_owner: LockOwner,
     bodies: Bodies,
     /// Notified when a message arrives on the queue.
     arrived: Arc<Notify>,
@@ -43,14 +43,25 @@ impl LocalQueue {
     pub(crate) fn new(
         q_mgr: QMgrName,
         queue: QName,
-        further: Arc<[Pattern]>,
-        holder: LockOwner,
+        extra_queues: Arc<[Pattern]>,
+        lock_owner: LockOwner,
         bodies: Bodies,
         arrived: Arc<Notify>,
         control: Arc<SourceControl>,
     ) -> Self {
         let origin = Origin::new(&queue.to_string(), Direction::FromMq);
-        Self { q_mgr, queue, further, origin, holder, bodies, arrived, control, core: None, permit: None }
+        Self {
+            q_mgr,
+            queue,
+            extra_queues,
+            origin,
+            lock_owner,
+            bodies,
+            arrived,
+            control,
+            core: None,
+            permit: None,
+        }
     }
 
     fn core(&self) -> Result<&Arc<CoreHandle>, Interruption> {
@@ -58,8 +69,10 @@ impl LocalQueue {
     }
 
     async fn lock(&self, limits: BatchLimits) -> Result<Vec<LockedBody>, Interruption> {
-        let (queue, holder, further) = (self.queue, self.holder, Arc::clone(&self.further));
-        let lock = |answer| Command::Source(SourceCommand::Lock { queue, further, holder, limits, answer });
+        let (queue, lock_owner, extra_queues) = (self.queue, self.lock_owner, Arc::clone(&self.extra_queues));
+        let lock = |responder| {
+            Command::Source(SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder })
+        };
         let locked = self.core()?.ask(Lane::Intake, lock).await?;
         self.control.record_progress(POLL_EVERY);
         if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
@@ -67,7 +80,7 @@ impl LocalQueue {
             return Ok(Vec::new());
         }
         locked.map_err(|reason| Interruption::Retry {
-            why: format!("cannot read the transmission queue {queue}: {}", super::explain(reason)),
+            detail: format!("cannot read the transmission queue {queue}: {}", super::explain(reason)),
             after: RETRY_AFTER,
         })
     }
@@ -76,27 +89,27 @@ impl LocalQueue {
         let core = Arc::clone(self.core()?);
         // One permit covers the whole batch, until it is transferred.
         self.permit = self.bodies.acquire(locked.iter().map(|locked| locked.length).sum()).await;
-        let mut taken = Vec::with_capacity(locked.len());
+        let mut fetched = Vec::with_capacity(locked.len());
         for locked in locked {
             let (id, expiry_ms) = (locked.body.id(), locked.expiry_ms);
             match read_message(self.origin.clone(), locked).await {
                 Ok((message, file)) => {
-                    taken.push(SourceMessage { key: MessageKey(id.as_u64()), message, file, expiry_ms });
+                    fetched.push(SourceMessage { key: MessageKey(id.as_u64()), message, file, expiry_ms });
                 }
                 // The unreadable message stays locked, so that it does not block the others.
-                Err(why) => {
-                    let what = format!("message {id} on {}: {why}", self.queue);
-                    core.send(Lane::Control, Command::Damaged { id, what }).await?;
+                Err(error) => {
+                    let description = format!("message {id} on {}: {error}", self.queue);
+                    core.send(Lane::Control, Command::Damaged { id, description }).await?;
                 }
             }
         }
-        Ok(taken)
+        Ok(fetched)
     }
 }
 
 impl TransmissionQueue for LocalQueue {
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
-        if !self.core.as_ref().is_some_and(|own| Arc::ptr_eq(own, core)) {
+        if !self.core.as_ref().is_some_and(|current| Arc::ptr_eq(current, core)) {
             // This is a new generation, so the old locks are gone.
             self.permit = None;
             self.core = Some(Arc::clone(core));
@@ -104,7 +117,7 @@ impl TransmissionQueue for LocalQueue {
         Ok(())
     }
 
-    async fn take(&mut self, chunk: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
+    async fn fetch(&mut self, chunk: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
         if chunk == Chunk::Next {
             // The first lock command already fetched a whole batch.
             return Ok(Vec::new());
@@ -119,16 +132,17 @@ impl TransmissionQueue for LocalQueue {
                 let _ = tokio::time::timeout(POLL_EVERY, arrived.notified()).await;
                 continue;
             }
-            let taken = self.read(locked).await?;
-            if !taken.is_empty() {
-                return Ok(taken);
+            let fetched = self.read(locked).await?;
+            if !fetched.is_empty() {
+                return Ok(fetched);
             }
         }
     }
 
     async fn transfer(&mut self, deliveries: VecDeque<Transfer>) -> Result<TransferResult, Interruption> {
-        let holder = self.holder;
-        let transfer = |answer| Command::Source(SourceCommand::Transfer { holder, deliveries, answer });
+        let lock_owner = self.lock_owner;
+        let transfer =
+            |responder| Command::Source(SourceCommand::Transfer { lock_owner, deliveries, responder });
         let result = self.core()?.ask(Lane::Complete, transfer).await?;
         if result.remaining.is_empty() {
             self.permit = None;
@@ -150,7 +164,7 @@ impl TransmissionQueue for LocalQueue {
             // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
             // generation has ended, so have its locks.
             let _ = core
-                .send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: self.holder }))
+                .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: self.lock_owner }))
                 .await;
         }
     }

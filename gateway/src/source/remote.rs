@@ -58,7 +58,7 @@ pub(crate) struct RemoteQueue {
     drained: bool,
     core: Option<Arc<CoreHandle>>,
     open: Option<OpenConnection>,
-    keys: u64,
+    next_key: u64,
     /// The number and counts of a batch whose MQCMIT has no known outcome.
     in_doubt: Option<(u64, TransferResult)>,
 }
@@ -69,11 +69,11 @@ struct OpenConnection {
     link: Link,
     queue: i32,
     sync: Option<SyncQueue>,
-    letters: DeadLetterWriter,
+    dead_letters: DeadLetterWriter,
     /// The messages in the open unit of work.
-    taken: Vec<(MessageKey, MsgId)>,
+    fetched: Vec<(MessageKey, MsgId)>,
     /// The messages whose dead letters or reports were already put in the unit of work.
-    done: HashSet<MessageKey>,
+    handled: HashSet<MessageKey>,
 }
 
 impl RemoteQueue {
@@ -91,17 +91,17 @@ impl RemoteQueue {
             unit_limit: UnitLimit::default(),
             core: None,
             open: None,
-            keys: 0,
+            next_key: 0,
             in_doubt: None,
         }
     }
 
     /// Drops the connection after a failure, and returns a retry with back-off.
-    fn disconnect_and_retry(&mut self, failed: LinkError) -> Interruption {
+    fn disconnect_and_retry(&mut self, failure: LinkError) -> Interruption {
         if let Some(open) = self.open.take() {
-            self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
+            self.unit_limit.record_failure(&self.settings.name, &failure, open.fetched.len());
         }
-        Interruption::Retry { why: failed.why().to_owned(), after: self.backoff.next() }
+        Interruption::Retry { detail: failure.description().to_owned(), after: self.backoff.next() }
     }
 
     fn core(&self) -> Result<&Arc<CoreHandle>, Interruption> {
@@ -111,10 +111,10 @@ impl RemoteQueue {
     /// Issues one MQGET. Returns `None` if no message can be added to the batch now.
     async fn get(&mut self, wait: Option<Duration>) -> Result<Option<SourceMessage>, Interruption> {
         let Some(open) = &mut self.open else {
-            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { detail: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         self.control.record_progress(wait.unwrap_or_default());
-        if open.taken.len() >= self.unit_limit.apply(usize::MAX) {
+        if open.fetched.len() >= self.unit_limit.apply(usize::MAX) {
             return Ok(None);
         }
         let (md, gmo) = get_options(&open.link, wait);
@@ -122,16 +122,16 @@ impl RemoteQueue {
         {
             Ok(got) => got,
             // Commit the earlier messages first, so that the next unit of work begins with the oversized one.
-            Err(error) if is_too_long(&error) && !open.taken.is_empty() => return Ok(None),
+            Err(error) if is_too_long(&error) && !open.fetched.is_empty() => return Ok(None),
             Err(error) if is_too_long(&error) => {
                 // The message could only be read truncated. Reconnect, to pick up any new length limit of the
                 // channel.
                 let (queue, address) = (self.settings.queue, &open.link.address);
-                let why = format!(
+                let detail = format!(
                     "cannot get the next message on {queue}, which blocks the queue: {error} \
                      ({address}), or remove the message from the queue"
                 );
-                return Err(self.disconnect_and_retry(LinkError::Disconnected(why)));
+                return Err(self.disconnect_and_retry(LinkError::Disconnected(detail)));
             }
             Err(error) => return Err(self.disconnect_and_retry(error.into())),
         };
@@ -151,20 +151,20 @@ impl RemoteQueue {
         chunk: &mut Vec<SourceMessage>,
     ) -> Result<PipelineResult, Interruption> {
         let Some(open) = &mut self.open else {
-            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { detail: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         self.control.record_progress(Duration::ZERO);
         let (md, gmo) = get_options(&open.link, None);
         let buffer_bytes = self.sizes.buffer_bytes();
         let outcomes = open.link.connection.get_pipelined(open.queue, md, gmo, buffer_bytes, count).await;
-        let (mut end, mut empty) = (PipelineResult::Full, 0);
+        let (mut result, mut empty) = (PipelineResult::Full, 0);
         for outcome in outcomes.unwrap_or_else(|error| vec![Err(error)]) {
             match outcome {
                 Ok(Some(got)) => chunk.push(self.accept(got)),
-                Ok(None) => (end, empty) = (PipelineResult::Drained, empty + 1),
+                Ok(None) => (result, empty) = (PipelineResult::Drained, empty + 1),
                 // The message stays at the front of the queue, so later gets cannot overtake it.
-                Err(ClientError::TooLongForBuffer { .. }) => end = PipelineResult::Blocked,
-                Err(error) if is_too_long(&error) => end = PipelineResult::Blocked,
+                Err(ClientError::TooLongForBuffer { .. }) => result = PipelineResult::Blocked,
+                Err(error) if is_too_long(&error) => result = PipelineResult::Blocked,
                 Err(error) => {
                     tracing::warn!(source = self.settings.name, %error, "a pipelined get failed: using single gets");
                     self.sizes.fall_back();
@@ -173,15 +173,15 @@ impl RemoteQueue {
             }
         }
         self.sizes.record_pipeline(count, count - empty);
-        Ok(end)
+        Ok(result)
     }
 
     /// Adds a message to the open unit of work.
     fn accept(&mut self, got: GetResult) -> SourceMessage {
-        let key = MessageKey(self.keys);
-        self.keys += 1;
+        let key = MessageKey(self.next_key);
+        self.next_key += 1;
         self.sizes.record_length(got.total_length);
-        self.open.iter_mut().for_each(|open| open.taken.push((key, got.md.msg_id)));
+        self.open.iter_mut().for_each(|open| open.fetched.push((key, got.md.msg_id)));
         // The queue manager returns the expiry that remains at the time of the get.
         let expiry_ms = u64::try_from(got.md.expiry)
             .ok()
@@ -230,7 +230,7 @@ const CONNECTION_LOST: &str = "connection lost";
 
 impl TransmissionQueue for RemoteQueue {
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
-        let same = self.core.as_ref().is_some_and(|own| Arc::ptr_eq(own, core));
+        let same = self.core.as_ref().is_some_and(|current| Arc::ptr_eq(current, core));
         if same && self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
             return Ok(());
         }
@@ -240,7 +240,9 @@ impl TransmissionQueue for RemoteQueue {
         self.control.set(State::Starting, None, None);
         let mut link = match Link::connect(&self.settings, false).await {
             Ok(link) => link,
-            Err(why) => return Err(Interruption::Retry { why: why.to_string(), after: self.backoff.next() }),
+            Err(detail) => {
+                return Err(Interruption::Retry { detail: detail.to_string(), after: self.backoff.next() });
+            }
         };
         self.control.edit(|report| {
             report.queue_manager = link.q_mgr.to_string();
@@ -254,46 +256,46 @@ impl TransmissionQueue for RemoteQueue {
             Ok(queue) => queue,
             // The queue is held by an old connection that the queue manager has not closed yet, or by another
             // gateway.
-            Err(LinkError::Refused(Reason::OBJECT_IN_USE, why)) => {
-                let why = format!(
-                    "the transmission queue is in use, by another gateway or an older connection: {why}; on the queue manager, \
+            Err(LinkError::Refused(Reason::OBJECT_IN_USE, detail)) => {
+                let detail = format!(
+                    "the transmission queue is in use, by another gateway or an older connection: {detail}; on the queue manager, \
                      DISPLAY QSTATUS({}) TYPE(HANDLE) shows the holder, and STOP CONN ends a stale connection",
                     self.settings.queue
                 );
-                return Err(Interruption::Retry { why, after: self.backoff.next() });
+                return Err(Interruption::Retry { detail, after: self.backoff.next() });
             }
-            Err(failed) => return Err(self.disconnect_and_retry(failed)),
+            Err(failure) => return Err(self.disconnect_and_retry(failure)),
         };
         let sync = self.recover(core, &mut link, queue).await?;
-        let letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        let (taken, done) = <(Vec<_>, HashSet<_>)>::default();
-        self.open = Some(OpenConnection { link, queue, sync, letters, taken, done });
+        let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
+        let (fetched, handled) = <(Vec<_>, HashSet<_>)>::default();
+        self.open = Some(OpenConnection { link, queue, sync, dead_letters, fetched, handled });
         Ok(())
     }
 
-    async fn take(&mut self, which: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
+    async fn fetch(&mut self, kind: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
         let mut chunk: Vec<SourceMessage> = Vec::new();
-        if std::mem::take(&mut self.drained) && which == Chunk::Next {
+        if std::mem::take(&mut self.drained) && kind == Chunk::Next {
             return Ok(chunk);
         }
         let (mut bytes, mut last) = (0, PipelineResult::Full);
         while chunk.len() < CHUNK_MESSAGES_MAX.min(limits.messages_max) && bytes < limits.bytes_max {
             let before = chunk.len();
-            let waits = (which == Chunk::First && chunk.is_empty()).then_some(self.settings.wait);
-            let in_unit = self.open.as_ref().map_or(0, |open| open.taken.len());
+            let wait = (kind == Chunk::First && chunk.is_empty()).then_some(self.settings.wait);
+            let in_unit = self.open.as_ref().map_or(0, |open| open.fetched.len());
             let messages_left =
                 self.unit_limit.apply(usize::MAX).saturating_sub(in_unit).min(limits.messages_max - before);
-            let window = self.sizes.window(waits.is_some(), messages_left, limits.bytes_max - bytes);
+            let window = self.sizes.window(wait.is_some(), messages_left, limits.bytes_max - bytes);
             let found_nothing = if window > 1 && last != PipelineResult::Blocked {
                 last = self.get_pipelined(window, &mut chunk).await?;
                 last == PipelineResult::Drained
             } else {
                 last = PipelineResult::Full;
-                chunk.extend(self.get(waits).await?);
+                chunk.extend(self.get(wait).await?);
                 chunk.len() == before
             };
-            bytes += chunk[before..].iter().map(|taken| taken.message.bytes().len()).sum::<usize>();
-            if found_nothing && (which != Chunk::First || !chunk.is_empty()) {
+            bytes += chunk[before..].iter().map(|fetched| fetched.message.bytes().len()).sum::<usize>();
+            if found_nothing && (kind != Chunk::First || !chunk.is_empty()) {
                 self.drained = true;
                 break;
             }
@@ -308,17 +310,19 @@ impl TransmissionQueue for RemoteQueue {
             Ok(refused) => {
                 return Ok(TransferResult { refused, remaining: deliveries, ..TransferResult::default() });
             }
-            Err(failed) => return Err(self.disconnect_and_retry(failed)),
+            Err(failure) => return Err(self.disconnect_and_retry(failure)),
         }
         let Some(open) = &self.open else {
-            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { detail: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         let core = Arc::clone(self.core()?);
         let source = self.settings.name.clone();
-        let msg_ids = open.taken.iter().map(|(_, id)| *id).collect();
+        let msg_ids = open.fetched.iter().map(|(_, id)| *id).collect();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
         let prepared = core
-            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::RemotePrepare { batch, answer }))
+            .ask(Lane::Complete, |responder| {
+                Command::Source(SourceCommand::RemotePrepare { batch, responder })
+            })
             .await?;
         if !prepared.result.refused.is_empty() {
             return Ok(prepared.result);
@@ -336,41 +340,41 @@ impl TransmissionQueue for RemoteQueue {
             Ok(true) => {}
             // The sync message was removed, so only recovery can determine the state.
             Ok(false) => {
-                let why = "the sync message is missing; its queue may have been cleared".to_owned();
-                return Err(self.disconnect_and_retry(LinkError::Disconnected(why)));
+                let detail = "the sync message is missing; its queue may have been cleared".to_owned();
+                return Err(self.disconnect_and_retry(LinkError::Disconnected(detail)));
             }
-            Err(failed) => return Err(self.disconnect_and_retry(failed)),
+            Err(failure) => return Err(self.disconnect_and_retry(failure)),
         }
         let Some(open) = &mut self.open else {
-            return Err(Interruption::Retry { why: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
+            return Err(Interruption::Retry { detail: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
-        open.letters.count_dropped(&core).await?;
+        open.dead_letters.count_dropped(&core).await?;
         match open.link.connection.commit().await.map_err(LinkError::from) {
             Ok(()) => {
                 open.sync.iter_mut().for_each(SyncQueue::committed);
-                open.taken.clear();
-                open.done.clear();
+                open.fetched.clear();
+                open.handled.clear();
                 self.backoff.reset();
-                self.unit_limit.committed();
+                self.unit_limit.record_commit();
                 self.sizes.committed();
                 self.decide(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.result)
             }
             // The queue manager reports a back-out, so the messages will be fetched again.
-            Err(failed @ LinkError::Unit(Reason::BACKED_OUT, _)) => {
-                self.unit_limit.failed(&self.settings.name, &failed, open.taken.len());
+            Err(failure @ LinkError::Unit(Reason::BACKED_OUT, _)) => {
+                self.unit_limit.record_failure(&self.settings.name, &failure, open.fetched.len());
                 open.sync.iter_mut().for_each(SyncQueue::backed_out);
-                open.taken.clear();
-                open.done.clear();
+                open.fetched.clear();
+                open.handled.clear();
                 self.decide(&core, number, false).await?;
-                let why = format!("the unit of work was not committed: {}", failed.why());
-                Err(Interruption::Retry { why, after: self.backoff.next() })
+                let detail = format!("the unit of work was not committed: {}", failure.description());
+                Err(Interruption::Retry { detail, after: self.backoff.next() })
             }
             // No other reason proves a back-out, so recovery must check the sync message.
-            Err(failed) => {
+            Err(failure) => {
                 self.in_doubt = Some((number, prepared.result));
-                Err(self.disconnect_and_retry(failed))
+                Err(self.disconnect_and_retry(failure))
             }
         }
     }
@@ -391,12 +395,12 @@ impl TransmissionQueue for RemoteQueue {
             self.open = None;
             return;
         }
-        if open.taken.is_empty() {
+        if open.fetched.is_empty() {
             return;
         }
-        open.taken.clear();
-        open.done.clear();
-        open.letters.backed_out();
+        open.fetched.clear();
+        open.handled.clear();
+        open.dead_letters.backed_out();
         open.sync.iter_mut().for_each(SyncQueue::backed_out);
         if open.link.connection.back().await.is_err() {
             self.open = None;
@@ -418,12 +422,12 @@ impl TransmissionQueue for RemoteQueue {
 impl RemoteQueue {
     /// Makes the last calls before MQCMIT: puts the arrival and expiry reports, and replaces the sync
     /// message. Returns `false` if the sync message was missing.
-    async fn finish_unit(&mut self, number: u64, arrivals: Vec<ReportMessage>) -> Result<bool, LinkError> {
+    async fn finish_unit(&mut self, number: u64, reports: Vec<ReportMessage>) -> Result<bool, LinkError> {
         let Some(open) = &mut self.open else {
             return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));
         };
-        for report in arrivals {
-            open.letters.put_report(&mut open.link, report).await?;
+        for report in reports {
+            open.dead_letters.put_report(&mut open.link, report).await?;
         }
         match &mut open.sync {
             Some(sync) => sync.replace(&mut open.link, number, &[]).await,
@@ -434,7 +438,7 @@ impl RemoteQueue {
     async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
         let decide =
-            |answer| Command::Source(SourceCommand::RemoteDecide { source, number, committed, answer });
+            |responder| Command::Source(SourceCommand::RemoteDecide { source, number, committed, responder });
         core.ask(Lane::Complete, decide).await?;
         if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| committed && *batch == number) {
             self.control.count(&counts);
@@ -456,21 +460,21 @@ impl RemoteQueue {
                 Delivery::Discard(reason) => (*reason, true),
                 _ => continue,
             };
-            if open.done.contains(&transfer.key) {
+            if open.handled.contains(&transfer.key) {
                 continue;
             }
-            let dead = crate::core::dead_letter(&transfer.original, None, reason);
-            match open.letters.put(&mut open.link, &dead, discard).await? {
+            let letter = crate::core::dead_letter(&transfer.original, None, reason);
+            match open.dead_letters.put(&mut open.link, &letter, discard).await? {
                 None => {
-                    open.done.insert(transfer.key);
+                    open.handled.insert(transfer.key);
                 }
-                Some(Refusal { reason, why, by }) => {
+                Some(Refusal { reason, detail, refused_by }) => {
                     refused.push(Refused {
                         key: transfer.key,
                         reason,
-                        why,
+                        detail,
                         temporary: is_temporary(reason),
-                        by,
+                        refused_by,
                     });
                 }
             }

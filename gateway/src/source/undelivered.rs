@@ -22,9 +22,9 @@ use crate::clock;
 use crate::core::{Delivery, MessageKey, Refused, RefusedBy, Transfer};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
-/// each attempt, up to `LONGEST_WAIT`.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
-const LONGEST_WAIT: Duration = Duration::from_secs(300);
+/// each attempt, up to `RETRY_DELAY_MAX`.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// A source's undelivered rule, with the retry state of its refused messages.
 #[derive(Debug)]
@@ -92,12 +92,12 @@ impl UndeliveredHandler {
         // Bypass the rule for these too, because they clear without intervention and a dead letter would be
         // permanent.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
-            || matches!(refused.by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
+            || matches!(refused.refused_by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
         {
             self.attempt(transfer.original.descriptor().msg_id);
             let (queue, q_mgr) = address::original_destination(&transfer.original);
-            let why = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.why);
-            return Err(Interruption::Retry { why, after: FIRST_WAIT });
+            let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
+            return Err(Interruption::Retry { detail, after: RETRY_DELAY_MIN });
         }
         let tried = self.tried.entry(transfer.key).or_insert_with(|| TriedFallbacks {
             reason: refused.reason,
@@ -112,7 +112,7 @@ impl UndeliveredHandler {
             park: false,
             dead_letter: false,
         });
-        match refused.by {
+        match refused.refused_by {
             RefusedBy::Destination => {}
             RefusedBy::DeadLetterQueue | RefusedBy::ReportQueues => {
                 tried.dead_letter = true;
@@ -129,7 +129,7 @@ impl UndeliveredHandler {
         let source = transfer.original.origin().source();
         let undelivered = UndeliveredMessage {
             reason: refused.reason,
-            why: refused.why.clone(),
+            why: refused.detail.clone(),
             temporary: refused.temporary,
             source: source.to_owned(),
             queue,
@@ -139,22 +139,27 @@ impl UndeliveredHandler {
             message: transfer.original.clone(),
         };
         let action = self.rule.decide(undelivered).await;
-        let (reason, why) = (refused.reason, &refused.why);
+        let (reason, detail) = (refused.reason, &refused.detail);
         match action {
             UndeliveredAction::Retry(after) => {
-                let why = format!("a message for {queue} at {q_mgr} is waiting, attempt {attempt}: {why}");
-                Err(Interruption::Retry { why, after })
+                let detail =
+                    format!("a message for {queue} at {q_mgr} is waiting, attempt {attempt}: {detail}");
+                Err(Interruption::Retry { detail, after })
             }
             UndeliveredAction::StopSource => Err(Interruption::Stop(format!(
-                "by rule, after attempt {attempt} to deliver a message for {queue} at {q_mgr}: {why}; \
+                "by rule, after attempt {attempt} to deliver a message for {queue} at {q_mgr}: {detail}; \
                  the message is still on the transmission queue; fix the cause, then start the source"
             ))),
             action => {
-                tracing::warn!(source, %queue, %q_mgr, %reason, why, ?action, "undelivered");
+                tracing::warn!(source, %queue, %q_mgr, %reason, why = detail, ?action, "undelivered");
                 match action {
                     UndeliveredAction::Park => {
                         let (device, message) = self.parkable(source_q_mgr, transfer);
-                        Ok(Delivery::Park { device, message, why: format!("{queue} at {q_mgr}: {why}") })
+                        Ok(Delivery::Park {
+                            device,
+                            message,
+                            detail: format!("{queue} at {q_mgr}: {detail}"),
+                        })
                     }
                     UndeliveredAction::Discard => Ok(Delivery::Discard(reason)),
                     _ => Ok(Delivery::DeadLetter(reason)),
@@ -179,17 +184,18 @@ impl UndeliveredHandler {
             TriedFallbacks { park: false, reason, .. } => {
                 let (device, message) = self.parkable(q_mgr, transfer);
                 let (queue, q_mgr) = address::original_destination(&transfer.original);
-                let why = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
-                Ok(Delivery::Park { device, message, why })
+                let detail =
+                    format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
+                Ok(Delivery::Park { device, message, detail })
             }
             TriedFallbacks { .. } => {
                 let (attempt, _) = self.attempt(transfer.original.descriptor().msg_id);
-                let doubled = FIRST_WAIT.saturating_mul(1 << (attempt - 1).min(10));
-                let why = format!(
+                let doubled = RETRY_DELAY_MIN.saturating_mul(1 << (attempt - 1).min(10));
+                let detail = format!(
                     "both the dead-letter queue and the park area refused a message: {}",
-                    refused.why
+                    refused.detail
                 );
-                Err(Interruption::Retry { why, after: doubled.min(LONGEST_WAIT) })
+                Err(Interruption::Retry { detail, after: doubled.min(RETRY_DELAY_MAX) })
             }
         }
     }
@@ -197,8 +203,8 @@ impl UndeliveredHandler {
     /// Returns the name and message to park. A message that matches no device, or that its device refuses, is
     /// parked under the gateway's own name.
     fn parkable(&self, q_mgr: QMgrName, transfer: &Transfer) -> (DeviceName, Box<DeviceMessage>) {
-        let kept = self.tried.get(&transfer.key).and_then(|tried| tried.parkable.clone());
-        kept.unwrap_or_else(|| (self.gateway, Box::new(address::to_parkable(&transfer.original, q_mgr))))
+        let saved = self.tried.get(&transfer.key).and_then(|tried| tried.parkable.clone());
+        saved.unwrap_or_else(|| (self.gateway, Box::new(address::to_parkable(&transfer.original, q_mgr))))
     }
 
     /// Counts an attempt, and returns its number and how long the message has waited.

@@ -51,9 +51,9 @@ fn cli_reference_is_current() {
     }
     fn describe(command: &clap::Command, page: &mut String) {
         // Hide the values of environment variables, because they depend on the user who runs the test.
-        let mut shown = command.clone().mut_args(|arg| arg.hide_env_values(true));
+        let mut redacted = command.clone().mut_args(|arg| arg.hide_env_values(true));
         let name = command.get_bin_name().unwrap_or(command.get_name());
-        writeln!(page, "\n## {name}\n\n```text\n{}\n```", shown.render_help().to_string().trim_end())
+        writeln!(page, "\n## {name}\n\n```text\n{}\n```", redacted.render_help().to_string().trim_end())
             .unwrap();
         documented(command).for_each(|command| describe(command, page));
     }

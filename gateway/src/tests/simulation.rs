@@ -83,11 +83,11 @@ fn simulate_with_deadline(seed: u64, with_log: bool) -> Result<Arc<Run>, RecvTim
 fn violations(run: &Run) -> Vec<Violation> {
     let mut counters = Counters::default();
     for status in run.status.lock().unwrap().values() {
-        let ended = |how: &str| status.report.area.ends.get(how).copied().unwrap_or_default();
+        let completions = |outcome: &str| status.report.area.ends.get(outcome).copied().unwrap_or_default();
         counters.reports_dropped += status.health.reports_dropped;
-        counters.purged += ended("purged");
-        counters.displaced += ended("displaced");
-        counters.delivered += ended("delivered");
+        counters.purged += completions("purged");
+        counters.displaced += completions("displaced");
+        counters.delivered += completions("delivered");
     }
     model::check(&run.scenario, &run.history().entries, counters)
 }
@@ -124,7 +124,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         Event::Restart { .. } => Some("Restart".to_owned()),
         event @ (Event::Accepted
         | Event::Refused
-        | Event::Got
+        | Event::Retrieved
         | Event::Report(_)
         | Event::StoppedByExit
         | Event::PutAgain) => Some(format!("{event:?}")),

@@ -57,10 +57,10 @@ pub(crate) fn read(directory: &Path) -> anyhow::Result<UserTable> {
 }
 
 pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
-    let shown = file.display();
+    let path = file.display();
     let text = match user_input::read(file, user_input::Kind::ACCOUNTS) {
         Err(error) if error.is_not_found() => return Ok(UserTable::new()),
-        text => text.with_context(|| format!("cannot read the users in {shown}"))?,
+        text => text.with_context(|| format!("cannot read the users in {path}"))?,
     };
     // Do not quote the offending line, because it could contain a hash.
     let users: UserTable = toml::from_str(&text).map_err(|error| {
@@ -68,11 +68,11 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
             error.span().map_or(1, |span| 1 + text[..span.start.min(text.len())].matches('\n').count());
         let message = without_value(error.message());
         anyhow::anyhow!(
-            "{shown}, line {line}: {message}; repair the file, copy it from a backup, or remove it and add the users again"
+            "{path}, line {line}: {message}; repair the file, copy it from a backup, or remove it and add the users again"
         )
     })?;
     for (name, user) in &users {
-        hash::check(&user.password).with_context(|| format!("{shown}, the password of user {name}"))?;
+        hash::check(&user.password).with_context(|| format!("{path}, the password of user {name}"))?;
     }
     Ok(users)
 }

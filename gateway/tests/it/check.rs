@@ -46,8 +46,9 @@ fn reports_all_errors_with_locations() {
     ] {
         assert!(errors.contains(part), "{part:?} is not in:\n{errors}");
     }
-    let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left.len(), 2, "check created files: {left:?}");
+    let files: Vec<_> =
+        fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(files.len(), 2, "check created files: {files:?}");
 }
 
 #[test]

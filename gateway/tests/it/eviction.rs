@@ -61,15 +61,15 @@ impl Service {
     async fn receive_all(&self, device: u64) -> Vec<u64> {
         let options = DeviceOptions::new(self.devices.clone(), name(device).parse().unwrap());
         let mut device = Device::open(options).await.unwrap();
-        let mut taken = Vec::new();
+        let mut rounds = Vec::new();
         while let Some(received) =
-            device.next(if taken.len() < 4 { TIMEOUT } else { Duration::ZERO }).await.unwrap()
+            device.next(if rounds.len() < 4 { TIMEOUT } else { Duration::ZERO }).await.unwrap()
         {
-            taken.push(std::str::from_utf8(&received.message.payload).unwrap().parse().unwrap());
+            rounds.push(std::str::from_utf8(&received.message.payload).unwrap().parse().unwrap());
             device.used(&[received.uid]).await.unwrap();
         }
         assert!(device.close(TIMEOUT).await.unwrap());
-        taken
+        rounds
     }
 
     /// Polls `status` until the device store's statistics satisfy the predicate.
@@ -80,7 +80,7 @@ impl Service {
         condition: impl Fn(&dyn Fn(&str) -> u64) -> bool,
     ) -> serde_json::Value {
         let mut report = serde_json::Value::Null;
-        let until = async {
+        let polling = async {
             loop {
                 let output = status(folder).await;
                 assert!(output.status.success(), "{output:?}");
@@ -90,7 +90,7 @@ impl Service {
                 }
             }
         };
-        let result = tokio::time::timeout(TIMEOUT, until).await;
+        let result = tokio::time::timeout(TIMEOUT, polling).await;
         assert!(result.is_ok(), "timed out waiting for the statistics: {}", report["area"]);
         report
     }

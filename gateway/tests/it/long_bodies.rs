@@ -64,7 +64,10 @@ impl Service {
                 }
             }
         };
-        assert!(tokio::time::timeout(TIMEOUT, waiting).await.is_ok(), "timed out waiting for the device's message");
+        assert!(
+            tokio::time::timeout(TIMEOUT, waiting).await.is_ok(),
+            "timed out waiting for the device's message"
+        );
     }
 }
 
@@ -77,14 +80,17 @@ async fn large_message_uses_one_body_file() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let service = Service::start(folder);
-    let down = bytes(3_000_000);
-    std::fs::write(folder.join("down"), &down).unwrap();
+    let to_device = bytes(3_000_000);
+    std::fs::write(folder.join("down"), &to_device).unwrap();
     let put = ["amqsput", "ORDERS%DEV1", "GATE1", "--persistent", "--file", "down"];
     service.tool(folder, &put).await;
     service.until_waiting(folder, "DEV1").await;
     assert_eq!(service.store_stat(folder, "body_files").await, 1, "the device's record names the same file");
     assert_eq!(service.store_stat(folder, "body_bytes").await, 3_000_000);
-    assert!(service.store_stat(folder, "written_bytes").await < 500_000, "the body is not copied into a journal record");
+    assert!(
+        service.store_stat(folder, "written_bytes").await < 500_000,
+        "the body is not copied into a journal record"
+    );
 
     // The gateway has no such queue, so the message becomes a dead letter. That adds a header but keeps the
     // same body file.
@@ -95,11 +101,11 @@ async fn large_message_uses_one_body_file() {
     let options = DeviceOptions::new(service.devices.clone(), "DEV1".parse().unwrap());
     let mut device = Device::open(options).await.unwrap();
     let received = device.next(TIMEOUT).await.unwrap().expect("the message is delivered");
-    assert!(received.message.payload == down, "{} bytes", received.message.payload.len());
+    assert!(received.message.payload == to_device, "{} bytes", received.message.payload.len());
 
-    let up = bytes(2_000_000);
+    let from_device = bytes(2_000_000);
     let queue = QName::new("DEV.QUEUE.1").unwrap();
-    let message = DeviceMessage::new(queue, up.clone().into());
+    let message = DeviceMessage::new(queue, from_device.clone().into());
     let put = NewPut { queue, queue_manager: QMgrName::BLANK, message };
     device.answer(&[received.uid], vec![put]).await.unwrap();
     assert_eq!(device.flush(TIMEOUT).await.unwrap().open, 0);
@@ -108,7 +114,7 @@ async fn large_message_uses_one_body_file() {
     assert!(service.store_stat(folder, "written_bytes").await < 500_000);
 
     let output = service.tool(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"]).await;
-    assert!(output.stdout[..2_000_000] == up[..], "{} bytes", output.stdout.len());
+    assert!(output.stdout[..2_000_000] == from_device[..], "{} bytes", output.stdout.len());
     let output = service.tool(folder, &["amqsget", "DEV.DEAD.LETTER.QUEUE", "--wait", "0"]).await;
-    assert!(output.stdout.ends_with(&[&down[..], b"\n"].concat()), "{} bytes", output.stdout.len());
+    assert!(output.stdout.ends_with(&[&to_device[..], b"\n"].concat()), "{} bytes", output.stdout.len());
 }

@@ -70,13 +70,13 @@ fn put_and_get_round_trip() {
         ["amqsput", "DEV.QUEUE.2", "--file", "data", "--count", "2", "--reply-to", "DEV.QUEUE.3", "--json"];
     let ids: Vec<serde_json::Value> =
         service.run_ok(folder, &args, "").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let got: Vec<serde_json::Value> = service
+    let messages: Vec<serde_json::Value> = service
         .run_ok(folder, &["amqsget", "DEV.QUEUE.2", "--wait", "0", "--json"], "")
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
-    assert_eq!((ids.len(), got.len()), (2, 2));
-    for (id, message) in ids.iter().zip(&got) {
+    assert_eq!((ids.len(), messages.len()), (2, 2));
+    for (id, message) in ids.iter().zip(&messages) {
         assert_eq!(id["message_id"], message["message_id"]);
         assert_eq!(message["payload_base64"], "/wA=");
         assert_eq!(message["reply_to"], "DEV.QUEUE.3");

@@ -104,9 +104,9 @@ fn recovers_in_process_from_failed_write() {
     let log = std::fs::read_to_string(folder.join("log")).unwrap();
     assert!(service.recoveries(folder) >= 2, "{log}");
     assert!(log.contains("the store has recovered; resuming service"), "{log}");
-    let got = service.ids(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--json"]);
-    let unique: BTreeSet<String> = got.iter().cloned().collect();
-    assert_eq!(unique.len(), got.len(), "no message is duplicated");
+    let received = service.ids(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0", "--json"]);
+    let unique: BTreeSet<String> = received.iter().cloned().collect();
+    assert_eq!(unique.len(), received.len(), "no message is duplicated");
     assert!(acknowledged.is_subset(&unique), "nothing that was acknowledged is lost");
     let text = String::from_utf8_lossy(&service.tool(folder, &["status"]).stdout).into_owned();
     assert!(text.contains("PROBLEM: the store recovered from"), "{text}");
@@ -117,10 +117,10 @@ fn recovers_in_process_from_failed_write() {
 
     // The original process is still running, and printed `ready` only once.
     assert!(service.child.try_wait().unwrap().is_none());
-    let mut more = String::new();
+    let mut remaining_output = String::new();
     service.child.kill().unwrap();
-    service.child.stdout.take().unwrap().read_to_string(&mut more).unwrap();
-    assert_eq!(more, "");
+    service.child.stdout.take().unwrap().read_to_string(&mut remaining_output).unwrap();
+    assert_eq!(remaining_output, "");
     drop(service);
     let service = Service::start(folder);
     assert_eq!(

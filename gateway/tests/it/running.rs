@@ -41,11 +41,11 @@ impl ServiceProcess {
         });
         let line = receiver.recv_timeout(READY_TIME_MAX).unwrap().unwrap();
         assert!(line.starts_with("ready queue-manager=QM1 gateway=GATE1 mq="), "{line:?}");
-        let word = move |name: &str| {
-            let mut words = line.split_whitespace().filter_map(|word| word.split_once('='));
+        let ready_field = move |name: &str| {
+            let mut words = line.split_whitespace().filter_map(|ready_field| ready_field.split_once('='));
             words.find(|(found, _)| *found == name).unwrap().1.to_owned()
         };
-        (running, word)
+        (running, ready_field)
     }
 }
 

@@ -39,7 +39,7 @@ impl Service {
 /// A client's end of a shared socket.
 struct Socket {
     stream: TcpStream,
-    read: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 #[expect(clippy::unwrap_used, clippy::panic, reason = "a panic is an ordinary test failure")]
@@ -48,7 +48,7 @@ impl Socket {
     fn connect(service: &Service) -> Self {
         let stream = TcpStream::connect(&service.mq).unwrap();
         stream.set_read_timeout(Some(TIME_MAX)).unwrap();
-        let mut socket = Self { stream, read: Vec::new() };
+        let mut socket = Self { stream, buffer: Vec::new() };
         let first = InitialData {
             fap_level: 14,
             cap_flags_1: CapFlags1::from_bits_retain(0x26),
@@ -62,9 +62,9 @@ impl Socket {
             ..InitialData::default()
         };
         socket.send(SegmentKind::Tsh, 0, SegmentType::INITIAL_DATA, &Body::InitialData(Box::new(first)));
-        let (_, Body::InitialData(answer)) = socket.receive() else { panic!() };
-        assert_eq!((answer.fap_level, answer.conv_per_socket), (14, 10));
-        socket.send(SegmentKind::Tshm, 1, SegmentType::INITIAL_DATA, &Body::InitialData(answer));
+        let (_, Body::InitialData(response)) = socket.receive() else { panic!() };
+        assert_eq!((response.fap_level, response.conv_per_socket), (14, 10));
+        socket.send(SegmentKind::Tshm, 1, SegmentType::INITIAL_DATA, &Body::InitialData(response));
         socket.receive();
         socket.mqconn(1);
         socket
@@ -104,17 +104,17 @@ impl Socket {
 
     fn receive(&mut self) -> (SegmentHeader, Body) {
         loop {
-            if let Some((header, length)) = SegmentHeader::peek(&self.read, 40_000).unwrap()
-                && self.read.len() >= length
+            if let Some((header, length)) = SegmentHeader::peek(&self.buffer, 40_000).unwrap()
+                && self.buffer.len() >= length
             {
-                let segment: Vec<u8> = self.read.drain(..length).collect();
+                let segment: Vec<u8> = self.buffer.drain(..length).collect();
                 let body = Bytes::copy_from_slice(&segment[header.length()..]);
                 return (header, Body::decode(&header, &body, 14).unwrap());
             }
             let mut piece = [0; 4096];
             let read = self.stream.read(&mut piece).unwrap();
             assert!(read > 0, "the service has closed the socket");
-            self.read.extend_from_slice(&piece[..read]);
+            self.buffer.extend_from_slice(&piece[..read]);
         }
     }
 
@@ -170,22 +170,22 @@ fn put_wakes_get_in_another_conversation() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(folder.path(), "");
     let mut socket = Socket::connect(&service);
-    let waits = socket.open(1, "DEV.QUEUE.1");
+    let waiting_handle = socket.open(1, "DEV.QUEUE.1");
     for conversation in [3, 5] {
         socket.start_conversation(conversation);
     }
-    socket.call(1, SegmentType::MQGET, waits, get(GetOptions::WAIT, -1));
+    socket.call(1, SegmentType::MQGET, waiting_handle, get(GetOptions::WAIT, -1));
     let out = socket.open(3, "DEV.QUEUE.1");
     assert_eq!(socket.depth(3, out), 0, "conversation 3 is served while conversation 1 waits");
     socket.call(5, SegmentType::MQCMIT, 0, Call::Empty);
     assert_eq!(socket.response(5).0.reason, Reason::NONE);
     socket.call(3, SegmentType::MQPUT, out, put(PutOptions::NO_SYNCPOINT, b"hello"));
-    let mut answered = [socket.receive(), socket.receive()];
-    answered.sort_by_key(|(header, _)| header.conversation_id);
-    let [(first, Body::Call(_, Call::GetReply(got))), (third, Body::Call(api, _))] = answered else {
-        panic!("{answered:?}")
+    let mut responses = [socket.receive(), socket.receive()];
+    responses.sort_by_key(|(header, _)| header.conversation_id);
+    let [(first, Body::Call(_, Call::GetReply(reply))), (third, Body::Call(api, _))] = responses else {
+        panic!("{responses:?}")
     };
-    assert_eq!((first.conversation_id, &got.data[..]), (1, &b"hello"[..]));
+    assert_eq!((first.conversation_id, &reply.data[..]), (1, &b"hello"[..]));
     assert_eq!((third.conversation_id, api.comp_code), (3, CompCode::OK));
 }
 
@@ -219,9 +219,9 @@ fn conversations_have_separate_units_and_handles() {
     drop(socket);
     let mut socket = Socket::connect(&service);
     let watcher = socket.open(1, "DEV.QUEUE.1");
-    let begun = Instant::now();
+    let started = Instant::now();
     while socket.depth(1, watcher) != 0 {
-        assert!(begun.elapsed() < TIME_MAX, "the puts were not backed out");
+        assert!(started.elapsed() < TIME_MAX, "the puts were not backed out");
     }
 }
 
@@ -262,8 +262,8 @@ fn stalled_client_is_disconnected_without_blocking_others() {
     }
     stuck.stream.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     let mut disconnected = false;
-    let begun = Instant::now();
-    while !disconnected && begun.elapsed() < TIME_MAX {
+    let started = Instant::now();
+    while !disconnected && started.elapsed() < TIME_MAX {
         disconnected = match stuck.stream.write_all(&beats) {
             Ok(()) => false,
             // The client's send buffer is full too, so keep trying until the service disconnects it.

@@ -51,8 +51,12 @@ impl Kind {
     }
 
     /// Starts the broker, installing it first if `install` is set. Returns `None` if it is unavailable.
-    /// `more` is appended to its configuration.
-    pub(crate) async fn start(self, install: bool, more: &str) -> Option<(Broker, (Process, TempDir))> {
+    /// `extra_config` is appended to its configuration.
+    pub(crate) async fn start(
+        self,
+        install: bool,
+        extra_config: &str,
+    ) -> Option<(Broker, (Process, TempDir))> {
         if install && self.program().is_none() {
             Command::new("apt-get")
                 .args(["install", "-y", "-qq", "--no-install-recommends", self.name()])
@@ -71,7 +75,7 @@ impl Kind {
             Self::Nats => format!("listen: \"{address}\"\njetstream {{ store_dir: \"{data}\" }}\n"),
         };
         let file = folder.path().join("broker.conf");
-        std::fs::write(&file, config + more).unwrap();
+        std::fs::write(&file, config + extra_config).unwrap();
         let mut command = Command::new(self.program()?);
         command.arg("-c").arg(file);
         let process = Process::start(self.name(), command, folder.path());
@@ -199,8 +203,8 @@ impl Broker {
                     messages.to_string().as_bytes(),
                 );
                 for number in 1..=messages {
-                    let acknowledge = client.nats_receive().await;
-                    client.nats_send(&acknowledge, if number == messages { &name } else { "" }, b"");
+                    let ack_subject = client.nats_receive().await;
+                    client.nats_send(&ack_subject, if number == messages { &name } else { "" }, b"");
                 }
                 client.nats_receive().await;
             }

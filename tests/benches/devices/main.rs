@@ -83,9 +83,9 @@ async fn start_fleet(numbers: &[usize]) -> (Service, u32, Vec<LeanDevice>) {
 }
 
 async fn compare_with_brokers(count: usize, install: bool) {
-    let (numbers, all) = (Vec::from_iter(0..count), count * MESSAGES);
+    let (numbers, total) = (Vec::from_iter(0..count), count * MESSAGES);
     println!(
-        "{all} messages of {BYTES} bytes for {count} offline devices ({SENDERS} senders, {PIPELINE} under way each), \
+        "{total} messages of {BYTES} bytes for {count} offline devices ({SENDERS} senders, {PIPELINE} under way each), \
          then drained {CONCURRENCY} devices at a time"
     );
     let (service, id, mut devices) = start_fleet(&numbers).await;
@@ -128,23 +128,23 @@ async fn compare_with_brokers(count: usize, install: bool) {
                 .await;
         }
     }
-    for (step, what) in ["ingest", "drain"].into_iter().enumerate() {
-        println!("{}", gateway_rounds[step].row(&format!("{what}, gateway"), all));
+    for (step, phase) in ["ingest", "drain"].into_iter().enumerate() {
+        println!("{}", gateway_rounds[step].row(&format!("{phase}, gateway"), total));
         for (broker, _, broker_rounds) in &others {
             let ratio =
-                broker_rounds[step].micros_per_op(all)[0] / gateway_rounds[step].micros_per_op(all)[0];
-            let remark = match (broker.kind == Kind::Nats, what) {
+                broker_rounds[step].micros_per_op(total)[0] / gateway_rounds[step].micros_per_op(total)[0];
+            let remark = match (broker.kind == Kind::Nats, phase) {
                 (true, "ingest") => budget(ratio >= 1.0, "1 x") + "; one round",
                 (true, _) => "one round".to_owned(),
                 (false, "ingest") => budget(ratio >= 1.5, "1.5 x"),
                 (false, _) => budget(ratio >= 1.3, "1.3 x"),
             };
-            let row = broker_rounds[step].row(&format!("{what}, {}", broker.kind.name()), all);
+            let row = broker_rounds[step].row(&format!("{phase}, {}", broker.kind.name()), total);
             println!("{row}; the gateway is {ratio:.2} x as fast; {remark}");
         }
     }
-    let each = (syncs() - syncs_before) / (all * rounds) as f64;
-    println!("  only the gateway syncs before it acknowledges: {each:.3} syncs a message");
+    let syncs_per_message = (syncs() - syncs_before) / (total * rounds) as f64;
+    println!("  only the gateway syncs before it acknowledges: {syncs_per_message:.3} syncs a message");
 }
 
 async fn measure_idle_memory(count: usize) {
@@ -175,7 +175,7 @@ async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<Lean
 
 async fn measure_storm(count: usize) {
     println!("{count} devices connect and drain {MESSAGES} messages of {BYTES} bytes each");
-    let (numbers, all) = (Vec::from_iter(0..count), count * MESSAGES);
+    let (numbers, total) = (Vec::from_iter(0..count), count * MESSAGES);
     let (service, id, mut devices) = start_fleet(&numbers).await;
     let [mut paced, mut storm] = <[Rounds; 2]>::default();
     for _ in 0..3 {
@@ -184,17 +184,17 @@ async fn measure_storm(count: usize) {
             devices = rounds.time(id, swarm::drain(devices, concurrency, MESSAGES)).await;
         }
     }
-    let ratio = storm.micros_per_op(all)[0] / paced.micros_per_op(all)[0];
-    println!("{}", paced.row(&format!("{CONCURRENCY} at a time"), all));
-    println!("{}; {ratio:.2} x the time; {}", storm.row("all at once", all), budget(ratio <= 1.5, "1.5 x"));
+    let ratio = storm.micros_per_op(total)[0] / paced.micros_per_op(total)[0];
+    println!("{}", paced.row(&format!("{CONCURRENCY} at a time"), total));
+    println!("{}; {ratio:.2} x the time; {}", storm.row("all at once", total), budget(ratio <= 1.5, "1.5 x"));
 
     // A backlog of one window would be delivered by the first response.
     let backlog = 2 * MESSAGES;
     swarm::feed(&service, &numbers, backlog, BYTES).await;
-    let least = swarm::measure_fairness(LeanDevice::many(&service, &numbers, 2), backlog).await;
-    let ratio = backlog as f64 / least as f64;
+    let min_received = swarm::measure_fairness(LeanDevice::many(&service, &numbers, 2), backlog).await;
+    let ratio = backlog as f64 / min_received as f64;
     println!(
-        "  all connected, windows of 2: when the first had its {backlog} KiB the last had {least}: {ratio:.2} x; {}",
+        "  all connected, windows of 2: when the first had its {backlog} KiB the last had {min_received}: {ratio:.2} x; {}",
         budget(ratio <= 2.0, "2 x")
     );
 }
@@ -217,12 +217,12 @@ async fn measure_scaling(active: usize) {
             rounds.time(id, both).await;
         }
     }
-    let all = active * MESSAGES;
-    let (first, mut worst) = (fleets[0].2.micros_per_op(all), 1.0_f64);
+    let total = active * MESSAGES;
+    let (first, mut worst) = (fleets[0].2.micros_per_op(total), 1.0_f64);
     for (times, service, rounds) in &mut fleets {
-        let [time, cpu] = [0, 1].map(|kind| rounds.micros_per_op(all)[kind] / first[kind]);
+        let [time, cpu] = [0, 1].map(|kind| rounds.micros_per_op(total)[kind] / first[kind]);
         worst = worst.max(time).max(cpu);
-        let row = rounds.row(&format!("{} registered", active * *times), all);
+        let row = rounds.row(&format!("{} registered", active * *times), total);
         let (mib, bar) =
             (service.resident_kib() / 1024, "#".repeat((time * 10.0).round().min(60.0) as usize));
         println!("{row}, {mib:>4} MiB; CPU {cpu:.2} x, time {time:.2} x {bar}");
@@ -238,9 +238,9 @@ fn service_with_devices(count: usize) -> Service {
     service.stop().succeeded();
     // The devices are in the store by now, and keeping the list would only use memory.
     std::fs::write(service.config_file(), "").unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     service.restart();
-    let (seconds, mib) = (begun.elapsed().as_secs_f64(), service.resident_kib() / 1024);
+    let (seconds, mib) = (started.elapsed().as_secs_f64(), service.resident_kib() / 1024);
     assert_eq!(service.status()["area"]["devices"], count);
     let stored = service.metric("mqe_store_live_bytes") / count as f64;
     println!(

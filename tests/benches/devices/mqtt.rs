@@ -12,12 +12,12 @@ use crate::{BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
 
 /// The number of messages that each publisher sends in a round, and its window. The window is the default of
 /// mosquitto's client.
-const PUBLISHED: (u16, u16) = (100, 20);
+const PUBLISH_LOAD: (u16, u16) = (100, 20);
 
-/// Runs the MQTT benchmarks, with the device counts divided by `part`.
-pub(crate) async fn run(part: usize, install: bool) {
-    compare_with_mosquitto(2_000 / part, 200 / part, install).await;
-    measure_idle_memory(10_000 / part).await;
+/// Runs the MQTT benchmarks, with the device counts divided by `divisor`.
+pub(crate) async fn run(divisor: usize, install: bool) {
+    compare_with_mosquitto(2_000 / divisor, 200 / divisor, install).await;
+    measure_idle_memory(10_000 / divisor).await;
 }
 
 fn gateway() -> (Service, Broker) {
@@ -28,7 +28,7 @@ fn gateway() -> (Service, Broker) {
 }
 
 async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool) {
-    let (published, window) = PUBLISHED;
+    let (published, window) = PUBLISH_LOAD;
     println!(
         "MQTT at QoS 1, {BYTES} bytes: {offline} offline devices drain {MESSAGES} messages each, {CONCURRENCY} at a time; \
          {publishers} devices publish {published} each, {window} under way"
@@ -73,11 +73,11 @@ async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool
     }
     let counts = [offline * MESSAGES, publishers * usize::from(published)];
     assert_eq!(service.depth("DEV.QUEUE.1"), counts[1] as u64);
-    for (step, (what, all)) in ["drain", "publish"].into_iter().zip(counts).enumerate() {
+    for (step, (phase, all)) in ["drain", "publish"].into_iter().zip(counts).enumerate() {
         let [gateway_rounds, mosquitto_rounds] = sides.each_ref().map(|(.., rounds)| &rounds[step]);
         let ratio = mosquitto_rounds.micros_per_op(all)[0] / gateway_rounds.micros_per_op(all)[0];
-        println!("{}", gateway_rounds.row(&format!("{what}, gateway"), all));
-        let row = mosquitto_rounds.row(&format!("{what}, mosquitto"), all);
+        println!("{}", gateway_rounds.row(&format!("{phase}, gateway"), all));
+        let row = mosquitto_rounds.row(&format!("{phase}, mosquitto"), all);
         println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
     }
 }
@@ -94,6 +94,9 @@ async fn measure_idle_memory(count: usize) {
     // The allocator returns the memory freed after the connection storm within ten seconds.
     wait::pause(Duration::from_secs(12));
     assert_eq!(service.status()["device_connections"], count);
-    let each = (service.resident_kib() as f64 - before) / count as f64;
-    println!("  {each:.1} KiB of resident memory each; {}", budget(each <= 16.0, "16 KiB"));
+    let kib_per_device = (service.resident_kib() as f64 - before) / count as f64;
+    println!(
+        "  {kib_per_device:.1} KiB of resident memory each; {}",
+        budget(kib_per_device <= 16.0, "16 KiB")
+    );
 }

@@ -57,10 +57,10 @@ async fn measure_established(
             *devices = rounds.time(*id, swarm::receive(std::mem::take(devices), CONCURRENCY, MESSAGES)).await;
         }
     }
-    let all = numbers.len() * MESSAGES;
-    let ratio = rounds[0].micros_per_op(all)[0] / rounds[1].micros_per_op(all)[0];
-    println!("{}", rounds[0].row("connected, plain", all));
-    println!("{}; {ratio:.2} x; {}", rounds[1].row("connected, TLS", all), budget(ratio >= 0.8, "0.8 x"));
+    let total = numbers.len() * MESSAGES;
+    let ratio = rounds[0].micros_per_op(total)[0] / rounds[1].micros_per_op(total)[0];
+    println!("{}", rounds[0].row("connected, plain", total));
+    println!("{}; {ratio:.2} x; {}", rounds[1].row("connected, TLS", total), budget(ratio >= 0.8, "0.8 x"));
     swarm::drain(std::mem::take(&mut sides[1].2), CONCURRENCY, 0).await
 }
 
@@ -107,16 +107,16 @@ async fn measure_handshakes(
             .time(process.id(), swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, drain))
             .await;
     }
-    let all = numbers.len() * MESSAGES;
+    let total = numbers.len() * MESSAGES;
     let count = service.metric("mqe_tls_handshakes_resumed_total");
-    println!("{}; {count} of {} resumed", resumed.row("resumed handshake", all), 3 * numbers.len());
-    println!("{}", full.row("full handshake", all));
+    println!("{}; {count} of {} resumed", resumed.row("resumed handshake", total), 3 * numbers.len());
+    println!("{}", full.row("full handshake", total));
     if mosquitto.is_none() {
         println!("  mosquitto is not installed: give the word `install`, as root");
         return devices;
     }
-    let ratio = mosquitto_rounds.micros_per_op(all)[0] / full.micros_per_op(all)[0];
-    let row = mosquitto_rounds.row("the same, mosquitto", all);
+    let ratio = mosquitto_rounds.micros_per_op(total)[0] / full.micros_per_op(total)[0];
+    let row = mosquitto_rounds.row("the same, mosquitto", total);
     println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
     devices
 }
@@ -134,13 +134,13 @@ async fn measure_handshake_storm(
         times.push(probe.time_confirm().await);
         tokio::time::sleep(PROBE_PAUSE).await;
     };
-    let mut lasted = Duration::ZERO;
+    let mut storm_time = Duration::ZERO;
     for _ in 0..3 {
         swarm::feed(service, &[number], PROBE_BACKLOG, 64).await;
         for _ in 0..PROBE_BACKLOG / 10 {
             confirm(&mut quiet).await;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let storm_thread = std::thread::spawn(move || {
             // Lower the priority, because production devices do not compete for the gateway's CPUs.
             rustix::process::nice(19).unwrap();
@@ -150,7 +150,7 @@ async fn measure_handshake_storm(
             confirm(&mut in_storm).await;
         }
         devices = storm_thread.join().unwrap();
-        lasted += begun.elapsed() / 3;
+        storm_time += started.elapsed() / 3;
     }
     let samples = in_storm.len();
     let [quiet, in_storm] = [quiet, in_storm].map(|mut times| {
@@ -159,7 +159,7 @@ async fn measure_handshake_storm(
     });
     let ratio = in_storm.div_duration_f64(quiet);
     println!(
-        "  p99 of a confirm: {quiet:.2?} quiet, {in_storm:.2?} during {count} concurrent handshakes ({lasted:.2?} each time, \
+        "  p99 of a confirm: {quiet:.2?} quiet, {in_storm:.2?} during {count} concurrent handshakes ({storm_time:.2?} each time, \
          {samples} confirms); {ratio:.2} x; {}",
         budget(ratio <= 3.0, "3 x")
     );

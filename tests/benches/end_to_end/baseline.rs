@@ -23,17 +23,17 @@ use tokio::runtime::Runtime;
 use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIMEOUT};
 use crate::{confirmed, measure_round, put_all, start_devices, warm_up};
 
-const TURNS: usize = 7;
+const ROUNDS: usize = 7;
 /// The number of messages per application in a round.
-const TURN_MESSAGES: usize = 4_000;
+const ROUND_MESSAGES: usize = 4_000;
 const ROUND_TRIP: Duration = Duration::from_millis(20);
-const SLOW_TURNS: usize = 3;
+const SLOW_ROUNDS: usize = 3;
 /// The number of messages per round over the slow link, for this build and for the baseline. Each round takes
 /// about two seconds.
 const SLOW_MESSAGES: [usize; 2] = [1_000, 100];
 const PUT_INTERVAL: Duration = Duration::from_millis(1);
 const PACED_MESSAGES: usize = 3_000;
-const PACED_TURNS: usize = 3;
+const PACED_ROUNDS: usize = 3;
 
 /// Runs the benchmarks that the arguments name, and returns whether there were any.
 pub(crate) fn run_selected(runtime: &Runtime) -> bool {
@@ -53,16 +53,16 @@ pub(crate) fn run_selected(runtime: &Runtime) -> bool {
 }
 
 /// Measures each side in turn, and prints the median rates and their ratio.
-fn compare<S>(what: &str, turns: usize, sides: &mut [S], mut rate: impl FnMut(&mut S) -> f64) {
+fn compare<S>(label: &str, rounds: usize, sides: &mut [S], mut rate: impl FnMut(&mut S) -> f64) {
     let mut rates = vec![Vec::new(); sides.len()];
-    for _ in 0..turns {
+    for _ in 0..rounds {
         sides.iter_mut().zip(&mut rates).for_each(|(side, rates)| rates.push(rate(side)));
     }
     rates.iter_mut().for_each(|rates| rates.sort_by(f64::total_cmp));
-    let own = rates[0][turns / 2];
-    let against = rates.get(1).map(|rates| rates[turns / 2]);
+    let own = rates[0][rounds / 2];
+    let against = rates.get(1).map(|rates| rates[rounds / 2]);
     let against = against.map(|baseline| format!(", baseline {baseline:.0}: {:.2} times", own / baseline));
-    println!("{what}, median of {turns}: {own:.0} messages/s{}", against.unwrap_or_default());
+    println!("{label}, median of {rounds}: {own:.0} messages/s{}", against.unwrap_or_default());
 }
 
 fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
@@ -80,9 +80,9 @@ fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
     for (kind, response) in
         [("synchronous", PutOptions::empty()), ("asynchronous", PutOptions::ASYNC_RESPONSE)]
     {
-        compare(&format!("MQPUT to device confirm, {kind} puts"), TURNS, &mut sides, |(service, counts)| {
+        compare(&format!("MQPUT to device confirm, {kind} puts"), ROUNDS, &mut sides, |(service, counts)| {
             let put_options = PutOptions::SYNCPOINT | response;
-            measure_round(&Applications { put_options, ..Applications::new(service) }, counts, TURN_MESSAGES)
+            measure_round(&Applications { put_options, ..Applications::new(service) }, counts, ROUND_MESSAGES)
                 .per_second()
         });
     }
@@ -111,22 +111,22 @@ fn slow_link(runtime: &Runtime, programs: &[String]) {
         (program.clone(), hq, gateway, counts, messages)
     };
     let mut sides: Vec<_> = programs.iter().zip(SLOW_MESSAGES).map(side).collect();
-    compare("source at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, counts, messages)| {
+    compare("source at 20 ms", SLOW_ROUNDS, &mut sides, |(program, hq, gateway, counts, messages)| {
         control_source(program, gateway, "stop", "STOPPED");
-        let all = confirmed(counts) + *messages;
+        let expected = confirmed(counts) + *messages;
         put_all(&Applications::new(hq), *messages / APPLICATIONS);
         control_source(program, gateway, "start", "RUNNING");
-        let begun = Instant::now();
-        wait::until("all confirms", TIMEOUT, || (confirmed(counts) == all).then_some(()));
-        *messages as f64 / begun.elapsed().as_secs_f64()
+        let started = Instant::now();
+        wait::until("all confirms", TIMEOUT, || (confirmed(counts) == expected).then_some(()));
+        *messages as f64 / started.elapsed().as_secs_f64()
     });
-    compare("outbox at 20 ms", SLOW_TURNS, &mut sides, |(program, hq, gateway, _, messages)| {
+    compare("outbox at 20 ms", SLOW_ROUNDS, &mut sides, |(program, hq, gateway, _, messages)| {
         control_source(program, gateway, "stop", "STOPPED");
         runtime.block_on(push(gateway, *messages));
         control_source(program, gateway, "start", "RUNNING");
-        let begun = Instant::now();
+        let started = Instant::now();
         wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
-        let rate = *messages as f64 / begun.elapsed().as_secs_f64();
+        let rate = *messages as f64 / started.elapsed().as_secs_f64();
         assert_eq!(hq.depth("DEV.QUEUE.1"), *messages as u64);
         hq.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
         rate
@@ -163,13 +163,13 @@ fn latency(runtime: &Runtime, programs: &[String]) {
         (service, arrivals, Vec::new())
     };
     let mut sides: Vec<_> = programs.iter().map(side).collect();
-    for turn in 0..=PACED_TURNS {
+    for round in 0..=PACED_ROUNDS {
         for (service, arrivals, times) in &mut sides {
             // Round 0 is a warm-up.
-            let messages = if turn == 0 { PACED_MESSAGES / 10 } else { PACED_MESSAGES };
+            let messages = if round == 0 { PACED_MESSAGES / 10 } else { PACED_MESSAGES };
             put_paced(&Applications::new(service), epoch, messages);
             let arrived = (0..messages).map(|_| arrivals.recv_timeout(TIMEOUT).unwrap());
-            times.extend(arrived.filter(|_| turn > 0));
+            times.extend(arrived.filter(|_| round > 0));
         }
     }
     for ((_, _, mut times), build) in sides.into_iter().zip(["this build", "baseline"]) {

@@ -53,10 +53,10 @@ const PING_SLICE: Duration = Duration::from_millis(250);
 /// application in a round.
 const LATENCIES: [(Duration, usize); 3] =
     [(Duration::ZERO, MESSAGES), (Duration::from_millis(1), 250), (Duration::from_millis(20), 25)];
-/// The number of rounds in the exit comparison. `TURN_MESSAGES` is the number of messages per application in
+/// The number of rounds in the exit comparison. `EXIT_ROUND_MESSAGES` is the number of messages per application in
 /// each.
-const TURNS: usize = 9;
-const TURN_MESSAGES: usize = 1_500;
+const EXIT_ROUNDS: usize = 9;
+const EXIT_ROUND_MESSAGES: usize = 1_500;
 /// Five cheap exits, typical of a fleet, with their data.
 const EXITS: [(&str, &str); 5] = [
     ("destination-rewrite", ""),
@@ -122,7 +122,7 @@ impl Applications {
 }
 
 fn main() {
-    let part = if std::env::args().any(|arg| arg == "short") { SHORT_DIVISOR } else { 1 };
+    let divisor = if std::env::args().any(|arg| arg == "short") { SHORT_DIVISOR } else { 1 };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     if baseline::run_selected(&runtime) {
         return;
@@ -136,7 +136,7 @@ fn main() {
     warm_up(&applications, &counts);
 
     let (syncs, threads) = (syncs(&service), thread_millis(service.process().id()));
-    let (mut ping_pong, stream) = measure_rounds(&mut ping, &applications, &counts, MESSAGES / part);
+    let (mut ping_pong, stream) = measure_rounds(&mut ping, &applications, &counts, MESSAGES / divisor);
     let stream_syncs = self::syncs(&service) - syncs;
     let stream_threads = thread_millis(service.process().id());
     for _ in 0..ROUNDS {
@@ -170,9 +170,9 @@ fn main() {
         println!("  {name:<16} {used:>6} ms {:>7.2} us a message", used as f64 * 1e3 / stream.count as f64);
     }
     service.stop();
-    compare_exits(&runtime, TURN_MESSAGES / part);
+    compare_exits(&runtime, EXIT_ROUND_MESSAGES / divisor);
     for (latency, messages) in LATENCIES {
-        measure_remote_source(&runtime, &mut ping, latency, messages / part, &stream);
+        measure_remote_source(&runtime, &mut ping, latency, messages / divisor, &stream);
     }
 }
 
@@ -198,7 +198,7 @@ fn compare_exits(runtime: &Runtime, messages: usize) {
         warm_up(&applications, &counts);
         (service, applications, counts, Vec::new())
     });
-    for _ in 0..TURNS {
+    for _ in 0..EXIT_ROUNDS {
         for (_, applications, counts, micros) in &mut sides {
             micros.push(measure_round(applications, counts, messages).micros());
         }
@@ -206,10 +206,10 @@ fn compare_exits(runtime: &Runtime, messages: usize) {
     let [none, five] = sides.map(|(mut service, .., mut micros)| {
         service.stop();
         micros.sort_by(f64::total_cmp);
-        micros[TURNS / 2]
+        micros[EXIT_ROUNDS / 2]
     });
     println!(
-        "put to confirm, median of {TURNS}: {none:.1} us each without exits, {five:.1} us with five: {:.1} % more",
+        "put to confirm, median of {EXIT_ROUNDS}: {none:.1} us each without exits, {five:.1} us with five: {:.1} % more",
         (five / none - 1.0) * 100.0
     );
 }
@@ -289,11 +289,11 @@ fn measure_rounds(
 
 /// Times `messages` messages per application, from put to confirm.
 fn measure_round(applications: &Applications, counts: &Counts, messages: usize) -> Totals {
-    let (before, begun) = (confirmed(counts), Instant::now());
+    let (before, started) = (confirmed(counts), Instant::now());
     put_all(applications, messages);
     let count = APPLICATIONS * messages;
     wait::until("all confirms", TIMEOUT, || (confirmed(counts) == before + count).then_some(()));
-    Totals { count, time: begun.elapsed() }
+    Totals { count, time: started.elapsed() }
 }
 
 /// Runs a device that receives and confirms messages forever.
@@ -333,16 +333,16 @@ fn measure_latency(applications: &Applications, confirmed: impl Fn() -> usize) -
     let mut app = Mq::connect(&applications.options).unwrap();
     let handle = applications.open(&mut app, 0);
     let before = confirmed();
-    let begun = Instant::now();
+    let started = Instant::now();
     for number in 0..LATENCY_SAMPLES {
         app.put(handle, persistent(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
         // Spin, because a sleep would be longer than the time being measured.
         while confirmed() <= before + number {
-            assert!(begun.elapsed() < TIMEOUT, "a message is not confirmed");
+            assert!(started.elapsed() < TIMEOUT, "a message is not confirmed");
             thread::yield_now();
         }
     }
-    let time = begun.elapsed();
+    let time = started.elapsed();
     app.disconnect().unwrap();
     time
 }
@@ -358,8 +358,8 @@ fn thread_millis(process: u32) -> BTreeMap<String, u64> {
     let mut millis = BTreeMap::new();
     for task in std::fs::read_dir(Path::new("/proc").join(process.to_string()).join("task")).unwrap() {
         let stat = std::fs::read_to_string(task.unwrap().path().join("stat")).unwrap_or_default();
-        let Some((begin, rest)) = stat.rsplit_once(") ") else { continue };
-        let name = begin.split_once('(').unwrap().1;
+        let Some((prefix, rest)) = stat.rsplit_once(") ") else { continue };
+        let name = prefix.split_once('(').unwrap().1;
         let ticks: u64 = rest.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum();
         *millis.entry(name.to_owned()).or_default() += ticks * 10;
     }

@@ -50,12 +50,12 @@ impl BareClients {
     }
 }
 
-pub(crate) async fn run(part: usize) {
+pub(crate) async fn run(divisor: usize) {
     let Some((cluster, mut nodes)) = crate::start(2, 1) else { return };
-    let (numbers, each) = (Vec::from_iter(0..DEVICES), 40 / part);
-    let all = DEVICES * each;
+    let (numbers, per_device) = (Vec::from_iter(0..DEVICES), 40 / divisor);
+    let total = DEVICES * per_device;
     println!(
-        "{all} messages of {BYTES} bytes for {DEVICES} offline devices ({SENDERS} senders, {PIPELINE} a commit); a primary and \
+        "{total} messages of {BYTES} bytes for {DEVICES} offline devices ({SENDERS} senders, {PIPELINE} a commit); a primary and \
          two replicas, of which one must confirm; medians of {ROUNDS} rounds"
     );
     let (mut local, bare) = (Service::start(GATEWAY), BareClients::connect(&cluster).await);
@@ -71,38 +71,38 @@ pub(crate) async fn run(part: usize) {
     let (mut steps, mut bytes) = (0, 0);
     for _ in 0..ROUNDS {
         let before = counts();
-        mirrored_rounds.time(mirrored_id, swarm::feed(mirrored, &numbers, each, BYTES)).await;
+        mirrored_rounds.time(mirrored_id, swarm::feed(mirrored, &numbers, per_device, BYTES)).await;
         let after = counts();
         (steps, bytes) = (after[0] - before[0], after[1] - before[1]);
         settle();
         journal.time(std::process::id(), bare.append(1, steps, bytes / steps)).await;
         settle();
-        let rows = all / PIPELINE / SENDERS;
+        let rows = total / PIPELINE / SENDERS;
         payloads.time(std::process::id(), bare.append(SENDERS, rows, PIPELINE * BYTES)).await;
         settle();
-        embedded.time(local_id, swarm::feed(&local, &numbers, each, BYTES)).await;
+        embedded.time(local_id, swarm::feed(&local, &numbers, per_device, BYTES)).await;
     }
-    let rate = |rounds: &Rounds| 1e6 / rounds.micros_per_op(all)[0];
-    println!("{}", mirrored_rounds.row("mirrored gateway", all));
-    println!("    it wrote {} bytes a message, in steps of {} KiB", bytes / all, bytes / steps / 1024);
+    let rate = |rounds: &Rounds| 1e6 / rounds.micros_per_op(total)[0];
+    println!("{}", mirrored_rounds.row("mirrored gateway", total));
+    println!("    it wrote {} bytes a message, in steps of {} KiB", bytes / total, bytes / steps / 1024);
     println!(
         "{}; mirrored is {:.2} of it",
-        embedded.row("local store", all),
+        embedded.row("local store", total),
         rate(&mirrored_rounds) / rate(&embedded)
     );
-    for (floor, what) in [
+    for (floor, label) in [
         (&journal, "the gateway's bytes in its steps, on one connection"),
         (&payloads, "only the payloads, a connection for each sender"),
     ] {
         let ratio = rate(&mirrored_rounds) / rate(floor);
         let verdict = budget(ratio >= 0.7, "0.7");
         println!(
-            "  bare client, {what}: {:.0} messages/s; mirrored is {ratio:.2} of it; {verdict}",
+            "  bare client, {label}: {:.0} messages/s; mirrored is {ratio:.2} of it; {verdict}",
             rate(floor)
         );
     }
     drop((nodes, local, bare, cluster));
-    if let Some((rabbitmq_rate, share)) = rabbitmq::confirmed_rate((20 / part).max(6)) {
+    if let Some((rabbitmq_rate, share)) = rabbitmq::confirmed_rate((20 / divisor).max(6)) {
         println!(
             "  RabbitMQ quorum queue on three nodes: {rabbitmq_rate:.0} messages/s, with PerfTest using {share:.2} of a core; \
              mirrored is {:.2} of it",

@@ -74,9 +74,9 @@ fn schema_bytes(cluster: &Cluster) -> [f64; 2] {
 }
 
 fn time_seconds(work: impl FnOnce()) -> f64 {
-    let begun = Instant::now();
+    let started = Instant::now();
     work();
-    begun.elapsed().as_secs_f64()
+    started.elapsed().as_secs_f64()
 }
 
 async fn measure_takeover(devices: usize) {
@@ -96,20 +96,20 @@ async fn measure_takeover(devices: usize) {
     };
     // Runs before each stop, so that the stop interrupts an active store. It also verifies that the messages
     // are present.
-    let work = async |service: &Service, turn: usize| {
-        let some = &numbers[turn * devices / 100..][..devices / 100];
-        swarm::drain(LeanDevice::many(service, some, 64), 50, MESSAGES_PER_DEVICE).await;
-        swarm::feed(service, some, MESSAGES_PER_DEVICE, BODY_BYTES).await;
+    let work = async |service: &Service, round: usize| {
+        let subset = &numbers[round * devices / 100..][..devices / 100];
+        swarm::drain(LeanDevice::many(service, subset, 64), 50, MESSAGES_PER_DEVICE).await;
+        swarm::feed(service, subset, MESSAGES_PER_DEVICE, BODY_BYTES).await;
     };
 
     let mut local = Service::start(GATEWAY);
     fill(&local).await;
     let [mut after_kill, mut after_stop, mut takeovers] = <[Vec<f64>; 3]>::default();
-    for turn in 0..ROUNDS {
-        work(&local, 2 * turn).await;
+    for round in 0..ROUNDS {
+        work(&local, 2 * round).await;
         local.kill();
         after_kill.push(time_seconds(|| local.restart()));
-        work(&local, 2 * turn + 1).await;
+        work(&local, 2 * round + 1).await;
         local.stop().succeeded();
         after_stop.push(time_seconds(|| local.restart()));
     }
@@ -122,9 +122,9 @@ async fn measure_takeover(devices: usize) {
     fill(&nodes[0]).await;
     let [schema, live] = schema_bytes(&cluster).map(|bytes| bytes / MIB);
     println!("  the schema has {schema:.0} MiB for {live:.0} MiB of files");
-    for turn in 0..ROUNDS {
-        let (active, standby) = (turn % 2, 1 - turn % 2);
-        work(&nodes[active], turn).await;
+    for round in 0..ROUNDS {
+        let (active, standby) = (round % 2, 1 - round % 2);
+        work(&nodes[active], round).await;
         takeovers.push(time_seconds(|| {
             nodes[active].kill();
             nodes[standby].wait_until(Role::Active);
@@ -137,10 +137,10 @@ async fn measure_takeover(devices: usize) {
     println!(
         "  from the kill until the standby is ready: {takeover:.2} s, of {takeovers:.2?}; the lease is {lease} s"
     );
-    for (what, restart) in [("a kill", after_kill), ("a clean stop", after_stop)] {
+    for (cause, restart) in [("a kill", after_kill), ("a clean stop", after_stop)] {
         let target = lease + 2.0 * restart;
         println!(
-            "  lease + 2 x restart after {what}; {}",
+            "  lease + 2 x restart after {cause}; {}",
             budget(takeover <= target, &format!("{target:.2} s"))
         );
     }
@@ -155,9 +155,9 @@ async fn measure_schema_size(interval: Duration) {
     println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * MESSAGES_PER_DEVICE);
     println!("  seconds  written MiB  schema MiB  files MiB  live MiB");
     let (mut devices, mut sizes) = (LeanDevice::many(gateway, &numbers, 64), Vec::new());
-    let (begun, mut next) = (Instant::now(), Instant::now());
+    let (started, mut next) = (Instant::now(), Instant::now());
     for sample in 1..=SAMPLES as u32 {
-        while begun.elapsed() < interval * sample {
+        while started.elapsed() < interval * sample {
             swarm::feed(gateway, &numbers, MESSAGES_PER_DEVICE, BYTES).await;
             devices = swarm::receive(devices, DEVICES, MESSAGES_PER_DEVICE).await;
             next += Duration::from_secs(1);
@@ -168,7 +168,7 @@ async fn measure_schema_size(interval: Duration) {
             ["mqe_store_written_bytes_total", "mqe_store_live_bytes"].map(|name| gateway.metric(name) / MIB);
         println!(
             "  {:>7} {written:>12.0} {schema:>11.0} {files:>10.0} {live:>9.1}",
-            begun.elapsed().as_secs()
+            started.elapsed().as_secs()
         );
         sizes.push(schema);
     }

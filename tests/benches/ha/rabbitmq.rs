@@ -45,9 +45,9 @@ pub(crate) fn confirmed_rate(seconds: usize) -> Option<(f64, f64)> {
     let mut rates = std::iter::repeat_with(|| client.line(TIMEOUT).unwrap())
         .filter_map(|line| line.split_once("confirmed: ")?.1.split(' ').next()?.parse::<f64>().ok());
     rates.by_ref().take(seconds / 2).for_each(drop);
-    let (begun, used) = (Instant::now(), processor_time(id));
+    let (started, used) = (Instant::now(), processor_time(id));
     let rate = median(rates.take(seconds / 2).collect());
-    Some((rate, (processor_time(id) - used).div_duration_f64(begun.elapsed())))
+    Some((rate, (processor_time(id) - used).div_duration_f64(started.elapsed())))
 }
 
 /// Starts a node that joins the first one, and returns it with its AMQP port.
@@ -86,7 +86,10 @@ fn start_node(folder: &Path, node: usize, names_port: &str) -> (Process, u16) {
         wait::pause(Duration::from_millis(100));
         let log = std::fs::read_to_string(file("logs").join(format!("{name}@localhost.log"))).ok()?;
         log.contains("Server startup complete").then(|| {
-            assert!(node == 1 || log.contains("selected for auto-clustering"), "{name} did not join the cluster:\n{log}");
+            assert!(
+                node == 1 || log.contains("selected for auto-clustering"),
+                "{name} did not join the cluster:\n{log}"
+            );
         })
     });
     (process, port)

@@ -21,7 +21,7 @@ pub(crate) fn run(connections: usize) {
         open
     };
     // Warm up, so that allocations on first use are not measured.
-    let some = connect(20);
+    let warm_up = connect(20);
     let (memory, threads) = (service.resident_kib(), thread_count(&mut service));
     let many = connect(connections);
     let (memory_after, threads_after) = (service.resident_kib(), thread_count(&mut service));
@@ -30,7 +30,7 @@ pub(crate) fn run(connections: usize) {
         (memory_after.saturating_sub(memory)) as f64 / connections as f64,
         threads_after - threads
     );
-    drop((some, many));
+    drop((warm_up, many));
 }
 
 fn thread_count(service: &mut Service) -> usize {

@@ -23,9 +23,9 @@ pub(crate) fn run(messages: usize) {
         "DEFINE QLOCAL(SHORT) MAXDEPTH(999999999)\nDEFINE QLOCAL(LONG) MAXDEPTH(999999999)\nALTER QMGR MAXUMSGS(999999)",
     );
     fill(&service, "SHORT", SHORT_DEPTH);
-    let begun = Instant::now();
+    let started = Instant::now();
     fill(&service, "LONG", messages);
-    println!("{messages} messages put in {:.0} s", begun.elapsed().as_secs_f64());
+    println!("{messages} messages put in {:.0} s", started.elapsed().as_secs_f64());
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let (short, long) =
         (Queue::open(&mut app, "SHORT", SHORT_DEPTH), Queue::open(&mut app, "LONG", messages));
@@ -44,11 +44,11 @@ pub(crate) fn run(messages: usize) {
     for (name, call) in parts {
         let mut samples = [Vec::new(), Vec::new()];
         // Discard the first sample, which pays for structures created on first use, such as an index by id.
-        for slice in 0..=SAMPLES {
+        for sample in 0..=SAMPLES {
             for (samples, queue) in samples.iter_mut().zip([&short, &long]) {
                 let times: Vec<f64> =
                     (0..CALLS).map(|number| call(queue, &mut app, number).as_secs_f64() * 1e6).collect();
-                if slice > 0 {
+                if sample > 0 {
                     samples.push(times.iter().sum::<f64>() / CALLS as f64);
                 }
             }
@@ -79,9 +79,9 @@ impl Queue {
     }
 
     fn put(&self, app: &mut Mq, number: usize) -> Duration {
-        let begun = Instant::now();
+        let started = Instant::now();
         self.put_message(app, message(self.messages + number));
-        begun.elapsed()
+        started.elapsed()
     }
 
     fn put_message(&self, app: &mut Mq, md: Mqmd) {
@@ -92,18 +92,18 @@ impl Queue {
     fn get(&self, app: &mut Mq, md: Mqmd, match_options: MatchOptions) -> Duration {
         let options = GetOptions::NO_SYNCPOINT;
         let gmo = Mqgmo { version: 2, options, match_options, ..Mqgmo::default() };
-        let begun = Instant::now();
+        let started = Instant::now();
         let got = app.get_matching(self.handle, md, gmo).unwrap();
-        let time = begun.elapsed();
+        let time = started.elapsed();
         self.put_message(app, got.unwrap().md);
         time
     }
 
     fn browse(&self, app: &mut Mq) -> Duration {
         let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
-        let begun = Instant::now();
+        let started = Instant::now();
         app.get_matching(self.handle, Mqmd::default(), gmo).unwrap().unwrap();
-        begun.elapsed()
+        started.elapsed()
     }
 }
 

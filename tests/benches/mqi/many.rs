@@ -38,11 +38,11 @@ pub(crate) fn run() {
         messages += count as u64;
         puts.push(count as f64 / SAMPLE_TIME.as_secs_f64());
     }
-    let each = (syncs(&service) - before) as f64 / messages as f64;
+    let syncs_per_message = (syncs(&service) - before) as f64 / messages as f64;
     let (put, ping) = (median(puts), median(pings));
     println!(
         "MQPUT, {BODY_BYTES} bytes, persistent, {CONNECTIONS} connections: {put:.0}/s; TCP ping-pong of {} and {} bytes over \
-         {CONNECTIONS} connections: {ping:.0}/s; {:.2} of it, {each:.4} syncs a message",
+         {CONNECTIONS} connections: {ping:.0}/s; {:.2} of it, {syncs_per_message:.4} syncs a message",
         SIZES.request,
         SIZES.response,
         put / ping
@@ -61,13 +61,13 @@ fn count_puts(options: &ConnectOptions) -> usize {
             let handle = connection.open(od, OpenOptions::OUTPUT).await.unwrap().handle;
             connected.push((connection, handle));
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let apps = connected.into_iter().map(|(mut connection, handle)| {
             tokio::spawn(async move {
                 let body = Bytes::from(vec![b'x'; BODY_BYTES]);
                 let pmo = Mqpmo { options: PutOptions::NO_SYNCPOINT, ..Mqpmo::default() };
                 let mut count = 0;
-                while begun.elapsed() < SAMPLE_TIME {
+                while started.elapsed() < SAMPLE_TIME {
                     connection.put(handle, persistent(), pmo.clone(), body.clone()).await.unwrap();
                     count += 1;
                 }

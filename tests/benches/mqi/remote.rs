@@ -17,10 +17,10 @@ const PUTS: usize = 500;
 pub(crate) fn run(many: usize) {
     let services = [FEW, many].map(|definitions| service(&script(definitions)));
     let mut samples = [Vec::new(), Vec::new()];
-    for slice in 0..=SAMPLES {
+    for sample in 0..=SAMPLES {
         for ((service, definitions), samples) in services.iter().zip([FEW, many]).zip(&mut samples) {
             let micros = time_puts(service, definitions);
-            if slice > 0 {
+            if sample > 0 {
                 samples.push(micros);
             }
         }
@@ -43,7 +43,7 @@ fn script(definitions: usize) -> String {
 
 fn time_puts(service: &Service, definitions: usize) -> f64 {
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     for number in 0..PUTS {
         let queue = format!("R{:05}", number * (definitions / FEW).max(1) % definitions);
         let handle = app.open(&queue, "", OpenOptions::OUTPUT).unwrap();
@@ -51,7 +51,7 @@ fn time_puts(service: &Service, definitions: usize) -> f64 {
         app.put(handle, md, PutOptions::NO_SYNCPOINT, vec![b'x'; 64]).unwrap();
         app.close(handle).unwrap();
     }
-    let micros = begun.elapsed().as_secs_f64() * 1e6 / PUTS as f64;
+    let micros = started.elapsed().as_secs_f64() * 1e6 / PUTS as f64;
     app.disconnect().unwrap();
     micros
 }

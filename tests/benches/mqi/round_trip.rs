@@ -58,7 +58,9 @@ pub(crate) fn run_java() {
     let args: Vec<String> = numbers.map(|number| number.to_string()).collect();
     let finished = java.run_measured("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
     let values: Vec<f64> = finished.stdout.split_whitespace().map(|value| value.parse().unwrap()).collect();
-    let [put, put_ping, get, get_ping] = values[..] else { panic!("expected four numbers: {}", finished.stdout) };
+    let [put, put_ping, get, get_ping] = values[..] else {
+        panic!("expected four numbers: {}", finished.stdout)
+    };
     print("MQPUT", "IBM's classes for Java", put_sizes, put, put_ping);
     print("MQGET", "IBM's classes for Java", get_sizes, get, get_ping);
 }
@@ -82,11 +84,11 @@ fn message() -> Mqmd {
 }
 
 fn put_and_get(app: &mut Mq, handle: i32) -> (Duration, Duration) {
-    let begun = Instant::now();
+    let started = Instant::now();
     app.put(handle, message(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
-    let put = begun.elapsed();
+    let put = started.elapsed();
     app.get(handle, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap().unwrap();
-    (put, begun.elapsed() - put)
+    (put, started.elapsed() - put)
 }
 
 /// Measures the sizes on the wire of a put and a get with mq-client.
@@ -128,10 +130,10 @@ fn java_sizes(java: &Java, service: &Service) -> (Sizes, Sizes) {
         let (up_after, down_after) = relay.bytes();
         (up_after - up, down_after - down)
     };
-    let each = |call: &str| {
+    let call_sizes = |call: &str| {
         let ((few_up, few_down), (many_up, many_down)) = (bytes(call, FEW), bytes(call, MANY));
-        let of = |few: usize, many: usize| (many - few) / (MANY - FEW);
-        Sizes { request: of(few_up, many_up), response: of(few_down, many_down) }
+        let per_call = |few: usize, many: usize| (many - few) / (MANY - FEW);
+        Sizes { request: per_call(few_up, many_up), response: per_call(few_down, many_down) }
     };
-    (each("put"), each("get"))
+    (call_sizes("put"), call_sizes("get"))
 }

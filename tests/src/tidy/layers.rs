@@ -117,9 +117,9 @@ fn check_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
     };
     let mut problems = Vec::new();
     for dependency in dependencies {
-        let ours = packages.iter().any(|other| other.name == *dependency);
+        let is_member = packages.iter().any(|other| other.name == *dependency);
         let impure = PURE.contains(&name.as_str()) && IMPURE.contains(&dependency.replace('-', "_").as_str());
-        if (ours && !allowed.contains(&dependency.as_str())) || impure {
+        if (is_member && !allowed.contains(&dependency.as_str())) || impure {
             problems.push(format!("{folder}Cargo.toml: {name} must not depend on {dependency}"));
         }
         if dependency == "sled" && name != SLED_PACKAGE {
@@ -132,8 +132,8 @@ fn check_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
 fn check_source(owner: &Package, packages: &[Package], file: &File) -> Vec<String> {
     let source = Source::split(file);
     let mut problems = Vec::new();
-    let mut report = |path: &Path, why: &str| {
-        problems.push(format!("{}:{}: {} {why}", file.path, path.line, path.path));
+    let mut report = |path: &Path, message: &str| {
+        problems.push(format!("{}:{}: {} {message}", file.path, path.line, path.path));
     };
     let product = Source::paths(&source.product);
     let test = Source::paths(&source.tests);
@@ -158,22 +158,22 @@ fn check_source(owner: &Package, packages: &[Package], file: &File) -> Vec<Strin
         if pure && !is_value && IMPURE.iter().any(|impure| has_prefix(&path.path, impure)) {
             report(path, "has no place in a package without I/O, clock and randomness");
         }
-        let clocked = pure || file.path.starts_with("gateway/src/");
-        if clocked && reads_clock(&path.path) && file.path != CLOCK_FILE {
+        let forbids_clock = pure || file.path.starts_with("gateway/src/");
+        if forbids_clock && reads_clock(&path.path) && file.path != CLOCK_FILE {
             report(path, &format!("reads a clock: time is a parameter, {CLOCK_FILE} reads it"));
         }
     }
     problems
 }
 
-fn has_prefix(path: &str, beginning: &str) -> bool {
-    path.strip_prefix(beginning).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+fn has_prefix(path: &str, prefix: &str) -> bool {
+    path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
 fn reads_clock(path: &str) -> bool {
-    let Some(of) = path.strip_suffix("::now") else { return false };
-    let of = of.rsplit("::").next().unwrap_or_default();
-    CLOCKS.iter().any(|clock| of.ends_with(clock))
+    let Some(type_name) = path.strip_suffix("::now") else { return false };
+    let type_name = type_name.rsplit("::").next().unwrap_or_default();
+    CLOCKS.iter().any(|clock| type_name.ends_with(clock))
 }
 
 #[cfg(test)]

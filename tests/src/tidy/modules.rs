@@ -32,7 +32,10 @@ pub(super) fn module_layers(files: &[File]) -> Vec<String> {
             continue;
         }
         let Some(own) = layer(segments[0]) else {
-            problems.push(format!("{}: the module {} has no layer yet: add it to LAYERS", file.path, segments[0]));
+            problems.push(format!(
+                "{}: the module {} has no layer yet: add it to LAYERS",
+                file.path, segments[0]
+            ));
             continue;
         };
         let to_root = "super::".repeat(segments.len());

@@ -259,23 +259,24 @@ fn split_tests(code: &str) -> Source {
 /// Returns the length of the item that `code` starts with. It ends at a semicolon or comma outside of
 /// brackets, or at the brace that matches its first one, unless the braces are a `use` tree.
 fn item_length(code: &str) -> usize {
-    let (mut braces, mut others) = (0_i32, 0_i32);
-    let mut of_use = false;
+    let (mut braces, mut brackets) = (0_i32, 0_i32);
+    let mut is_use_tree = false;
     for (at, character) in code.char_indices() {
         match character {
             '{' => {
-                of_use |= braces == 0 && ["::", "use"].iter().any(|end| code[..at].trim_end().ends_with(end));
+                is_use_tree |=
+                    braces == 0 && ["::", "use"].iter().any(|end| code[..at].trim_end().ends_with(end));
                 braces += 1;
             }
             '}' => {
                 braces -= 1;
-                if braces <= 0 && others <= 0 && !of_use {
+                if braces <= 0 && brackets <= 0 && !is_use_tree {
                     return at + 1;
                 }
             }
-            '(' | '[' => others += 1,
-            ')' | ']' => others -= 1,
-            ';' | ',' if braces == 0 && others == 0 => return at + 1,
+            '(' | '[' => brackets += 1,
+            ')' | ']' => brackets -= 1,
+            ';' | ',' if braces == 0 && brackets == 0 => return at + 1,
             _ => {}
         }
     }

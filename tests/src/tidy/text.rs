@@ -35,7 +35,7 @@ pub fn placeholders(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         let source = Source::split(file);
-        let mut flag = |line: usize, what: &str| problems.push(format!("{}:{line}: {what}", file.path));
+        let mut flag = |line: usize, message: &str| problems.push(format!("{}:{line}: {message}", file.path));
         for code in [&source.product, &source.tests] {
             for Path { line, path } in Source::macros(code) {
                 if matches!(path.as_str(), "todo" | "unimplemented") {
@@ -116,9 +116,9 @@ mod tests {
 
     #[test]
     fn rejects_overlong_files() {
-        let of = |lines: usize| format!("//! What.\n{}", "\n".repeat(lines - 1));
-        check(headers_and_lengths, "a.rs", &of(RUST_LINES_MAX), None);
-        check(headers_and_lengths, "a.rs", &of(RUST_LINES_MAX + 1), Some("701 lines"));
+        let text_with_lines = |lines: usize| format!("//! What.\n{}", "\n".repeat(lines - 1));
+        check(headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX), None);
+        check(headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX + 1), Some("701 lines"));
         let rows = "    CA_Q_NAME = 2016, \"name of the queue\";\n".repeat(RUST_LINES_MAX);
         check(headers_and_lengths, "a.rs", &format!("//! A table.\n{rows}"), None);
     }

@@ -52,12 +52,12 @@ fn survives_fault_after_sender_commit() {
 fn check_faults_at(step: Step) {
     let mut ends = ["QM.ONE", "QM.TWO"].map(|name| queue_manager(GATEWAY, name));
     ends.iter_mut().for_each(Service::restart);
-    let relays = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
+    let proxies = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
     for channel @ Channel { name, kind } in Channel::ALL {
-        channel.define(&ends[0], relays[0].address(), &ends[1], relays[1].address(), "BATCHSZ(2)");
-        let sender_calls = kind != Kind::ServerRequester;
-        let relay = &relays[usize::from(sender_calls)];
-        let fault = match (step, sender_calls) {
+        channel.define(&ends[0], proxies[0].address(), &ends[1], proxies[1].address(), "BATCHSZ(2)");
+        let sender_connects = kind != Kind::ServerRequester;
+        let proxy = &proxies[usize::from(sender_connects)];
+        let fault = match (step, sender_connects) {
             (Step::Message(n), true) | (Step::Confirmation(n), false) => Fault::HoldRequest(n),
             (Step::Message(n), false) | (Step::Confirmation(n), true) => Fault::HoldFromServer(n),
         };
@@ -68,27 +68,30 @@ fn check_faults_at(step: Step) {
                 if kind.is_requested() {
                     channel.start(one, two);
                 }
-                let runs = |end: &Service| {
+                let is_running = |end: &Service| {
                     end.try_mqsc(&format!("DISPLAY CHSTATUS({name})")).0.contains("STATUS(RUNNING)")
                 };
                 let queue = one.mqsc("DISPLAY QSTATUS(QM.TWO) CURDEPTH UNCOM");
-                (queue.contains("CURDEPTH(0)") && queue.contains("UNCOM(NO)") && runs(one) && runs(two))
-                    .then_some(())
+                (queue.contains("CURDEPTH(0)")
+                    && queue.contains("UNCOM(NO)")
+                    && is_running(one)
+                    && is_running(two))
+                .then_some(())
             });
         };
         channel.start(&ends[0], &ends[1]);
         settle(&ends);
         for victims in [0..0, 0..1, 1..2, 0..2] {
-            relay.arm(fault, None);
+            proxy.arm(fault, None);
             put_numbers(&ends[0], "QM.TWO", 0..3);
-            let held = relay.wait_for_held(TIMEOUT);
+            let held = proxy.wait_for_held(TIMEOUT);
             ends[victims.clone()].iter_mut().for_each(Service::kill);
             drop(held);
             ends[victims.clone()].iter_mut().for_each(Service::restart);
             settle(&ends);
-            let mut got = Vec::new();
-            get_numbers(&ends[1], &mut got, Duration::ZERO);
-            assert_eq!(got, [0, 1, 2], "{name}, {victims:?} killed");
+            let mut received = Vec::new();
+            get_numbers(&ends[1], &mut received, Duration::ZERO);
+            assert_eq!(received, [0, 1, 2], "{name}, {victims:?} killed");
         }
         ends[0].mqsc(&format!("STOP CHANNEL({name}) STATUS(INACTIVE)"));
         channel.wait_until(&ends[0], "INACTIVE");
@@ -109,8 +112,8 @@ fn channel_chain_delivers_exactly_once_across_kills() {
         channel.start(from, to);
     }
     chain[0].mqsc("DEFINE QREMOTE(QM.THREE) RQMNAME(QM.THREE) XMITQ(QM.TWO)");
-    let begun = Instant::now();
-    let (mut put, mut got) = (0, Vec::new());
+    let started = Instant::now();
+    let (mut put, mut received) = (0, Vec::new());
     for _ in 0..kills {
         // Do not kill during the put, because only the channels are under test.
         put_numbers(&chain[0], "QM.THREE", put..put + UNIT_MESSAGES);
@@ -119,15 +122,19 @@ fn channel_chain_delivers_exactly_once_across_kills() {
         let victim = &mut chain[rng.random_range(0..3)];
         victim.kill();
         victim.restart();
-        get_numbers(&chain[2], &mut got, Duration::ZERO);
+        get_numbers(&chain[2], &mut received, Duration::ZERO);
     }
     wait::until("the last message", TIMEOUT, || {
-        get_numbers(&chain[2], &mut got, Duration::from_millis(200));
-        (got.len() >= put).then_some(())
+        get_numbers(&chain[2], &mut received, Duration::from_millis(200));
+        (received.len() >= put).then_some(())
     });
-    eprintln!("crash_channels: {kills} kills, {put} messages in {:?}", begun.elapsed());
+    eprintln!("crash_channels: {kills} kills, {put} messages in {:?}", started.elapsed());
     let expected: Vec<usize> = (0..put).collect();
-    assert!(got == expected, "lost, duplicated or out of order: {:?}", first_difference(&got, &expected));
+    assert!(
+        received == expected,
+        "lost, duplicated or out of order: {:?}",
+        first_difference(&received, &expected)
+    );
     for service in &chain {
         assert!(!service.log().contains("AMQ9526"), "{}", service.log());
     }
@@ -143,17 +150,18 @@ pub(crate) fn put_numbers(first: &Service, q_mgr: &str, numbers: std::ops::Range
     app.commit().unwrap();
 }
 
-/// Gets all available messages, and appends their numbers to `got`.
-pub(crate) fn get_numbers(last: &Service, got: &mut Vec<usize>, wait: Duration) {
+/// Gets all available messages, and appends their numbers to `received`.
+pub(crate) fn get_numbers(last: &Service, received: &mut Vec<usize>, wait: Duration) {
     let mut app = app(last);
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
     while let Some(message) = app.get(handle, GetOptions::NO_SYNCPOINT, wait).unwrap() {
-        got.push(String::from_utf8(message.data.to_vec()).unwrap().parse().unwrap());
+        received.push(String::from_utf8(message.data.to_vec()).unwrap().parse().unwrap());
     }
 }
 
-fn first_difference(got: &[usize], expected: &[usize]) -> Option<(usize, Option<usize>)> {
-    let differs =
-        |(at, number): (usize, &usize)| (got.get(at) != Some(number)).then(|| (at, got.get(at).copied()));
+fn first_difference(received: &[usize], expected: &[usize]) -> Option<(usize, Option<usize>)> {
+    let differs = |(at, number): (usize, &usize)| {
+        (received.get(at) != Some(number)).then(|| (at, received.get(at).copied()))
+    };
     expected.iter().enumerate().find_map(differs)
 }

@@ -27,12 +27,12 @@ fn kill_with_prepared_batch(md: &Mqmd, committed: bool) -> World {
 
 /// Puts one more message and restarts the gateway. Asserts that `expected` is delivered, followed by that
 /// message.
-fn assert_resumes(mut world: World, expected: &[&str], what: &str) {
+fn assert_resumes(mut world: World, expected: &[&str], case: &str) {
     world.put(&["behind"]);
     world.gateway.restart();
-    world.assert_delivers(&[expected, &["behind"]].concat(), what);
+    world.assert_delivers(&[expected, &["behind"]].concat(), case);
     world.wait_until_running();
-    assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{what}: one sync message for each direction");
+    assert_eq!(world.app.drain(SYNC_QUEUE).len(), 2, "{case}: one sync message for each direction");
 }
 
 #[test]
@@ -92,22 +92,22 @@ fn cleared_transmission_queue_causes_no_duplicates() {
 
 #[test]
 fn expired_prepared_batch_does_not_block_source() {
-    let soon = Mqmd { expiry: 10, ..persistent() };
+    let short_lived = Mqmd { expiry: 10, ..persistent() };
     for (committed, cleared) in [(false, false), (false, true), (true, false)] {
-        let what = format!("committed: {committed}, cleared: {cleared}");
-        let mut world = kill_with_prepared_batch(&soon, committed);
+        let case = format!("committed: {committed}, cleared: {cleared}");
+        let mut world = kill_with_prepared_batch(&short_lived, committed);
         if cleared {
             world.app.drain(SYNC_QUEUE);
         }
         // This message is newer than the batch, so once it has expired, the committed messages have expired
         // too.
-        world.put_with_md(&soon, &["younger"]);
+        world.put_with_md(&short_lived, &["younger"]);
         let queue = world.app.open(TRANSMISSION_QUEUE, "", OpenOptions::BROWSE).unwrap();
         wait::until("expired messages", TIMEOUT, || {
             let found = world.app.get(queue, GetOptions::BROWSE_FIRST, Duration::ZERO).unwrap();
             found.is_none().then_some(())
         });
         world.app.close(queue).unwrap();
-        assert_resumes(world, &[], &what);
+        assert_resumes(world, &[], &case);
     }
 }

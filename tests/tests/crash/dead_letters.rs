@@ -27,11 +27,11 @@ fn handler_retries_exactly_once_across_kills() {
     let mut service = Service::prepare(GATEWAY).with_config(CONFIG);
     service.restart();
     std::fs::write(service.folder().join("dead.rules"), "WAIT(NO)\nACTION(RETRY)\n").unwrap();
-    let (kills, mut kills_with_backlog, mut put, mut got) = (tools::count(200, 6), 0, 0_u64, Vec::new());
+    let (kills, mut kills_with_backlog, mut put, mut received) = (tools::count(200, 6), 0, 0_u64, Vec::new());
     for _ in 0..kills {
         let mut app = app(&service);
         let dead = app.open(DEAD_LETTER_QUEUE, "", OpenOptions::OUTPUT).unwrap();
-        while put < got.len() as u64 + BACKLOG {
+        while put < received.len() as u64 + BACKLOG {
             let (md, data) =
                 as_dead_letter(Reason::Q_FULL, "DEV.QUEUE.1", persistent(), put.to_string().as_bytes());
             app.put(dead, md, PutOptions::SYNCPOINT, data).unwrap();
@@ -50,15 +50,19 @@ fn handler_retries_exactly_once_across_kills() {
         if with_queue_manager {
             service.restart();
         }
-        get_numbers(&service, &mut got);
-        kills_with_backlog += u32::from((got.len() as u64) < put);
+        get_numbers(&service, &mut received);
+        kills_with_backlog += u32::from((received.len() as u64) < put);
     }
     start_handler(&service).wait(TIMEOUT).succeeded();
-    get_numbers(&service, &mut got);
+    get_numbers(&service, &mut received);
     eprintln!(
         "crash_dead_letters: {kills} kills, {kills_with_backlog} of them with letters left, {put} letters"
     );
-    assert!(got.iter().copied().eq(0..put), "lost, duplicated or out of order: {} of {put}", got.len());
+    assert!(
+        received.iter().copied().eq(0..put),
+        "lost, duplicated or out of order: {} of {put}",
+        received.len()
+    );
     assert!(kills_with_backlog > 0);
 }
 
@@ -71,8 +75,8 @@ fn start_handler(service: &Service) -> Process {
 }
 
 /// Waits until the queue manager has noticed that the handler is gone, and appends the messages that have
-/// arrived to `got`.
-fn get_numbers(service: &Service, got: &mut Vec<u64>) {
+/// arrived to `received`.
+fn get_numbers(service: &Service, received: &mut Vec<u64>) {
     let readers = format!("DISPLAY QSTATUS({DEAD_LETTER_QUEUE}) IPPROCS");
     wait::until("the handler's connection to close", TIMEOUT, || {
         service.mqsc(&readers).contains("IPPROCS(0)").then_some(())
@@ -80,7 +84,7 @@ fn get_numbers(service: &Service, got: &mut Vec<u64>) {
     let mut app = app(service);
     let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
     while let Some(message) = app.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap() {
-        got.push(str::from_utf8(&message.data).unwrap().parse().unwrap());
+        received.push(str::from_utf8(&message.data).unwrap().parse().unwrap());
     }
     app.commit().unwrap();
 }

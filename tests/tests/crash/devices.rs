@@ -108,7 +108,7 @@ fn fleets_deliver_exactly_once_across_kills() {
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
     let mut maintenance = Maintenance::default();
-    let begun = Instant::now();
+    let started = Instant::now();
     // If the fleets finish before the last kill, start new ones on the same data directory.
     while killed < kills {
         fleets += 1;
@@ -137,7 +137,7 @@ fn fleets_deliver_exactly_once_across_kills() {
     maintenance.on_process_exit();
     eprintln!(
         "crash_devices: {killed} kills, {fleets} fleets, {:?}, {:?}",
-        begun.elapsed(),
+        started.elapsed(),
         maintenance.sums
     );
     assert!(maintenance.sums.has_all(), "{:?}", maintenance.sums);

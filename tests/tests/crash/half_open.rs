@@ -32,10 +32,10 @@ const PUT_REQUESTS: u32 = 4;
 const SOURCE_RECOVERY: u32 = 10;
 const OUTBOX_RECOVERY: u32 = 9;
 
-/// Closes the old connection. If `is_done` is set, the held segment is forwarded first, and otherwise it is
+/// Closes the old connection. If `forward_held` is set, the held segment is forwarded first, and otherwise it is
 /// discarded.
-fn close_old_connection(held: HeldSegment, is_done: bool) {
-    if is_done {
+fn close_old_connection(held: HeldSegment, forward_held: bool) {
+    if forward_held {
         held.finish_without_client();
     } else {
         drop(held);
@@ -48,48 +48,49 @@ fn put_batch(world: &mut World) {
 }
 
 #[track_caller]
-fn assert_batch_arrives_once(world: &mut World, what: &str) {
-    world.assert_delivers(&["one", "two"], what);
-    assert_arrives_once(world, DEAD_LETTER_QUEUE, what);
+fn assert_batch_arrives_once(world: &mut World, case: &str) {
+    world.assert_delivers(&["one", "two"], case);
+    assert_arrives_once(world, DEAD_LETTER_QUEUE, case);
 }
 
 #[track_caller]
-fn assert_arrives_once(world: &mut World, queue: &str, what: &str) {
+fn assert_arrives_once(world: &mut World, queue: &str, case: &str) {
     let found = wait::until(queue, TIMEOUT, || Some(world.app.drain(queue)).filter(|all| !all.is_empty()));
-    assert_eq!(found.len(), 1, "{what}");
+    assert_eq!(found.len(), 1, "{case}");
 }
 
 /// Disconnects the source or outbox from the old connection, and triggers an immediate retry. Returns once it
 /// is running or is waiting for the old connection.
 #[track_caller]
-fn disconnect_and_retry(world: &World, kind: &str, held: &HeldSegment, what: &str) {
+fn disconnect_and_retry(world: &World, kind: &str, held: &HeldSegment, case: &str) {
     held.disconnect_client();
     world.gateway.wait_until_source(kind, "RETRYING");
     world.run_cli(&["sources", "start", "hq"]);
-    wait::until(what, TIMEOUT, || {
+    wait::until(case, TIMEOUT, || {
         let source = world.gateway.source(kind);
-        let why = source["reason"].as_str().unwrap_or_default();
-        let waits = source["state"] == "RETRYING" && (why.contains(IN_USE) || why.contains(NOT_FINISHED));
-        (waits || source["state"] == "RUNNING").then_some(())
+        let reason = source["reason"].as_str().unwrap_or_default();
+        let is_waiting =
+            source["state"] == "RETRYING" && (reason.contains(IN_USE) || reason.contains(NOT_FINISHED));
+        (is_waiting || source["state"] == "RUNNING").then_some(())
     });
 }
 
 #[test]
 fn source_waits_for_half_open_connection() {
     let mut world = World::new(LONG_WAIT);
-    for is_done in [true, false] {
+    for forward_held in [true, false] {
         let faults = (1..=BATCH_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
         for fault in faults.chain([Fault::HoldCommit(1)]) {
-            let what = format!("{fault:?}, forwarded: {is_done}");
+            let case = format!("{fault:?}, forwarded: {forward_held}");
             world.proxy.arm(fault, None);
             put_batch(&mut world);
             let held = world.proxy.wait_for_held(TIMEOUT);
-            disconnect_and_retry(&world, "remote", &held, &what);
+            disconnect_and_retry(&world, "remote", &held, &case);
             world.gateway.wait_until_source_reason("remote", "RETRYING", IN_USE);
-            assert_eq!(world.gateway.status()["area"]["messages"], 0, "{what}");
-            close_old_connection(held, is_done);
+            assert_eq!(world.gateway.status()["area"]["messages"], 0, "{case}");
+            close_old_connection(held, forward_held);
             world.run_cli(&["sources", "start", "hq"]);
-            assert_batch_arrives_once(&mut world, &what);
+            assert_batch_arrives_once(&mut world, &case);
             world.wait_until_running();
         }
     }
@@ -103,7 +104,7 @@ fn half_open_source_recovery_delivers_exactly_once() {
     let mut world = World::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=SOURCE_RECOVERY {
-            let what = format!("recovery {n}, committed: {committed}");
+            let case = format!("recovery {n}, committed: {committed}");
             world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             put_batch(&mut world);
             let batch = world.proxy.wait_for_held(TIMEOUT);
@@ -112,10 +113,10 @@ fn half_open_source_recovery_delivers_exactly_once() {
             world.gateway.wait_until_source("remote", "RETRYING");
             world.run_cli(&["sources", "start", "hq"]);
             let recovery = world.proxy.wait_for_held(TIMEOUT);
-            disconnect_and_retry(&world, "remote", &recovery, &what);
+            disconnect_and_retry(&world, "remote", &recovery, &case);
             drop(recovery);
             world.run_cli(&["sources", "start", "hq"]);
-            assert_batch_arrives_once(&mut world, &what);
+            assert_batch_arrives_once(&mut world, &case);
             world.wait_until_running();
         }
     }
@@ -129,7 +130,7 @@ fn hung_recovery_can_be_stopped() {
     let mut world = World::new(LONG_WAIT);
     for (kind, steps) in [("remote", SOURCE_RECOVERY), ("outbox", OUTBOX_RECOVERY)] {
         for n in (1..=steps).step_by(tools::count(1, 4) as usize) {
-            let what = format!("{kind}, recovery {n}");
+            let case = format!("{kind}, recovery {n}");
             world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             match kind {
                 "remote" => put_batch(&mut world),
@@ -138,14 +139,14 @@ fn hung_recovery_can_be_stopped() {
             drop(world.proxy.wait_for_held(TIMEOUT));
             let recovery = world.proxy.wait_for_held(TIMEOUT);
             world.run_cli(&["sources", "stop", "hq"]);
-            wait::until(&what, SHORT_TIMEOUT, || {
+            wait::until(&case, SHORT_TIMEOUT, || {
                 (world.gateway.source(kind)["state"] == "STOPPED").then_some(())
             });
             drop(recovery);
             world.run_cli(&["sources", "start", "hq"]);
             match kind {
-                "remote" => assert_batch_arrives_once(&mut world, &what),
-                _ => assert_arrives_once(&mut world, "DEV.QUEUE.1", &what),
+                "remote" => assert_batch_arrives_once(&mut world, &case),
+                _ => assert_arrives_once(&mut world, "DEV.QUEUE.1", &case),
             }
             world.wait_until_running();
         }
@@ -156,16 +157,16 @@ fn hung_recovery_can_be_stopped() {
 #[test]
 fn half_open_outbox_connection_causes_no_duplicates() {
     let mut world = World::new(LONG_WAIT);
-    for is_done in [true, false] {
+    for forward_held in [true, false] {
         for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]) {
-            let what = format!("{fault:?}, forwarded: {is_done}");
+            let case = format!("{fault:?}, forwarded: {forward_held}");
             world.proxy.arm(fault, None);
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
             let held = world.proxy.wait_for_held(TIMEOUT);
-            disconnect_and_retry(&world, "outbox", &held, &what);
-            close_old_connection(held, is_done);
+            disconnect_and_retry(&world, "outbox", &held, &case);
+            close_old_connection(held, forward_held);
             world.run_cli(&["sources", "start", "hq"]);
-            assert_arrives_once(&mut world, "DEV.QUEUE.1", &what);
+            assert_arrives_once(&mut world, "DEV.QUEUE.1", &case);
             world.wait_until_running();
         }
     }
@@ -177,7 +178,7 @@ fn half_open_outbox_recovery_causes_no_duplicates() {
     let mut world = World::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=OUTBOX_RECOVERY {
-            let what = format!("recovery {n}, committed: {committed}");
+            let case = format!("recovery {n}, committed: {committed}");
             world.proxy.arm(Fault::HoldCommit(1), Some(Fault::HoldReply(n)));
             world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
             let put = world.proxy.wait_for_held(TIMEOUT);
@@ -186,10 +187,10 @@ fn half_open_outbox_recovery_causes_no_duplicates() {
             world.gateway.wait_until_source("outbox", "RETRYING");
             world.run_cli(&["sources", "start", "hq"]);
             let recovery = world.proxy.wait_for_held(TIMEOUT);
-            disconnect_and_retry(&world, "outbox", &recovery, &what);
+            disconnect_and_retry(&world, "outbox", &recovery, &case);
             drop(recovery);
             world.run_cli(&["sources", "start", "hq"]);
-            assert_arrives_once(&mut world, "DEV.QUEUE.1", &what);
+            assert_arrives_once(&mut world, "DEV.QUEUE.1", &case);
             world.wait_until_running();
         }
     }

@@ -32,16 +32,16 @@ fn java_client_gets_exactly_once_across_kills() {
         .into_iter()
         .chain([messages, UNIT_MESSAGES, SIZE].map(|number| number.to_string()))
         .collect::<Vec<_>>();
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut ledger = java.start("KillLedger", &args, service.folder());
-    let mut got = 0;
+    let mut received = 0;
     for kill in 0..kills {
         // Pick a random point within this kill's share of the messages, and then a random delay of up to a
         // few units of work.
         let share = messages * 9 / 10 / kills;
         let at = kill * share + rng.random_range(0..share);
-        while got < at.max(1) {
-            got = read_progress(&mut ledger, PROGRESS_TIMEOUT);
+        while received < at.max(1) {
+            received = read_progress(&mut ledger, PROGRESS_TIMEOUT);
         }
         wait::pause(Duration::from_micros(rng.random_range(0..30_000)));
         service.kill();
@@ -49,7 +49,7 @@ fn java_client_gets_exactly_once_across_kills() {
     }
     let finished = ledger.wait(PROGRESS_TIMEOUT * 4);
     let report = finished.stdout.lines().last().unwrap_or_default().to_owned();
-    eprintln!("crash_mq: {kills} kills in {:?}: {report}", begun.elapsed());
+    eprintln!("crash_mq: {kills} kills in {:?}: {report}", started.elapsed());
     assert!(finished.status.success(), "{report}\n{}", finished.stderr);
     assert!(report.contains("\"exact\": true"), "{report}");
     assert_eq!(u64::from(service.starts()), kills + 1);
@@ -60,11 +60,11 @@ fn java_client_gets_exactly_once_across_kills() {
 fn read_progress(ledger: &mut Process, within: Duration) -> u64 {
     let line = ledger.line(within);
     let line = line.unwrap_or_else(|| panic!("the Java ledger exited early:\n{}", ledger.log()));
-    let mut got = parse_progress(&line);
+    let mut received = parse_progress(&line);
     while let Some(line) = ledger.try_line() {
-        got = parse_progress(&line);
+        received = parse_progress(&line);
     }
-    got
+    received
 }
 
 #[track_caller]

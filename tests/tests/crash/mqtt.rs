@@ -60,13 +60,13 @@ fn assert_queue(service: &Service, expected: &[&str]) {
 fn packet_id_is_durable_before_publish() {
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let mut service = service(&["one", "two"]);
-        let mut client = Client::subscribed(&service, ID, qos);
-        let first = ["one", "two"].map(|text| client.message(text));
+        let mut client = Client::connect_and_subscribe(&service, ID, qos);
+        let first = ["one", "two"].map(|text| client.expect_message(text));
         assert!(!first[0].dup);
         for _ in 0..2 {
             let mut client = kill_and_resume(&mut service);
             for (text, first) in ["one", "two"].into_iter().zip(&first) {
-                let again = client.message(text);
+                let again = client.expect_message(text);
                 assert_eq!((again.pkid, again.qos, again.dup), (first.pkid, qos, true));
             }
         }
@@ -76,10 +76,10 @@ fn packet_id_is_durable_before_publish() {
 #[test]
 fn pubrec_is_durable_before_pubrel() {
     let mut service = service(&[]);
-    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
+    let mut client = Client::connect_and_subscribe(&service, ID, QoS::ExactlyOnce);
     for _ in 0..ROUNDS {
         app(&service).put_one("CMD%DEV_0001", "GATE1", "one").unwrap();
-        let pkid = client.message("one").pkid;
+        let pkid = client.expect_message("one").pkid;
         client.send(Packet::PubRec(PubRec::new(pkid, None)));
         expect!(client, Packet::PubRel(_));
         client = kill_and_resume(&mut service);
@@ -94,14 +94,14 @@ fn pubrec_is_durable_before_pubrel() {
 #[test]
 fn clean_start_before_pubcomp_redelivers_message() {
     let mut service = service(&["one"]);
-    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
-    let first = client.message("one").pkid;
+    let mut client = Client::connect_and_subscribe(&service, ID, QoS::ExactlyOnce);
+    let first = client.expect_message("one").pkid;
     client.send(Packet::PubRec(PubRec::new(first, None)));
     expect!(client, Packet::PubRel(_));
     service.kill();
     service.restart();
-    let mut client = Client::subscribed(&service, ID, QoS::ExactlyOnce);
-    let again = client.message("one");
+    let mut client = Client::connect_and_subscribe(&service, ID, QoS::ExactlyOnce);
+    let again = client.expect_message("one");
     assert!(!again.dup && again.pkid != first);
     complete(&mut client, again.pkid);
     let counters = &service.device(ID).unwrap()["counters"];
@@ -169,7 +169,7 @@ fn will_and_long_correlation_data_survive_kill() {
     let request = app.drain("DEV.QUEUE.1").remove(0).md;
     let md = mq_wire::Mqmd { correl_id: request.correl_id, ..Default::default() };
     app.put_md(&request.reply_to_q.to_string(), &request.reply_to_q_mgr.to_string(), md, "answer").unwrap();
-    let reply = client.message("answer");
+    let reply = client.expect_message("answer");
     assert_eq!(reply.topic, "devices/DEV-0001/in/ANSWERS");
     assert_eq!(reply.properties.unwrap().correlation_data, properties.correlation_data);
     assert_eq!(service.depth("DEV.QUEUE.2"), 0);

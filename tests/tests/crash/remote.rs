@@ -37,7 +37,7 @@ fn run_with_kills(seed: Seed, source: &str) {
     );
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
-    let begun = Instant::now();
+    let started = Instant::now();
     while killed < kills {
         fleets += 1;
         let (devices, messages) = tools::count((200, 20), (30, 8));
@@ -54,15 +54,15 @@ fn run_with_kills(seed: Seed, source: &str) {
             if !process.is_running() {
                 break;
             }
-            let both = rng.random_range(0..5);
-            if both != 1 {
+            let choice = rng.random_range(0..5);
+            if choice != 1 {
                 service.kill();
             }
-            if both <= 1 {
+            if choice <= 1 {
                 hq.kill();
                 hq.restart();
             }
-            if both != 1 {
+            if choice != 1 {
                 service.restart();
             }
             killed += 1;
@@ -71,5 +71,5 @@ fn run_with_kills(seed: Seed, source: &str) {
         assert_eq!(hq.depth("DEV.DEAD.LETTER.QUEUE"), 0);
         assert_eq!(service.status()["area"]["messages"], 0);
     }
-    eprintln!("crash_remote: {killed} kills, {fleets} fleets, {:?}", begun.elapsed());
+    eprintln!("crash_remote: {killed} kills, {fleets} fleets, {:?}", started.elapsed());
 }

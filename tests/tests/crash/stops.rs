@@ -18,18 +18,18 @@ fn check_stop_at_each_step(stop: fn(&mut World, HeldSegment)) {
         (1..=BATCH_REQUESTS).step_by(step).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
     let mut world = World::new("wait_seconds = 1");
     for fault in faults.chain([Fault::HoldCommit(1)]) {
-        let what = format!("{fault:?}");
+        let case = format!("{fault:?}");
         world.proxy.arm(fault, None);
         let [one, two] = ["one", "two"].map(|text| ("ORDERS%DEV00001", text));
         world.put_to(&persistent(), &[one, ("NOWHERE", "dead"), two]);
         let held = world.proxy.wait_for_held(TIMEOUT);
         stop(&mut world, held);
-        world.assert_delivers(&["one", "two"], &what);
+        world.assert_delivers(&["one", "two"], &case);
         let app = &mut world.app;
         let dead = wait::until("the dead letter", TIMEOUT, || {
             Some(app.drain(DEAD_LETTER_QUEUE)).filter(|all| !all.is_empty())
         });
-        assert_eq!(dead.len(), 1, "{what}");
+        assert_eq!(dead.len(), 1, "{case}");
     }
     assert_eq!(world.proxy.disconnected_in_unit(), 0);
     assert_eq!(world.app.drain(DEAD_LETTER_QUEUE).len(), 0);

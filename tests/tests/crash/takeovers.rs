@@ -63,12 +63,12 @@ impl Fault {
 fn fleet_delivers_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers");
     let Some(cluster) = Cluster::start(2) else { return };
-    let (mut rng, rounds, begun) = (seed.rng(), tools::count(100, 4), Instant::now());
+    let (mut rng, rounds, started) = (seed.rng(), tools::count(100, 4), Instant::now());
     let (mut load, mut nodes) = Load::start(&cluster.connection(), lease_ms(), seed.number);
     for (round, fault) in Fault::ALL.into_iter().cycle().take(rounds).enumerate() {
         load.wait_for_progress(&mut nodes);
         wait::pause(Duration::from_millis(rng.random_range(0..300)));
-        eprintln!("takeovers: round {round} at {:.1?}: {fault:?}", begun.elapsed());
+        eprintln!("takeovers: round {round} at {:.1?}: {fault:?}", started.elapsed());
         inject_fault(&mut nodes, fault, &mut load, &mut rng);
     }
     let messages = load.finish(&mut nodes);
@@ -76,7 +76,7 @@ fn fleet_delivers_exactly_once_across_takeovers() {
     assert_eq!(nodes[active].depth(FENCED_QUEUE), 0, "a put to a frozen node was stored");
     let epoch = nodes[active].metric("mqe_ha_epoch");
     assert!(epoch > rounds as f64, "epoch {epoch}");
-    eprintln!("takeovers: {rounds} rounds, epoch {epoch}, {messages} messages in {:.1?}", begun.elapsed());
+    eprintln!("takeovers: {rounds} rounds, epoch {epoch}, {messages} messages in {:.1?}", started.elapsed());
     // Check each node's data directory after a takeover and a clean stop.
     for _ in 0..nodes.0.len() {
         let active = nodes.active();

@@ -57,11 +57,11 @@ fn run_worker(options: &ConnectOptions, first: u64, in_units: bool) -> Ledger {
 }
 
 /// Gets all available messages, as a triggered program does.
-fn drain_jobs(mq: &mut Mq, got: &mut BTreeSet<u64>) -> Result<(), ClientError> {
+fn drain_jobs(mq: &mut Mq, received: &mut BTreeSet<u64>) -> Result<(), ClientError> {
     let jobs = mq.open("JOBS", "", OpenOptions::INPUT_SHARED)?;
     while let Some(message) = mq.get(jobs, GetOptions::NO_SYNCPOINT, Duration::ZERO)? {
         let text = std::str::from_utf8(&message.data).unwrap();
-        assert!(got.insert(text.parse().unwrap()), "{text} arrived twice");
+        assert!(received.insert(text.parse().unwrap()), "{text} arrived twice");
     }
     mq.close(jobs)
 }
@@ -73,7 +73,7 @@ fn waiting_messages_trigger_again_after_kill() {
     let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "triggers.mqsc"]);
     std::fs::write(service.folder().join("triggers.mqsc"), SCRIPT).unwrap();
     service.restart();
-    let (mut first, mut left) = (0, 0);
+    let (mut first, mut kills_with_backlog) = (0, 0);
     for kill in 0..tools::count(100, 6) {
         let options = service.connect_options("DEV.ADMIN.SVRCONN");
         let worker = std::thread::spawn(move || run_worker(&options, first, kill % 2 == 0));
@@ -86,7 +86,7 @@ fn waiting_messages_trigger_again_after_kill() {
         let init = mq.open("INIT", "", OpenOptions::INPUT_SHARED).unwrap();
         let trigger = mq.get(init, GetOptions::NO_SYNCPOINT, Duration::ZERO).unwrap();
         assert_eq!(trigger.is_some(), waiting > 0, "kill {kill}: {waiting} messages wait");
-        left += u64::from(waiting > 0);
+        kills_with_backlog += u64::from(waiting > 0);
         // A get whose reply was lost in the kill still removed its message, so one message may be unaccounted
         // for.
         let before = ledger.received.len();
@@ -97,6 +97,6 @@ fn waiting_messages_trigger_again_after_kill() {
         first = ledger.acknowledged.iter().chain(&ledger.received).max().map_or(first, |last| last + 1);
         mq.disconnect().unwrap();
     }
-    assert!(left > 0, "no kill happened while a message was waiting");
+    assert!(kills_with_backlog > 0, "no kill happened while a message was waiting");
     service.stop();
 }

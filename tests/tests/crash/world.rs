@@ -66,15 +66,15 @@ impl World {
     /// Asserts that the device receives exactly `expected`, and that no messages remain on the queue manager
     /// or the gateway.
     #[track_caller]
-    pub(crate) fn assert_delivers(&self, expected: &[&str], what: &str) {
+    pub(crate) fn assert_delivers(&self, expected: &[&str], case: &str) {
         let texts = |messages: Vec<Value>| -> Vec<String> {
             messages.iter().filter_map(|message| message["payload"].as_str().map(str::to_owned)).collect()
         };
-        assert_eq!(texts(self.device().pull_up_to(expected.len(), TIMEOUT)), expected, "{what}");
-        let is_left =
+        assert_eq!(texts(self.device().pull_up_to(expected.len(), TIMEOUT)), expected, "{case}");
+        let has_messages =
             |queue: &Value| queue["name"] == "GATE1" && (queue["depth"] != 0 || queue["uncommitted"] != 0);
         wait::until("an empty transmission queue", TIMEOUT, || {
-            (!self.hq.status()["queues"].as_array().unwrap().iter().any(is_left)).then_some(())
+            (!self.hq.status()["queues"].as_array().unwrap().iter().any(has_messages)).then_some(())
         });
         let waiting = || (self.gateway.status()["area"]["messages"] == 0).then_some(());
         wait::until("an area without messages", TIMEOUT, waiting);

@@ -45,7 +45,7 @@ fn back_up(service: &Service, to: &str, incremental: bool, ledger: &Ledger) -> (
 /// Restores a backup into a temporary directory, starts it, and drains it. Returns the uid of the message put
 /// for `PROBE_DEVICE` before the backup.
 #[track_caller]
-fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
+fn assert_restores(backup: &Path, required: &[String], original: &Ledger) -> String {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("restored");
     let (backup, at) = (backup.display().to_string(), data.display().to_string());
@@ -58,9 +58,13 @@ fn assert_restores(backup: &Path, must: &[String], others: &Ledger) -> String {
     app.put_one(&format!("ORDERS%{PROBE_DEVICE}"), "GATE1", "after").unwrap();
     let pulled = Device::new(DEVICE_SIM, service.devices(), PROBE_DEVICE, service.folder()).pull(2);
     let uids: Vec<&str> = pulled.iter().map(|message| message["uid"].as_str().unwrap()).collect();
-    assert_ne!(store_identity(uids[0]), store_identity(uids[1]), "the store identity did not change: {pulled:#?}");
+    assert_ne!(
+        store_identity(uids[0]),
+        store_identity(uids[1]),
+        "the store identity did not change: {pulled:#?}"
+    );
 
-    let ledger = Arc::new(Ledger::expecting(must, others));
+    let ledger = Arc::new(Ledger::expecting(required, original));
     let options = service.connect_options("DEV.APP.SVRCONN");
     let names: Vec<String> =
         (1..=3).map(|number| format!("DEV{number:05}")).chain([OFFLINE_DEVICE.to_owned()]).collect();
@@ -93,23 +97,24 @@ fn online_backup_contains_acknowledged_messages() {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let mut app = Mq::connect(&options).unwrap();
     app.put_one(&format!("ORDERS%{PROBE_DEVICE}"), "GATE1", "before").unwrap();
-    let work = Workload::start(&service);
-    let ledger = Arc::clone(&work.ledger);
-    let end = Arc::new(AtomicBool::new(false));
+    let workload = Workload::start(&service);
+    let ledger = Arc::clone(&workload.ledger);
+    let stop_putters = Arc::new(AtomicBool::new(false));
     let units = vec![vec![700; 5], vec![1_100_000], vec![3_000]];
-    let queue_putter = Putter::new(&options, UNREAD_QUEUE, "", "left", &ledger).run(&end, units.clone());
-    let device_putter =
-        Putter::new(&options, &format!("ORDERS%{OFFLINE_DEVICE}"), "GATE1", "away", &ledger).run(&end, units);
+    let queue_putter =
+        Putter::new(&options, UNREAD_QUEUE, "", "left", &ledger).run(&stop_putters, units.clone());
+    let device_putter = Putter::new(&options, &format!("ORDERS%{OFFLINE_DEVICE}"), "GATE1", "away", &ledger)
+        .run(&stop_putters, units);
     let mut uids = Vec::new();
     for round in 0..tools::count(8, 2) {
-        work.wait_for_arrivals(100);
-        let (report, must) = back_up(&service, "backup", round > 0, &ledger);
-        eprintln!("backup {round}: {} messages must be in it; {report}", must.len());
-        assert!(must.len() > 5, "{must:?}");
+        workload.wait_for_arrivals(100);
+        let (report, required) = back_up(&service, "backup", round > 0, &ledger);
+        eprintln!("backup {round}: {} messages must be in it; {report}", required.len());
+        assert!(required.len() > 5, "{required:?}");
         assert_eq!(report["files_kept"] != 0, round > 0, "{report:#}");
-        uids.push(assert_restores(&service.folder().join("backup"), &must, &ledger));
+        uids.push(assert_restores(&service.folder().join("backup"), &required, &ledger));
     }
-    end.store(true, Ordering::Relaxed);
+    stop_putters.store(true, Ordering::Relaxed);
     queue_putter.join().unwrap();
     device_putter.join().unwrap();
     // The original store has kept running, and its uids are unchanged.
@@ -118,10 +123,10 @@ fn online_backup_contains_acknowledged_messages() {
     assert!(uids.iter().all(|uid| uid == &uids[0]), "the uid of an earlier message changed: {uids:?}");
     let mut devices = Devices::new(service.devices(), &[OFFLINE_DEVICE.to_owned()], &ledger);
     devices.start(UNREAD_QUEUE, 0, 0);
-    let getters_end = Arc::new(AtomicBool::new(false));
-    let getter = Getter::new(&options, UNREAD_QUEUE, &ledger).run(&getters_end, 20);
-    work.finish("backup", &service);
-    getters_end.store(true, Ordering::Relaxed);
+    let stop_getters = Arc::new(AtomicBool::new(false));
+    let getter = Getter::new(&options, UNREAD_QUEUE, &ledger).run(&stop_getters, 20);
+    workload.finish("backup", &service);
+    stop_getters.store(true, Ordering::Relaxed);
     getter.join().unwrap();
     devices.stop();
     service.stop();

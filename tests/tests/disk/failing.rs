@@ -41,11 +41,11 @@ fn recovers_from_failed_sync_without_restart() {
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let id = service.process().id();
-    let work = Workload::start(&service);
+    let workload = Workload::start(&service);
     let recoveries = |service: &Service| service.status()["store"]["recoveries"].as_u64().unwrap();
     let rounds = tools::count(30, 2);
     for round in 1..=rounds {
-        work.wait_for_arrivals(rng.random_range(50..400));
+        workload.wait_for_arrivals(rng.random_range(50..400));
         let deadline = Instant::now() + 5 * TIMEOUT;
         while recoveries(&service) < round {
             assert!(Instant::now() < deadline, "no sync failed in round {round}");
@@ -60,7 +60,7 @@ fn recovers_from_failed_sync_without_restart() {
             });
             disk.repair();
         }
-        work.wait_for_arrivals(100);
+        workload.wait_for_arrivals(100);
         let status = service.status();
         assert!(has_problem(&status, "the store recovered from"), "{status:#}");
         assert_eq!(service.get("/readyz").0, 200);
@@ -69,7 +69,7 @@ fn recovers_from_failed_sync_without_restart() {
     assert_eq!(service.process().id(), id);
     assert!(service.process().is_running());
     eprintln!("disk breaks: {} recoveries", recoveries(&service));
-    work.finish("disk breaks", &service);
+    workload.finish("disk breaks", &service);
     service.stop();
     assert_clean(&service.data(), service.folder());
 }

@@ -58,7 +58,7 @@ fn is_settled(service: &Service) -> bool {
 
 /// Puts until every putter is refused for every message size.
 fn fill(putters: &mut [Putter]) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut full = 0;
     while full < putters.len() {
         full = 0;
@@ -69,7 +69,7 @@ fn fill(putters: &mut [Putter]) {
                     && putter.put(&SMALL) == Outcome::Full,
             );
         }
-        assert!(begun.elapsed() < TIMEOUT, "the disk is never full");
+        assert!(started.elapsed() < TIMEOUT, "the disk is never full");
     }
 }
 
@@ -86,12 +86,12 @@ fn draining_continues_while_intake_is_paused() {
     let mut local = Getter::new(&options, LOCAL, &ledger);
     let mut from_devices = Getter::new(&options, FROM_DEVICES, &ledger);
 
-    let mut busy = Devices::new(service.devices(), &["DEV00009".to_owned()], &ledger);
-    busy.start(FROM_DEVICES, 1, 500);
+    let mut putting_device = Devices::new(service.devices(), &["DEV00009".to_owned()], &ledger);
+    putting_device.start(FROM_DEVICES, 1, 500);
     wait::until("the first put of a device", TIMEOUT, || {
         (from_devices.get(1, Duration::ZERO)? == 1).then_some(())
     });
-    busy.stop();
+    putting_device.stop();
 
     for putter in &mut putters {
         for sizes in [&UNIT[..], &LARGE, &UNIT, &SMALL] {
@@ -105,7 +105,7 @@ fn draining_continues_while_intake_is_paused() {
         (is_disk_full(&service) && is_settled(&service)).then_some(())
     });
     // A device's puts are deferred, and the device keeps the messages.
-    busy.start(FROM_DEVICES, 3, 500);
+    putting_device.start(FROM_DEVICES, 3, 500);
     wait::until("a session of the device", TIMEOUT, || {
         service.device("DEV00009").filter(|device| device["connected"] == true)
     });
@@ -139,7 +139,7 @@ fn draining_continues_while_intake_is_paused() {
 
     wait::until("the last message", TIMEOUT, || is_drained(&service).then_some(()));
     devices.stop();
-    busy.stop();
+    putting_device.stop();
     eprintln!(
         "disk full: {} acknowledged, {} refused",
         ledger.count(PutStatus::Acknowledged),
@@ -169,7 +169,7 @@ fn intake_resumes_when_external_file_is_deleted() {
         disk.fill(1 << 20);
         (putters[0].put(&LARGE) == Outcome::Full).then_some(())
     });
-    let foreign = disk.fill(0);
+    let filler_file = disk.fill(0);
     fill(&mut putters);
     assert!(is_disk_full(&service));
     assert_eq!(local.get(1, Duration::ZERO), Some(1), "a get on a full disk");
@@ -184,7 +184,7 @@ fn intake_resumes_when_external_file_is_deleted() {
     }
     fill(&mut putters);
     assert!(is_disk_full(&service));
-    fs::remove_file(foreign).unwrap();
+    fs::remove_file(filler_file).unwrap();
     wait::until("intake to resume", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
     assert!(!is_disk_full(&service));
     wait::until("all messages", TIMEOUT, || {
@@ -208,11 +208,11 @@ fn kills_on_full_disk_lose_nothing() {
     let options = service.connect_options("DEV.APP.SVRCONN");
     let names = device_names(6);
     let mut devices = Devices::new(service.devices(), &names, &ledger);
-    let end = Arc::new(AtomicBool::new(false));
+    let stop_putters = Arc::new(AtomicBool::new(false));
     let units = vec![UNIT.to_vec(), SMALL.to_vec(), LARGE.to_vec(), vec![10_000; 20], vec![1_200_000; 2]];
     let mut putters: Vec<_> = putters(&service, &names, &ledger)
         .into_iter()
-        .map(|putter| putter.run(&end, units.clone()))
+        .map(|putter| putter.run(&stop_putters, units.clone()))
         .collect();
     let rounds = tools::count(20, 1);
     for round in 0..rounds {
@@ -223,9 +223,9 @@ fn kills_on_full_disk_lose_nothing() {
             service.kill();
             service.restart();
         }
-        let drained = Arc::new(AtomicBool::new(false));
+        let stop_getters = Arc::new(AtomicBool::new(false));
         let getters =
-            [LOCAL, FROM_DEVICES].map(|queue| Getter::new(&options, queue, &ledger).run(&drained, 20));
+            [LOCAL, FROM_DEVICES].map(|queue| Getter::new(&options, queue, &ledger).run(&stop_getters, 20));
         devices.start(FROM_DEVICES, 5, 20_000);
         // Intake resumes and pauses again while the store drains.
         let arrived = ledger.arrived();
@@ -233,7 +233,7 @@ fn kills_on_full_disk_lose_nothing() {
         service.kill();
         service.restart();
         if round + 1 == rounds {
-            end.store(true, Ordering::Relaxed);
+            stop_putters.store(true, Ordering::Relaxed);
             putters.drain(..).for_each(|putter| putter.join().unwrap());
         }
         let arrived = ledger.arrived();
@@ -247,14 +247,17 @@ fn kills_on_full_disk_lose_nothing() {
             wait::until("free space", TIMEOUT, || (!is_disk_full(&service)).then_some(()));
         }
         devices.stop();
-        drained.store(true, Ordering::Relaxed);
+        stop_getters.store(true, Ordering::Relaxed);
         for getter in getters {
             getter.join().unwrap();
         }
     }
     let counts =
         [PutStatus::Acknowledged, PutStatus::Refused, PutStatus::InDoubt].map(|put| ledger.count(put));
-    eprintln!("disk full: {rounds} rounds, {} starts, acknowledged/refused/in doubt {counts:?}", service.starts());
+    eprintln!(
+        "disk full: {rounds} rounds, {} starts, acknowledged/refused/in doubt {counts:?}",
+        service.starts()
+    );
     ledger.assert_exact();
     service.stop();
     assert_clean(&service.data(), service.folder());

@@ -77,12 +77,12 @@ fn expiry_counts_down_at_every_hop() {
     // transferred.
     tool(&["sources", "pause", "local"]);
     wait::until("a pause", TIMEOUT, || (service.status()["sources"][0]["state"] == "PAUSED").then_some(()));
-    let begun = wall_ms();
+    let started = wall_ms();
     for (expiry, text) in [(2, "short"), (600, "a minute"), (30 * DAY, "thirty days"), (-1, "for ever")] {
         put(&mut app, expiry, text);
     }
     let queue = app.open("GATE1", "", OpenOptions::BROWSE).unwrap();
-    let left = wait::until("the first message to expire and the second to count down", TIMEOUT, || {
+    let remaining = wait::until("the first message to expire and the second to count down", TIMEOUT, || {
         let first = app.get(queue, GetOptions::BROWSE_FIRST, Duration::ZERO).unwrap()?;
         (first.data.ends_with(b"a minute") && first.md.expiry < 598).then_some(first.md.expiry)
     });
@@ -93,14 +93,14 @@ fn expiry_counts_down_at_every_hop() {
     // The device sees an absolute time, even beyond the range of a signed 32-bit millisecond count (24.8
     // days).
     let at: Vec<Option<u64>> = received.iter().map(|received| received.message.expiry_ms).collect();
-    let expected = |tenths: i32| begun + 100 * u64::try_from(tenths).unwrap();
+    let expected = |tenths: i32| started + 100 * u64::try_from(tenths).unwrap();
     let is_about = |at: Option<u64>, tenths| {
         at.is_some_and(|at| (expected(tenths)..expected(tenths) + 30_000).contains(&at))
     };
-    assert!(is_about(at[0], 600) && is_about(at[1], 30 * DAY) && at[2].is_none(), "{begun} {at:?}");
+    assert!(is_about(at[0], 600) && is_about(at[1], 30 * DAY) && at[2].is_none(), "{started} {at:?}");
     // Back in MQ, the expiry is in tenths of a second again, and has decreased.
     let back: Vec<i32> = wait_for_echoes(&mut app, 3).iter().map(|got| got.md.expiry).collect();
-    assert!((1..=left).contains(&back[0]), "{left} {back:?}");
+    assert!((1..=remaining).contains(&back[0]), "{remaining} {back:?}");
     assert!((30 * DAY - 300..30 * DAY).contains(&back[1]) && back[2] == -1, "{back:?}");
     // The device message store does not deliver expired messages. It sends the remaining lifetime along with
     // the absolute time, for devices whose clock differs.
@@ -113,7 +113,7 @@ fn expiry_counts_down_at_every_hop() {
     device.send(&Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 });
     let frame = device.receive();
     let Frame::Message(head, ..) = frame else { panic!("{frame:?}") };
-    assert!(head.remaining_ms.is_some_and(|left| (30_000..=60_000).contains(&left)), "{head:?}");
+    assert!(head.remaining_ms.is_some_and(|remaining| (30_000..=60_000).contains(&remaining)), "{head:?}");
     assert!(matches!(device.receive(), Frame::End { given: 1, waiting: 0, .. }));
     assert_eq!(service.status()["area"]["ends"]["expired"], 1);
 }
@@ -206,22 +206,22 @@ fn headers_and_bodies_survive_round_trip() {
         assert_eq!(at_device.descriptor, Mqmd { version: 2, ..sent.clone() });
         assert_eq!((&at_device.payload[..], &back.data[..]), (&body[..], &body[..]), "{:?}", sent.ccsid);
         // The gateway sets the identity and origin context, so a device cannot impersonate another user.
-        let now = back.md.clone();
+        let returned = back.md.clone();
         let name = Chars::truncated(DEVICE);
-        assert_eq!((now.user_identifier, now.put_appl_name), (name, Chars::truncated(DEVICE)));
+        assert_eq!((returned.user_identifier, returned.put_appl_name), (name, Chars::truncated(DEVICE)));
         let expected = Mqmd {
             version: 2,
             user_identifier: name,
             accounting_token: AccountingToken::NONE,
             appl_identity_data: Chars::BLANK,
             put_appl_type: ApplType::USER,
-            put_appl_name: now.put_appl_name,
-            put_date: now.put_date,
-            put_time: now.put_time,
+            put_appl_name: returned.put_appl_name,
+            put_date: returned.put_date,
+            put_time: returned.put_time,
             appl_origin_data: Chars::BLANK,
             ..sent.clone()
         };
-        assert_eq!(Mqmd { version: 2, ..now }, expected);
+        assert_eq!(Mqmd { version: 2, ..returned }, expected);
     }
 }
 
@@ -230,7 +230,7 @@ fn headers_and_bodies_survive_round_trip() {
 fn reads_ebcdic_transmission_header() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
-    let coding = Coding::of(Encoding::BIG, Ccsid(500));
+    let coding = Coding::new(Encoding::BIG, Ccsid(500));
     let header = Mqxqh {
         remote_q_name: QName::new(ADDRESS).unwrap(),
         remote_q_mgr_name: QMgrName::new("GATE1").unwrap(),

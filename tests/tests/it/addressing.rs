@@ -117,9 +117,9 @@ fn every_scheme_reaches_every_device_queue() {
         let file = service.folder().join("fleet.mqsc");
         std::fs::write(&file, &script).unwrap();
         let mut service = service.with_args(&["--mqsc", &file.display().to_string()]);
-        let begun = Instant::now();
+        let started = Instant::now();
         service.restart();
-        let loaded = begun.elapsed();
+        let loaded = started.elapsed();
         let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
         for device in 0..devices {
             for queue in ["ORDERS", "PRICES"] {

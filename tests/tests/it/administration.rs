@@ -131,13 +131,13 @@ fn depth_includes_uncommitted_and_may_exceed_maximum() {
     }
     five(&mut putter);
     getter.back().unwrap();
-    let shown = |service: &Service| runmqsc(service, "DISPLAY QSTATUS(P28) CURDEPTH UNCOM\n").0;
-    assert!(shown(&service).contains("CURDEPTH(10)"), "{}", shown(&service));
+    let output = |service: &Service| runmqsc(service, "DISPLAY QSTATUS(P28) CURDEPTH UNCOM\n").0;
+    assert!(output(&service).contains("CURDEPTH(10)"), "{}", output(&service));
     assert_eq!(reason(putter.put_one("P28", "", "x")), Reason::Q_FULL);
     assert_eq!(getter.drain("P28").len(), 10, "nothing is lost");
     let handle = putter.open("P28", "", OpenOptions::OUTPUT).unwrap();
     putter.put(handle, integration_tests::mq::persistent(), PutOptions::SYNCPOINT, "x").unwrap();
-    let text = shown(&service);
+    let text = output(&service);
     assert!(text.contains("CURDEPTH(1)") && text.contains("UNCOM(YES)"), "{text}");
     assert!(getter.drain("P28").is_empty());
 }
@@ -153,12 +153,12 @@ fn operator_sees_event_and_stops_connection() {
 
     let connect = service.server("DEV.ADMIN.SVRCONN");
     let events = ["amqsbcg", "SYSTEM.ADMIN.QMGR.EVENT", "--connect", &connect];
-    let shown = Command::new(GATEWAY).args(events).output().unwrap();
-    let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.contains("(MQRC_UNKNOWN_OBJECT_NAME)") && shown.contains("'WRONG.NAME'"), "{shown}");
+    let output = Command::new(GATEWAY).args(events).output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    assert!(output.contains("(MQRC_UNKNOWN_OBJECT_NAME)") && output.contains("'WRONG.NAME'"), "{output}");
 
-    let (shown, _) = runmqsc(&service, "DISPLAY CONN(*) WHERE(UOWSTATE EQ ACTIVE)\n");
-    let id = shown.split("CONN(").nth(1).and_then(|rest| rest.split(')').next()).expect(&shown);
+    let (output, _) = runmqsc(&service, "DISPLAY CONN(*) WHERE(UOWSTATE EQ ACTIVE)\n");
+    let id = output.split("CONN(").nth(1).and_then(|rest| rest.split(')').next()).expect(&output);
     let (out, status) = runmqsc(&service, format!("STOP CONN({id})\n"));
     assert_eq!(status, 0, "{out}");
     let put = app.put(handle, integration_tests::mq::persistent(), PutOptions::NO_SYNCPOINT, "x");
@@ -220,7 +220,7 @@ fn displays_client_and_listener_status() {
     let mut options = service.connect_options("DEV.APP.SVRCONN");
     options.appl_name = mq_wire::Chars::truncated("till");
     let client = Mq::connect(&options).unwrap();
-    let shown = service.mqsc("dis chs(dev.*) all");
+    let output = service.mqsc("dis chs(dev.*) all");
     for part in [
         "CHLTYPE(SVRCONN)",
         "STATUS(RUNNING)",
@@ -229,7 +229,7 @@ fn displays_client_and_listener_status() {
         "RAPPLTAG(till)",
         "CURSHCNV(1)",
     ] {
-        assert!(shown.contains(part), "{part}: {shown}");
+        assert!(output.contains(part), "{part}: {output}");
     }
     client.disconnect().unwrap();
     assert!(service.try_mqsc("dis chs(dev.*)").0.starts_with("AMQ8420"));
@@ -258,9 +258,9 @@ fn amqsput_sets_properties() {
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };
     run(&["amqsput", "DEV.QUEUE.1", "--file", "text", "--property", "colour=a=<b>"]);
-    let shown = run(&["amqsbcg", "DEV.QUEUE.1"]);
+    let output = run(&["amqsbcg", "DEV.QUEUE.1"]);
     assert!(
-        shown.contains("colour") && shown.contains("'a=<b>'") && shown.contains("Data: 5 bytes"),
-        "{shown}"
+        output.contains("colour") && output.contains("'a=<b>'") && output.contains("Data: 5 bytes"),
+        "{output}"
     );
 }

@@ -29,8 +29,8 @@ fn users(data: &Path, args: &[&str]) -> Output {
 }
 
 #[track_caller]
-fn add_user(data: &Path, user: &str, more: &[&str]) {
-    let output = users(data, &[&["add", user], more].concat());
+fn add_user(data: &Path, user: &str, extra: &[&str]) {
+    let output = users(data, &[&["add", user], extra].concat());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -42,13 +42,13 @@ const RULES: &str = "DEFINE QLOCAL(WHO)\n\
     SET AUTHREC OBJTYPE(QMGR) GROUP('people') AUTHADD(CONNECT,INQ)\n\
     SET AUTHREC PROFILE(WHO) OBJTYPE(QUEUE) GROUP('people') AUTHADD(PUT,GET)\n";
 
-fn service(more: &str) -> Service {
+fn service(extra: &str) -> Service {
     let service = Service::prepare(GATEWAY);
     add_user(&service.data(), "ann", &["--group", "people"]);
     add_user(&service.data(), "bob", &["--group", "people"]);
     add_user(&service.data(), "adam", &["--group", "mqm"]);
     let script = service.folder().join("rules.mqsc");
-    std::fs::write(&script, format!("{RULES}{more}")).unwrap();
+    std::fs::write(&script, format!("{RULES}{extra}")).unwrap();
     let mut service = service.with_args(&["--mqsc", &script.display().to_string()]);
     service.restart();
     service
@@ -128,20 +128,22 @@ fn tools_log_in_and_refusal_logs_remedy() {
         child.wait_with_output().unwrap()
     };
     assert!(run(&["amqsput", "WHO", "--user", "ann"], SECRET).status.success());
-    let shown = run(&["amqsget", "WHO", "--wait", "0", "--user", "bob"], SECRET);
-    assert_eq!(String::from_utf8_lossy(&shown.stdout), "hello\n");
-    let wrong = run(&["amqsput", "WHO", "--user", "ann"], "guess");
-    assert!(!wrong.status.success() && String::from_utf8_lossy(&wrong.stderr).contains("2035"));
+    let output = run(&["amqsget", "WHO", "--wait", "0", "--user", "bob"], SECRET);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n");
+    let bad_login = run(&["amqsput", "WHO", "--user", "ann"], "guess");
+    assert!(!bad_login.status.success() && String::from_utf8_lossy(&bad_login.stderr).contains("2035"));
     assert!(service.log().contains("the password is wrong"), "{}", service.log());
 
     // Run the command that the log suggests, after which the put succeeds.
     let refused = run(&["amqsput", "DEV.QUEUE.1", "--user", "ann"], SECRET);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("2035"));
     let log = service.log();
-    let line =
-        log.lines().find(|line| line.contains("may not open queue DEV.QUEUE.1")).expect("the refusal is logged");
+    let line = log
+        .lines()
+        .find(|line| line.contains("may not open queue DEV.QUEUE.1"))
+        .expect("the refusal is logged");
     let (_, remedy) = line.split_once("to allow it: ").unwrap();
-    tool_mqsc(&service, remedy);
+    run_mqsc(&service, remedy);
     assert!(run(&["amqsput", "DEV.QUEUE.1", "--user", "ann"], SECRET).status.success());
 
     // Changes to users take effect on the next connection.
@@ -152,7 +154,7 @@ fn tools_log_in_and_refusal_logs_remedy() {
 }
 
 #[track_caller]
-fn tool_mqsc(service: &Service, command: &str) -> String {
+fn run_mqsc(service: &Service, command: &str) -> String {
     let file = service.folder().join("command.mqsc");
     std::fs::write(&file, format!("{command}\n")).unwrap();
     run_tool(service, &["runmqsc", "-f", &file.display().to_string()])

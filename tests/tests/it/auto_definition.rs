@@ -33,10 +33,12 @@ fn auto_defined_receiver_dead_letter_is_forwarded() {
     wait_for_log(&pair.one, "AMQ9544");
     pair.two.kill();
     pair.two.restart();
-    let shown = pair.two.mqsc("DISPLAY CHANNEL(ONE.TWO)");
+    let output = pair.two.mqsc("DISPLAY CHANNEL(ONE.TWO)");
     assert!(
-        ["CHLTYPE(RCVR)", "BATCHSZ(7)", "SEQWRAP(5000)", "by QM.ONE"].iter().all(|part| shown.contains(part)),
-        "{shown}"
+        ["CHLTYPE(RCVR)", "BATCHSZ(7)", "SEQWRAP(5000)", "by QM.ONE"]
+            .iter()
+            .all(|part| output.contains(part)),
+        "{output}"
     );
 
     let summary = || String::from_utf8(tool(&pair.two, &["re-drive", "--dry-run"]).stdout).unwrap();
@@ -65,6 +67,6 @@ fn exit_modifies_or_refuses_auto_definition() {
     }
     connect("NEW").unwrap();
     assert_eq!(next_event(&service), (2233, None));
-    let shown = service.mqsc("DISPLAY CHANNEL(NEW)");
-    assert!(shown.contains("CHLTYPE(SVRCONN)") && shown.contains("MCAUSER(app)"), "{shown}");
+    let output = service.mqsc("DISPLAY CHANNEL(NEW)");
+    assert!(output.contains("CHLTYPE(SVRCONN)") && output.contains("MCAUSER(app)"), "{output}");
 }

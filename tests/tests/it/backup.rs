@@ -51,9 +51,9 @@ fn first_contact(service: &Service, name: &str) -> Hello {
 }
 
 fn login_error(service: &Service, hello: Hello) -> Option<ErrorCode> {
-    let mut frames = FrameClient::open(service.devices());
-    frames.send(&Frame::Hello(hello));
-    if let Frame::Error { code, .. } = frames.receive() { Some(code) } else { None }
+    let mut client = FrameClient::open(service.devices());
+    client.send(&Frame::Hello(hello));
+    if let Frame::Error { code, .. } = client.receive() { Some(code) } else { None }
 }
 
 #[test]

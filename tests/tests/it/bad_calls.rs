@@ -82,7 +82,7 @@ struct Step {
     bytes: Vec<u8>,
     reply: Option<u8>,
     /// The object handle returned by the recorded reply.
-    opened: Option<u32>,
+    opened_handle: Option<u32>,
 }
 
 /// How the bytes of a step are split into writes.
@@ -90,7 +90,7 @@ struct Step {
 enum Pieces {
     Whole,
     /// Pieces of this length, each in its own packet.
-    Of(usize),
+    FixedSize(usize),
 }
 
 /// Returns the offset of the fields that all types of transport header share.
@@ -140,7 +140,7 @@ fn load_steps(recording: &str) -> Vec<Step> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/wire").join(recording);
     let text = std::fs::read_to_string(file).unwrap();
     let mut steps: Vec<Step> = Vec::new();
-    let mut left_out = false;
+    let mut is_skipped = false;
     for line in text.lines() {
         let segment: serde_json::Value = serde_json::from_str(line).unwrap();
         let hex = segment["hex"].as_str().unwrap().as_bytes().chunks(2);
@@ -159,20 +159,20 @@ fn load_steps(recording: &str) -> Vec<Step> {
             let is_continuation = steps.last().is_some_and(|step: &Step| {
                 self::kind(&step.bytes) == Some(kind) && !has_flag(&step.bytes, LAST)
             });
-            left_out = CALLS.contains(&kind) && !has_flag(&bytes, FIRST) && !is_continuation;
-            if !left_out {
+            is_skipped = CALLS.contains(&kind) && !has_flag(&bytes, FIRST) && !is_continuation;
+            if !is_skipped {
                 // Expect a reply even if it was too long to be recorded.
                 let reply = (CALLS.contains(&kind) && has_flag(&bytes, LAST)).then_some(kind + 0x10);
-                steps.push(Step { bytes, reply, opened: None });
+                steps.push(Step { bytes, reply, opened_handle: None });
             }
-        } else if let Some(step) = steps.last_mut().filter(|_| !left_out) {
+        } else if let Some(step) = steps.last_mut().filter(|_| !is_skipped) {
             let request_kind = self::kind(&step.bytes).unwrap();
             let is_reply = kind == request_kind + 0x10
                 || (request_kind == INITIAL_DATA && kind == INITIAL_DATA)
                 || (kind == STATUS && !CALLS.contains(&request_kind));
             if is_reply {
                 step.reply = Some(kind);
-                step.opened = handle(&bytes).filter(|_| matches!(request_kind, 0x83 | 0x8C));
+                step.opened_handle = handle(&bytes).filter(|_| matches!(request_kind, 0x83 | 0x8C));
             }
         }
     }
@@ -209,14 +209,19 @@ impl Player {
     /// closed the connection.
     fn send(&mut self, bytes: &[u8], pieces: Pieces) -> bool {
         let mut bytes = bytes.to_vec();
-        let named = handle(&bytes).filter(|_| kind(&bytes).is_some_and(|kind| WITH_HANDLE.contains(&kind)));
-        if let Some(given) = named.and_then(|named| self.handles.get(&(conversation(&bytes), named))) {
+        let recorded =
+            handle(&bytes).filter(|_| kind(&bytes).is_some_and(|kind| WITH_HANDLE.contains(&kind)));
+        if let Some(actual) =
+            recorded.and_then(|recorded| self.handles.get(&(conversation(&bytes), recorded)))
+        {
             let at = body_offset(&bytes) + 12;
-            set_u32(&mut bytes, at, given.to_le_bytes());
+            set_u32(&mut bytes, at, actual.to_le_bytes());
         }
         match pieces {
             Pieces::Whole => self.stream.write_all(&bytes).is_ok(),
-            Pieces::Of(length) => bytes.chunks(length).all(|piece| self.stream.write_all(piece).is_ok()),
+            Pieces::FixedSize(length) => {
+                bytes.chunks(length).all(|piece| self.stream.write_all(piece).is_ok())
+            }
         }
     }
 
@@ -230,8 +235,8 @@ impl Player {
             if kind(&segment) == Some(expected)
                 && (has_flag(&segment, LAST) || !CALLS.contains(&(expected.wrapping_sub(0x10))))
             {
-                if let Some((recorded, given)) = step.opened.zip(handle(&segment)) {
-                    self.handles.insert((conversation(&step.bytes), recorded), given);
+                if let Some((recorded, actual)) = step.opened_handle.zip(handle(&segment)) {
+                    self.handles.insert((conversation(&step.bytes), recorded), actual);
                 }
                 return true;
             }
@@ -285,9 +290,9 @@ fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> ReplayStats {
 /// Replays a conversation with one random step corrupted, and continues for as long as the service replies.
 fn play_corrupted(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> ReplayStats {
     let chosen = rng.random_range(0..steps.len());
-    let (damaged, last) = corrupt_step(steps, chosen, rng);
+    let (damaged, is_final) = corrupt_step(steps, chosen, rng);
     let pieces =
-        if rng.random_range(0..8) == 0 { Pieces::Of(rng.random_range(1..64)) } else { Pieces::Whole };
+        if rng.random_range(0..8) == 0 { Pieces::FixedSize(rng.random_range(1..64)) } else { Pieces::Whole };
     let mut player = Player::connect(to);
     for step in &steps[..chosen] {
         // Another conversation may have consumed an expected message, so a missing reply is not a failure.
@@ -299,7 +304,7 @@ fn play_corrupted(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> ReplaySta
         player.send(bytes, pieces);
     }
     player.wait_for_reply(&steps[chosen], SHORT_TIMEOUT);
-    if !last {
+    if !is_final {
         for step in &steps[chosen + 1..] {
             if !player.send(&step.bytes, Pieces::Whole) || !player.wait_for_reply(step, SHORT_TIMEOUT) {
                 break;
@@ -397,7 +402,7 @@ fn bad_calls_do_not_affect_other_clients() {
     let to = service.mq();
     for (name, steps) in RECORDINGS.iter().zip(&recordings) {
         // The conversation must succeed however its bytes are split, even byte by byte.
-        for pieces in [Pieces::Whole, Pieces::Of(1), Pieces::Of(7), Pieces::Of(29)] {
+        for pieces in [Pieces::Whole, Pieces::FixedSize(1), Pieces::FixedSize(7), Pieces::FixedSize(29)] {
             let stats = play(to, steps, pieces);
             let expected = steps.iter().filter(|step| step.reply == Some(MQDISC_REPLY)).count();
             assert!(expected > 0 && stats.disconnected == expected, "{name}, {pieces:?}: {stats:?}");
@@ -407,7 +412,7 @@ fn bad_calls_do_not_affect_other_clients() {
     let next = AtomicUsize::new(0);
     let replies = AtomicUsize::new(0);
     let finished = AtomicUsize::new(0);
-    let all = |until: usize| {
+    let run_conversations = |until: usize| {
         thread::scope(|scope| {
             for _ in 0..CONCURRENCY {
                 scope.spawn(|| {
@@ -425,12 +430,12 @@ fn bad_calls_do_not_affect_other_clients() {
     };
     service.warm_up_store();
     // Warm up, so that one-time allocations do not count as a leak.
-    all(CONVERSATIONS / 6);
+    run_conversations(CONVERSATIONS / 6);
     let before = service.resident_kib();
     let stop = AtomicBool::new(false);
     let rounds = thread::scope(|scope| {
         let good = scope.spawn(|| run_good_client(&options, &stop));
-        all(CONVERSATIONS);
+        run_conversations(CONVERSATIONS);
         stop.store(true, Ordering::Relaxed);
         good.join().unwrap()
     });

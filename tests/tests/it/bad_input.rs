@@ -68,16 +68,16 @@ fn corrupt(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
         rng.fill_bytes(&mut bytes);
         bytes
     };
-    let cut = good[..rng.random_range(0..good.len())].to_vec();
+    let truncated = good[..rng.random_range(0..good.len())].to_vec();
     match rng.random_range(0..4) {
         // The 0xFF prefix ensures that the input never starts with a TSH or a valid length by chance.
         0 => {
             let length = rng.random_range(64..4096);
             (vec![0xFF; 4].into_iter().chain(random(length, rng)).collect(), true)
         }
-        1 => (cut, false),
+        1 => (truncated, false),
         2 => {
-            let mut bytes = cut;
+            let mut bytes = truncated;
             for _ in 0..rng.random_range(1..8) {
                 if let Some(last) = bytes.len().checked_sub(1) {
                     bytes[rng.random_range(0..=last)] = rng.random();
@@ -87,7 +87,7 @@ fn corrupt(good: &[u8], rng: &mut StdRng) -> (Vec<u8>, bool) {
         }
         _ => {
             let length = rng.random_range(1..2048);
-            (cut.into_iter().chain(random(length, rng)).collect(), false)
+            (truncated.into_iter().chain(random(length, rng)).collect(), false)
         }
     }
 }
@@ -227,16 +227,20 @@ fn incomplete_handshakes_time_out() {
         ("nothing, device", service.devices(), &[]),
         ("half a HELLO, device", service.devices(), &device[..device.len() / 2]),
     ];
-    for (what, address, bytes) in silent {
-        let begun = Instant::now();
+    for (case, address, bytes) in silent {
+        let started = Instant::now();
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         stream.write_all(bytes).unwrap();
         let port = stream.local_addr().unwrap().port();
         read_to_end(&mut stream);
-        assert!(begun.elapsed() >= Duration::from_millis(900), "{what}: closed after {:?}", begun.elapsed());
+        assert!(
+            started.elapsed() >= Duration::from_millis(900),
+            "{case}: closed after {:?}",
+            started.elapsed()
+        );
         drop(stream);
-        wait::until(what, CLOSE_TIMEOUT, || logs_close_reason(&service.log(), port).then_some(()));
+        wait::until(case, CLOSE_TIMEOUT, || logs_close_reason(&service.log(), port).then_some(()));
     }
 }
 

@@ -141,7 +141,11 @@ fn alter_and_start_validate_exits() {
     service.mqsc(&format!("{alter} SCYEXIT('/opt/exits/sec(Check)')"));
     assert!(service.try_mqsc("START CHANNEL(DEV.APP.SVRCONN)").0.contains("AMQ9535"));
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).map(drop);
-    assert_eq!(reason(connect()), Reason::CHANNEL_NOT_AVAILABLE, "a missing exit must refuse all connections");
+    assert_eq!(
+        reason(connect()),
+        Reason::CHANNEL_NOT_AVAILABLE,
+        "a missing exit must refuse all connections"
+    );
     for (list, accepted) in [("from=10.*", false), ("from=127.0.0.1", true)] {
         service.mqsc(&format!("{alter} SCYEXIT('allow-partners') SCYDATA('{list}')"));
         assert_eq!(connect().is_ok(), accepted, "{list}");
@@ -157,8 +161,8 @@ fn ibm_client_exits_interoperate_with_ours() {
         "DEFINE CHANNEL(EXITS) CHLTYPE(SVRCONN) HBINT(1) MCAUSER('nobody') SCYEXIT('watchword') SCYDATA('sesame') \
          SENDEXIT('scramble') RCVEXIT('scramble')",
     );
-    let ended =
+    let exited =
         java.run("Exits", &[service.mq().port().to_string()], service.folder(), Duration::from_secs(180));
     let expected = "right word: 100000 bytes from app\nwrong word: 2537\nno exit here: 2537\nno exit there: 100000 bytes from app\n";
-    assert_eq!(ended.stdout, expected, "{}\n{}", ended.stderr, service.log());
+    assert_eq!(exited.stdout, expected, "{}\n{}", exited.stderr, service.log());
 }

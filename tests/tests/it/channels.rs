@@ -81,8 +81,8 @@ fn routes_through_intermediate_queue_manager() {
 fn sender_honours_batchint_convert_and_discint() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
-    let more = "BATCHSZ(2) BATCHINT(600000) CONVERT(YES) DISCINT(1)";
-    channel.define(&one, one.mq(), &two, two.mq(), more);
+    let attributes = "BATCHSZ(2) BATCHINT(600000) CONVERT(YES) DISCINT(1)";
+    channel.define(&one, one.mq(), &two, two.mq(), attributes);
     let mut from = app(&one);
     channel.start(&one, &two);
     channel.wait_until(&one, "RUNNING");
@@ -130,14 +130,14 @@ fn next_message_restarts_triggered_channel() {
 #[test]
 fn resolve_explains_and_settles_in_doubt_batch() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
-    let cuts = FaultProxy::start(two.mq()).unwrap();
+    let proxy = FaultProxy::start(two.mq()).unwrap();
     let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
-    channel.define(&one, one.mq(), &two, cuts.address(), "");
+    channel.define(&one, one.mq(), &two, proxy.address(), "");
     // Stop the channel initiator so that the channel does not reconnect automatically.
     one.mqsc("STOP CHINIT");
     let mut from = app(&one);
     from.put_one("DEV.QUEUE.1", "QM.TWO", "in doubt").unwrap();
-    cuts.arm(Fault::DisconnectAfter(2), None);
+    proxy.arm(Fault::DisconnectAfter(2), None);
     channel.start(&one, &two);
     wait::until("an in-doubt batch", TIMEOUT, || one.log().contains("when the confirmation").then_some(()));
     channel.wait_until(&one, "INACTIVE");
@@ -214,16 +214,16 @@ fn count_packets(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usiz
 fn delivery_is_exactly_once_across_disconnects() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
     let (mut from, mut to) = (app(&one), app(&two));
-    let (mut number, mut cut) = (0, 0);
+    let (mut number, mut faults_fired) = (0, 0);
     for channel @ Channel { name, kind } in Channel::ALL {
         let [to_one, to_two] = [&one, &two].map(|service| FaultProxy::start(service.mq()).unwrap());
         channel.define(&one, to_one.address(), &two, to_two.address(), "BATCHSZ(2)");
-        let link = if kind == Kind::ServerRequester { &to_one } else { &to_two };
+        let proxy = if kind == Kind::ServerRequester { &to_one } else { &to_two };
         // The segments are the initial data (twice), the messages of two batches, and their confirmations.
         for fault in
             (1..=tools::count(9, 7)).flat_map(|n| [Fault::DisconnectBefore(n), Fault::DisconnectAfter(n)])
         {
-            link.arm(fault, None);
+            proxy.arm(fault, None);
             let sent: Vec<String> = (0..3).map(|step| format!("{}", number + step)).collect();
             number += sent.len();
             for text in &sent {
@@ -242,14 +242,14 @@ fn delivery_is_exactly_once_across_disconnects() {
             });
             to.close(handle).unwrap();
             assert_eq!(got, sent, "{name}, {fault:?}");
-            cut += usize::from(link.all_fired());
+            faults_fired += usize::from(proxy.all_fired());
         }
         one.mqsc(&format!("STOP CHANNEL({name}) MODE(FORCE) STATUS(INACTIVE) IGNSTATE(YES)"));
         channel.wait_until(&one, "INACTIVE");
     }
     assert_eq!(to.drain("DEV.QUEUE.1").len(), 0, "no message is duplicated");
     // Not every fault fires, because some rounds finish before they reach the later segment numbers.
-    assert!(cut >= 16, "{cut} faults fired");
+    assert!(faults_fired >= 16, "{faults_fired} faults fired");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn maxinst_refuses_clients_without_leaking_sockets() {
     let sockets = || std::fs::read_dir(&folder).unwrap().flatten().filter(is_socket).count();
     let before = sockets();
     let connect = || Mq::connect(&service.connect_options("DEV.APP.SVRCONN"));
-    for (limits, named) in
+    for (limits, expected_log) in
         [("MAXINST(20) MAXINSTC(5)", "MAXINSTC limit"), ("MAXINST(5) MAXINSTC(20)", "MAXINST limit")]
     {
         service.mqsc(&format!("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) {limits}"));
@@ -301,7 +301,7 @@ fn maxinst_refuses_clients_without_leaking_sockets() {
             assert_eq!(service.mqsc("DISPLAY CHSTATUS(DEV.APP.*)").matches("STATUS(RUNNING)").count(), 5);
             five[0].open("DEV.QUEUE.1", "", OpenOptions::OUTPUT).unwrap();
         }
-        wait_for_log(&service, named);
+        wait_for_log(&service, expected_log);
     }
     wait::until("the sockets are closed", TIMEOUT, || (sockets() <= before).then_some(()));
 }

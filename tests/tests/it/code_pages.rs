@@ -69,7 +69,7 @@ fn converts_text_in_every_code_page() {
         let text = mq_wire::decode_text(&got.data[172..428], got.md.ccsid).unwrap();
         assert_eq!(text.trim_end(), "/opt/prüfen", "{ccsid}");
         let trigger =
-            Mqtm::decode(&mut Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid))).unwrap();
+            Mqtm::decode(&mut Reader::new(&got.data, Coding::new(got.md.encoding, got.md.ccsid))).unwrap();
         let argument = String::from_utf8(trigger.to_mqtmc2(Default::default()).to_vec()).unwrap();
         assert!(argument.contains("Größe"), "{argument}");
         app.drain("Q");

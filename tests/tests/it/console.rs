@@ -77,7 +77,7 @@ fn operator_fixes_faults_in_chromium() {
     std::fs::write(&token, between(&output, "token ", '\n')).unwrap();
     let enrolled = Device::new(DEVICE_SIM, service.devices(), "SHOP-0001", service.folder());
     enrolled.start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"]).wait(TIMEOUT).succeeded();
-    let acts = audited_actions(&service, "audit.jsonl");
+    let actions = audited_actions(&service, "audit.jsonl");
     for act in [
         "resume-device",
         "enrol-devices",
@@ -87,7 +87,7 @@ fn operator_fixes_faults_in_chromium() {
         "read-message",
         "mqsc",
     ] {
-        assert!(acts.contains(&format!("ann {act} done")), "{act}: {acts:?}");
+        assert!(actions.contains(&format!("ann {act} done")), "{act}: {actions:?}");
     }
     let refusal = "helpdesk operate refused".to_owned();
     wait::until("the refusal", TIMEOUT, || {

@@ -17,24 +17,24 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a queue manager, a proxy that injects faults, and a gateway that stores at most one message per
 /// device.
-fn start_with_fault_relay() -> (Service, FaultProxy, Service) {
+fn start_with_fault_proxy() -> (Service, FaultProxy, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let cuts = FaultProxy::start(hq.mq()).unwrap();
-    let mut gateway = remote::gateway_at(GATEWAY, cuts.address(), "", "[devices]\nmessages_max = 1\n");
+    let proxy = FaultProxy::start(hq.mq()).unwrap();
+    let mut gateway = remote::gateway_at(GATEWAY, proxy.address(), "", "[devices]\nmessages_max = 1\n");
     gateway.restart();
     gateway.wait_until_source("remote", "RUNNING");
     // The outbox commits a sync message when it first connects. Wait for that, so that this commit does not
     // trigger the fault.
     gateway.wait_until_source("outbox", "RUNNING");
-    (hq, cuts, gateway)
+    (hq, proxy, gateway)
 }
 
 /// Injects `fault` into the commit of a remote source's batch of three messages for one device, and checks
 /// the counters.
 fn check_remote_batch(fault: Fault) {
-    let (hq, cuts, gateway) = start_with_fault_relay();
-    cuts.arm(fault, None);
+    let (hq, proxy, gateway) = start_with_fault_proxy();
+    proxy.arm(fault, None);
     let mut app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
     let queue = app.open("ORDERS%DEV1", "GATE1", mq_wire::OpenOptions::OUTPUT).unwrap();
     for _ in 0..3 {
@@ -43,7 +43,7 @@ fn check_remote_batch(fault: Fault) {
     app.commit().unwrap();
     let counted = || Some(gateway.source("remote")).filter(|source| source["moved"] != 0);
     let source = wait::until("the batch is counted", TIMEOUT, counted);
-    assert!(cuts.all_fired());
+    assert!(proxy.all_fired());
     let refused = &gateway.device("DEV1").unwrap()["counters"]["refused_full"];
     assert_eq!(
         [&source["moved"], &source["dead_lettered"], refused].map(serde_json::Value::as_u64),
@@ -64,17 +64,17 @@ fn amqsget_reports_backed_out_messages() {
     for text in ["one", "two"] {
         app.put_one("DEV.QUEUE.1", "", text).unwrap();
     }
-    let cuts = FaultProxy::start(service.mq()).unwrap();
-    cuts.arm(Fault::BackOut(1), None);
+    let proxy = FaultProxy::start(service.mq()).unwrap();
+    proxy.arm(Fault::BackOut(1), None);
     let mut command = Command::new(GATEWAY);
     command.args(["amqsget", "DEV.QUEUE.1", "--wait", "0"]);
-    command.arg("--connect").arg(format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", cuts.address().port()));
-    let ended = Process::run("amqsget", command, service.folder(), TIMEOUT);
-    assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(1), "one\ntwo\n"));
+    command.arg("--connect").arg(format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", proxy.address().port()));
+    let exited = Process::run("amqsget", command, service.folder(), TIMEOUT);
+    assert_eq!((exited.status.code(), exited.stdout.as_str()), (Some(1), "one\ntwo\n"));
     assert!(
-        ended.stderr.contains("the last 2 of the printed messages are still on the queue"),
+        exited.stderr.contains("the last 2 of the printed messages are still on the queue"),
         "{}",
-        ended.stderr
+        exited.stderr
     );
     assert_eq!(service.depth("DEV.QUEUE.1"), 2);
 }
@@ -86,10 +86,10 @@ fn recovered_remote_batch_is_counted() {
 
 #[test]
 fn recovered_outbox_batch_is_counted() {
-    let (hq, cuts, gateway) = start_with_fault_relay();
+    let (hq, proxy, gateway) = start_with_fault_proxy();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
-    cuts.arm(Fault::ReportFailure(1), None);
+    proxy.arm(Fault::ReportFailure(1), None);
     device.push("DEV.QUEUE.1", &["reply".to_owned()]).succeeded();
     wait::until("the batch is counted", TIMEOUT, || (gateway.source("outbox")["moved"] == 1).then_some(()));
-    assert_eq!((cuts.all_fired(), hq.depth("DEV.QUEUE.1")), (true, 1));
+    assert_eq!((proxy.all_fired(), hq.depth("DEV.QUEUE.1")), (true, 1));
 }

@@ -67,13 +67,13 @@ fn rules_retry_forward_and_discard_dead_letters() {
             }
             90 => {
                 app.put_one(DEAD, "", "no dead letter").unwrap();
-                let cut = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
-                app.put_md(DEAD, "", cut, "DLH ").unwrap();
+                let truncated = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
+                app.put_md(DEAD, "", truncated, "DLH ").unwrap();
             }
             _ => {}
         }
     }
-    let all = service.depth(DEAD);
+    let initial_depth = service.depth(DEAD);
     std::fs::write(
         service.folder().join("dead.rules"),
         "RETRYINT(1) WAIT(NO)\n\
@@ -93,7 +93,7 @@ fn rules_retry_forward_and_discard_dead_letters() {
     ] {
         assert!(output.contains(part), "{output}");
     }
-    assert_eq!(service.depth(DEAD), all, "a dry run changes nothing");
+    assert_eq!(service.depth(DEAD), initial_depth, "a dry run changes nothing");
 
     let (status, output) = status_and_output(&tool(&service, &["runmqdlq", DEAD, "QM1", "-f", "dead.rules"]));
     assert_eq!(status, 4, "{output}");
@@ -196,9 +196,9 @@ fn handler_service_starts_and_stops_with_qmgr() {
     service.restart();
     put_dead_letter(&mut connect_admin(&service), Reason::Q_FULL, "DEV.QUEUE.1", persistent(), "by itself");
     assert_eq!(linked::get_texts(&mut connect_admin(&service), "DEV.QUEUE.1", 1), ["by itself"]);
-    let waits =
+    let is_waiting =
         || service.mqsc("DISPLAY CHSTATUS(DEV.ADMIN.SVRCONN)").contains("SUBSTATE(MQGET)").then_some(());
-    wait::until("the handler is waiting in MQGET", TIMEOUT, waits);
+    wait::until("the handler is waiting in MQGET", TIMEOUT, is_waiting);
     service.stop();
     assert!(!service.log().contains("exit status: 8"), "{}", service.log());
 }

@@ -39,9 +39,11 @@ fn truncating_proxy(target: SocketAddr, bytes: u64) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
-        for near in listener.incoming().flatten() {
-            let far = TcpStream::connect(target).unwrap();
-            for (from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
+        for client in listener.incoming().flatten() {
+            let upstream = TcpStream::connect(target).unwrap();
+            for (from, mut to) in
+                [(client.try_clone().unwrap(), upstream.try_clone().unwrap()), (upstream, client)]
+            {
                 thread::spawn(move || {
                     (io::copy(&mut from.take(bytes), &mut to), to.shutdown(Shutdown::Write))
                 });

@@ -92,7 +92,7 @@ fn mq_client_matches_java_client_bytes() {
         // name.
         let mut java_sent = java_sent.iter();
         let mut in_calls = false;
-        for (at, (kind, ours)) in ours.iter().enumerate() {
+        for (index, (kind, ours)) in ours.iter().enumerate() {
             let is_same = |(other, fields): &&(SegmentType, Fields)| {
                 other == kind && (in_calls || fields.get("MQOD.object_name") == ours.get("MQOD.object_name"))
             };
@@ -100,11 +100,11 @@ fn mq_client_matches_java_client_bytes() {
             in_calls |= *kind == SegmentType::MQOPEN;
             for field in ours.keys().chain(java_sent.keys().filter(|field| !ours.contains_key(*field))) {
                 let (ours, java_sent) = (ours.get(field), java_sent.get(field));
-                let name = format!("CCSID {ccsid}, {at} {} {field}", kind.name().unwrap());
+                let name = format!("CCSID {ccsid}, {index} {} {field}", kind.name().unwrap());
                 let is_cleared = java_sent.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0))
                     && OUTPUT_ONLY.iter().any(|part| name.contains(part));
                 // Java writes its first segment big-endian.
-                let is_swapped = at == 0
+                let is_swapped = index == 0
                     && ours.zip(java_sent).is_some_and(|(a, b)| a.len() <= 4 && a.iter().eq(b.iter().rev()));
                 match ALLOWED_DIFFERENCES
                     .iter()

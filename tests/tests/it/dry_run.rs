@@ -141,14 +141,14 @@ fn unscoped_commands_prompt_on_terminal() {
         ("park release", "device Y would be registered"),
         ("sources stop", "would be stopped"),
     ] {
-        let (is_done, output) = on_terminal(line, "\n");
-        assert!(!is_done && output.contains(effect) && output.contains("cancelled"), "{output}");
+        let (succeeded, output) = on_terminal(line, "\n");
+        assert!(!succeeded && output.contains(effect) && output.contains("cancelled"), "{output}");
     }
-    let (is_done, output) = on_terminal("2>/dev/null park purge", "\n");
-    assert!(!is_done && output.contains("Continue?"), "{output}");
+    let (succeeded, output) = on_terminal("2>/dev/null park purge", "\n");
+    assert!(!succeeded && output.contains("Continue?"), "{output}");
     assert_eq!(state(&service), before);
-    let (is_done, output) = on_terminal("park purge X", "");
-    assert!(is_done && !output.contains("Continue"), "{output}");
+    let (succeeded, output) = on_terminal("park purge X", "");
+    assert!(succeeded && !output.contains("Continue"), "{output}");
     assert!(on_terminal("park purge", "y\n").0 && on_terminal("sources pause --yes", "").0);
     assert_eq!(service.get("/park").1, "[]");
 }

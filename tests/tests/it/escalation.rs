@@ -42,9 +42,9 @@ fn indirect_puts_require_put_authority() {
     let (service, mut eve) = start_with_eve();
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     let letters = admin.open("DEV.DEAD.LETTER.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
-    let mut is_refused = |what: &str| {
-        assert_eq!(dead_letter(&admin.get_one(letters, TIMEOUT)).0.reason, Reason::NOT_AUTHORIZED, "{what}");
-        assert_eq!(service.depth("PAYMENTS"), 0, "{what}");
+    let mut assert_refused = |case: &str| {
+        assert_eq!(dead_letter(&admin.get_one(letters, TIMEOUT)).0.reason, Reason::NOT_AUTHORIZED, "{case}");
+        assert_eq!(service.depth("PAYMENTS"), 0, "{case}");
     };
     let own = eve.open("EVE", "", OpenOptions::OUTPUT).unwrap();
     let md = Mqmd {
@@ -54,12 +54,12 @@ fn indirect_puts_require_put_authority() {
     };
     for context in [PutOptions::DEFAULT_CONTEXT, PutOptions::NO_CONTEXT] {
         eve.put(own, md.clone(), PutOptions::NO_SYNCPOINT | context, "pay eve").unwrap();
-        is_refused("a report");
+        assert_refused("a report");
     }
     send_command(&mut eve, CommandId::PING_Q_MGR, Vec::new(), "PAYMENTS");
-    is_refused("a reply of the command server");
+    assert_refused("a reply of the command server");
     eve.put_one("PAYMENTS", "GATE1", "pay eve").unwrap();
-    is_refused("a put routed through the gateway");
+    assert_refused("a put routed through the gateway");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn description_cannot_inject_commands_into_dump() {
 fn passwords_are_not_disclosed() {
     let service = Service::start(GATEWAY);
     service.mqsc("def chl(p) chltype(sdr) conname(h) xmitq(x) password('hush')");
-    let guess = |beginning: &str| service.try_mqsc(&format!("dis chl(p) where(password lk '{beginning}*')"));
+    let guess = |prefix: &str| service.try_mqsc(&format!("dis chl(p) where(password lk '{prefix}*')"));
     assert_eq!(guess("h"), guess("x"));
     let script =
         "* password('hush')\nalt chl(p) chltype(sdr) password=hush\nalt qmgr keyrpwd('hush')\ndis qmgr\n";

@@ -43,8 +43,8 @@ fn tools_and_devices_skip_standby() {
     let device = Device::new(DEVICE_SIM, nodes.list(Service::devices), "DEV1", nodes[0].folder());
     assert!(device.pull(1)[0].to_string().contains("down"));
     device.push("DEV.QUEUE.1", &["up".to_owned()]);
-    let shown = run(&format!("runmqsc -c {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n");
-    assert!(shown.stdout.contains("CURDEPTH(1)"), "{shown:?}");
+    let output = run(&format!("runmqsc -c {connect}"), "DISPLAY QSTATUS(DEV.QUEUE.1)\n");
+    assert!(output.stdout.contains("CURDEPTH(1)"), "{output:?}");
     assert_eq!(get_texts(&mut app(&nodes[1]), "DEV.QUEUE.1", 1), ["up"]);
 
     // The active node's error takes precedence over the standby's refusal.

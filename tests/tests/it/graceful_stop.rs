@@ -21,17 +21,17 @@ fn stop_keeps_only_committed_work() {
     service.restart();
     let options = service.connect_options("DEV.APP.SVRCONN");
     // Start a GET that blocks for up to a minute.
-    let (waits, done) = channel();
+    let (opened_tx, opened_rx) = channel();
     let waiter = {
         let options = options.clone();
         thread::spawn(move || {
             let mut app = Mq::connect(&options).unwrap();
             let handle = app.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
-            waits.send(()).unwrap();
+            opened_tx.send(()).unwrap();
             app.get(handle, GetOptions::FAIL_IF_QUIESCING, Duration::from_secs(60)).map(|got| got.is_some())
         })
     };
-    done.recv_timeout(TIMEOUT).unwrap();
+    opened_rx.recv_timeout(TIMEOUT).unwrap();
     wait::until("an open handle", TIMEOUT, || {
         let status = service.status();
         let queue =
@@ -49,10 +49,10 @@ fn stop_keeps_only_committed_work() {
     let got = app.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().unwrap();
     assert_eq!(&got.data[..], b"first");
 
-    let ended = service.stop();
-    assert_eq!(ended.status.code(), Some(0), "{}", ended.stderr);
-    assert!(ended.stderr.contains("grace period expired"), "{}", ended.stderr);
-    assert!(ended.stderr.contains("stopped"), "{}", ended.stderr);
+    let exited = service.stop();
+    assert_eq!(exited.status.code(), Some(0), "{}", exited.stderr);
+    assert!(exited.stderr.contains("grace period expired"), "{}", exited.stderr);
+    assert!(exited.stderr.contains("stopped"), "{}", exited.stderr);
     // The waiting GET fails with a quiescing reason (such as 2161) if it was notified, or with 2009 if it was
     // disconnected first.
     let outcome = waiter.join().unwrap();
@@ -67,10 +67,10 @@ fn stop_keeps_only_committed_work() {
 
     service.restart();
     let mut app = Mq::connect(&options).unwrap();
-    let left = app.drain("DEV.QUEUE.1");
-    let texts: Vec<_> = left.iter().map(|got| String::from_utf8_lossy(&got.data).into_owned()).collect();
+    let remaining = app.drain("DEV.QUEUE.1");
+    let texts: Vec<_> = remaining.iter().map(|got| String::from_utf8_lossy(&got.data).into_owned()).collect();
     assert_eq!(texts, ["first", "second"]);
-    assert_eq!(left[0].md.backout_count, 1, "the shutdown backed out the GET");
+    assert_eq!(remaining[0].md.backout_count, 1, "the shutdown backed out the GET");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn idle_service_stops_immediately() {
     // The grace period is longer than the timeout of `stop`, so the test fails if the service waits for it.
     let mut service = Service::prepare(GATEWAY).with_config("[limits]\ngrace_seconds = 3600");
     service.restart();
-    let ended = service.stop();
-    assert_eq!(ended.status.code(), Some(0), "{}", ended.stderr);
-    assert!(!ended.stderr.contains("did not stop in time"), "{}", ended.stderr);
+    let exited = service.stop();
+    assert_eq!(exited.status.code(), Some(0), "{}", exited.stderr);
+    assert!(!exited.stderr.contains("did not stop in time"), "{}", exited.stderr);
 }

@@ -93,7 +93,7 @@ struct Breakpoint<'a>(&'a Cluster);
 impl<'a> Breakpoint<'a> {
     /// Installs a trigger that blocks the first statement to cause `event` on a row for which `condition` is
     /// true.
-    fn at(cluster: &'a Cluster, event: &str, condition: &str) -> Self {
+    fn install(cluster: &'a Cluster, event: &str, condition: &str) -> Self {
         cluster.sql(
             0,
             &format!(
@@ -117,9 +117,9 @@ impl<'a> Breakpoint<'a> {
 
     /// Unblocks the statement and lets it commit if `commits` is true. Otherwise rolls it back.
     fn finish(self, commits: bool) {
-        let end = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'gate'";
+        let terminate = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'gate'";
         if !commits {
-            self.0.wait_until_sql(0, end, "t");
+            self.0.wait_until_sql(0, terminate, "t");
         }
         self.0.sql(0, "INSERT INTO mqe_gate1.held VALUES (true)");
     }

@@ -5,7 +5,7 @@ use std::fs;
 
 use integration_tests::service::Service;
 
-use crate::inputs::expect;
+use crate::inputs::assert_shell;
 use crate::{GATEWAY, mqsc, run_tool, set_user};
 
 const DUMP: &str = "\
@@ -28,7 +28,7 @@ fn dump_loads_and_reports_unsupported_attributes() {
     let mut service = Service::prepare(GATEWAY).with_args(&["--mqsc", "dump.mqsc"]);
     fs::write(service.folder().join("dump.mqsc"), DUMP).unwrap();
     service.restart();
-    let notes = expect(&service, "gw check --mqsc dump.mqsc", true, "OTELTRAC is stored and displayed");
+    let notes = assert_shell(&service, "gw check --mqsc dump.mqsc", true, "OTELTRAC is stored and displayed");
     assert!(notes.contains("PRINCIPAL('night.worker@WORKS') can never match"), "{notes}");
     service.wait_until_problem("host names are not resolved");
     let dump = run_tool(&service, &["dmpmqcfg", "-m", "QM1", "-a", "-o", "1line"]);
@@ -46,8 +46,8 @@ fn dump_loads_and_reports_unsupported_attributes() {
     assert_eq!(run_tool(&other, &["dmpmqcfg", "-o", "1line"]), dump);
     // The long name must not be truncated, because it would then match another user.
     for name in ["night.worker", "night.worker@WORKS"] {
-        let shown = run_tool(&other, &["dspmqaut", "-n", "WORKS.IN", "-t", "q", "-p", name]);
-        assert_eq!(shown.lines().count(), 1, "{shown}");
+        let output = run_tool(&other, &["dspmqaut", "-n", "WORKS.IN", "-t", "q", "-p", name]);
+        assert_eq!(output.lines().count(), 1, "{output}");
     }
     assert!(
         other.try_mqsc("DEFINE CHANNEL(SYSTEM.ADMIN.SVRCONN) CHLTYPE(SVRCONN)").0.contains("already exists")
@@ -86,7 +86,7 @@ fn tools_accept_ibm_mq_options() {
         ("gw mqrc -r 2268", "MQRC_CLUSTER_PUT_INHIBITED"),
         ("gw mqrc AMQ8006I", "queue created"),
     ] {
-        expect(&service, line, true, part);
+        assert_shell(&service, line, true, part);
     }
-    expect(&service, "gw setmqaut -t qmgr -p '\"ann\"' +connect", false, "can never match");
+    assert_shell(&service, "gw setmqaut -t qmgr -p '\"ann\"' +connect", false, "can never match");
 }

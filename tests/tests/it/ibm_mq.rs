@@ -25,9 +25,9 @@ use crate::{DEVICE_SIM, GATEWAY, mqsc};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[track_caller]
-pub(crate) fn add_user(service: &Service, user: &str, password: &str, more: &[&str]) {
+pub(crate) fn add_user(service: &Service, user: &str, password: &str, extra_args: &[&str]) {
     let mut command = Command::new(GATEWAY);
-    command.args(["users", "add", user]).args(more).arg("--data").arg(service.data());
+    command.args(["users", "add", user]).args(extra_args).arg("--data").arg(service.data());
     let output = command.env("MQ_PASSWORD", password).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
@@ -67,8 +67,8 @@ fn generated_mqsc_grants_only_required_access() {
     ));
     let config = gateway.folder().join("under-test.toml");
     let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
-    let done = mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
-    assert!(done.contains("No commands have a syntax error.") && !done.contains("E: "), "{done}");
+    let output = mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
+    assert!(output.contains("No commands have a syntax error.") && !output.contains("E: "), "{output}");
     // Define the applications' objects and authorities. None of these apply to the gateway's user.
     mqsc(
         &hq,

@@ -33,7 +33,7 @@ pub(crate) fn shell(service: &Service, line: &str) -> (bool, String) {
 /// Runs a shell command, asserts that its status matches `succeeds` and that its output contains `part`, and
 /// returns the output.
 #[track_caller]
-pub(crate) fn expect(service: &Service, line: &str, succeeds: bool, part: &str) -> String {
+pub(crate) fn assert_shell(service: &Service, line: &str, succeeds: bool, part: &str) -> String {
     let (succeeded, output) = shell(service, line);
     assert!(succeeded == succeeds && output.contains(part), "{line}: expected {part:?} in\n{output}");
     output
@@ -41,10 +41,10 @@ pub(crate) fn expect(service: &Service, line: &str, succeeds: bool, part: &str) 
 
 struct FileCommand {
     file: &'static str,
-    clean: String,
+    contents: String,
     command: &'static str,
     /// Text that the output must contain when the file is plain UTF-8.
-    shows: &'static str,
+    expected_text: &'static str,
 }
 
 /// Starts a service with a user and a device, and returns it with the commands that read a file.
@@ -117,11 +117,16 @@ fn file_commands() -> (Service, Vec<FileCommand>) {
         ("other/admin.token", stored("admin.token"), "gw query /devices --data other", "PUMP1"),
         ("f", stored("audit.jsonl"), "gw store replay f --since 2100-01-01T00:00:00Z", "no"),
     ];
-    let readers = table
+    let commands = table
         .into_iter()
-        .map(|(file, clean, command, shows)| FileCommand { file, clean, command, shows })
+        .map(|(file, contents, command, expected_text)| FileCommand {
+            file,
+            contents,
+            command,
+            expected_text,
+        })
         .collect();
-    (service, readers)
+    (service, commands)
 }
 
 /// Returns `text` in the encodings and line endings that other systems use, as (name, bytes, cause). If a
@@ -144,21 +149,21 @@ fn encoded_variants(text: &str) -> Vec<(&'static str, Vec<u8>, Option<&'static s
 
 #[test]
 fn accepts_all_encodings_and_line_endings() {
-    let (service, readers) = file_commands();
-    for FileCommand { file, clean, command, shows } in readers {
+    let (service, commands) = file_commands();
+    for FileCommand { file, contents, command, expected_text } in commands {
         let path = service.folder().join(file);
-        fs::write(&path, &clean).unwrap();
-        let expected = expect(&service, command, true, shows);
+        fs::write(&path, &contents).unwrap();
+        let expected = assert_shell(&service, command, true, expected_text);
         // Skip Windows-1252 for message input, because message lines are not converted from a code page.
-        let forms = encoded_variants(&clean)
+        let forms = encoded_variants(&contents)
             .into_iter()
             .filter(|(form, ..)| !(command.contains("od -c") && *form == "Windows-1252"));
         for (form, bytes, cause) in forms {
             fs::write(&path, bytes).unwrap();
             let (succeeded, output) = shell(&service, command);
-            let is_named = !succeeded && cause.is_some_and(|cause| output.contains(cause));
+            let names_cause = !succeeded && cause.is_some_and(|cause| output.contains(cause));
             assert!(
-                is_named || (succeeded && output == expected),
+                names_cause || (succeeded && output == expected),
                 "{command}, {form}:\n{output}\nnot:\n{expected}"
             );
         }
@@ -167,12 +172,12 @@ fn accepts_all_encodings_and_line_endings() {
 
 #[test]
 fn rejects_oversized_files_with_bounded_memory() {
-    let (service, readers) = file_commands();
-    let readers = readers.iter().map(|reader| (reader.file, reader.command));
-    for (file, command) in readers.chain([("f", "gw amqsput DEV.QUEUE.1 --file f")]) {
+    let (service, commands) = file_commands();
+    let commands = commands.iter().map(|entry| (entry.file, entry.command));
+    for (file, command) in commands.chain([("f", "gw amqsput DEV.QUEUE.1 --file f")]) {
         File::create(service.folder().join(file)).unwrap().set_len(4 << 30).unwrap();
         let output =
-            expect(&service, &format!("ulimit -v 1000000; {command}"), false, " MiB, the limit for ");
+            assert_shell(&service, &format!("ulimit -v 1000000; {command}"), false, " MiB, the limit for ");
         assert!(output.len() < 1_000, "{command}: {output}");
     }
 }
@@ -181,7 +186,7 @@ fn rejects_oversized_files_with_bounded_memory() {
 fn reads_configuration_sized_for_million_devices() {
     let service = Service::prepare(GATEWAY);
     fs::write(service.folder().join("f"), format!("#{}\n", " ".repeat(14_000_000))).unwrap();
-    expect(&service, "gw check --config f", true, "no problems");
+    assert_shell(&service, "gw check --config f", true, "no problems");
 }
 
 #[test]
@@ -189,10 +194,10 @@ fn parse_errors_are_capped_and_hide_secrets() {
     let service = Service::start(GATEWAY);
     fs::write(service.folder().join("f"), format!("a{TOKEN} is,not here\n").repeat(2_000)).unwrap();
     for command in ["check --config f", "check --mqsc f", "runmqdlq -f f", "devices enrol --file f"] {
-        let output = expect(&service, &format!("gw {command}"), false, " more\n");
+        let output = assert_shell(&service, &format!("gw {command}"), false, " more\n");
         assert!(output.lines().count() < 50 && !output.to_lowercase().contains(TOKEN), "{command}: {output}");
     }
-    let output = expect(&service, "gw runmqsc -e -f f", false, "does not look like MQSC");
+    let output = assert_shell(&service, "gw runmqsc -e -f f", false, "does not look like MQSC");
     assert!(!output.contains(TOKEN), "{output}");
 }
 
@@ -200,18 +205,19 @@ fn parse_errors_are_capped_and_hide_secrets() {
 fn prints_properties_and_escapes_control_characters() {
     let service = Service::start(GATEWAY);
     let put = "echo hello | gw amqsput DEV.QUEUE.1 --property k=v --count 2 > /dev/null";
-    let output = expect(
+    let output = assert_shell(
         &service,
         &format!("{put}; gw amqsget DEV.QUEUE.1 --count 1 --json"),
         true,
         r#""properties":{"k":"v"}"#,
     );
     assert!(output.contains(r#""payload":"hello""#), "{output}");
-    expect(&service, "gw amqsget DEV.QUEUE.1 --count 1", true, "--json prints them\nhello\n");
+    assert_shell(&service, "gw amqsget DEV.QUEUE.1 --count 1", true, "--json prints them\nhello\n");
     let define = r#"printf "DEFINE QLOCAL(E) DESCR('\033[2J')\nDISPLAY QLOCAL(E) DESCR\n" | gw runmqsc"#;
-    assert!(!expect(&service, define, true, r"DESCR(\u001b[2J)").contains('\x1b'));
+    assert!(!assert_shell(&service, define, true, r"DESCR(\u001b[2J)").contains('\x1b'));
     assert!(
-        !expect(&service, r#"gw check --config "$(printf 'a\033b')""#, false, r"a\u001bb").contains('\x1b')
+        !assert_shell(&service, r#"gw check --config "$(printf 'a\033b')""#, false, r"a\u001bb")
+            .contains('\x1b')
     );
 }
 
@@ -242,10 +248,10 @@ fn typos_are_accepted_or_get_suggestions() {
             "put 1",
         ),
     ] {
-        expect(&service, &line, succeeds, part);
+        assert_shell(&service, &line, succeeds, part);
     }
     service.wait_until_transferred();
-    expect(&service, "sim pull --device DEV1 --wait 0", true, r#""payload":"a""#);
+    assert_shell(&service, "sim pull --device DEV1 --wait 0", true, r#""payload":"a""#);
     assert_eq!(shell(&service, "sim pull --device DEV2 --wait 0"), (true, String::new()));
 }
 
@@ -265,8 +271,8 @@ fn put_with_invalid_property_name_is_refused() {
     });
     let outcomes: Vec<_> = outcomes.into_iter().map(|(_, outcome)| outcome).collect();
     assert_eq!(outcomes, [PutOutcome::Refused(Reason::PROPERTY_NAME_ERROR), PutOutcome::Taken]);
-    expect(&service, "gw amqsget DEV.QUEUE.1 --wait 0 --json", true, r#""properties":{"kmh":9}"#);
-    expect(&service, "gw devices show dev1", false, "did you mean DEV1?");
+    assert_shell(&service, "gw amqsget DEV.QUEUE.1 --wait 0 --json", true, r#""properties":{"kmh":9}"#);
+    assert_shell(&service, "gw devices show dev1", false, "did you mean DEV1?");
 }
 
 #[test]
@@ -283,7 +289,7 @@ fn ccdt_checks_qmgr_name_except_for_groups() {
     let table = service.folder().join("table.json");
     fs::write(&table, serde_json::json!({ "channel": [channel("BILLING"), channel("QM1")] }).to_string())
         .unwrap();
-    for (name, is_put, text) in
+    for (name, succeeds, text) in
         [("BILLING", false, "2058"), ("*BILLING", true, "clientWeight"), ("QM1", true, "")]
     {
         let mut command = Command::new(GATEWAY);
@@ -293,7 +299,7 @@ fn ccdt_checks_qmgr_name_except_for_groups() {
             .output()
             .unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() == is_put && errors.contains(text), "{name}: {errors}");
+        assert!(output.status.success() == succeeds && errors.contains(text), "{name}: {errors}");
     }
 
     let source = format!(

@@ -50,10 +50,15 @@ fn strings(args: &[&dyn ToString]) -> Vec<String> {
 fn java_client_runs_every_mqi_verb() {
     let Some(java) = java() else { return };
     let service = Service::start(GATEWAY);
-    let ended = java.run("Verbs", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
-    let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
-    assert!(failed.is_empty() && ended.status.success(), "{failed:#?}\n{}\n{}", ended.stdout, ended.stderr);
-    assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
+    let exited = java.run("Verbs", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
+    let failed: Vec<&str> = exited.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
+    assert!(
+        failed.is_empty() && exited.status.success(),
+        "{failed:#?}\n{}\n{}",
+        exited.stdout,
+        exited.stderr
+    );
+    assert!(exited.stdout.contains(" passed, 0 failed"), "{}", exited.stdout);
 }
 
 /// Runs an administration program that uses IBM's PCFMessageAgent, and creates and deletes a queue.
@@ -61,10 +66,15 @@ fn java_client_runs_every_mqi_verb() {
 fn java_client_administers_with_pcf() {
     let Some(java) = java() else { return };
     let service = Service::start(GATEWAY);
-    let ended = java.run("Administration", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
-    let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
-    assert!(failed.is_empty() && ended.status.success(), "{failed:#?}\n{}\n{}", ended.stdout, ended.stderr);
-    assert!(ended.stdout.contains(" passed, 0 failed"), "{}", ended.stdout);
+    let exited = java.run("Administration", &strings(&[&service.mq().port()]), service.folder(), TIMEOUT);
+    let failed: Vec<&str> = exited.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
+    assert!(
+        failed.is_empty() && exited.status.success(),
+        "{failed:#?}\n{}\n{}",
+        exited.stdout,
+        exited.stderr
+    );
+    assert!(exited.stdout.contains(" passed, 0 failed"), "{}", exited.stdout);
 }
 
 /// The basic use case, with one definition in MQ. IBM's classes put a message to `QueueA%Device0001` at the
@@ -98,8 +108,8 @@ fn java_client_exchanges_messages_with_fleet() {
     let port = relay.address().port();
 
     let put = strings(&[&"put", &port, &DEVICES, &MESSAGES, &50, &SIZE]);
-    let ended = java.run("Fleet", &put, service.folder(), TIMEOUT).succeeded();
-    assert!(ended.stdout.contains(&format!("put {MESSAGES}")), "{}", ended.stdout);
+    let exited = java.run("Fleet", &put, service.folder(), TIMEOUT).succeeded();
+    assert!(exited.stdout.contains(&format!("put {MESSAGES}")), "{}", exited.stdout);
     service.wait_until_transferred();
 
     let pulled = run_devices(&service);
@@ -110,11 +120,11 @@ fn java_client_exchanges_messages_with_fleet() {
     }
     check_message(&pulled[42][0]);
 
-    let answers = strings(&[&"answers", &port, &"DEV.QUEUE.1", &MESSAGES, &30_000]);
-    let ended = java.run("Fleet", &answers, service.folder(), TIMEOUT).succeeded();
-    let answered: BTreeSet<&str> = ended.stdout.lines().collect();
+    let replies = strings(&[&"answers", &port, &"DEV.QUEUE.1", &MESSAGES, &30_000]);
+    let exited = java.run("Fleet", &replies, service.folder(), TIMEOUT).succeeded();
+    let received: BTreeSet<&str> = exited.stdout.lines().collect();
     let expected: BTreeSet<String> = (0..MESSAGES).map(|number| format!("answer {number}")).collect();
-    assert_eq!(answered, expected.iter().map(String::as_str).collect());
+    assert_eq!(received, expected.iter().map(String::as_str).collect());
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
     assert_eq!(service.status()["area"]["messages"], 0);
 
@@ -134,9 +144,9 @@ fn run_devices(service: &Service) -> Vec<Vec<Value>> {
                     let name = format!("DEV{index:05}");
                     let device = Device::new(DEVICE_SIM, gateway, &name, folder);
                     let messages = device.pull(MESSAGES / DEVICES);
-                    let answers: Vec<String> =
+                    let replies: Vec<String> =
                         payload_numbers(&messages).iter().map(|number| format!("answer {number}")).collect();
-                    device.push("DEV.QUEUE.1@QM1", &answers);
+                    device.push("DEV.QUEUE.1@QM1", &replies);
                     pulled.lock().unwrap()[index] = messages;
                 }
             });
@@ -190,8 +200,8 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
         let mut command = Command::new(tshark);
         command.arg("-r").arg(capture).args(["-d", &format!("tcp.port=={port},mq"), "-Y", filter]);
         command.args(["-T", "fields", "-e", "frame.number", "-e", "_ws.col.Info"]);
-        let ended = Process::run(name, command, folder, TIMEOUT).succeeded();
-        ended.stdout.lines().map(str::to_owned).collect()
+        let exited = Process::run(name, command, folder, TIMEOUT).succeeded();
+        exited.stdout.lines().map(str::to_owned).collect()
     };
     let all = lines("tshark-mq", "mq");
     // Each message has a put and a get, and each of those has a request and a reply.

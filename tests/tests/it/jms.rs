@@ -115,13 +115,13 @@ fn joram_suite_passes_except_known_failures() {
     let (topics, others): (Vec<&str>, _) =
         failed.into_iter().partition(|line| line.split('.').next().unwrap().contains("Topic"));
     let others: Vec<_> = others.iter().map(|line| line.split(':').next().unwrap()).collect();
-    let in_the_client = [
+    let client_side_failures = [
         // The client writes a temporary reply-to queue as an ordinary queue URI, and reads that back.
         "MessageHeaderTest.testJMSReplyTo_2",
         // The client throws JMSCC1084 for the null session pool before it calls the queue manager.
         "UnifiedSessionTest.testCreateDurableConnectionConsumerOnQueueConnection",
     ];
-    assert_eq!(others, in_the_client, "{output}");
+    assert_eq!(others, client_side_failures, "{output}");
     assert_eq!((output.lines().filter(|line| line.starts_with("pass ")).count(), topics.len()), (184, 10));
 }
 

@@ -44,14 +44,20 @@ fn listeners_start_manually_or_with_qmgr() {
     let mut service = service.with_args(&["--mqsc", &file]);
     service.restart();
     wait::until("two listeners", TIMEOUT, || (can_connect(ports[0]) && can_connect(ports[1])).then_some(()));
-    wait::until("the stopped listener refuses connections", TIMEOUT, || (!can_connect(ports[2])).then_some(()));
+    wait::until("the stopped listener refuses connections", TIMEOUT, || {
+        (!can_connect(ports[2])).then_some(())
+    });
     // After a restart with a script that only defines the listeners, just the one with CONTROL(QMGR) starts.
     service.stop();
     write_script(&service, &text[..3].concat());
     service.restart();
     wait::until("one listener", TIMEOUT, || can_connect(ports[1]).then_some(()));
     assert!(!can_connect(ports[0]));
-    assert!(service.log().contains("AMQ8150"), "an existing listener is not a fatal error: {}", service.log());
+    assert!(
+        service.log().contains("AMQ8150"),
+        "an existing listener is not a fatal error: {}",
+        service.log()
+    );
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn status_lists_listeners_and_pending_restart() {
     service.restart();
     service.mqsc(&format!("DEFINE LISTENER(MORE) TRPTYPE(TCP) IPADDR('127.0.0.1') PORT({})", object.port()));
     service.mqsc("START LISTENER(MORE)");
-    let listed = |count: usize| {
+    let wait_for_listeners = |count: usize| {
         integration_tests::wait::until("the listeners", integration_tests::service::STOP_TIMEOUT, || {
             Some(service.status()["listening"].take()).filter(|all| all.as_array().unwrap().len() == count)
         })
@@ -122,10 +122,10 @@ fn status_lists_listeners_and_pending_restart() {
         ("LISTENER(MORE)", object.to_string(), "optional"),
     ];
     let entry = |(name, address, tls)| json!({ "name": name, "address": address, "tls": tls });
-    assert_eq!(listed(8), Value::from_iter(expected.map(entry)));
+    assert_eq!(wait_for_listeners(8), Value::from_iter(expected.map(entry)));
     assert!(run_tool(&service, &["status"]).contains(&format!("mqtt {}, TLS required\n", service.mqtt())));
     service.mqsc("STOP LISTENER(MORE)");
-    listed(7);
+    wait_for_listeners(7);
 
     configure(&service, &format!("{config}[http]\ntls = true\n"));
     run_tool(&service, &["reload", "--dry-run"]);
@@ -203,7 +203,7 @@ fn root_creates_files_as_service_user() {
     run_tool(&service, &["operators", "add", "bob", "--role", "admin"]);
     run_tool(&service, &["store", "backup", "online", "--keep", "1"]);
     service.stop();
-    let others = run(
+    let wrongly_owned = run(
         &folder,
         "{ echo 'DEFINE QLOCAL(NEW)' | $G runmqsc --data data; $G users remove ann --data data
            $G store backup offline --keep 1 --data data; $G store salvage data saved
@@ -211,7 +211,7 @@ fn root_creates_files_as_service_user() {
          } > output 2>&1
          find data etc online offline saved volume new ! -user 4242 -o ! -group 4242",
     );
-    assert_eq!(others, "");
+    assert_eq!(wrongly_owned, "");
 
     let Some(_) = tools::program("setpriv") else { return };
     let refusal = run(&folder, "setpriv --bounding-set -setuid $G operators remove bob --data data || true");

@@ -2,7 +2,12 @@
 //! each binary links the whole gateway.
 
 // Clippy's exemptions for tests do not cover helper functions, which may panic too.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests report failures by panicking")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests report failures by panicking"
+)]
 
 mod acceptance;
 mod address_lists;

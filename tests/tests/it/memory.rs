@@ -194,7 +194,7 @@ fn put_over_budget_gets_retryable_error() {
         });
         scope.spawn(move || {
             client.send(Packet::Publish(publication("DEV2", LENGTH)));
-            assert_eq!(client.disconnected(), DisconnectReasonCode::ServerBusy);
+            assert_eq!(client.expect_disconnect(), DisconnectReasonCode::ServerBusy);
         });
         device.send(&Frame::Put(native_put(LENGTH)));
         assert!(matches!(device.receive(), Frame::Error { code: ErrorCode::LATER, retry_after_ms: 1.., .. }));
@@ -250,5 +250,5 @@ fn memory_stays_within_budget_under_load() {
     assert_eq!(service.depth("DEV.QUEUE.2"), clients);
     let mut app = Mq::connect(&options).unwrap();
     let queue = app.open("DEV.QUEUE.2", "", mq_wire::OpenOptions::INPUT_SHARED).unwrap();
-    assert!((0..clients).all(|_| app.get_whole(queue).is_some_and(|got| got.data == data)));
+    assert!((0..clients).all(|_| app.get_any_length(queue).is_some_and(|got| got.data == data)));
 }

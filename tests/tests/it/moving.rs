@@ -25,11 +25,11 @@ fn device_follows_move_to_new_gateway() {
     let mut pull = device.start_pull(&["--max", "4", "--wait", "60"]);
     // Long enough to be stored in its own body file at each gateway.
     let long = "forwarded ".repeat(120_000);
-    for (text, order) in
+    for (text, move_step) in
         [("first", None), (&long, Some((0, 2))), ("back", Some((1, 1))), ("there again", Some((0, 2)))]
     {
-        if let Some((at, to)) = order {
-            let output = peers.move_device(at, &format!("DEV1 --to GATE{to}")).succeeded().stdout;
+        if let Some((index, to)) = move_step {
+            let output = peers.move_device(index, &format!("DEV1 --to GATE{to}")).succeeded().stdout;
             assert!(output.contains(&format!("was moved to gateway GATE{to}")), "{output}");
         }
         app.put_one("ORDERS%DEV1", "GATE1", text.to_owned()).unwrap();
@@ -77,36 +77,36 @@ fn moved_device_is_not_listed_as_unseen() {
     let [old, new] = &peers.gateways;
     Device::new(DEVICE_SIM, old.devices(), "DEV1", old.folder()).push("DEV.QUEUE.1", &["reading".to_owned()]);
     peers.move_device(0, "DEV1 --to GATE2").succeeded();
-    for (gate, seconds, is_listed) in [(old, 0, false), (new, 86_400, false), (new, 0, true)] {
-        let (status, page) = gate.get(&format!("/devices?unseen_for_s={seconds}"));
+    for (gateway, seconds, is_listed) in [(old, 0, false), (new, 86_400, false), (new, 0, true)] {
+        let (status, page) = gateway.get(&format!("/devices?unseen_for_s={seconds}"));
         assert_eq!((status, page.contains("DEV1")), (200, is_listed), "{page}");
     }
 }
 
 /// Starts GATE1, GATE2 and GATE3 as peers. `address_prefix` is prepended to each peer's address list.
-fn start_three_gateways(before: &str) -> [Service; 3] {
-    let gates = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).named("QM1", name));
-    let peers = gates.each_ref().map(|gate| (gate.names().1, gate.devices()));
-    gates.map(|gate| {
-        let own = gate.names().1;
+fn start_three_gateways(address_prefix: &str) -> [Service; 3] {
+    let gateways = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).named("QM1", name));
+    let peers = gateways.each_ref().map(|gateway| (gateway.names().1, gateway.devices()));
+    gateways.map(|gateway| {
+        let own = gateway.names().1;
         let mut config = format!("[gateway]\nname = '{own}'\n[limits]\nhandshake_seconds_max = 2\n");
         for (name, address) in peers.iter().filter(|(name, _)| *name != own) {
             config += &format!(
-                "[[peer]]\nname = '{name}'\naddress = '{before}{address}'\naddress_for_devices = '{address}'\n\
+                "[[peer]]\nname = '{name}'\naddress = '{address_prefix}{address}'\naddress_for_devices = '{address}'\n\
                  secret_file = '{SECRET_FILE}'\n"
             );
         }
-        std::fs::write(gate.folder().join(SECRET_FILE), "s".repeat(32)).unwrap();
-        let mut gate = gate.with_config(&config);
-        gate.restart();
-        gate
+        std::fs::write(gateway.folder().join(SECRET_FILE), "s".repeat(32)).unwrap();
+        let mut gateway = gateway.with_config(&config);
+        gateway.restart();
+        gateway
     })
 }
 
-fn put(gate: &Service, text: &'static str) {
-    let mut app = Mq::connect(&gate.connect_options("DEV.APP.SVRCONN")).unwrap();
+fn put(gateway: &Service, text: &'static str) {
+    let mut app = Mq::connect(&gateway.connect_options("DEV.APP.SVRCONN")).unwrap();
     app.put_one("ORDERS%DEV1", "GATE1", text).unwrap();
-    gate.wait_until_transferred();
+    gateway.wait_until_transferred();
 }
 
 #[track_caller]
@@ -119,7 +119,7 @@ fn assert_pulls(device: &Device, texts: &[&str]) {
 #[test]
 fn peer_link_skips_unavailable_nodes() {
     let [standby, frozen] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let before =
+    let address_prefix =
         format!("{},{}, {},", standby.local_addr().unwrap(), free_address(), frozen.local_addr().unwrap());
     let (calls_tx, calls) = mpsc::channel();
     std::thread::spawn(move || {
@@ -130,7 +130,7 @@ fn peer_link_skips_unavailable_nodes() {
             calls_tx.send(caller).unwrap();
         }
     });
-    let [one, mut two, _] = start_three_gateways(&before);
+    let [one, mut two, _] = start_three_gateways(&address_prefix);
     put(&one, "before the move");
     run_tool(&one, &["devices", "move", "DEV1", "--to", "GATE2"]);
     assert!(calls.try_recv().is_ok());
@@ -170,7 +170,7 @@ fn device_is_adopted_after_losing_old_gateway() {
     let mut peers = Peers::start(GATEWAY);
     let folder = peers.gateways[0].folder().to_owned();
     let [at_old, at_new] =
-        [0, 1].map(|at| Device::new(DEVICE_SIM, peers.gateways[at].devices(), "DEV1", &folder));
+        [0, 1].map(|index| Device::new(DEVICE_SIM, peers.gateways[index].devices(), "DEV1", &folder));
     at_old.push("DEV.QUEUE.1", &["earlier reading".to_owned()]);
     put(&peers.gateways[0], "transferred");
     // Hold back the response to the transferred batch, so that it is lost.

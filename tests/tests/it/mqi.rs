@@ -87,11 +87,11 @@ fn mqi_during_quiesce() {
             let pid = format!("pid={}", service.process().id());
             let args =
                 arguments(&service, &folder).into_iter().chain([pid, row.id.clone()]).collect::<Vec<_>>();
-            let ended = java.run("Mqi", &args, service.folder(), TIMEOUT);
+            let exited = java.run("Mqi", &args, service.folder(), TIMEOUT);
             assert!(
-                ended.stdout.contains(&format!("ok {}\n", row.id)),
+                exited.stdout.contains(&format!("ok {}\n", row.id)),
                 "SHARECNV({sharing}): {}",
-                ended.stdout
+                exited.stdout
             );
         }
     }
@@ -122,10 +122,13 @@ fn every_reason_code_is_accounted_for() {
     let (mut numbers, mut with_cases, mut without_cases) = (BTreeSet::new(), 0, 0);
     for line in table.lines().skip(1) {
         let fields: Vec<&str> = line.split('\t').collect();
-        let [number, name, ids, why] = fields[..] else { panic!("expected four fields: {line}") };
+        let [number, name, ids, explanation] = fields[..] else { panic!("expected four fields: {line}") };
         let reason: u32 = number.parse().unwrap();
         assert!(numbers.insert(reason), "{reason} is duplicated");
-        assert!(!name.is_empty() && ids.is_empty() != why.is_empty(), "expected either cases or an explanation: {line}");
+        assert!(
+            !name.is_empty() && ids.is_empty() != explanation.is_empty(),
+            "expected either cases or an explanation: {line}"
+        );
         for id in ids.split_whitespace() {
             let row = rows.iter().find(|row| row.id == id);
             let row = row.unwrap_or_else(|| panic!("{reason} {name}: there is no case {id}"));
@@ -163,7 +166,9 @@ fn folders() -> Vec<PathBuf> {
 }
 
 fn rows(folder: &Path) -> Vec<Row> {
-    let tables = entries(folder).into_iter().filter(|path| path.extension().is_some_and(|end| end == "tsv"));
+    let tables = entries(folder)
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|extension| extension == "tsv"));
     let texts = tables.map(|table| std::fs::read_to_string(table).unwrap());
     texts.filter(|text| text.lines().next() == Some(HEADER)).flat_map(|text| parse_table(&text)).collect()
 }
@@ -195,7 +200,7 @@ fn run_all_or_subset(name: &str, variant: &ProtocolVariant) {
     if tools::is_full_run() {
         return run_all(name, variant);
     }
-    let is_short = |id: &str| SHORT_RUN_GROUPS.iter().any(|area| id.to_ascii_lowercase().starts_with(area));
+    let is_short = |id: &str| SHORT_RUN_GROUPS.iter().any(|group| id.to_ascii_lowercase().starts_with(group));
     let expected_ids = rows(&cases_dir()).into_iter().map(|row| row.id).filter(|id| is_short(id)).collect();
     run_rows(name, &cases_dir(), variant, SHORT_RUN_GROUPS, &expected_ids);
 }
@@ -218,23 +223,23 @@ fn run_rows(
     name: &str,
     folder: &Path,
     variant: &ProtocolVariant,
-    areas: &[&str],
+    groups: &[&str],
     expected_ids: &BTreeSet<String>,
 ) {
     let Some(java) = java() else { return };
     let service = start(folder, variant);
     let mut args = arguments(&service, folder);
-    args.extend(areas.iter().map(|area| (*area).to_owned()));
-    let ended = java.run("Mqi", &args, service.folder(), TIMEOUT);
+    args.extend(groups.iter().map(|group| (*group).to_owned()));
+    let exited = java.run("Mqi", &args, service.folder(), TIMEOUT);
     let passed: BTreeSet<String> =
-        ended.stdout.lines().filter_map(|line| line.strip_prefix("ok ")).map(str::to_owned).collect();
-    let failed: Vec<&str> = ended.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
+        exited.stdout.lines().filter_map(|line| line.strip_prefix("ok ")).map(str::to_owned).collect();
+    let failed: Vec<&str> = exited.stdout.lines().filter(|line| line.starts_with("FAILED")).collect();
     println!("{name}: {} rows, {} passed, {} failed", expected_ids.len(), passed.len(), failed.len());
     let missing: Vec<&String> = expected_ids.difference(&passed).collect();
     assert!(
-        failed.is_empty() && missing.is_empty() && ended.status.success(),
+        failed.is_empty() && missing.is_empty() && exited.status.success(),
         "{name}: {failed:#?}\nnot passed: {missing:?}\n{}",
-        ended.stderr
+        exited.stderr
     );
 }
 

@@ -106,9 +106,9 @@ fn check(
             let is_later = other["n"].as_u64() > command["n"].as_u64();
             is_later && other["verb"] == "DELETE" && other["name"] == command["name"]
         });
-        if let Err(why) = check_command(service, session, command, is_deleted_later) {
+        if let Err(error) = check_command(service, session, command, is_deleted_later) {
             failures
-                .push(format!("{file}:{} {} {}: {why}", command["line"], command["verb"], command["name"]));
+                .push(format!("{file}:{} {} {}: {error}", command["line"], command["verb"], command["name"]));
         }
     }
     if expected["counts_sure"] != false {
@@ -186,24 +186,24 @@ fn check_attributes(
         return Ok(());
     }
     let object = if name.is_empty() { noun.to_owned() } else { format!("{noun}('{name}')") };
-    let shown = run_mqsc_command(service, &format!("DISPLAY {object} ALL"));
-    for (word, value) in attributes {
+    let displayed = run_mqsc_command(service, &format!("DISPLAY {object} ALL"));
+    for (keyword, value) in attributes {
         let item = match value {
-            Value::Bool(true) => word.clone(),
-            Value::Bool(false) => format!("NO{word}"),
-            Value::String(text) if text.is_empty() => format!("{word}( )"),
-            Value::String(text) => format!("{word}({text})"),
+            Value::Bool(true) => keyword.clone(),
+            Value::Bool(false) => format!("NO{keyword}"),
+            Value::String(text) if text.is_empty() => format!("{keyword}( )"),
+            Value::String(text) => format!("{keyword}({text})"),
             Value::Array(items) => {
                 let items: Vec<_> = items
                     .iter()
                     .map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned))
                     .collect();
-                format!("{word}({})", items.join(","))
+                format!("{keyword}({})", items.join(","))
             }
-            other => format!("{word}({other})"),
+            other => format!("{keyword}({other})"),
         };
-        if !shown.contains(&item) {
-            anyhow::bail!("{item} is expected:\n{shown}");
+        if !displayed.contains(&item) {
+            anyhow::bail!("{item} is expected:\n{displayed}");
         }
     }
     Ok(())

@@ -52,10 +52,10 @@ fn syntax_error_prevents_all_startup_scripts() {
     fs::write(&broken, "DEFINE QLOCAL(APP.BEFORE)\nDEFNE QLOCAL(APP.BROKEN)\n").unwrap();
     let mut command = service.command();
     command.arg("--mqsc").arg(&good).arg("--mqsc").arg(&broken);
-    let ended = integration_tests::process::Process::run("broken", command, service.folder(), STOP_TIMEOUT);
-    assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
-    assert!(!ended.stdout.contains("ready"), "{}", ended.stdout);
-    assert!(ended.stderr.contains("broken.mqsc:2:"), "{}", ended.stderr);
+    let exited = integration_tests::process::Process::run("broken", command, service.folder(), STOP_TIMEOUT);
+    assert_eq!(exited.status.code(), Some(1), "{}", exited.stderr);
+    assert!(!exited.stdout.contains("ready"), "{}", exited.stdout);
+    assert!(exited.stderr.contains("broken.mqsc:2:"), "{}", exited.stderr);
 
     service.restart();
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();

@@ -76,9 +76,9 @@ fn punctuated_ids_work_and_never_collide() {
                 .contains(&format!("belongs to device {id}"))
         );
         client.subscribe(&format!("devices/{id}/in/+"), QoS::AtLeastOnce);
-        assert_eq!(client.message("hello").topic, format!("devices/{id}/in/CMD"));
+        assert_eq!(client.expect_message("hello").topic, format!("devices/{id}/in/CMD"));
         run_tool(&service, &["devices", "disable", id]);
-        assert_eq!(client.disconnected(), DisconnectReasonCode::AdministrativeAction);
+        assert_eq!(client.expect_disconnect(), DisconnectReasonCode::AdministrativeAction);
     }
 }
 
@@ -95,14 +95,15 @@ fn native_device_takes_over_mqtt_session() {
     };
     assert!(String::from_utf8_lossy(&pull("SHOP_1").stderr).contains("belongs to another id"));
     assert!(String::from_utf8_lossy(&pull("SHOP-1").stdout).contains("hello"));
-    assert_eq!(client.disconnected(), DisconnectReasonCode::SessionTakenOver);
+    assert_eq!(client.expect_disconnect(), DisconnectReasonCode::SessionTakenOver);
     Client::connect(&service, connect("SHOP-1", false), false);
 }
 
 #[test]
 fn request_and_reply_keep_properties() {
     let service = start("");
-    let (mut app, mut client) = (app(&service), Client::subscribed(&service, "DEV1", QoS::AtLeastOnce));
+    let (mut app, mut client) =
+        (app(&service), Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce));
     let md = Mqmd {
         msg_type: MsgType::REQUEST,
         reply_to_q: "DEV.QUEUE.1".parse().unwrap(),
@@ -112,7 +113,7 @@ fn request_and_reply_keep_properties() {
         ..mq::persistent()
     };
     let sent = app.put_md("A/B%DEV1", "GATE1", md, &b"gr\xFCn"[..]).unwrap();
-    let request = client.message("grün");
+    let request = client.expect_message("grün");
     assert_eq!(request.topic, "devices/DEV1/in/A~B");
     let request_properties = request.properties.unwrap();
     assert_eq!(request_properties.payload_format_indicator, Some(1));
@@ -135,7 +136,7 @@ fn request_and_reply_keep_properties() {
 
     // No property is lost on a round trip through MQ and back to the device.
     app.put_md("ECHO%DEV1", "GATE1", got.md, got.data).unwrap();
-    let echoed = client.message("done").properties.unwrap();
+    let echoed = client.expect_message("done").properties.unwrap();
     assert_eq!(echoed.content_type.as_deref(), Some("text/plain"));
     for pair in reply.properties.unwrap().user_properties {
         assert!(echoed.user_properties.contains(&pair), "{pair:?} in {echoed:?}");
@@ -157,7 +158,7 @@ fn honours_client_limits_and_rejections() {
         ("later", PubAckReason::QuotaExceeded),
         ("last", PubAckReason::Success),
     ] {
-        let pkid = client.message(text).pkid;
+        let pkid = client.expect_message(text).pkid;
         client.sync();
         client.send(Packet::PubAck(PubAck { pkid, reason, properties: None }));
     }
@@ -171,14 +172,14 @@ fn honours_client_limits_and_rejections() {
 #[test]
 fn messages_survive_session_expiry_and_clean_start() {
     let service = start("");
-    let brief = || Connect { properties: None, ..connect("DEV1", false) };
+    let expiring_session = || Connect { properties: None, ..connect("DEV1", false) };
     send(&service, "DEV1", &["one"]);
-    let mut client = Client::connect(&service, brief(), false);
+    let mut client = Client::connect(&service, expiring_session(), false);
     client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
-    client.message("one");
-    Client::connect(&service, brief(), false).sync();
-    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
-    let pkid = client.message("one").pkid;
+    client.expect_message("one");
+    Client::connect(&service, expiring_session(), false).sync();
+    let mut client = Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce);
+    let pkid = client.expect_message("one").pkid;
 
     // Without a subscription, a resumed session completes its in-flight deliveries but receives no new
     // messages.
@@ -186,7 +187,7 @@ fn messages_survive_session_expiry_and_clean_start() {
     expect!(client, Packet::UnsubAck(_));
     send(&service, "DEV1", &["two"]);
     let mut client = Client::connect(&service, connect("DEV1", false), true);
-    assert_eq!(client.message("one").pkid, pkid);
+    assert_eq!(client.expect_message("one").pkid, pkid);
     client.send(Packet::PubAck(PubAck::new(pkid, None)));
     client.sync();
     assert_eq!(service.device("DEV1").unwrap()["waiting"], 1);
@@ -200,8 +201,11 @@ fn qos_0_delivery_requires_class_opt_in() {
     wait_until_shown(&service, "DEV1", "subscribe at QoS 1 or higher");
 
     send(&service, "DEV2", &["once"]);
-    assert_eq!(Client::subscribed(&service, "DEV2", QoS::AtMostOnce).message("once").qos, QoS::AtMostOnce);
-    let mut client = Client::subscribed(&service, "DEV2", QoS::AtMostOnce);
+    assert_eq!(
+        Client::connect_and_subscribe(&service, "DEV2", QoS::AtMostOnce).expect_message("once").qos,
+        QoS::AtMostOnce
+    );
+    let mut client = Client::connect_and_subscribe(&service, "DEV2", QoS::AtMostOnce);
     client.sync();
     assert_eq!(service.device("DEV2").unwrap()["counters"]["delivered"], 1);
 
@@ -230,7 +234,7 @@ fn supports_routes_and_telemetry_topics() {
 
     send(&service, "DEV2", &["unasked"]);
     let mut ibm = Client::connect(&service, connect("DEV2", true), false);
-    let message = ibm.message("unasked");
+    let message = ibm.expect_message("unasked");
     assert_eq!((&message.topic[..], message.qos), (&b"CMD"[..], QoS::ExactlyOnce));
     assert_eq!(ibm.put(qos_1("DEV.QUEUE.1", "reading")).0, PubAckReason::Success);
     assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 1), ["reading"]);
@@ -300,7 +304,7 @@ fn will_is_put_unless_cancelled() {
     let _first = resume("taken over", None);
     let _second = resume("session ended", Some(3_600));
     let (silent, _) = with_will(Connect { keep_alive: 1, ..connect("DEV1", true) }, OUT, "silent", None);
-    assert_eq!(silent.disconnected(), DisconnectReasonCode::KeepAliveTimeout);
+    assert_eq!(silent.expect_disconnect(), DisconnectReasonCode::KeepAliveTimeout);
     assert_eq!(get_texts(&mut app(&service), "DEV.QUEUE.1", 3), ["taken over", "session ended", "silent"]);
     assert_eq!(service.depth("DEV.QUEUE.1"), 0);
 }

@@ -84,22 +84,22 @@ fn command_reloads_exits_unless_invalid() {
     let mut service = Service::prepare(GATEWAY).with_config(REWRITE);
     service.restart();
     let mut app = app(&service);
-    let mut arrives = |queue: &str| {
+    let mut assert_delivered = |queue: &str| {
         app.put_one(queue, "GATE1", queue.to_owned()).unwrap();
         assert_eq!(device(&service, "DEV00001").pull(1)[0]["payload"], queue);
     };
-    arrives("ORDERS%DEV00001");
+    assert_delivered("ORDERS%DEV00001");
     configure(&service, WITH_PREFIX);
-    let done = run_tool(&service, &["exits", "reload"]);
-    assert_eq!(done, "exits restarted: rewrite\n");
-    arrives("ORDERS%00001");
+    let output = run_tool(&service, &["exits", "reload"]);
+    assert_eq!(output, "exits restarted: rewrite\n");
+    assert_delivered("ORDERS%00001");
     configure(&service, UNKNOWN_KIND);
     let error = expect_refusal(&service, &["exits", "reload"]);
     assert!(error.contains("destination-rewriter"), "{error}");
     configure(&service, "[[exit]\n");
     let error = expect_refusal(&service, &["exits", "reload"]);
     assert!(error.contains("under-test.toml"), "{error}");
-    arrives("ORDERS%00001");
+    assert_delivered("ORDERS%00001");
     assert_eq!(exit_names(&service), ["rewrite"]);
 }
 
@@ -107,16 +107,16 @@ fn command_reloads_exits_unless_invalid() {
 fn sighup_reloads_exits_unless_invalid() {
     let mut service = Service::prepare(GATEWAY).with_config(REWRITE);
     service.restart();
-    let logged = |service: &Service, what: &str, times: usize| {
-        wait::until(what, TIMEOUT, || (service.log().matches(what).count() == times).then_some(()));
+    let wait_for_log = |service: &Service, text: &str, times: usize| {
+        wait::until(text, TIMEOUT, || (service.log().matches(text).count() == times).then_some(()));
     };
     configure(&service, &format!("{REWRITE}[[exit]]\nname = \"log\"\nkind = \"audit\"\n"));
-    service.process().hang_up();
-    logged(&service, "SIGHUP: the configuration was reloaded", 1);
+    service.process().send_sighup();
+    wait_for_log(&service, "SIGHUP: the configuration was reloaded", 1);
     assert_eq!(exit_names(&service), ["rewrite", "log"]);
     configure(&service, UNKNOWN_KIND);
-    service.process().hang_up();
-    logged(&service, "SIGHUP: the configuration was not reloaded", 1);
+    service.process().send_sighup();
+    wait_for_log(&service, "SIGHUP: the configuration was not reloaded", 1);
     assert!(service.log().contains("destination-rewriter"), "{}", service.log());
     assert_eq!(exit_names(&service), ["rewrite", "log"]);
     app(&service).put_one("ORDERS%DEV00001", "GATE1", "it still works").unwrap();
@@ -149,8 +149,8 @@ fn purges_parked_messages_for_one_or_all() {
     }
     let parked = |count: u64| (service.status()["area"]["parked"] == count).then_some(());
     wait::until("parked messages", TIMEOUT, || parked(6));
-    let done = run_tool(&service, &["park", "purge", "--device", "PUMP7"]);
-    assert_eq!(done, "3 messages for device PUMP7 were purged\n");
+    let output = run_tool(&service, &["park", "purge", "--device", "PUMP7"]);
+    assert_eq!(output, "3 messages for device PUMP7 were purged\n");
     let list = run_tool(&service, &["park", "list"]);
     assert!(!list.contains("PUMP7") && list.contains("PUMP8") && list.contains("PUMP9"), "{list}");
     run_tool(&service, &["park", "purge"]);

@@ -128,29 +128,32 @@ fn admin_and_monitoring_listeners_restrict_access() {
          [admin]\ntls = true\nclient_ca_file = 'own/ca.pem'\nmonitoring_listen = '{monitoring}'\n"
     ));
     for directory in ["own", "other"] {
-        let made =
+        let output =
             Command::new(GATEWAY).args(["gen-certs", directory]).current_dir(service.folder()).output();
-        assert!(made.unwrap().status.success());
+        assert!(output.unwrap().status.success());
     }
     service.restart();
     app(&service).put_one("DEV.QUEUE.1", "", "over the upgraded connection").unwrap();
     let address = service.admin().to_string();
     let remote = |args: &[&'static str]| [args, &["--admin", &address]].concat();
-    let with = |args| [remote(args), vec!["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
+    let with_client_cert =
+        |args| [remote(args), vec!["--cert", "own/client.pem", "--key", "own/client.key"]].concat();
     assert!(
-        run_tool(&service, &with(&["status", "--ca", "own/ca.pem"])).contains("client certificate required")
+        run_tool(&service, &with_client_cert(&["status", "--ca", "own/ca.pem"]))
+            .contains("client certificate required")
     );
     assert!(
-        run_tool(&service, &with(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"])).contains("over the")
+        run_tool(&service, &with_client_cert(&["amqsbcg", "DEV.QUEUE.1", "--ca", "own/ca.pem"]))
+            .contains("over the")
     );
-    assert!(run_tool(&service, &with(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
-    run_tool(&service, &with(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
+    assert!(run_tool(&service, &with_client_cert(&["store", "stat", "--ca", "own/ca.pem"])).contains("sled"));
+    run_tool(&service, &with_client_cert(&["store", "backup", "backup", "--ca", "own/ca.pem"]));
     for (args, expected) in [
         (remote(&["amqsbcg", "DEV.QUEUE.1"]), "requires TLS"),
         (remote(&["store", "stat", "--ca", "own/ca.pem"]), "check --ca, --cert and --key"),
         (remote(&["status"]), "this listener requires TLS"),
         (remote(&["status", "--ca", "own/ca.pem"]), "requires a client certificate"),
-        (with(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
+        (with_client_cert(&["status", "--ca", "other/ca.pem"]), "not signed by a trusted CA"),
     ] {
         let error = expect_refusal(&service, &args);
         assert!(error.contains(expected), "{args:?}: {error}");

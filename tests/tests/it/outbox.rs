@@ -20,15 +20,15 @@ use crate::{DEVICE_SIM, GATEWAY, run_tool};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
-fn start_hq_and_gateway(source: &str, more: &str) -> (Service, Service) {
+fn start_hq_and_gateway(source: &str, config: &str) -> (Service, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let gateway = gateway(&hq, source, more);
+    let gateway = gateway(&hq, source, config);
     (hq, gateway)
 }
 
-fn gateway(hq: &Service, source: &str, more: &str) -> Service {
-    let mut gateway = remote::gateway(GATEWAY, hq, source, more);
+fn gateway(hq: &Service, source: &str, config: &str) -> Service {
+    let mut gateway = remote::gateway(GATEWAY, hq, source, config);
     gateway.restart();
     gateway.wait_until_source("outbox", "RUNNING");
     gateway
@@ -70,8 +70,8 @@ fn outbox(gateway: &Service) -> Value {
 }
 
 /// Waits until the outbox has `depth` entries. The puts of all removed entries are committed by then.
-fn wait_for_outbox_depth(gateway: &Service, left: u64) {
-    wait::until("the outbox", TIMEOUT, || (outbox(gateway)["waiting"] == left).then_some(()));
+fn wait_for_outbox_depth(gateway: &Service, depth: u64) {
+    wait::until("the outbox", TIMEOUT, || (outbox(gateway)["waiting"] == depth).then_some(()));
 }
 
 fn drain_texts(mq: &mut Mq, queue: &str) -> Vec<String> {
@@ -115,15 +115,15 @@ fn put_wait_acknowledges_after_remote_commit() {
     hq.stop();
     let lines = ["one", "two", "three"].map(str::to_owned);
     let mut push = device(&gateway, "DEV00001").start_push("DEV.QUEUE.1", &lines, &["--wait", "120"]);
-    let waiting = |gateway: &Service, what: &str| {
-        wait::until(what, TIMEOUT, || (gateway.status()["area"]["puts_waiting"] == 3).then_some(()));
-        wait::until(what, TIMEOUT, || {
+    let waiting = |gateway: &Service, label: &str| {
+        wait::until(label, TIMEOUT, || (gateway.status()["area"]["puts_waiting"] == 3).then_some(()));
+        wait::until(label, TIMEOUT, || {
             let device = gateway.device("DEV00001")?;
             (device["connected"] == true).then_some(())
         });
-        assert_eq!(outbox(gateway)["waiting"], 3, "{what}");
+        assert_eq!(outbox(gateway)["waiting"], 3, "{label}");
         let taken = gateway.device("DEV00001").unwrap()["counters"]["put_taken"].as_u64();
-        assert_eq!(taken.unwrap_or(0), 0, "{what}");
+        assert_eq!(taken.unwrap_or(0), 0, "{label}");
     };
     waiting(&gateway, "three waiting puts");
     gateway.kill();
@@ -218,7 +218,9 @@ fn oversized_put_is_parked_or_refused() {
     gateway.wait_until_source("outbox", "RUNNING");
     put(&gateway, "DEV00001", "DEV.QUEUE.1", &[text_of_length(100_000), "behind it".to_owned()], |_| {});
     wait::until("the next message", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
-    wait::until("the oversized message is parked", TIMEOUT, || (outbox(&gateway)["parked"] == 1).then_some(()));
+    wait::until("the oversized message is parked", TIMEOUT, || {
+        (outbox(&gateway)["parked"] == 1).then_some(())
+    });
     assert!(run_tool(&gateway, &["park", "list"]).contains("GATE1"));
 
     let waiting = self::gateway(&hq, "put_wait = true", "");

@@ -36,10 +36,10 @@ fn gateway(hq: &Service, keys: &str) -> Service {
 }
 
 /// Runs `sources test`, and returns the checks that did not pass.
-fn findings(gateway: &Service, more: &[&str]) -> Vec<Value> {
+fn findings(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
     let output = command(
         gateway,
-        &[&["sources", "test", "hq", "--json", "--config", "under-test.toml"], more].concat(),
+        &[&["sources", "test", "hq", "--json", "--config", "under-test.toml"], extra_args].concat(),
     );
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(!text.is_empty() && !text.contains(PASSWORD), "{}", String::from_utf8_lossy(&output.stderr));

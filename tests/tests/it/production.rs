@@ -107,8 +107,8 @@ fn production_configuration_requires_tls_and_credentials() {
         (format!("echo x | $D push {device} {tls} --token-file tokens --to APP.CHAT@PUMP8"), "2035"),
         (format!("echo x | $D push {device} {tls} --token-file tokens --to APP.CHAT%PUMP8@GATE1"), "2035"),
     ] {
-        let ended = shell(&folder, &format!("exec 2>&1; {script}"));
-        assert!(!ended.status.success() && ended.stdout.contains(refusal), "{script}\n{}", ended.stdout);
+        let exited = shell(&folder, &format!("exec 2>&1; {script}"));
+        assert!(!exited.status.success() && exited.stdout.contains(refusal), "{script}\n{}", exited.stdout);
     }
 }
 
@@ -128,7 +128,7 @@ fn notifies_systemd_and_feeds_watchdog() {
     let mut service = Service::prepare(GATEWAY).with_shell_setup(&variables);
     service.restart();
     assert_eq!([next(), next(), next()], ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]);
-    service.process().hang_up();
+    service.process().send_sighup();
     assert_eq!([next_state(), next_state()], ["RELOADING=1", "READY=1"]);
     service.process().terminate();
     assert_eq!(next_state(), "STOPPING=1");

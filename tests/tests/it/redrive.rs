@@ -107,7 +107,7 @@ fn refused_letter_is_retried_once_per_run() {
     (0..20).for_each(|_| put_dead_letter(&service, "ORDERS%DEV1", "GATE1"));
     let dry = run_tool(&service, &["re-drive", "--dry-run"]);
     assert!(predicted_puts(&dry) == 20 && dry.contains("return if the cause persists"), "{dry}");
-    let real = run_tool(&service, &["re-drive"]);
-    assert!(real.contains(": 20 put, ") && real.contains("return if the cause persists"), "{real}");
+    let output = run_tool(&service, &["re-drive"]);
+    assert!(output.contains(": 20 put, ") && output.contains("return if the cause persists"), "{output}");
     wait::until("the dead letters", TIMEOUT, || (service.depth(DEAD) == 20).then_some(()));
 }

@@ -48,11 +48,15 @@ fn pull_payloads(service: &Service, name: &str, count: usize) -> Vec<String> {
 #[track_caller]
 fn can_log_in(service: &Service, name: &str, file: &str) -> bool {
     let file = service.folder().join(file).display().to_string();
-    let ended = device(service, name)
+    let exited = device(service, name)
         .start_push("DEV.QUEUE.1", &["up".to_owned()], &["--token-file", &file])
         .wait(TIMEOUT);
-    assert!(ended.status.success() || ended.stderr.contains("credentials are not valid"), "{}", ended.stderr);
-    ended.status.success()
+    assert!(
+        exited.status.success() || exited.stderr.contains("credentials are not valid"),
+        "{}",
+        exited.stderr
+    );
+    exited.status.success()
 }
 
 #[track_caller]
@@ -77,9 +81,9 @@ fn dead_letter_summaries(app: &mut Mq, count: usize) -> Vec<String> {
 }
 
 #[track_caller]
-fn wait_for_audit(service: &Service, act: &str, count: usize) -> String {
+fn wait_for_audit(service: &Service, action: &str, count: usize) -> String {
     let trail = || std::fs::read_to_string(service.data().join("audit-access.jsonl")).ok();
-    wait::until(act, TIMEOUT, || trail().filter(|trail| trail.matches(act).count() == count))
+    wait::until(action, TIMEOUT, || trail().filter(|trail| trail.matches(action).count() == count))
 }
 
 #[test]
@@ -133,7 +137,7 @@ fn device_puts_enforce_permissions_and_identity() {
     service.mqsc("SET AUTHREC PROFILE(DEV.QUEUE.1) OBJTYPE(QUEUE) PRINCIPAL('pump') AUTHADD(PUT)");
     service.mqsc("DEFINE QLOCAL(WORK) INITQ(DEV.QUEUE.3)");
     let connect = |name| FrameClient::connect(service.devices(), name, Incarnation(0), SessionId(0));
-    let (mut both, mut peer) = (["PUMP1", "DEV1"].map(connect), connect("PUMP2"));
+    let (mut senders, mut peer) = (["PUMP1", "DEV1"].map(connect), connect("PUMP2"));
     let rows = [
         ("DEV.QUEUE.1", "", [true, true]),
         ("DEV.QUEUE.1", "QM1", [false, true]),
@@ -146,15 +150,16 @@ fn device_puts_enforce_permissions_and_identity() {
         ("GATE1", "", [false, false]),
         ("SYSTEM.ADMIN.COMMAND.QUEUE", "", [false, false]),
     ];
-    for (sequence, (queue, reply_at, may)) in (1..).zip(rows) {
+    for (sequence, (queue, reply_q_mgr, allowed)) in (1..).zip(rows) {
         let mut message = DeviceMessage::new(QName::new(queue).unwrap(), "x".into());
         let md = &mut message.descriptor;
         (md.reply_to_q, md.reply_to_q_mgr) =
-            (QName::new("ANSWERS").unwrap(), QMgrName(Chars::truncated(reply_at)));
+            (QName::new("ANSWERS").unwrap(), QMgrName(Chars::truncated(reply_q_mgr)));
         md.user_identifier = Chars::truncated("mqm");
-        let expected =
-            may.map(|may| if may { PutOutcome::Taken } else { PutOutcome::Refused(Reason::NOT_AUTHORIZED) });
-        assert_eq!(both.each_mut().map(|device| device.put(sequence, &message)), expected, "{queue}");
+        let expected = allowed.map(|allowed| {
+            if allowed { PutOutcome::Taken } else { PutOutcome::Refused(Reason::NOT_AUTHORIZED) }
+        });
+        assert_eq!(senders.each_mut().map(|device| device.put(sequence, &message)), expected, "{queue}");
     }
     assert_eq!(service.device("PUMP1").unwrap()["counters"]["put_not_authorized"], 8);
     wait_for_audit(&service, "put-not-authorized", 12);
@@ -259,11 +264,11 @@ fn sender_gets_report_for_each_outcome() {
     );
     // A GET deletes expired messages without waiting for the periodic sweep. Until the message expires, each
     // RESUME makes it available again.
-    let mut brief = FrameClient::connect(service.devices(), "B1", Incarnation(0), SessionId(0));
+    let mut client = FrameClient::connect(service.devices(), "B1", Incarnation(0), SessionId(0));
     wait::until("the age limit", TIMEOUT, || {
-        brief = brief.reconnect(service.devices(), "B1");
-        brief.send(&Frame::Get { messages: 1, bytes: 4_096, wait_ms: 0 });
-        matches!(brief.receive(), Frame::End { .. }).then_some(())
+        client = client.reconnect(service.devices(), "B1");
+        client.send(&Frame::Get { messages: 1, bytes: 4_096, wait_ms: 0 });
+        matches!(client.receive(), Frame::End { .. }).then_some(())
     });
     let mut reports: Vec<_> = wait_for_messages(&mut app, "DEV.QUEUE.2", 7)
         .iter()
@@ -294,9 +299,9 @@ fn unseen_devices_are_removed_by_filter() {
 }
 
 /// Returns a configuration that lists the devices `PUMP<n>` and admits no others.
-fn listed_pumps_config(pumps: std::ops::Range<u32>, more: &str) -> String {
+fn listed_pumps_config(pumps: std::ops::Range<u32>, extra_config: &str) -> String {
     let names: Vec<_> = pumps.map(|number| format!("PUMP{number}")).collect();
-    format!("[devices]\nonboarding = 'listed'\nlisted = {names:?}\n{more}\n")
+    format!("[devices]\nonboarding = 'listed'\nlisted = {names:?}\n{extra_config}\n")
 }
 
 #[test]

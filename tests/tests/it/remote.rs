@@ -17,10 +17,10 @@ use crate::{DEVICE_SIM, GATEWAY, run_tool};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const DEAD: &str = "DEV.DEAD.LETTER.QUEUE";
 
-fn start_hq_and_gateway(source: &str, more: &str) -> (Service, Service) {
+fn start_hq_and_gateway(source: &str, config: &str) -> (Service, Service) {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let mut gateway = remote::gateway(GATEWAY, &hq, source, more);
+    let mut gateway = remote::gateway(GATEWAY, &hq, source, config);
     gateway.restart();
     (hq, gateway)
 }
@@ -74,28 +74,30 @@ fn senders_get_coa_cod_and_exception_reports() {
     let (hq, gateway) = start_hq_and_gateway("", "");
     let mut app = app(&hq);
     let md = |report| Mqmd { report, reply_to_q: QName::new("DEV.QUEUE.2").unwrap(), ..persistent() };
-    let mut expect = |feedback: Feedback, data: &str, what: &str| {
+    let mut expect_report = |feedback: Feedback, data: &str, label: &str| {
         let reports =
-            wait::until(what, TIMEOUT, || Some(app.drain("DEV.QUEUE.2")).filter(|all| !all.is_empty()));
-        assert_eq!((reports[0].md.feedback, &reports[0].data[..]), (feedback, data.as_bytes()), "{what}");
-        assert_eq!(reports[0].md.msg_type, MsgType::REPORT, "{what}");
+            wait::until(label, TIMEOUT, || Some(app.drain("DEV.QUEUE.2")).filter(|all| !all.is_empty()));
+        assert_eq!((reports[0].md.feedback, &reports[0].data[..]), (feedback, data.as_bytes()), "{label}");
+        assert_eq!(reports[0].md.msg_type, MsgType::REPORT, "{label}");
     };
     let mut sender = self::app(&hq);
     let put =
         |sender: &mut Mq, queue: &str, md: Mqmd| sender.put_md(queue, "GATE1", md, "some text").unwrap();
     put(&mut sender, "ORDERS%DEV00001", md(ReportOptions::COA | ReportOptions::COD_WITH_FULL_DATA));
-    expect(Feedback::COA, "", "the report on arrival");
+    expect_report(Feedback::COA, "", "the report on arrival");
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "some text");
-    expect(Feedback::COD, "some text", "the report on delivery");
+    expect_report(Feedback::COD, "some text", "the report on delivery");
     put(&mut sender, "ORDERS%PUMP9", md(ReportOptions::COA));
-    expect(Feedback::COA, "", "the COA for a parked message");
+    expect_report(Feedback::COA, "", "the COA for a parked message");
     run_tool(&gateway, &["park", "release", "--device", "PUMP9"]);
     assert_eq!(device(&gateway, "PUMP9").pull(1)[0]["payload"], "some text");
     assert_eq!(hq.depth("DEV.QUEUE.2"), 0, "it arrived once");
     put(&mut sender, "NOWHERE", md(ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG));
-    expect(Feedback(Reason::UNKNOWN_OBJECT_NAME.0), "", "the report of an exception");
+    expect_report(Feedback(Reason::UNKNOWN_OBJECT_NAME.0), "", "the report of an exception");
     assert_eq!(hq.depth(DEAD), 0, "discarded, as the sender requested");
-    wait::until("the discard is counted", TIMEOUT, || (gateway.source("remote")["discarded"] == 1).then_some(()));
+    wait::until("the discard is counted", TIMEOUT, || {
+        (gateway.source("remote")["discarded"] == 1).then_some(())
+    });
     assert_eq!(gateway.source("remote")["dead_lettered"], 0);
 }
 
@@ -182,8 +184,8 @@ fn source_resumes_when_retried_message_expires() {
     let rule = "[gateway]\nundelivered = \"compat\"\nundelivered_data = \"first=1 max=1 tries=1000\"\n";
     let (hq, gateway) = start_hq_and_gateway("", rule);
     for (kind, service) in [("remote", &hq), ("local", &gateway)] {
-        let soon = Mqmd { expiry: 30, ..persistent() };
-        app(service).put_md("ORDERS%PUMP7", "GATE1", soon, "for nobody").unwrap();
+        let expiring = Mqmd { expiry: 30, ..persistent() };
+        app(service).put_md("ORDERS%PUMP7", "GATE1", expiring, "for nobody").unwrap();
         gateway.wait_until_source_reason(kind, "RETRYING", "PUMP7");
         gateway.wait_until_source(kind, "RUNNING");
     }

@@ -73,8 +73,8 @@ fn generations_are_kept_and_share_files() {
 #[test]
 fn another_store_cannot_overwrite_backup() {
     let (lost, mut empty) = (Service::start(GATEWAY), Service::start(GATEWAY));
-    let made = store_json(&lost, "backup backup --keep 1 --data data");
-    let (backup, generation) = (lost.folder().join("backup"), made["generations"][0].as_str().unwrap());
+    let created = store_json(&lost, "backup backup --keep 1 --data data");
+    let (backup, generation) = (lost.folder().join("backup"), created["generations"][0].as_str().unwrap());
     let refusal = |service: &Service, args: String| {
         let outcome = shell(service.folder(), &format!("$G store backup {args} --data data 2>&1"));
         assert!(!outcome.status.success());
@@ -221,8 +221,9 @@ fn restore_warns_of_stale_and_foreign_input() {
     ] {
         let report = store_json(&service, &format!("restore {args} --data new --dry-run"));
         let warnings = report["warnings"].as_array().unwrap();
-        let is_met = warnings.iter().zip(expected).all(|(warning, part)| warning.to_string().contains(part));
-        assert!(is_met && warnings.len() == expected.len(), "{args}: {warnings:?}");
+        let all_match =
+            warnings.iter().zip(expected).all(|(warning, part)| warning.to_string().contains(part));
+        assert!(all_match && warnings.len() == expected.len(), "{args}: {warnings:?}");
     }
     let gap = run(&service, "$G store restore backup --replay unreplayed --data new --dry-run");
     assert!(gap.contains("WARNING: the audit trail begins with a restore"), "{gap}");

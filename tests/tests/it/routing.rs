@@ -108,7 +108,7 @@ fn name_clash_between_sources_stops_remote() {
 
 #[test]
 fn put_waits_until_source_name_is_known() {
-    let unreachable = |source, more| launch(remote::gateway_at(GATEWAY, free_address(), source, more));
+    let unreachable = |source, config| launch(remote::gateway_at(GATEWAY, free_address(), source, config));
     let gateway = unreachable("", "[gateway]\ndevice_puts = \"local\"");
     for (device, q_mgr) in [("DEV1", "QM1"), ("DEV2", "HQ")] {
         assert!(matches!(first_put(&gateway, device, q_mgr), PutOutcome::Busy(_)), "{q_mgr}");

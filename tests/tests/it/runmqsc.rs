@@ -130,9 +130,9 @@ fn command_server_session_prints_same_output() {
 fn verify_mode_changes_nothing() {
     let service = Service::start(GATEWAY);
     let checked = runmqsc(&service, &["-v"], "def ql(ONLY.CHECKED)\ndef ql(b) maxdepths(1)\n");
-    let shown = stdout_text(&checked);
-    assert_eq!(checked.status.code(), Some(10), "{shown}");
-    assert!(shown.contains("One command has a syntax error.") && !shown.contains("AMQ8006"), "{shown}");
+    let printed = stdout_text(&checked);
+    assert_eq!(checked.status.code(), Some(10), "{printed}");
+    assert!(printed.contains("One command has a syntax error.") && !printed.contains("AMQ8006"), "{printed}");
     assert!(stdout_text(&runmqsc(&service, &[], "dis ql(ONLY.CHECKED)\n")).contains("AMQ8147E"));
 }
 
@@ -143,28 +143,28 @@ fn can_alter_stopped_queue_manager() {
     let output = runmqsc(&service, &[], "def ql(WHILE.STOPPED) maxdepth(7)\ndis lsstatus(*)\n");
     assert!(stdout_text(&output).contains("AMQ8006I"), "{}", stdout_text(&output));
     service.restart();
-    let shown = stdout_text(&runmqsc(&service, &[], "dis ql(WHILE.STOPPED) maxdepth\n"));
-    assert!(shown.contains("MAXDEPTH(7)"), "{shown}");
+    let printed = stdout_text(&runmqsc(&service, &[], "dis ql(WHILE.STOPPED) maxdepth\n"));
+    assert!(printed.contains("MAXDEPTH(7)"), "{printed}");
 }
 
 #[test]
 fn fatal_errors_exit_with_status_20() {
     let service = Service::start(GATEWAY);
     let folder = tempfile::tempdir().unwrap();
-    let refused = |output: &Output, part: &str| {
+    let assert_fatal = |output: &Output, part: &str| {
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(20), "{error}");
         assert!(error.contains(part), "{part}: {error}");
     };
-    refused(
+    assert_fatal(
         &runmqsc(&service, &["OTHER"], "dis qmgr\n"),
         "queue manager OTHER not found; this queue manager is QM1",
     );
-    refused(
+    assert_fatal(
         &session(&folder.path().join("nothing"), folder.path(), &[], "dis qmgr\n"),
         "no queue manager found in",
     );
-    refused(&runmqsc(&service, &["-f", "not-there.mqsc"], ""), "cannot read not-there.mqsc");
+    assert_fatal(&runmqsc(&service, &["-f", "not-there.mqsc"], ""), "cannot read not-there.mqsc");
 }
 
 /// Definitions of every object type, with values that are tricky to quote or format.
@@ -224,8 +224,8 @@ fn dump_recreates_same_objects() {
         String::from_utf8(output.stdout).unwrap()
     };
     let mut service = Service::start(GATEWAY);
-    let made = runmqsc(&service, &[], EVERY_KIND);
-    assert_eq!(made.status.code(), Some(0), "{}", stdout_text(&made));
+    let defined = runmqsc(&service, &[], EVERY_KIND);
+    assert_eq!(defined.status.code(), Some(0), "{}", stdout_text(&defined));
     let dumped = dump(&service, &[]);
     assert!(dumped.contains("DEFINE QLOCAL('K.L')") && !dumped.contains("hush"), "{dumped}");
     for form in [&[][..], &["-o", "1line"]] {
@@ -260,7 +260,7 @@ fn terminal_supports_typeahead_history_and_editing() {
         .output()
         .unwrap();
     assert!(session.status.success(), "{}", stdout_text(&session));
-    let shown = stdout_text(&runmqsc(&service, &[], "dis ql(TYPED.*)\n"));
-    let queues: Vec<_> = shown.split_whitespace().filter(|word| word.starts_with("QUEUE(")).collect();
+    let printed = stdout_text(&runmqsc(&service, &[], "dis ql(TYPED.*)\n"));
+    let queues: Vec<_> = printed.split_whitespace().filter(|word| word.starts_with("QUEUE(")).collect();
     assert_eq!(queues, ["QUEUE(TYPED.A)", "QUEUE(TYPED.B)", "QUEUE(TYPED.B2)"], "{}", stdout_text(&session));
 }

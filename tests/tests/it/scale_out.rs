@@ -68,8 +68,8 @@ fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
 fn region_moves_between_three_gateways() {
     let (services, ledger) = (start_example(), Arc::new(Ledger::default()));
     let [hq, one, _, three] = &services;
-    let mut fleets =
-        REGIONS.map(|(region, at)| Devices::new(services[at].devices(), &device_names(region), &ledger));
+    let mut fleets = REGIONS
+        .map(|(region, index)| Devices::new(services[index].devices(), &device_names(region), &ledger));
     let mut readings = Getter::new(&hq.connect_options("DEV.ADMIN.SVRCONN"), READINGS, &ledger);
     let mut wait_for = |rounds: u64| {
         wait::until("all messages", TIMEOUT, || {
@@ -77,13 +77,13 @@ fn region_moves_between_three_gateways() {
             (ledger.arrived() as u64 >= rounds * MESSAGES_PER_ROUND * 8).then_some(())
         });
     };
-    let mut visit = |rounds, meanwhile: &dyn Fn()| {
+    let mut run_fleets = |rounds, meanwhile: &dyn Fn()| {
         fleets.iter_mut().for_each(|fleet| fleet.start(READINGS, MESSAGES_PER_ROUND, 200));
         meanwhile();
         wait_for(rounds);
         fleets.iter_mut().for_each(Devices::stop);
     };
-    visit(2, &|| put_round(hq, 0, &ledger));
+    run_fleets(2, &|| put_round(hq, 0, &ledger));
 
     // One device of EAST moves while it is offline with a backlog, and the other while it is exchanging
     // messages.
@@ -92,7 +92,7 @@ fn region_moves_between_three_gateways() {
         (one.device("DEV.EAST1")?["waiting"] == MESSAGES_PER_ROUND).then_some(())
     });
     run_tool(one, &["devices", "move", "DEV.EAST1", "--to", "GATE3"]);
-    visit(5, &|| {
+    run_fleets(5, &|| {
         run_tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3", "--wait", "0"]);
         put_round(hq, 2, &ledger);
         run_tool(one, &["devices", "move", "DEV.EAST2", "--to", "GATE3"]);
@@ -102,7 +102,7 @@ fn region_moves_between_three_gateways() {
     let accepted =
         || device_names("EAST").map(|device| one.device(&device).unwrap()["counters"]["accepted"].clone());
     assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2]);
-    visit(7, &|| put_round(hq, 3, &ledger));
+    run_fleets(7, &|| put_round(hq, 3, &ledger));
     assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2], "GATE1 has nothing more to forward");
     assert!(three.device("DEV.EAST1").unwrap()["moving"].is_null());
     assert_eq!(readings.get(100, Duration::ZERO), Some(0));

@@ -57,11 +57,11 @@ fn source_rereads_password_on_connect() {
     let mut gateway =
         remote::gateway(GATEWAY, &hq, &format!("user = 'gate'\npassword_file = '{}'", file.display()), "");
     gateway.restart();
-    for (act, state) in [("start", "RUNNING"), ("stop", "STOPPED"), ("start", "RUNNING")] {
-        run_tool(&gateway, &["sources", act, "hq"]);
+    for (verb, state) in [("start", "RUNNING"), ("stop", "STOPPED"), ("start", "RUNNING")] {
+        run_tool(&gateway, &["sources", verb, "hq"]);
         gateway.wait_until_source("remote", state);
         gateway.wait_until_source("outbox", state);
-        if act == "stop" {
+        if verb == "stop" {
             set_user(&hq, "passwd", "gate", "second");
         }
     }

@@ -17,8 +17,8 @@ fn service_pid(service: &Service, name: &str) -> Option<u32> {
     std::fs::write(&file, format!("DISPLAY SVSTATUS({name}) STATUS PID\n")).unwrap();
     let output = crate::command(service, &["runmqsc", "-f", &file.display().to_string()]);
     let text = String::from_utf8(output.stdout).unwrap();
-    let runs = text.contains("STATUS(RUNNING)");
-    text.split_once("PID(").filter(|_| runs)?.1.split_once(')')?.0.parse().ok()
+    let is_running = text.contains("STATUS(RUNNING)");
+    text.split_once("PID(").filter(|_| is_running)?.1.split_once(')')?.0.parse().ok()
 }
 
 fn is_alive(process: u32) -> bool {
@@ -46,11 +46,11 @@ fn service_programs_start_and_stop() {
     let running = |service: &Service, name: &str| {
         wait::until(&format!("service {name}"), TIMEOUT, || service_pid(service, name))
     };
-    let (first, sleeps) = (running(&service, "MONITOR"), running(&service, "SLEEPS"));
+    let (first, sleeper) = (running(&service, "MONITOR"), running(&service, "SLEEPS"));
     assert!(service_pid(&service, "ONCE").is_none());
     mqsc(&service, "STOP SERVICE(SLEEPS)");
     wait::until("SLEEPS has exited", TIMEOUT, || {
-        (service_pid(&service, "SLEEPS").is_none() && !is_alive(sleeps)).then_some(())
+        (service_pid(&service, "SLEEPS").is_none() && !is_alive(sleeper)).then_some(())
     });
 
     let program = write_script(&service, "program", "echo started >> started");

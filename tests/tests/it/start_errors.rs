@@ -24,15 +24,15 @@ fn run(folder: &Path, args: &[&str]) -> Finished {
 /// Asserts that the start failed with `status`, and printed exactly one error line, which contains all of
 /// `parts`.
 #[track_caller]
-fn assert_start_failed(ended: &Finished, status: i32, parts: &[&str]) {
-    assert_eq!(ended.status.code(), Some(status), "{}", ended.stderr);
-    assert_eq!(ended.stdout, "", "standard output must be empty");
-    let errors: Vec<&str> = ended.stderr.lines().filter(|line| line.starts_with("mqe-gateway: ")).collect();
-    assert_eq!(errors.len(), 1, "expected exactly one error line:\n{}", ended.stderr);
+fn assert_start_failed(exited: &Finished, status: i32, parts: &[&str]) {
+    assert_eq!(exited.status.code(), Some(status), "{}", exited.stderr);
+    assert_eq!(exited.stdout, "", "standard output must be empty");
+    let errors: Vec<&str> = exited.stderr.lines().filter(|line| line.starts_with("mqe-gateway: ")).collect();
+    assert_eq!(errors.len(), 1, "expected exactly one error line:\n{}", exited.stderr);
     for part in parts {
         assert!(errors[0].contains(part), "{part:?} is not in: {}", errors[0]);
     }
-    assert!(!ended.stderr.contains("panicked"), "{}", ended.stderr);
+    assert!(!exited.stderr.contains("panicked"), "{}", exited.stderr);
 }
 
 #[test]
@@ -42,8 +42,8 @@ fn rejects_data_directory_in_use() {
     let addresses =
         ["--listen-mq", "127.0.0.1:0", "--listen-devices", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"];
     let args = [&["run", "--data", data.to_str().unwrap()][..], &addresses].concat();
-    let ended = run(service.folder(), &args);
-    assert_start_failed(&ended, 1, &[data.to_str().unwrap(), "another"]);
+    let exited = run(service.folder(), &args);
+    assert_start_failed(&exited, 1, &[data.to_str().unwrap(), "another"]);
     // The first process is unaffected.
     assert_eq!(service.get("/readyz").0, 200);
 }
@@ -53,8 +53,8 @@ fn rejects_unwritable_data_directory() {
     let folder = folder();
     fs::write(folder.path().join("file"), "not a folder").unwrap();
     for data in ["file/data", "/proc/mqe-data"] {
-        let ended = run(folder.path(), &["run", "--data", data, "--listen-mq", "127.0.0.1:0"]);
-        assert_start_failed(&ended, 1, &[data]);
+        let exited = run(folder.path(), &["run", "--data", data, "--listen-mq", "127.0.0.1:0"]);
+        assert_start_failed(&exited, 1, &[data]);
     }
 }
 
@@ -66,8 +66,8 @@ fn reports_port_in_use() {
         let address = taken.local_addr().unwrap().to_string();
         let mut args = vec!["run", "--data", "data"];
         let free = "127.0.0.1:0";
-        for each in ["--listen-mq", "--listen-devices", "--listen-admin"] {
-            args.extend([each, if each == option { address.as_str() } else { free }]);
+        for flag in ["--listen-mq", "--listen-devices", "--listen-admin"] {
+            args.extend([flag, if flag == option { address.as_str() } else { free }]);
         }
         assert_start_failed(&run(folder.path(), &args), 1, &[&address, option]);
     }
@@ -91,10 +91,10 @@ fn rejects_invalid_configuration() {
 
 /// Asserts that `check` failed with an error that contains all of `parts`.
 #[track_caller]
-fn assert_check_failed(ended: &Finished, parts: &[&str]) {
-    assert_eq!(ended.status.code(), Some(1), "{}", ended.stderr);
+fn assert_check_failed(exited: &Finished, parts: &[&str]) {
+    assert_eq!(exited.status.code(), Some(1), "{}", exited.stderr);
     for part in parts {
-        assert!(ended.stderr.contains(part), "{part:?} is not in: {}", ended.stderr);
+        assert!(exited.stderr.contains(part), "{part:?} is not in: {}", exited.stderr);
     }
 }
 
@@ -120,8 +120,8 @@ fn rejects_invalid_mqsc_script() {
 fn rejects_unprotected_public_listener() {
     let folder = folder();
     for option in ["--listen-mq", "--listen-devices", "--listen-admin"] {
-        let ended = run(folder.path(), &["run", "--data", "data", option, "0.0.0.0:0"]);
-        assert_start_failed(&ended, 1, &["0.0.0.0:0", "--insecure"]);
+        let exited = run(folder.path(), &["run", "--data", "data", option, "0.0.0.0:0"]);
+        assert_start_failed(&exited, 1, &["0.0.0.0:0", "--insecure"]);
     }
     assert!(!folder.path().join("data").exists());
 }
@@ -136,13 +136,13 @@ fn usage_errors_exit_with_status_2() {
         vec!["walk"],
         vec!["run", "--listen-mq", &address, "extra"],
     ] {
-        let ended = run(folder.path(), &args);
-        assert_eq!(ended.status.code(), Some(2), "{args:?}: {}", ended.stderr);
-        assert_eq!(ended.stdout, "");
+        let exited = run(folder.path(), &args);
+        assert_eq!(exited.status.code(), Some(2), "{args:?}: {}", exited.stderr);
+        assert_eq!(exited.stdout, "");
         assert!(
-            ended.stderr.contains("Usage") || ended.stderr.contains("--help"),
+            exited.stderr.contains("Usage") || exited.stderr.contains("--help"),
             "{args:?}: {}",
-            ended.stderr
+            exited.stderr
         );
     }
 }

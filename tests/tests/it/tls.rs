@@ -17,9 +17,11 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a service with TLS on the MQ and device listeners. `extra_config` is appended to its `[devices]`
 /// section.
-fn start_with_tls(pki: &Pki, more: &str) -> Service {
-    let config =
-        format!("{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{more}\n", pki.config_section());
+fn start_with_tls(pki: &Pki, extra_config: &str) -> Service {
+    let config = format!(
+        "{}[queue_manager]\ntls = true\n[devices]\ntls = true\n{extra_config}\n",
+        pki.config_section()
+    );
     let mut service = Service::prepare(GATEWAY).with_config(&config);
     service.restart();
     service

@@ -248,7 +248,7 @@ fn amqsbcg_shows_malformed_header_as_data() {
 fn amqsbcg_honours_limits_and_keeps_messages() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
-    let long: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
+    let long: Vec<u8> = (0..3_000_000_u32).map(|index| (index % 251) as u8).collect();
     for data in [b"one".to_vec(), long.clone(), b"three".to_vec()] {
         app.put_one("DEV.QUEUE.1", "", data).unwrap();
     }
@@ -261,17 +261,17 @@ fn amqsbcg_honours_limits_and_keeps_messages() {
         stdout_of(&service, &args).lines().filter(|line| line.starts_with("Message ")).count()
     };
     assert_eq!(count(&["--count", "2", "--max-bytes", "1"]), 2);
-    let cut = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
-    assert!(cut.contains(
+    let truncated = stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1", "--max-bytes", "20"]);
+    assert!(truncated.contains(
         "  Data: 3000000 bytes at offset 0, format MQSTR, character set 819; showing the first 20\n"
     ));
-    assert!(cut.contains("    00000010:  1011 1213                 "), "{cut}");
+    assert!(truncated.contains("    00000010:  1011 1213                 "), "{truncated}");
     let found = json_lines(&service, &["amqsbcg", "DEV.QUEUE.1", "--json", "--max-bytes", "2"]);
     let texts: Vec<_> = found.iter().map(|found| found["data_text"].as_str().unwrap()).collect();
     assert_eq!(texts, ["on", "\0\u{1}", "th"]);
     assert_eq!(found[1]["data_cut"], true);
-    let left: Vec<_> = app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
-    assert!(left.len() == 3 && left[1] == long, "{} are left", left.len());
+    let remaining: Vec<_> = app.drain("DEV.QUEUE.1").into_iter().map(|got| got.data).collect();
+    assert!(remaining.len() == 3 && remaining[1] == long, "{} are left", remaining.len());
     assert_eq!(stdout_of(&service, &["amqsbcg", "DEV.QUEUE.1"]), "no more messages\n");
 }
 
@@ -408,13 +408,13 @@ fn dspmq_scans_subdirectories() {
 fn link_name_selects_command() {
     let service = Service::start(GATEWAY);
     app(&service).put_one("DEV.QUEUE.1", "", "through a link").unwrap();
-    let made = stdout_of(&service, &["install-links", "bin"]);
-    let names: Vec<_> = made
+    let installed = stdout_of(&service, &["install-links", "bin"]);
+    let names: Vec<_> = installed
         .lines()
         .map(|line| line.split_once(" -> ").unwrap().0.strip_prefix("bin/").unwrap().to_owned())
         .collect();
     for name in ["amqsput", "amqsget", "amqsbcg", "mqrc", "dspmq"] {
-        assert!(names.iter().any(|made| made == name), "{name} is not among {names:?}");
+        assert!(names.iter().any(|installed| installed == name), "{name} is not among {names:?}");
     }
     assert_eq!(
         stdout_of(&service, &["install-links", "bin"]).matches("(already exists)").count(),

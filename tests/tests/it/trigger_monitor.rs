@@ -201,8 +201,11 @@ fn monitors_share_queue_and_reconnect() {
     let monitors = ["one", "two"].map(|name| start_monitor(&service, name, &[]));
     service.kill();
     service.restart();
-    let waits = |monitor: &Process| monitor.log().matches("waiting for trigger messages").count() == 2;
-    wait::until("both monitors have reconnected", TIMEOUT, || monitors.iter().all(waits).then_some(()));
+    let has_reconnected =
+        |monitor: &Process| monitor.log().matches("waiting for trigger messages").count() == 2;
+    wait::until("both monitors have reconnected", TIMEOUT, || {
+        monitors.iter().all(has_reconnected).then_some(())
+    });
     let pipe = service.folder().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
     let program = write_script(&service, "waits", "echo started >> log; head -c 1 pipe; echo ended >> log");

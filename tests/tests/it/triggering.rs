@@ -46,7 +46,7 @@ fn get_trigger_message(app: &mut Mq, handle: i32) -> (Mqmd, Mqtm) {
     let got = app.get_one(handle, TIMEOUT);
     assert_eq!((got.md.format, got.data.len()), (FormatName::TRIGGER, 684));
     let message =
-        Mqtm::decode(&mut Reader::new(&got.data, Coding::of(got.md.encoding, got.md.ccsid))).unwrap();
+        Mqtm::decode(&mut Reader::new(&got.data, Coding::new(got.md.encoding, got.md.ccsid))).unwrap();
     (got.md, message)
 }
 
@@ -75,9 +75,9 @@ fn first_every_and_depth_triggers_start_programs() {
     }
 
     // Read the initiation queue directly, to check the trigger message itself.
-    let own = app.open("SYSTEM.DEFAULT.INITIATION.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
+    let init_queue = app.open("SYSTEM.DEFAULT.INITIATION.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
     put(&mut app, "PRINT.JOBS", "job 1");
-    let (md, message) = get_trigger_message(&mut app, own);
+    let (md, message) = get_trigger_message(&mut app, init_queue);
     assert_eq!(md.persistence, Persistence::NOT_PERSISTENT);
     let texts = [
         &message.process_name.text(),
@@ -88,7 +88,7 @@ fn first_every_and_depth_triggers_start_programs() {
     .map(|text| text.trim_end().to_owned());
     assert_eq!((message.q_name.to_string(), message.appl_type), ("PRINT.JOBS".into(), ApplType::UNIX));
     assert_eq!(texts, ["PRINT.START", "", "-v", "tray 2"]);
-    app.close(own).unwrap();
+    app.close(init_queue).unwrap();
 
     // Opening the initiation queue generates a trigger message for a queue that already has messages.
     let monitor = start_monitor(&service, "monitor", &[]);
@@ -242,7 +242,7 @@ fn process_or_trigdata_triggers_channel() {
     };
     let (mut miller, mut orders) = (connect_admin(&mill), connect_admin(&baker));
     let handle = orders.open("ORDERS", "", OpenOptions::INPUT_SHARED).unwrap();
-    let mut arrives = |queue: &str, text: &str| {
+    let mut assert_delivered = |queue: &str, text: &str| {
         put(&mut miller, queue, text);
         assert_eq!(orders.get_one(handle, TIMEOUT).data, text.as_bytes());
     };
@@ -251,12 +251,12 @@ fn process_or_trigdata_triggers_channel() {
     };
     configure("02-channel-by-process.mqsc");
     for text in ["flour", "and more of it, a while later"] {
-        arrives("QR.BAKER.ORDERS", text);
+        assert_delivered("QR.BAKER.ORDERS", text);
         wait_until_inactive("MILL_TO_BAKER");
     }
     configure("03-channel-by-trigdata.mqsc");
     mqsc(&mill, "DEFINE QREMOTE(QR.BREWER.ORDERS) RNAME(ORDERS) RQMNAME(QMBAKER) XMITQ(QX.BREWER)");
-    arrives("QR.BAKER.ORDERS", "rye");
-    arrives("QR.BREWER.ORDERS", "malt");
+    assert_delivered("QR.BAKER.ORDERS", "rye");
+    assert_delivered("QR.BREWER.ORDERS", "malt");
     assert!(!mill.log().contains("NOT_THIS_ONE"), "{}", mill.log());
 }

@@ -66,16 +66,16 @@ pub(crate) fn next_message(service: &Service, queue: &str) -> GetResult {
 #[track_caller]
 fn expect_dead_letter(service: &Service, reason: i32, queue: &str, q_mgr: &str, sent: &Mqmd, data: &str) {
     let got = next_message(service, DEAD);
-    let when = &got.data[156..172];
+    let timestamp = &got.data[156..172];
     let put = [&sent.put_date.as_bytes()[..], sent.put_time.as_bytes()].concat();
-    assert!(when.iter().all(u8::is_ascii_digit) && *when >= *put, "{when:?}");
+    assert!(timestamp.iter().all(u8::is_ascii_digit) && *timestamp >= *put, "{timestamp:?}");
     let expected = [
         &b"DLH \x01\0\0\0"[..],
         &reason.to_le_bytes(),
         format!("{queue:48}{q_mgr:48}").as_bytes(),
         b"\x11\x01\0\0\xF4\x01\0\0OWN     ", // the data's encoding (273), CCSID (500) and format
         b"\x06\0\0\0mqe-gateway                 ", // MQAT_UNIX
-        when,
+        timestamp,
         data.as_bytes(),
     ]
     .concat();
@@ -117,8 +117,8 @@ fn assert_channel_delivers(pair: &Pair) {
 }
 
 #[track_caller]
-pub(crate) fn channel_counter(service: &Service, what: &str) -> u64 {
-    service.status()["channels"][what].as_u64().unwrap()
+pub(crate) fn channel_counter(service: &Service, name: &str) -> u64 {
+    service.status()["channels"][name].as_u64().unwrap()
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn sender_without_dlq_keeps_persistent_message() {
     Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
     assert_eq!(["QM.TWO", "DEV.QUEUE.2", DEAD].map(|queue| pair.one.depth(queue)), [1, 0, 0]);
     assert_eq!(
-        ["dropped", "discarded", "backed_out"].map(|what| channel_counter(&pair.one, what)),
+        ["dropped", "discarded", "backed_out"].map(|name| channel_counter(&pair.one, name)),
         [1, 1, 2]
     );
 }

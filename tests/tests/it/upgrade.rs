@@ -52,13 +52,13 @@ fn pull(gateway: &Service, name: &str, token: &str, count: usize) -> Option<Vec<
     fs::write(&file, format!("{token}-{name}")).unwrap();
     let device = Device::new(DEVICE_SIM, gateway.devices(), name, gateway.folder());
     let max = count.max(1).to_string();
-    let ended = device
+    let exited = device
         .start_pull(&["--token-file", file.to_str().unwrap(), "--max", &max, "--wait", "30"])
         .wait(TIMEOUT);
     let payload = |line| {
         serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"].as_str().unwrap().to_owned()
     };
-    ended.status.success().then(|| ended.stdout.lines().map(payload).collect())
+    exited.status.success().then(|| exited.stdout.lines().map(payload).collect())
 }
 
 fn assert_state_intact(hq: &Service, gateway: &Service) {

@@ -126,7 +126,7 @@ fn show_explains_why_device_receives_nothing() {
     let (show, assert_shows) = (["devices", "show", "PUMP.7"], |part| {
         assert_contains(run_tool(&service, &["devices", "show", "PUMP.7"]), part)
     });
-    let _trying = Device::new(DEVICE_SIM, service.devices(), "STRANGER", service.folder()).start_pull(&[]);
+    let _refused = Device::new(DEVICE_SIM, service.devices(), "STRANGER", service.folder()).start_pull(&[]);
     wait::until("a refusal", TIMEOUT, || {
         service.get("/devices/STRANGER").1.contains("was refused at").then_some(())
     });
@@ -164,16 +164,20 @@ fn paging_lists_each_remaining_message_once() {
     assert_eq!(column(&run_json(&service, "messages DEV1 --queue OTHER"), "id"), column(&all, "id")[1_000..]);
     assert_eq!(run_json(&service, "messages DEV1"), all);
     let seen = collect_pages(&service, "/devices/DEV1/messages?limit=100", || {
-        let doubt = run_json(&service, "messages DEV1 --limit 30");
-        let uids = doubt.as_array().unwrap().iter().filter(|message| message["state"] == "in-doubt");
+        let listed = run_json(&service, "messages DEV1 --limit 30");
+        let uids = listed.as_array().unwrap().iter().filter(|message| message["state"] == "in-doubt");
         device.send(&Frame::Confirm(
             uids.filter_map(|message| mqe::Uid::from_text(message["uid"].as_str()?)).collect(),
         ));
         get_unconfirmed(&mut device, 5);
     });
-    let (seen, stayed) = (column(&seen, "id"), column(&run_json(&service, "messages DEV1"), "id"));
-    let once = BTreeSet::from_iter(&seen);
-    assert!(once.len() == seen.len() && stayed.len() < 1_002 && stayed.iter().all(|id| once.contains(id)));
+    let (seen, remaining) = (column(&seen, "id"), column(&run_json(&service, "messages DEV1"), "id"));
+    let unique = BTreeSet::from_iter(&seen);
+    assert!(
+        unique.len() == seen.len()
+            && remaining.len() < 1_002
+            && remaining.iter().all(|id| unique.contains(id))
+    );
 }
 
 #[test]
@@ -231,7 +235,11 @@ fn removing_in_doubt_message_requires_force() {
     assert_contains(expect_refusal(&service, &["messages", "DEV1", "--remove", &ids[2]]), "--force");
     run_tool(&service, &["messages", "DEV1", "--remove", &ids[2], "--force"]);
     assert_contains(run_tool(&service, &["devices", "purge", "DEV1"]), "0 messages");
-    assert_eq!(run_tool(&service, &["park", "purge"]), "", "a command that changes nothing still gets a response");
+    assert_eq!(
+        run_tool(&service, &["park", "purge"]),
+        "",
+        "a command that changes nothing still gets a response"
+    );
     service.kill();
     service.restart();
     let device = service.device("DEV1").unwrap();
@@ -243,15 +251,15 @@ fn evicted_messages_can_be_listed_and_removed() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\nindex_bytes_max = 0\n");
     service.restart();
     put(&service, "Q%DEV1", 3, b"x");
-    let evicted = || {
+    let wait_for_eviction = || {
         wait::until("the eviction", TIMEOUT, || {
             (service.status()["area"]["evicted_devices"] == 1).then_some(())
         });
     };
-    evicted();
+    wait_for_eviction();
     assert!(service.device("DEV1").unwrap()["oldest_ms"].is_u64());
     let ids = column(&run_json(&service, "messages DEV1"), "id");
-    evicted();
+    wait_for_eviction();
     run_tool(&service, &["messages", "DEV1", "--remove", &ids[0]]);
     assert_eq!(column(&run_json(&service, "messages DEV1"), "id"), ids[1..]);
 }

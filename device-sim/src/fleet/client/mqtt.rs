@@ -69,14 +69,14 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> ConnectionResult {
         connection.publish().await?;
         connection.sync().await?;
         endpoint.with_timeout(Duration::ZERO, connection.flush()).await??;
-        let silence = endpoint.timeout.unwrap_or_default() / if has_pinged { 1 } else { 2 };
+        let idle_limit = endpoint.timeout.unwrap_or_default() / if has_pinged { 1 } else { 2 };
         tokio::select! {
             biased;
             read = connection.read() => {
                 read?;
                 (last_activity, has_pinged) = (Instant::now(), false);
             }
-            () = time::sleep_until(last_activity + silence), if endpoint.timeout.is_some() => {
+            () = time::sleep_until(last_activity + idle_limit), if endpoint.timeout.is_some() => {
                 anyhow::ensure!(!has_pinged, "timed out waiting for the gateway");
                 connection.send(Packet::PingReq(PingReq))?;
                 (last_activity, has_pinged) = (Instant::now(), true);
@@ -174,8 +174,8 @@ impl Connection<'_> {
             add(&self.endpoint.options.counts.resent, 1);
         } else {
             let properties = properties.unwrap_or_default();
-            let named = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
-            let uid = named.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
+            let property = properties.user_properties.iter().find(|(name, _)| name == "mq-uid");
+            let uid = property.and_then(|(_, uid)| Uid::from_text(uid)).context("a message has no mq-uid")?;
             let uid = Uid { store: packet_id_identity(pkid), ..uid };
             let last_level = |topic: &str| topic.rsplit('/').next().unwrap_or_default().replace('~', "/");
             let reply_to = properties.response_topic.as_deref().map(last_level);

@@ -115,8 +115,8 @@ mod tests {
         registry
             .register(UppercaseQueue::KIND, |config| Ok(Arc::new(UppercaseQueue::from_data(&config.data)?)));
         let configs = vec![ExitConfig::new(UppercaseQueue::KIND), ExitConfig::new("destination-rewrite")];
-        let names_of_gateway = [QMgrName::new("GATE1").unwrap()];
-        let chain = Chain::start(&registry, configs, names_of_gateway, None).await.unwrap();
+        let gateway_names = [QMgrName::new("GATE1").unwrap()];
+        let chain = Chain::start(&registry, configs, gateway_names, None).await.unwrap();
         let verdicts = chain.run(vec![message("orders%dev1", "GATE1")]).await;
         let [Verdict::Pass(message)] = verdicts.as_slice() else { panic!("{verdicts:?}") };
         assert_eq!(names(message), pair("ORDERS", "DEV1"));

@@ -331,8 +331,8 @@ impl Message {
         extra_reply_bytes: u32,
         coding: Coding,
     ) -> Self {
-        let whole = ApiHeader::reply_length_of(body.len() + data.len());
-        let api = ApiHeader { reply_length: whole.saturating_add(extra_reply_bytes), ..api };
+        let total_length = ApiHeader::reply_length_for(body.len() + data.len());
+        let api = ApiHeader { reply_length: total_length.saturating_add(extra_reply_bytes), ..api };
         let mut head = BytesMut::with_capacity(ApiHeader::LENGTH + body.len());
         api.encode(&mut Writer::new(&mut head, coding));
         head.extend_from_slice(body);
@@ -408,13 +408,13 @@ impl Outbound {
         let capacity = self.body_bytes_max(to);
         let mut flags = ControlFlags1::FIRST;
         loop {
-            let (now, later) = head.split_at(head.len().min(capacity));
-            let (data_now, data_later) = data.split_at(data.len().min(capacity - now.len()));
-            (head, data) = (later, data_later);
+            let (now, head_rest) = head.split_at(head.len().min(capacity));
+            let (data_part, data_rest) = data.split_at(data.len().min(capacity - now.len()));
+            (head, data) = (head_rest, data_rest);
             if head.is_empty() && data.is_empty() {
-                return self.send_segment(to, segment_type, flags | ControlFlags1::LAST, &[now, data_now]);
+                return self.send_segment(to, segment_type, flags | ControlFlags1::LAST, &[now, data_part]);
             }
-            self.send_segment(to, segment_type, flags, &[now, data_now]);
+            self.send_segment(to, segment_type, flags, &[now, data_part]);
             flags = ControlFlags1::empty();
         }
     }

@@ -220,9 +220,9 @@ pub(crate) fn second_response(
         ("MaxMsgSize", offer.max_msg_size, second_proposal.max_msg_size),
         ("ConvPerSocket", u32::try_from(offer.conv_per_socket).unwrap_or_default(), conversations),
     ];
-    for (what, local, remote) in limits {
+    for (attribute, local, remote) in limits {
         if remote > local {
-            return Err(negotiation_error(what, local, remote));
+            return Err(negotiation_error(attribute, local, remote));
         }
     }
     let sync_get = conversations != 0 && offer.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
@@ -377,8 +377,12 @@ fn initial_data_length(fap_level: u8) -> usize {
     }
 }
 
-fn negotiation_error(what: &'static str, local: impl Into<i64>, remote: impl Into<i64>) -> ConnectionError {
-    ConnectionError::Negotiation { what, ours: local.into(), theirs: remote.into() }
+fn negotiation_error(
+    attribute: &'static str,
+    local: impl Into<i64>,
+    remote: impl Into<i64>,
+) -> ConnectionError {
+    ConnectionError::Negotiation { what: attribute, ours: local.into(), theirs: remote.into() }
 }
 
 const _: () = assert!(MAX_TRANSMISSION_SIZE <= SEGMENT_BYTES_MAX);

@@ -46,9 +46,9 @@ impl ReassemblyBuffer {
         if self.full.is_empty() {
             return self.last.into();
         }
-        let mut whole = Vec::with_capacity(self.length);
-        self.full.into_iter().chain([self.last]).for_each(|block| whole.extend_from_slice(&block));
-        whole.into()
+        let mut content = Vec::with_capacity(self.length);
+        self.full.into_iter().chain([self.last]).for_each(|block| content.extend_from_slice(&block));
+        content.into()
     }
 }
 
@@ -65,17 +65,17 @@ mod tests {
 
     #[test]
     fn reassembles_any_segment_size_in_small_blocks() {
-        let whole: Vec<u8> = (0..100).collect();
+        let content: Vec<u8> = (0..100).collect();
         for segment_bytes in 1..40 {
             let (mut joined, mut truncated) = (ReassemblyBuffer::default(), ReassemblyBuffer::default());
-            for segment in whole.chunks(segment_bytes) {
-                joined.append(segment, whole.len());
+            for segment in content.chunks(segment_bytes) {
+                joined.append(segment, content.len());
                 truncated.append(segment, usize::MAX);
                 assert!(joined.last.capacity() <= BLOCK_BYTES.max(segment_bytes).min(2 * joined.len()));
             }
             truncated.truncate(3);
-            assert_eq!((truncated.len(), truncated.into_bytes()), (3, Bytes::copy_from_slice(&whole[..3])));
-            assert_eq!((joined.len(), joined.into_bytes()), (100, whole.clone().into()));
+            assert_eq!((truncated.len(), truncated.into_bytes()), (3, Bytes::copy_from_slice(&content[..3])));
+            assert_eq!((joined.len(), joined.into_bytes()), (100, content.clone().into()));
         }
     }
 }

@@ -199,17 +199,18 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, TableError> {
         false => TableError::Syntax(error),
     })?;
     let mut entries = Vec::new();
-    let owner = |channel: &Value| {
+    let channel_qmgr = |channel: &Value| {
         channel["clientConnection"]["queueManager"].as_str().unwrap_or_default().trim().to_owned()
     };
-    let owners: BTreeSet<_> = table.channel.iter().map(owner).collect();
-    if qmgr.is_blank() && owners.len() > 1 {
-        return Err(TableError::SeveralQueueManagers(owners));
+    let qmgr_names: BTreeSet<_> = table.channel.iter().map(channel_qmgr).collect();
+    if qmgr.is_blank() && qmgr_names.len() > 1 {
+        return Err(TableError::SeveralQueueManagers(qmgr_names));
     }
     let requested = qmgr.to_string();
     let requested = requested.strip_prefix('*').unwrap_or(&requested);
     for (index, channel) in table.channel.iter().enumerate() {
-        if owner(channel).trim_start_matches('*') == requested || (requested.is_empty() && owners.len() == 1)
+        if channel_qmgr(channel).trim_start_matches('*') == requested
+            || (requested.is_empty() && qmgr_names.len() == 1)
         {
             entries.extend(
                 parse_channel(channel).map_err(|error| TableError::Channel { number: index + 1, error })?,

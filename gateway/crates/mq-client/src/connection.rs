@@ -172,7 +172,7 @@ impl Connection {
                 connection.flush_and_shutdown().await;
                 Err(ClientError::Channel { channel: options.channel, reason: source.reason(), source })
             }
-            Err(BreakCause::Socket(ref error)) if let Some(source) = TlsError::inside(error) => {
+            Err(BreakCause::Socket(ref error)) if let Some(source) = TlsError::find_in_io_error(error) => {
                 Err(tls_error(options, source.clone()))
             }
             Err(source) => Err(ClientError::Broken { call: "MQCONN", source }),

@@ -61,22 +61,22 @@ impl ConnectOptions {
     /// Parses `CHANNEL/TCP/host(port)`, the format of MQSERVER. `host:port` is accepted too. The default port
     /// is 1414.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        let form = || ParseError::Form { text: text.to_owned() };
+        let format_error = || ParseError::Form { text: text.to_owned() };
         let mut parts = text.trim().splitn(3, '/');
         let (Some(channel), Some(transport), Some(address)) = (parts.next(), parts.next(), parts.next())
         else {
-            return Err(form());
+            return Err(format_error());
         };
         let channel = channel.parse().map_err(ParseError::Channel)?;
         if address.contains(',') {
-            return Err(form());
+            return Err(format_error());
         }
         if !transport.eq_ignore_ascii_case("TCP") {
             return Err(ParseError::Transport { transport: transport.to_owned() });
         }
         let (host, port) = user_input::value::host_and_port(address)
             .filter(|(host, _)| !host.is_empty())
-            .ok_or_else(form)?;
+            .ok_or_else(format_error)?;
         let port = port.map_or(Ok(DEFAULT_PORT), |digits| {
             let port = digits.parse().ok().filter(|port| *port != 0);
             port.ok_or_else(|| ParseError::Port { port: digits.to_owned() })

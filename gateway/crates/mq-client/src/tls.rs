@@ -49,7 +49,7 @@ impl TlsOptions {
     /// Returns the cipher spec of the last handshake with these options, to explain why a channel refused it.
     #[doc(hidden)]
     pub fn negotiated(&self) -> Option<CipherSpec> {
-        CipherSpec::of_suite(self.suite.load(Ordering::Relaxed))
+        CipherSpec::from_suite(self.suite.load(Ordering::Relaxed))
     }
 
     /// Runs the handshake for a channel on a socket that is connected to `host`.

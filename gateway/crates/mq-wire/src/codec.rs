@@ -65,7 +65,7 @@ impl Coding {
     pub const NATIVE: Self = Self { order: ByteOrder::Little, ccsid: Ccsid::LATIN_1 };
 
     /// Returns the coding that an MQMD or another header declares for the data that follows it.
-    pub const fn of(encoding: Encoding, ccsid: Ccsid) -> Self {
+    pub const fn new(encoding: Encoding, ccsid: Ccsid) -> Self {
         Self { order: encoding.byte_order(), ccsid }
     }
 
@@ -74,7 +74,7 @@ impl Coding {
     /// If the header's identifier or version contradicts the declared coding, the detected coding is used for
     /// all of its fields. This also covers unsupported EBCDIC pages. They are read as CCSID 500, which has
     /// the name characters at the same code points.
-    pub fn of_header(encoding: Encoding, ccsid: Ccsid, bytes: &[u8]) -> Self {
+    pub fn detect(encoding: Encoding, ccsid: Ccsid, bytes: &[u8]) -> Self {
         let ccsid = match bytes.first() {
             Some(b'A'..=b'Z') if ccsid.is_ebcdic() => Ccsid::LATIN_1,
             Some(0xC1..=0xE9) if !ccsid.is_ebcdic() => Ccsid(500),

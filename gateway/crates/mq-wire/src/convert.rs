@@ -99,8 +99,8 @@ pub fn convert_message(source: DataDescription, data: &Bytes, options: &ConvertO
 
 /// Returns `true` if `reason` reports a specific malformed structure.
 fn is_malformed_structure(reason: Reason) -> bool {
-    const COMMANDS: [Reason; 3] = [Reason::PCF_ERROR, Reason::TM_ERROR, Reason::RFH_STRING_ERROR];
-    COMMANDS.contains(&reason) || HEADERS.iter().any(|header| header.error == reason)
+    const DATA_ERRORS: [Reason; 3] = [Reason::PCF_ERROR, Reason::TM_ERROR, Reason::RFH_STRING_ERROR];
+    DATA_ERRORS.contains(&reason) || HEADERS.iter().any(|header| header.error == reason)
 }
 
 fn convert_parts(source: DataDescription, data: &Bytes, options: &ConvertOptions) -> ConvertedMessage {
@@ -121,20 +121,20 @@ fn convert_parts(source: DataDescription, data: &Bytes, options: &ConvertOptions
         partial: false,
     };
     let warning = converter.run(source);
-    let (described, out, at) = (converter.first, converter.out, converter.position);
+    let (description, out, at) = (converter.first, converter.out, converter.position);
     let Some(mut out) = out else {
-        return ConvertedMessage { described, data: data.clone(), warning };
+        return ConvertedMessage { described: description, data: data.clone(), warning };
     };
     out.extend_from_slice(&data[at..]);
-    let fitted = data.len() <= options.buffer_length;
-    if fitted && out.len() > options.buffer_length && !options.accept_truncated {
+    let original_fits = data.len() <= options.buffer_length;
+    if original_fits && out.len() > options.buffer_length && !options.accept_truncated {
         return ConvertedMessage {
             described: source,
             data: data.clone(),
             warning: Reason::CONVERTED_MSG_TOO_BIG,
         };
     }
-    ConvertedMessage { described, data: Bytes::from(out), warning }
+    ConvertedMessage { described: description, data: Bytes::from(out), warning }
 }
 
 /// Resolves MQCCSI_Q_MGR to the queue manager's character set.
@@ -172,13 +172,13 @@ struct PrecedingHeader {
     /// The raw value of the header's CodedCharSetId field.
     ccsid: Ccsid,
     /// The description of the part, with special CCSID values resolved.
-    described: DataDescription,
+    description: DataDescription,
     /// Whether the part inherits the header's form, so that the description fields are unused.
     data_inherits_form: bool,
 }
 
 struct Checkpoint {
-    described: DataDescription,
+    description: DataDescription,
     position: usize,
     length: Option<usize>,
     first: DataDescription,
@@ -187,21 +187,21 @@ struct Checkpoint {
 
 impl MessageConverter<'_> {
     fn run(&mut self, source: DataDescription) -> Reason {
-        let mut described = source;
+        let mut description = source;
         loop {
             let rest = &self.data[self.position..];
             if rest.is_empty() {
                 return self.final_reason();
             }
-            let header = HEADERS.iter().find(|header| header.format == described.format);
+            let header = HEADERS.iter().find(|header| header.format == description.format);
             let step = match header {
-                Some(header) => self.header(header, described),
-                None => self.body(described).map(|()| None),
+                Some(header) => self.header(header, description),
+                None => self.body(description).map(|()| None),
             };
             match step {
-                Ok(Some(next)) => described = next,
+                Ok(Some(next)) => description = next,
                 Ok(None) => return self.final_reason(),
-                Err(reason) => return self.abort(described, reason),
+                Err(reason) => return self.abort(description, reason),
             }
         }
     }
@@ -211,7 +211,7 @@ impl MessageConverter<'_> {
     }
 
     /// Stops converting, so that the remaining parts stay unchanged, and returns `reason`.
-    fn abort(&mut self, described: DataDescription, reason: Reason) -> Reason {
+    fn abort(&mut self, description: DataDescription, reason: Reason) -> Reason {
         if let Some(checkpoint) = self.checkpoint.take() {
             (self.position, self.first, self.header) =
                 (checkpoint.position, checkpoint.first, checkpoint.header);
@@ -219,10 +219,10 @@ impl MessageConverter<'_> {
                 (Some(length), Some(out)) => out.truncate(length),
                 _ => self.out = None,
             }
-            self.record_description(checkpoint.described);
+            self.record_description(checkpoint.description);
             return reason;
         }
-        self.record_description(described);
+        self.record_description(description);
         reason
     }
 
@@ -231,9 +231,9 @@ impl MessageConverter<'_> {
     fn header(
         &mut self,
         header: &'static Header,
-        described: DataDescription,
+        description: DataDescription,
     ) -> Result<Option<DataDescription>, Reason> {
-        let from = Form { encoding: described.encoding, ccsid: described.ccsid };
+        let from = Form { encoding: description.encoding, ccsid: description.ccsid };
         let to = self.header_target(header)?;
         let rest = &self.data[self.position..];
         let length = match self.validate_header(header, from) {
@@ -246,7 +246,7 @@ impl MessageConverter<'_> {
         let next = next_description(header, bytes, from);
         if header.data_inherits_form && self.checkpoint.is_none() {
             self.checkpoint = Some(Checkpoint {
-                described,
+                description,
                 position: self.position,
                 length: self.out.as_ref().map(Vec::len),
                 first: self.first,
@@ -261,7 +261,7 @@ impl MessageConverter<'_> {
             convert_header(header, bytes, &transcoder, &mut converted)?;
             self.out().extend_from_slice(&converted);
             self.record_description(DataDescription {
-                format: described.format,
+                format: description.format,
                 encoding: to.encoding,
                 ccsid: to.ccsid,
             });
@@ -274,9 +274,9 @@ impl MessageConverter<'_> {
             self.checkpoint = None;
         }
         let resolved = if header.data_inherits_form {
-            DataDescription { format: next.format, ..described }
+            DataDescription { format: next.format, ..description }
         } else if next.ccsid == Ccsid::INHERIT {
-            DataDescription { ccsid: described.ccsid, ..next }
+            DataDescription { ccsid: description.ccsid, ..next }
         } else {
             DataDescription { ccsid: resolve_ccsid(next.ccsid, self.options), ..next }
         };
@@ -284,7 +284,7 @@ impl MessageConverter<'_> {
             description_offset: start + header.description_offset,
             form: to,
             ccsid: next.ccsid,
-            described: resolved,
+            description: resolved,
             data_inherits_form: header.data_inherits_form,
         });
         Ok(Some(resolved))
@@ -305,7 +305,7 @@ impl MessageConverter<'_> {
         ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
         let rest = &self.data[self.position..];
         // An ASCII header that is declared as EBCDIC would be converted to garbage.
-        let detected = crate::Coding::of_header(from.encoding, from.ccsid, rest);
+        let detected = crate::Coding::detect(from.encoding, from.ccsid, rest);
         ensure(detected.ccsid.is_ebcdic() || !from.ccsid.is_ebcdic(), header.error)?;
         let mut reader = Reader::new(rest, from.coding());
         let invalid = |_| header.error;
@@ -330,19 +330,19 @@ impl MessageConverter<'_> {
     }
 
     /// Converts the data after the last header.
-    fn body(&mut self, described: DataDescription) -> Result<(), Reason> {
-        let from = Form { encoding: described.encoding, ccsid: described.ccsid };
+    fn body(&mut self, description: DataDescription) -> Result<(), Reason> {
+        let from = Form { encoding: description.encoding, ccsid: description.ccsid };
         if from == self.target {
             return Ok(());
         }
-        let (to, newline, format) = (self.target, self.options.newline, described.format);
+        let (to, newline, format) = (self.target, self.options.newline, description.format);
         let rest = &self.data[self.position..];
         let mut converted = Vec::new();
         let is_command = [FormatName::ADMIN, FormatName::EVENT, FormatName::PCF].contains(&format);
         if format == FormatName::STRING {
             let numbers = from.ccsid.is_utf_16() || to.ccsid.is_utf_16();
             let transcoder = Transcoder::new(from, to, newline, numbers)?;
-            if transcoder.keeps_text() {
+            if transcoder.is_text_unchanged() {
                 self.record_description(DataDescription { format, encoding: to.encoding, ccsid: to.ccsid });
                 return Ok(());
             }
@@ -386,9 +386,9 @@ impl MessageConverter<'_> {
 
     /// Records the form of the current part in the preceding header, or in the descriptor if there is no
     /// header.
-    fn record_description(&mut self, described: DataDescription) {
+    fn record_description(&mut self, description: DataDescription) {
         let Some(header) = self.header else {
-            self.first = described;
+            self.first = description;
             return;
         };
         // This header's description fields are reserved and must not change.
@@ -396,21 +396,20 @@ impl MessageConverter<'_> {
             return;
         }
         let ccsid = match header.ccsid {
-            Ccsid::INHERIT if described.ccsid == header.form.ccsid => Ccsid::INHERIT,
-            ccsid if ccsid != Ccsid::INHERIT && described.ccsid == header.described.ccsid => ccsid,
-            _ => described.ccsid,
+            Ccsid::INHERIT if description.ccsid == header.form.ccsid => Ccsid::INHERIT,
+            ccsid if ccsid != Ccsid::INHERIT && description.ccsid == header.description.ccsid => ccsid,
+            _ => description.ccsid,
         };
-        let unchanged = ccsid == header.ccsid && described.encoding == header.described.encoding;
+        let unchanged = ccsid == header.ccsid && description.encoding == header.description.encoding;
         if unchanged && self.out.is_none() {
             return;
         }
-        let transcoder =
-            [described.encoding.0, ccsid.0].map(|value| match header.form.encoding.byte_order() {
-                ByteOrder::Big => value.to_be_bytes(),
-                ByteOrder::Little => value.to_le_bytes(),
-            });
+        let fields = [description.encoding.0, ccsid.0].map(|value| match header.form.encoding.byte_order() {
+            ByteOrder::Big => value.to_be_bytes(),
+            ByteOrder::Little => value.to_le_bytes(),
+        });
         let out = self.out();
-        for (field, bytes) in transcoder.iter().enumerate() {
+        for (field, bytes) in fields.iter().enumerate() {
             let at = header.description_offset + 4 * field;
             if let Some(slot) = out.get_mut(at..at + 4) {
                 slot.copy_from_slice(bytes);

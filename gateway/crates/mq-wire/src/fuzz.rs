@@ -71,16 +71,16 @@ pub fn conversion(bytes: &[u8]) {
 /// Converts the bytes as a message of `format`. Checks that growth is bounded, and that a conversion without
 /// a warning is idempotent.
 pub fn conversion_with_format(format: FormatName, bytes: &[u8]) {
-    const NUMBERS: [(Encoding, Encoding); 3] = [
+    const ENCODING_PAIRS: [(Encoding, Encoding); 3] = [
         (Encoding::BIG, Encoding::LITTLE),
         (Encoding::LITTLE, Encoding::BIG),
         (Encoding::LITTLE, Encoding::LITTLE),
     ];
-    const SETS: [(i32, i32); 8] =
+    const CCSID_PAIRS: [(i32, i32); 8] =
         [(819, 500), (500, 819), (819, 1208), (1208, 1200), (37, 1200), (1200, 819), (-1, 819), (0, 850)];
     let data = Bytes::copy_from_slice(bytes);
     for ((source, target), (from, to)) in
-        NUMBERS.into_iter().flat_map(|numbers| SETS.map(|sets| (numbers, sets)))
+        ENCODING_PAIRS.into_iter().flat_map(|numbers| CCSID_PAIRS.map(|sets| (numbers, sets)))
     {
         let options = ConvertOptions {
             encoding: target,
@@ -112,9 +112,12 @@ pub fn properties(bytes: &[u8]) {
             properties_length(description, &data) <= data.len(),
             "properties are longer than the message"
         );
-        for control in (0..5).filter_map(PropertyControl::of) {
+        for control in (0..5).filter_map(PropertyControl::from_value) {
             let delivered = deliver(control, GetOptions::empty(), false, description, &data);
-            assert!(delivered.is_ok_and(|(_, rest)| rest.len() <= data.len()), "{control:?} lengthened the message");
+            assert!(
+                delivered.is_ok_and(|(_, rest)| rest.len() <= data.len()),
+                "{control:?} lengthened the message"
+            );
         }
         let properties = parse_properties(description, &data);
         let (rest_description, rest) = without_properties(description, &data);

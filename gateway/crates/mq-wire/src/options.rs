@@ -236,7 +236,8 @@ flags! {
         MSG_IN_GROUP = 0x8;
         /// The message is the last in its group.
         LAST_MSG_IN_GROUP = 0x10;
-    }    /// MQCNO_*, options of MQCONNX.
+    }
+    /// MQCNO_*, options of MQCONNX.
     ConnectOptions(u32) {
         /// Run in the queue manager's process.
         FASTPATH_BINDING = 0x1;

@@ -2,6 +2,9 @@
 
 use bytes::BytesMut;
 
+use crate::pcf::Control;
+use crate::tls::CipherSpec;
+use crate::{ApiHeader, Ccsid, Coding, ConnAuth, Encoding, PropertyControl};
 use crate::{Chars, DataDescription, Mqmd, Mqmde, Mqtm, QMgrName, Writer};
 
 pub use crate::{
@@ -46,5 +49,52 @@ impl<'a> Writer<'a> {
     #[doc(hidden)]
     pub fn beside<'b>(&self, out: &'b mut BytesMut) -> Writer<'b> {
         self.with_buffer(out)
+    }
+}
+
+impl ApiHeader {
+    #[doc(hidden)]
+    pub fn reply_length_of(body_length: usize) -> u32 {
+        Self::reply_length_for(body_length)
+    }
+}
+
+impl Coding {
+    #[doc(hidden)]
+    pub const fn of(encoding: Encoding, ccsid: Ccsid) -> Self {
+        Self::new(encoding, ccsid)
+    }
+
+    #[doc(hidden)]
+    pub fn of_header(encoding: Encoding, ccsid: Ccsid, bytes: &[u8]) -> Self {
+        Self::detect(encoding, ccsid, bytes)
+    }
+}
+
+impl Control {
+    #[doc(hidden)]
+    pub const fn of(value: i32) -> Option<Self> {
+        Self::from_value(value)
+    }
+}
+
+impl PropertyControl {
+    #[doc(hidden)]
+    pub const fn of(value: i32) -> Option<Self> {
+        Self::from_value(value)
+    }
+}
+
+impl CipherSpec {
+    #[doc(hidden)]
+    pub fn of_suite(suite: u16) -> Option<Self> {
+        Self::from_suite(suite)
+    }
+}
+
+impl ConnAuth {
+    #[doc(hidden)]
+    pub fn password_in_clear(&self) -> &[u8] {
+        self.cleartext_password()
     }
 }

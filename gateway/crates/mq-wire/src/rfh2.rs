@@ -85,9 +85,9 @@ impl Mqrfh2 {
             let kind = DecodeErrorKind::Range { found, min, max };
             return Err(at_length.error(Self::TITLE, "StrucLength", kind));
         }
-        let mut whole = start.clone();
-        whole.take(Self::TITLE, "NameValueData", length)?;
-        let end = whole.position();
+        let mut lookahead = start.clone();
+        lookahead.take(Self::TITLE, "NameValueData", length)?;
+        let end = lookahead.position();
         let mut header = Self {
             encoding: reader.field(Self::TITLE, "Encoding")?,
             ccsid: reader.field(Self::TITLE, "CodedCharSetId")?,

@@ -279,7 +279,11 @@ mod tests {
                 let length = kind.header_length() + 4;
                 assert_eq!(out.len(), length);
                 for cut in 0..kind.header_length() {
-                    assert_eq!(SegmentHeader::peek(&out[..cut], 32_766), Ok(None), "{kind:?} truncated at {cut}");
+                    assert_eq!(
+                        SegmentHeader::peek(&out[..cut], 32_766),
+                        Ok(None),
+                        "{kind:?} truncated at {cut}"
+                    );
                 }
                 assert_eq!(SegmentHeader::peek(&out, 32_766), Ok(Some((header, length))));
             }

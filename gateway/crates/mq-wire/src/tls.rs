@@ -57,7 +57,7 @@ impl CipherSpec {
     }
 
     /// Returns the cipher spec of a negotiated suite, given its IANA number.
-    pub fn of_suite(suite: u16) -> Option<Self> {
+    pub fn from_suite(suite: u16) -> Option<Self> {
         Self::all().find(|spec| spec.suites().eq([suite]))
     }
 
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(allowed("ANY_TLS12"), [false, true]);
         assert_eq!(allowed("any_tls13_or_higher"), [true, false]);
         assert_eq!(allowed("TLS_AES_128_GCM_SHA256"), [false, false]);
-        assert_eq!(CipherSpec::of_suite(0xC030).unwrap().to_string(), "ECDHE_RSA_AES_256_GCM_SHA384");
+        assert_eq!(CipherSpec::from_suite(0xC030).unwrap().to_string(), "ECDHE_RSA_AES_256_GCM_SHA384");
         let refused = "TLS_RSA_WITH_AES_128_CBC_SHA256".parse::<CipherSpec>().unwrap_err().to_string();
         assert!(refused.contains("ANY_TLS12_OR_HIGHER"), "{refused}");
     }

@@ -59,7 +59,7 @@ mod tests {
             let bytes = encoded(coding);
             for ccsid in [819, 1208, 500, 870, 0] {
                 for encoding in [Encoding::BIG, Encoding::LITTLE] {
-                    let found = Coding::of_header(encoding, Ccsid(ccsid), &bytes);
+                    let found = Coding::detect(encoding, Ccsid(ccsid), &bytes);
                     assert_eq!(Mqxqh::decode(&mut Reader::new(&bytes, found)), Ok(Mqxqh::default()));
                 }
             }

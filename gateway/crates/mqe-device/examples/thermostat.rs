@@ -88,7 +88,7 @@ async fn report(device: &mut Device, sensor: &Path) -> Result<(), Box<dyn Error>
 }
 
 async fn handle_command(device: &Device, command: &Received, directory: &Path) -> Result<(), Box<dyn Error>> {
-    let answer = match String::from_utf8_lossy(&command.message.payload).trim().parse::<f32>() {
+    let response = match String::from_utf8_lossy(&command.message.payload).trim().parse::<f32>() {
         Ok(degrees) if (5.0..=30.0).contains(&degrees) => {
             // If power fails after this line, the command is delivered again. Setting the value twice is
             // harmless.
@@ -97,9 +97,9 @@ async fn handle_command(device: &Device, command: &Received, directory: &Path) -
         }
         _ => "refused: the set point must be a number from 5 to 30".to_owned(),
     };
-    println!("{answer}");
+    println!("{response}");
     // One write marks the command as used and puts the reply, so there is exactly one reply.
-    device.answer(&[command.uid], command.reply(answer).into_iter().collect()).await?;
+    device.answer(&[command.uid], command.reply(response).into_iter().collect()).await?;
     Ok(())
 }
 

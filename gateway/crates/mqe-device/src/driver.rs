@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mq_wire::Reason;
-use mqe::device_end::{Action, CloseReason, Device as Machine, DeviceRecord, DeviceSettings, PersistToken};
+use mqe::device_end::{
+    Action, CloseReason, Device as StateMachine, DeviceRecord, DeviceSettings, PersistToken,
+};
 use mqe::frame::{ErrorCode, MessageHead, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_tls::Connector;
@@ -67,7 +69,7 @@ pub(super) struct Driver<S> {
     options: DeviceOptions,
     id: DeviceId,
     tls: Option<Connector>,
-    protocol: Machine,
+    protocol: StateMachine,
     store: S,
     link: Link,
     output: Output,
@@ -78,7 +80,7 @@ pub(super) struct Driver<S> {
     /// their connection. The new one has never seen them, as after a crash.
     needs_reset: bool,
     /// The number of stored messages delivered to the application since the device was opened.
-    taken: u64,
+    delivered_count: u64,
     /// Whether the gateway has no more messages and `get_wait` is zero, so that this connection requests no
     /// more.
     drained: bool,
@@ -119,8 +121,8 @@ impl<S: DeviceStore> Driver<S> {
         store: S,
         Channels { commands, inbox, outcomes, published }: Channels,
     ) -> Self {
-        let protocol = machine(&options, &store).with_id(id);
-        let taken = store.content().unused().len() as u64;
+        let protocol = new_protocol(&options, &store).with_id(id);
+        let delivered_count = store.content().unused().len() as u64;
         let mut driver = Self {
             options,
             id,
@@ -132,7 +134,7 @@ impl<S: DeviceStore> Driver<S> {
             pending: PendingWrite::default(),
             undecided: BTreeMap::new(),
             needs_reset: false,
-            taken,
+            delivered_count,
             drained: false,
             connections: 0,
             failures: 0,
@@ -183,10 +185,10 @@ impl<S: DeviceStore> Driver<S> {
 
     /// Delivers the messages that were stored, but not used, before the device was opened.
     fn deliver_stored(&mut self) {
-        for kept in self.store.content().unused() {
+        for stored in self.store.content().unused() {
             // Decoding should not fail, because each message was decoded before it was stored.
-            if let Ok(message) = DeviceMessage::from_envelope(&kept.envelope, kept.payload.clone()) {
-                let (uid, deliveries) = (kept.uid, kept.deliveries);
+            if let Ok(message) = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone()) {
+                let (uid, deliveries) = (stored.uid, stored.deliveries);
                 let _ = self.inbox.send(Received { uid, deliveries, again: true, message });
             }
         }
@@ -217,8 +219,8 @@ impl<S: DeviceStore> Driver<S> {
             }
             LinkEvent::Broken(error) => self.on_disconnect(error.to_string(), None),
             LinkEvent::Progress => {
-                let machine = &mut self.protocol;
-                if let Err(error) = self.link.read(|bytes| machine.handle_bytes(now(), bytes)) {
+                let protocol = &mut self.protocol;
+                if let Err(error) = self.link.read(|bytes| protocol.handle_bytes(now(), bytes)) {
                     self.on_disconnect(error.to_string(), None);
                 }
             }
@@ -263,14 +265,14 @@ impl<S: DeviceStore> Driver<S> {
         let mut next = Some(first);
         while let Some(command) = next {
             match command {
-                Command::Change { used, puts, reply } => self.change(used, puts, reply),
+                Command::Change { used, puts, reply } => self.stage_change(used, puts, reply),
                 Command::Decide { uid, decision, reply } => self.decide(uid, decision, reply),
             }
             next = self.commands.try_recv().ok();
         }
     }
 
-    fn change(&mut self, used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>>) {
+    fn stage_change(&mut self, used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>>) {
         if !used.is_empty() {
             self.pending.entries.push(Entry::Used(used));
         }
@@ -303,7 +305,7 @@ impl<S: DeviceStore> Driver<S> {
         self.pending.entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
         self.pending.entries.push(Entry::Deliveries(uid, deliveries));
         self.pending.stored.push(uid);
-        self.taken += 1;
+        self.delivered_count += 1;
         self.fenced = 0;
     }
 
@@ -332,7 +334,7 @@ impl<S: DeviceStore> Driver<S> {
             pending.tokens.into_iter().for_each(|token| self.protocol.persisted(now, token));
             pending.stored.into_iter().for_each(|uid| self.protocol.stored(now, uid));
             if std::mem::take(&mut self.needs_reset) {
-                self.protocol = machine(&self.options, &self.store).with_id(self.id);
+                self.protocol = new_protocol(&self.options, &self.store).with_id(self.id);
             }
             // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
             // of them.
@@ -388,15 +390,15 @@ impl<S: DeviceStore> Driver<S> {
                 self.status.empty += 1;
                 self.drained = self.options.get_wait.is_zero();
             }
-            Action::Ended { why, retry_after } => {
-                match (&why, self.peer) {
+            Action::Ended { why: reason, retry_after } => {
+                match (&reason, self.peer) {
                     (CloseReason::Gateway { code, text }, _) => {
                         self.check_refusal(*code, text, retry_after)?
                     }
                     (CloseReason::Silent, Some(peer)) => self.suspects.add(peer),
                     _ => {}
                 }
-                self.on_disconnect(why.to_string(), retry_after);
+                self.on_disconnect(reason.to_string(), retry_after);
             }
         }
         Ok(())
@@ -404,7 +406,9 @@ impl<S: DeviceStore> Driver<S> {
 
     fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, .. } = head;
-        if self.options.intake != Intake::Ask && self.options.take_max.is_some_and(|max| self.taken >= max) {
+        if self.options.intake != Intake::Ask
+            && self.options.take_max.is_some_and(|max| self.delivered_count >= max)
+        {
             return self.protocol.release(now(), uid);
         }
         match DeviceMessage::from_envelope(&envelope, payload.clone()) {
@@ -449,7 +453,7 @@ impl<S: DeviceStore> Driver<S> {
             Intake::Off => false,
             Intake::Ask => self.undecided.is_empty(),
             Intake::Store => {
-                self.options.take_max.is_none_or(|max| self.taken < max)
+                self.options.take_max.is_none_or(|max| self.delivered_count < max)
                     && self.store.content().unused().len() < self.options.unused_max
             }
         }
@@ -486,7 +490,7 @@ impl<S: DeviceStore> Driver<S> {
     }
 }
 
-fn machine(options: &DeviceOptions, store: &impl DeviceStore) -> Machine {
+fn new_protocol(options: &DeviceOptions, store: &impl DeviceStore) -> StateMachine {
     let settings = DeviceSettings {
         token: options.token.clone(),
         product: options.product.clone(),
@@ -498,7 +502,7 @@ fn machine(options: &DeviceOptions, store: &impl DeviceStore) -> Machine {
         handshake_timeout: options.connect_timeout,
         ..DeviceSettings::new(options.name)
     };
-    Machine::new(now(), settings, store.content().state.clone()).with_early_get()
+    StateMachine::new(now(), settings, store.content().state.clone()).with_early_get()
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

@@ -191,8 +191,8 @@ fn replace(
 fn parse_log(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, usize), StateError> {
     let damaged = |offset| StateError::Damaged { path: log_path(directory).display().to_string(), offset };
     // A file is renamed into place only when it is complete, so a short header means damage.
-    let (head, _) = bytes.split_at_checked(HEADER_BYTES).ok_or(damaged(0))?;
-    let name = head.strip_prefix(MAGIC).ok_or(damaged(0))?.trim_ascii_end();
+    let (header, _) = bytes.split_at_checked(HEADER_BYTES).ok_or(damaged(0))?;
+    let name = header.strip_prefix(MAGIC).ok_or(damaged(0))?.trim_ascii_end();
     if name != device.trimmed() {
         return Err(StateError::OtherDevice {
             directory: directory.display().to_string(),
@@ -252,8 +252,8 @@ fn group_length(bytes: &[u8]) -> Option<usize> {
 pub fn decode_group(bytes: &[u8]) -> Option<(Vec<Entry>, usize)> {
     let length = group_length(bytes)?;
     let group = bytes.get(..length)?;
-    let (head, mut body) = group.split_at(GROUP_HEADER_BYTES);
-    if crc32fast::hash(body).to_be_bytes() != head[4..] {
+    let (header, mut body) = group.split_at(GROUP_HEADER_BYTES);
+    if crc32fast::hash(body).to_be_bytes() != header[4..] {
         return None;
     }
     let mut entries = Vec::new();

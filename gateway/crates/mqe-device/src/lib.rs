@@ -61,8 +61,9 @@ impl Received {
         let request = &self.message.descriptor;
         let queue = Some(request.reply_to_q).filter(|queue| !queue.is_blank())?;
         let mut message = text_message(queue, text);
-        let is_passed = request.report.contains(mq_wire::ReportOptions::PASS_CORREL_ID);
-        message.descriptor.correl_id = if is_passed { request.correl_id } else { request.msg_id.into() };
+        let passes_correl_id = request.report.contains(mq_wire::ReportOptions::PASS_CORREL_ID);
+        message.descriptor.correl_id =
+            if passes_correl_id { request.correl_id } else { request.msg_id.into() };
         message.descriptor.msg_type = mq_wire::MsgType::REPLY;
         Some(NewPut { queue, queue_manager: request.reply_to_q_mgr, message })
     }
@@ -283,9 +284,9 @@ impl Device {
         mut condition: impl FnMut(&Status) -> bool,
     ) -> Result<bool, DeviceError> {
         let changed = self.status.wait_for(|status| status.has_failed() || condition(status));
-        let found = time::timeout(wait, changed).await;
+        let result = time::timeout(wait, changed).await;
         // Reduce the result to a `bool` first, because it borrows the status.
-        match found.map(|status| status.is_ok_and(|status| !status.has_failed())) {
+        match result.map(|status| status.is_ok_and(|status| !status.has_failed())) {
             Err(_) => Ok(false),
             Ok(true) => Ok(true),
             Ok(false) => Err(self.stopped_error()),

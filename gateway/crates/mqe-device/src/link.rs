@@ -34,12 +34,12 @@ pub(super) enum Socket {
 
 impl Socket {
     async fn open(
-        to: SocketAddr,
+        address: SocketAddr,
         host: &str,
         tls: Option<&Connector>,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let stream = with_timeout(timeout, TcpStream::connect(to)).await?;
+        let stream = with_timeout(timeout, TcpStream::connect(address)).await?;
         stream.set_nodelay(true)?;
         Ok(match tls {
             Some(tls) => Self::Tls(Box::new(Box::pin(tls.connect(stream, host, timeout)).await?)),
@@ -90,7 +90,7 @@ impl Link {
             let mut failure: Option<(&str, io::Error)> = None;
             let mut fail = |entry, error| {
                 // Keep a TLS handshake error, because it is more informative than an unreachable address.
-                if failure.as_ref().is_none_or(|(_, first)| TlsError::inside(first).is_none()) {
+                if failure.as_ref().is_none_or(|(_, first)| TlsError::find_in_io_error(first).is_none()) {
                     failure = Some((entry, error));
                 }
             };
@@ -118,8 +118,8 @@ impl Link {
     /// Waits for the next event, writing pending output if possible. Cancel safe.
     pub(super) async fn event(&mut self, out: &mut Output) -> LinkEvent {
         match self {
-            Self::Waiting(until) => {
-                time::sleep_until(*until).await;
+            Self::Waiting(deadline) => {
+                time::sleep_until(*deadline).await;
                 LinkEvent::Dial
             }
             Self::Connecting(connecting) => match connecting.await {
@@ -132,7 +132,7 @@ impl Link {
             Self::Up(socket) => {
                 // `ready` never yields if the socket is always ready.
                 tokio::task::coop::consume_budget().await;
-                let moved = match socket.ready(!out.is_empty()).await {
+                let result = match socket.ready(!out.is_empty()).await {
                     Ok(ready) if ready.is_writable() => match out.write(socket) {
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
                         // Ignore the write error and read first, because the input may explain why the
@@ -142,7 +142,7 @@ impl Link {
                     },
                     ready => ready.map(drop),
                 };
-                match moved {
+                match result {
                     Ok(()) => LinkEvent::Progress,
                     Err(error) => LinkEvent::Broken(error),
                 }
@@ -150,16 +150,16 @@ impl Link {
         }
     }
 
-    /// Reads at most once, and passes the bytes to `take`.
-    pub(super) fn read(&mut self, take: impl FnOnce(&[u8])) -> io::Result<()> {
+    /// Reads at most once, and passes the bytes to `on_bytes`.
+    pub(super) fn read(&mut self, on_bytes: impl FnOnce(&[u8])) -> io::Result<()> {
         let read = match self {
             Self::Up(Socket::Tcp(stream)) => {
                 let mut buffer = [0; READ_BYTES_MAX];
-                stream.try_read(&mut buffer).inspect(|length| take(&buffer[..*length]))
+                stream.try_read(&mut buffer).inspect(|length| on_bytes(&buffer[..*length]))
             }
             Self::Up(Socket::Tls(stream)) => {
                 let mut buffer = BytesMut::new();
-                stream.try_read_buf(&mut buffer).inspect(|_| take(&buffer))
+                stream.try_read_buf(&mut buffer).inspect(|_| on_bytes(&buffer))
             }
             Self::Waiting(_) | Self::Connecting(_) => return Ok(()),
         };

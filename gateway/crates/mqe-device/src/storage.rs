@@ -63,9 +63,10 @@ impl Content {
                 }
             }
             Entry::Deliveries(uid, deliveries) => {
-                if let Some(kept) = self.positions.get(uid).and_then(|position| self.unused.get_mut(position))
+                if let Some(stored) =
+                    self.positions.get(uid).and_then(|position| self.unused.get_mut(position))
                 {
-                    kept.deliveries = *deliveries;
+                    stored.deliveries = *deliveries;
                 }
             }
             Entry::Used(uids) => {
@@ -85,21 +86,21 @@ impl Content {
 
     /// Returns entries that rebuild the same content, apart from internal positions.
     pub fn snapshot(&self) -> Vec<Entry> {
-        let carried = |record: &DeviceRecord| match record {
+        let is_unused_message = |record: &DeviceRecord| match record {
             DeviceRecord::Noted { uid, .. } => self.positions.contains_key(uid),
             _ => false,
         };
         let mut entries = Vec::new();
         let mut settled = Vec::new();
-        for kept in self.unused.values() {
-            let StoredMessage { uid, deliveries, envelope, payload } = kept.clone();
+        for stored in self.unused.values() {
+            let StoredMessage { uid, deliveries, envelope, payload } = stored.clone();
             entries.push(Entry::Record(DeviceRecord::Noted { uid, envelope, payload }));
             entries.push(Entry::Deliveries(uid, deliveries));
             if !self.state.noted.contains(&uid) {
                 settled.push(uid);
             }
         }
-        let records = self.state.snapshot().into_iter().filter(|record| !carried(record));
+        let records = self.state.snapshot().into_iter().filter(|record| !is_unused_message(record));
         entries.extend(records.map(Entry::Record));
         if !settled.is_empty() {
             entries.push(Entry::Record(DeviceRecord::Forgotten(settled)));

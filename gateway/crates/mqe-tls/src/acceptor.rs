@@ -79,7 +79,7 @@ fn configure(material: &Material, client_auth: ClientAuth) -> Result<Arc<ServerC
         }
         (Some(authorities), _) => Arc::new(ClientVerifier::new(
             Arc::clone(authorities),
-            Arc::clone(&material.lists),
+            Arc::clone(&material.crls),
             client_auth == ClientAuth::Required,
         )),
     };

@@ -33,7 +33,7 @@ pub(crate) struct Entry {
 /// The parameters of one verification.
 #[derive(Clone, Copy)]
 pub(crate) struct VerifyParams<'a> {
-    pub(crate) lists: &'a Crls,
+    pub(crate) crls: &'a Crls,
     pub(crate) role: Role,
     pub(crate) now: UnixTime,
 }
@@ -41,7 +41,7 @@ pub(crate) struct VerifyParams<'a> {
 /// The state for checking a certification path from the end-entity certificate up through the CA file.
 struct PathChecker<'a> {
     authorities: &'a Authorities,
-    check: VerifyParams<'a>,
+    params: VerifyParams<'a>,
     /// The intermediate certificates that the peer sent.
     sent: &'a [ParsedCert],
     /// Returns `true` if the path satisfies the given encoded name constraints.
@@ -82,20 +82,22 @@ impl Authorities {
     /// CA in it.
     pub(crate) fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        check: VerifyParams<'_>,
+        params: VerifyParams<'_>,
     ) -> Result<(), Rejection> {
-        let own = ParsedCert::new(own).ok_or(Flaw::Malformed)?;
-        own.check_as_end_entity(check.role, check.seconds())?;
+        let leaf = ParsedCert::new(leaf).ok_or(Flaw::Malformed)?;
+        leaf.check_as_end_entity(params.role, params.seconds())?;
         let sent: Vec<_> = intermediates.iter().filter_map(|der| ParsedCert::new(der)).collect();
-        let checker = PathChecker { authorities: self, check, sent: &sent, satisfies_constraints: &|_| true };
-        if let Some(pinned) = self.with_subject(&own.subject).find(|entry| entry.certificate.der == own.der) {
-            return checker.check_ancestors(pinned, &[&own]);
+        let checker =
+            PathChecker { authorities: self, params, sent: &sent, satisfies_constraints: &|_| true };
+        if let Some(pinned) = self.with_subject(&leaf.subject).find(|entry| entry.certificate.der == leaf.der)
+        {
+            return checker.check_ancestors(pinned, &[&leaf]);
         }
         // webpki compares names byte by byte, so give each anchor the exact issuer encoding of the
         // certificate that it issued.
-        let mut spellings: Vec<_> = sent.iter().chain([&own]).collect();
+        let mut spellings: Vec<_> = sent.iter().chain([&leaf]).collect();
         spellings.sort_by_key(|issued| &issued.encoded_issuer);
         spellings.dedup_by_key(|issued| &issued.encoded_issuer);
         let (entries, anchors): (Vec<_>, Vec<_>) = spellings
@@ -104,9 +106,9 @@ impl Authorities {
                 self.with_subject(&issued.issuer).map(move |entry| (entry, anchor(issued, entry)))
             })
             .unzip();
-        let end = EndEntityCert::try_from(&own.der).map_err(|_| Flaw::Malformed)?;
+        let end_entity = EndEntityCert::try_from(&leaf.der).map_err(|_| Flaw::Malformed)?;
         let usage =
-            if check.role == Role::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
+            if params.role == Role::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
         let rejected = RefCell::new(None);
         let accept = |path: &VerifiedPath<'_>| {
             let index = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
@@ -115,9 +117,11 @@ impl Authorities {
             let obeys = |constraints: &[u8]| {
                 let anchor =
                     [TrustAnchor { name_constraints: Some(constraints.into()), ..path.anchor().clone() }];
-                end.verify_for_usage(ALGORITHMS.all, &anchor, &used, check.now, usage, None, None).is_ok()
+                end_entity
+                    .verify_for_usage(ALGORITHMS.all, &anchor, &used, params.now, usage, None, None)
+                    .is_ok()
             };
-            PathChecker { satisfies_constraints: &obeys, ..checker }.check_path(&own, &used, entry).map_err(
+            PathChecker { satisfies_constraints: &obeys, ..checker }.check_path(&leaf, &used, entry).map_err(
                 |rejection| {
                     rejected.borrow_mut().get_or_insert(rejection);
                     // Let webpki try the next path.
@@ -125,19 +129,22 @@ impl Authorities {
                 },
             )
         };
-        end.verify_for_usage(ALGORITHMS.all, &anchors, intermediates, check.now, usage, None, Some(&accept))
+        end_entity
+            .verify_for_usage(ALGORITHMS.all, &anchors, intermediates, params.now, usage, None, Some(&accept))
             .map(drop)
-            .map_err(|error| rejected.take().unwrap_or_else(|| self.explain(error, &own, &sent, check.role)))
+            .map_err(|error| {
+                rejected.take().unwrap_or_else(|| self.explain(error, &leaf, &sent, params.role))
+            })
     }
 
     /// Checks that an entry can be used to accept a connection, either as a CA or as a pinned peer
     /// certificate.
-    pub(crate) fn check_entry(&self, entry: &Entry, check: VerifyParams<'_>) -> Result<(), Rejection> {
-        let (certificate, now) = (&entry.certificate, check.seconds());
+    pub(crate) fn check_entry(&self, entry: &Entry, params: VerifyParams<'_>) -> Result<(), Rejection> {
+        let (certificate, now) = (&entry.certificate, params.seconds());
         if !entry.is_ca() {
-            certificate.check_as_end_entity(check.role, now)?;
+            certificate.check_as_end_entity(params.role, now)?;
         } else if signature::is_supported_key(&certificate.key) {
-            let outcome = certificate.check_as_issuer(&[], entry.issuers.is_empty(), check.role, now);
+            let outcome = certificate.check_as_issuer(&[], entry.issuers.is_empty(), params.role, now);
             outcome.map_err(|rejection| rejection.flaw().clone())?;
         } else {
             return Err(Flaw::Key.into());
@@ -145,12 +152,12 @@ impl Authorities {
         // For a CA, the first element is a placeholder for a certificate that it issued, so that the CA
         // counts towards path length limits.
         let path = vec![certificate; 1 + usize::from(entry.is_ca())];
-        PathChecker { authorities: self, check, sent: &[], satisfies_constraints: &|_| true }
+        PathChecker { authorities: self, params, sent: &[], satisfies_constraints: &|_| true }
             .check_ancestors(entry, &path)
     }
 
     /// Converts webpki's error for a chain without a valid path to a `Rejection`.
-    fn explain(&self, error: webpki::Error, own: &ParsedCert, sent: &[ParsedCert], role: Role) -> Rejection {
+    fn explain(&self, error: webpki::Error, leaf: &ParsedCert, sent: &[ParsedCert], role: Role) -> Rejection {
         use webpki::Error as E;
         let seconds = |time: UnixTime| time.as_secs().cast_signed();
         let flaw = match error {
@@ -161,29 +168,29 @@ impl Authorities {
             E::PathLenConstraintViolated => Flaw::PathTooLong,
             E::UnsupportedCriticalExtension => Flaw::CriticalExtension,
             E::NameConstraintViolation => return Flaw::NameConstraint.into(),
-            E::CaUsedAsEndEntity if !own.is_self_signed() => return Flaw::IsCa.into(),
+            E::CaUsedAsEndEntity if !leaf.is_self_signed() => return Flaw::IsCa.into(),
             E::MaximumPathDepthExceeded
             | E::MaximumPathBuildCallsExceeded
             | E::MaximumSignatureChecksExceeded
             | E::MaximumNameConstraintComparisonsExceeded => return Flaw::TooComplex.into(),
-            _ => return self.explain_untrusted(own, sent),
+            _ => return self.explain_untrusted(leaf, sent),
         };
         Rejection::Issuer { issuer: "an intermediate certificate".to_owned(), flaw }
     }
 
-    fn explain_untrusted(&self, own: &ParsedCert, sent: &[ParsedCert]) -> Rejection {
-        let known = sent.iter().chain([own]).flat_map(|below| self.with_subject(&below.issuer));
+    fn explain_untrusted(&self, leaf: &ParsedCert, sent: &[ParsedCert]) -> Rejection {
+        let known = sent.iter().chain([leaf]).flat_map(|below| self.with_subject(&below.issuer));
         let mut issuers = sent.iter().chain(known.map(|entry| &entry.certificate));
         if let Some(issuer) = issuers.find(|issuer| !signature::is_supported_key(&issuer.key)) {
             return issuer.issuer_rejection(Flaw::Key);
         }
-        let mut issued = sent.iter().chain([own]).filter(|one| !one.is_self_signed());
-        if let Some(algorithm) = issued.find_map(|one| signature::unsupported_algorithm(&one.der)) {
+        let mut issued = sent.iter().chain([leaf]).filter(|cert| !cert.is_self_signed());
+        if let Some(algorithm) = issued.find_map(|cert| signature::unsupported_algorithm(&cert.der)) {
             return Flaw::Algorithm(algorithm).into();
         }
-        Rejection::Own(match self.with_subject(&own.subject).next() {
+        Rejection::Own(match self.with_subject(&leaf.subject).next() {
             Some(_) => Flaw::Replaced,
-            None if own.is_self_signed() => Flaw::SelfSigned,
+            None if leaf.is_self_signed() => Flaw::SelfSigned,
             None => Flaw::Untrusted,
         })
     }
@@ -199,11 +206,11 @@ impl<'a> PathChecker<'a> {
     /// Checks each issuer of a path whose signatures webpki has verified.
     fn check_path(
         &self,
-        own: &'a ParsedCert,
+        leaf: &'a ParsedCert,
         used: &[CertificateDer<'_>],
         entry: &'a Entry,
     ) -> Result<(), Rejection> {
-        let mut path = vec![own];
+        let mut path = vec![leaf];
         for der in used {
             let issuer = self.sent.iter().find(|sent| sent.der == *der).ok_or(Flaw::Malformed)?;
             self.check_link(&path, issuer, false)?;
@@ -225,8 +232,9 @@ impl<'a> PathChecker<'a> {
     /// Checks the issuers of `entry`, which is the last certificate in `path`. One valid chain of issuers is
     /// sufficient.
     fn check_ancestors(&self, entry: &Entry, path: &[&'a ParsedCert]) -> Result<(), Rejection> {
-        let is_new =
-            |other: &ParsedCert| !path.iter().any(|one| one.subject == other.subject && one.key == other.key);
+        let is_new = |other: &ParsedCert| {
+            !path.iter().any(|cert| cert.subject == other.subject && cert.key == other.key)
+        };
         let issuers = entry.issuers.iter().map(|index| &self.authorities.entries[*index]);
         let mut rejected = None;
         for issuer in issuers.filter(|issuer| is_new(&issuer.certificate)) {
@@ -236,21 +244,21 @@ impl<'a> PathChecker<'a> {
         rejected.map_or(Ok(()), Err)?;
         // An entry's issuers may be missing from the CA file, but their CRLs can still revoke the entry. If
         // the peer sent those issuers, they are checked for revocation too.
-        let (top, lists) = (&entry.certificate, self.check.lists);
+        let (top, crls) = (&entry.certificate, self.params.crls);
         let is_revoked = match top.is_self_signed() {
-            true => lists.revokes(top, Some(&top.key)),
+            true => crls.revokes(top, Some(&top.key)),
             false => {
-                self.sent.iter().filter(|sent| is_new(sent)).chain([top]).any(|one| lists.revokes(one, None))
+                self.sent.iter().filter(|sent| is_new(sent)).chain([top]).any(|cert| crls.revokes(cert, None))
             }
         };
         if is_revoked { Err(Flaw::Revoked.into()) } else { Ok(()) }
     }
 
     fn check_link(&self, path: &[&ParsedCert], issuer: &ParsedCert, is_top: bool) -> Result<(), Rejection> {
-        if path.last().is_some_and(|issued| self.check.lists.revokes(issued, Some(&issuer.key))) {
+        if path.last().is_some_and(|issued| self.params.crls.revokes(issued, Some(&issuer.key))) {
             return Err(Flaw::Revoked.into());
         }
-        issuer.check_as_issuer(path, is_top, self.check.role, self.check.seconds())
+        issuer.check_as_issuer(path, is_top, self.params.role, self.params.seconds())
     }
 }
 

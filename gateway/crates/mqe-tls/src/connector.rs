@@ -154,7 +154,7 @@ impl Client {
         let authorities =
             authorities.ok_or(FileError::Incomplete("this system has no trusted CAs; specify a CA file"))?;
         let verifier =
-            ServerVerifier { authorities, lists: Arc::clone(&material.lists), name: HostName::Requested };
+            ServerVerifier { authorities, crls: Arc::clone(&material.crls), name: HostName::Requested };
         let identity = material.identity.as_ref().filter(|identity| inspection.presents(identity));
         let identity = identity.map(|identity| Arc::clone(&identity.certified));
         let mut config = configure(crate::provider(), verifier.clone(), identity.clone())

@@ -27,7 +27,7 @@ pub(crate) struct Objects {
     pub(crate) certificates: Vec<Vec<u8>>,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) has_encrypted_key: bool,
-    pub(crate) lists: Vec<Vec<u8>>,
+    pub(crate) crls: Vec<Vec<u8>>,
     /// Findings about the parts of the file that were skipped.
     pub(crate) findings: Vec<Finding>,
 }
@@ -131,7 +131,7 @@ impl Content {
             )));
         }
         Pkcs12Archive::from_pkcs12(&self.bytes, password).map_err(|error| match error {
-            _ if self.path.extension().is_some_and(|end| end.eq_ignore_ascii_case("kdb")) => {
+            _ if self.path.extension().is_some_and(|suffix| suffix.eq_ignore_ascii_case("kdb")) => {
                 self.invalid(format!(
                     "CMS key databases are not supported; convert it with `runmqakm -keydb -convert -db {from} \
                      -stashed -new_format pkcs12 -target {to} -new_pw PASSWORD`"
@@ -165,7 +165,7 @@ impl Objects {
         match fields.iter().map(|field| field.tag).collect::<Vec<_>>()[..] {
             [der::SEQUENCE, der::SEQUENCE, der::BIT_STRING] => {
                 let is_list = fields[0].children().iter().any(is_time);
-                if is_list { &mut self.lists } else { &mut self.certificates }.push(value.raw.to_vec());
+                if is_list { &mut self.crls } else { &mut self.certificates }.push(value.raw.to_vec());
             }
             [der::INTEGER, _, ..] if matches!(fields[0].content, [0 | 1]) => {
                 self.keys.push(value.raw.to_vec());
@@ -177,7 +177,7 @@ impl Objects {
                     let objects = field.children().into_iter().map(|object| object.raw.to_vec());
                     match der::CONTEXT.iter().position(|tag| *tag == field.tag) {
                         Some(0) => self.certificates.extend(objects),
-                        Some(_) => self.lists.extend(objects),
+                        Some(_) => self.crls.extend(objects),
                         None => {}
                     }
                 }

@@ -82,13 +82,13 @@ pub enum TlsError {
 impl TlsError {
     /// Returns the TLS error wrapped in an I/O error from a [`Stream`](crate::Stream). In TLS 1.3, a client
     /// learns that its certificate was refused only on its first read.
-    pub fn inside(error: &io::Error) -> Option<&Self> {
+    pub fn find_in_io_error(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 
     /// Returns the TLS error among the causes of an error from a library that ran the handshake itself.
     #[doc(hidden)]
-    pub fn among_causes(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+    pub fn find_in_causes(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
         rustls_cause(error).cloned().map(Self::from_rustls)
     }
 
@@ -109,7 +109,7 @@ impl TlsError {
     }
 
     pub(crate) fn from_io(error: &io::Error) -> Self {
-        match (Self::inside(error), error.kind()) {
+        match (Self::find_in_io_error(error), error.kind()) {
             (Some(inner), _) => inner.clone(),
             (_, io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => Self::Closed,
             _ => Self::Other(format!("{error}; check the network, and connect again")),
@@ -135,7 +135,7 @@ impl TlsError {
                 "no cipher suite matches; use TLS 1.3, or ECDHE with AES-GCM and the type of the server's key"
                     .to_owned(),
             ),
-            Error::PeerIncompatible(why) => Self::Incompatible(incompatibility(&why)),
+            Error::PeerIncompatible(reason) => Self::Incompatible(incompatibility(&reason)),
             Error::DecryptError => Self::Other(
                 "a record cannot be decrypted; check for a proxy or network fault that alters the data".to_owned(),
             ),
@@ -175,9 +175,9 @@ fn rustls_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a 
         .find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
 }
 
-fn incompatibility(why: &PeerIncompatible) -> String {
+fn incompatibility(reason: &PeerIncompatible) -> String {
     use PeerIncompatible as Why;
-    match why {
+    match reason {
         Why::NoKxGroupsInCommon | Why::NamedGroupsExtensionRequired | Why::KeyShareExtensionRequired => {
             "no key exchange group matches; enable X25519, P-256 or P-384 at the other end".to_owned()
         }

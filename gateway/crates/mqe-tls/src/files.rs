@@ -84,10 +84,10 @@ pub(crate) struct Material {
     pub(crate) identity: Option<Arc<Identity>>,
     /// The trusted CAs, or `None` for a server without a CA file.
     pub(crate) authorities: Option<Arc<Authorities>>,
-    pub(crate) lists: Arc<Crls>,
+    pub(crate) crls: Arc<Crls>,
     /// Findings about the parts of the files that are not used.
-    pub(crate) unread: Vec<Finding>,
-    lists_digest: u64,
+    pub(crate) unused_findings: Vec<Finding>,
+    crls_digest: u64,
 }
 
 impl Contents {
@@ -96,8 +96,8 @@ impl Contents {
         let mut material = Material::default();
         let mut objects = |file: &Content| {
             let mut objects = file.objects(self.password.as_deref().unwrap_or_default())?;
-            material.unread.append(&mut objects.findings);
-            material.unread.extend(self.find_misplaced(file, &objects));
+            material.unused_findings.append(&mut objects.findings);
+            material.unused_findings.extend(self.find_misplaced(file, &objects));
             Ok::<_, FileError>(objects)
         };
         match (&self.cert, &self.key) {
@@ -122,23 +122,24 @@ impl Contents {
         };
         if let Some(crl) = &self.crl {
             let in_crl = objects(crl)?;
-            material.set_lists(crl, in_crl)?;
+            material.set_crls(crl, in_crl)?;
         }
         Ok(material)
     }
 
     /// Reports objects that are ignored because they are in the wrong file, such as a CRL in the CA file.
     fn find_misplaced(&self, file: &Content, objects: &Objects) -> Vec<Finding> {
-        let is = |other: &Option<Content>| other.as_ref().is_some_and(|other| other.path == file.path);
-        let is_key_file = is(if self.key.is_some() { &self.key } else { &self.cert });
+        let is_same_file =
+            |other: &Option<Content>| other.as_ref().is_some_and(|other| other.path == file.path);
+        let is_key_file = is_same_file(if self.key.is_some() { &self.key } else { &self.cert });
         let cases = [
             (
-                !objects.lists.is_empty() && !is(&self.crl),
+                !objects.crls.is_empty() && !is_same_file(&self.crl),
                 Severity::Warning,
                 "its revocation lists are not applied; put them into crl_file",
             ),
             (
-                !objects.certificates.is_empty() && !is(&self.cert) && !is(&self.ca),
+                !objects.certificates.is_empty() && !is_same_file(&self.cert) && !is_same_file(&self.ca),
                 Severity::Note,
                 "its certificates are not used; put them into the certificate file or the CA file",
             ),
@@ -154,8 +155,8 @@ impl Contents {
 }
 
 impl Material {
-    pub(crate) fn own_chain(&self) -> impl Iterator<Item = &ParsedCert> {
-        self.identity.iter().flat_map(|identity| [&identity.own].into_iter().chain(&identity.issuers))
+    pub(crate) fn local_chain(&self) -> impl Iterator<Item = &ParsedCert> {
+        self.identity.iter().flat_map(|identity| [&identity.leaf].into_iter().chain(&identity.issuers))
     }
 
     pub(crate) fn trusted(&self) -> impl Iterator<Item = &ParsedCert> {
@@ -164,24 +165,24 @@ impl Material {
 
     /// Rereads the CRL file. Returns a copy with the new revocation lists, or `None` if the file is
     /// unchanged.
-    pub(crate) fn with_changed_lists(&self, files: &Files) -> Result<Option<Self>, FileError> {
+    pub(crate) fn with_changed_crls(&self, files: &Files) -> Result<Option<Self>, FileError> {
         let crl = files.crl.as_deref().map(Content::read).transpose()?;
-        let Some(crl) = crl.filter(|crl| digest(crl) != self.lists_digest) else { return Ok(None) };
+        let Some(crl) = crl.filter(|crl| digest(crl) != self.crls_digest) else { return Ok(None) };
         let (mut material, mut objects) = (self.clone(), crl.objects("")?);
-        material.unread.append(&mut objects.findings);
-        material.set_lists(&crl, objects)?;
+        material.unused_findings.append(&mut objects.findings);
+        material.set_crls(&crl, objects)?;
         Ok(Some(material))
     }
 
-    fn set_lists(&mut self, file: &Content, objects: Objects) -> Result<(), FileError> {
-        if objects.lists.is_empty() {
+    fn set_crls(&mut self, file: &Content, objects: Objects) -> Result<(), FileError> {
+        if objects.crls.is_empty() {
             return Err(
                 file.invalid("the file contains no revocation list; use the CRL that the CA publishes")
             );
         }
         let authorities = self.authorities.clone().unwrap_or_default();
-        self.lists = Arc::new(Crls::new(&file.path, objects.lists, &authorities)?);
-        self.lists_digest = digest(file);
+        self.crls = Arc::new(Crls::new(&file.path, objects.crls, &authorities)?);
+        self.crls_digest = digest(file);
         Ok(())
     }
 }

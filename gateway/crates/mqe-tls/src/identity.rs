@@ -19,7 +19,7 @@ const CHAIN_BYTES_MAX: usize = 60 << 10;
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub(crate) certified: Arc<CertifiedKey>,
-    pub(crate) own: ParsedCert,
+    pub(crate) leaf: ParsedCert,
     /// The other certificates in the file.
     pub(crate) issuers: Vec<ParsedCert>,
 }
@@ -36,26 +36,26 @@ impl Identity {
         // sent first.
         let pair = chain.iter().enumerate().find_map(|(index, certificate)| {
             let signer = loaded.clone().or_else(|| load_elliptic(key, &certificate.key))?;
-            let is_own = signer.public_key().is_some_and(|public| *public == *certificate.key);
-            is_own.then_some((index, signer))
+            let matches_key = signer.public_key().is_some_and(|public| *public == *certificate.key);
+            matches_key.then_some((index, signer))
         });
         let Some((index, signer)) = pair else {
             let is_readable = loaded.is_some() || elliptic_scalar(key).is_some();
-            return Err(key_file.invalid(if is_readable && chain.first().is_some_and(|own| is_supported_key(&own.key)) {
+            return Err(key_file.invalid(if is_readable && chain.first().is_some_and(|leaf| is_supported_key(&leaf.key)) {
                 let path = cert_file.path.display();
                 format!("the key does not match the certificate in {path}; install both files of the same pair")
             } else {
                 format!("unsupported key; use {SUPPORTED_KEYS}")
             }));
         };
-        let own = chain.remove(index);
-        let sent: Vec<_> = [&own].into_iter().chain(&chain).map(|one| one.der.clone()).collect();
+        let leaf = chain.remove(index);
+        let sent: Vec<_> = [&leaf].into_iter().chain(&chain).map(|cert| cert.der.clone()).collect();
         // The peer would close the connection without an alert if the chain were larger.
         if sent.iter().map(|der| der.len()).sum::<usize>() > CHAIN_BYTES_MAX {
             let problem = "the chain is larger than 60 KiB; keep only the certificate and its intermediates";
             return Err(cert_file.invalid(problem));
         }
-        Ok(Self { certified: Arc::new(CertifiedKey::new(sent, signer)), own, issuers: chain })
+        Ok(Self { certified: Arc::new(CertifiedKey::new(sent, signer)), leaf, issuers: chain })
     }
 
     /// Iterates over the local certificate and its issuers. Unrelated certificates in the file, such as a
@@ -63,11 +63,11 @@ impl Identity {
     pub(crate) fn path(&self) -> impl Iterator<Item = &ParsedCert> {
         let issuer = |below: &&ParsedCert| {
             let issuers =
-                self.issuers.iter().filter(|one| !below.is_self_signed() && below.is_issued_by(one));
-            issuers.max_by_key(|one| one.not_after)
+                self.issuers.iter().filter(|cert| !below.is_self_signed() && below.is_issued_by(cert));
+            issuers.max_by_key(|cert| cert.not_after)
         };
         // Limit the length, because two CAs may have signed each other.
-        std::iter::successors(Some(&self.own), issuer).take(1 + self.issuers.len())
+        std::iter::successors(Some(&self.leaf), issuer).take(1 + self.issuers.len())
     }
 }
 

@@ -33,15 +33,15 @@ pub(crate) struct Inspection<'a> {
 
 impl Inspection<'_> {
     pub(crate) fn findings(&self, material: &Material) -> Vec<Finding> {
-        let mut findings = material.unread.clone();
+        let mut findings = material.unused_findings.clone();
         if let (Some(path), Some(identity)) = (&self.files.cert, &material.identity) {
-            findings.extend(self.identity_finding(path, identity, &material.lists));
+            findings.extend(self.identity_finding(path, identity, &material.crls));
         }
         if let (Some(path), Some(authorities)) = (&self.files.ca, &material.authorities) {
-            findings.extend(self.authority_findings(path, authorities, &material.lists));
+            findings.extend(self.authority_findings(path, authorities, &material.crls));
         }
         if let Some(path) = &self.files.crl {
-            findings.extend(material.lists.findings(path, self.seconds()));
+            findings.extend(material.crls.findings(path, self.seconds()));
         }
         findings
     }
@@ -52,7 +52,7 @@ impl Inspection<'_> {
         let mut known = self.findings(current);
         // A revocation list takes effect even if it revokes the local certificate.
         if let (Some(path), Some(identity)) = (&self.files.cert, &current.identity) {
-            known.extend(self.identity_finding(path, identity, &new.lists));
+            known.extend(self.identity_finding(path, identity, &new.crls));
         }
         let is_new_fault =
             |finding: &Finding| finding.severity == Severity::Fault && !known.contains(finding);
@@ -61,7 +61,7 @@ impl Inspection<'_> {
         }
         if let (Some(path), Some(old), Some(identity)) = (&self.files.cert, &current.identity, &new.identity)
             && let Some(problem) = self
-                .missing_names_problem(&old.own, &identity.own)
+                .missing_names_problem(&old.leaf, &identity.leaf)
                 .or_else(|| missing_issuer_problem(old, identity, new))
         {
             return Err(FileError::invalid(path, problem));
@@ -74,7 +74,7 @@ impl Inspection<'_> {
 
     /// Returns `true` if the endpoint presents its certificate in handshakes.
     pub(crate) fn presents(&self, identity: &Identity) -> bool {
-        !self.files.is_cert_optional || identity.own.check_usage(self.role).is_ok()
+        !self.files.is_cert_optional || identity.leaf.check_usage(self.role).is_ok()
     }
 
     /// Returns an error message if no client that verifies the host name would accept the server's new
@@ -97,52 +97,55 @@ impl Inspection<'_> {
         })
     }
 
-    fn identity_finding(&self, path: &Path, identity: &Identity, lists: &Crls) -> Option<Finding> {
-        let (severity, what) = self.identity_defect(identity, lists)?;
-        Some(Finding::new(severity, path, format!("the certificate {} {what}", identity.own.title)))
+    fn identity_finding(&self, path: &Path, identity: &Identity, crls: &Crls) -> Option<Finding> {
+        let (severity, description) = self.identity_defect(identity, crls)?;
+        Some(Finding::new(severity, path, format!("the certificate {} {description}", identity.leaf.title)))
     }
 
-    fn identity_defect(&self, identity: &Identity, lists: &Crls) -> Option<(Severity, String)> {
-        let Identity { own, issuers, .. } = identity;
+    fn identity_defect(&self, identity: &Identity, crls: &Crls) -> Option<(Severity, String)> {
+        let Identity { leaf, issuers, .. } = identity;
         if !self.presents(identity) {
-            let what = "is not for clients, so outgoing connections present no certificate; if they need one, set \
+            let description = "is not for clients, so outgoing connections present no certificate; if they need one, set \
                         outgoing_cert_file in [tls]";
-            return Some((Severity::Note, what.to_owned()));
+            return Some((Severity::Note, description.to_owned()));
         }
         // The peer's trusted CAs are unknown, so verify against the issuers in the file, or else against the
         // certificate itself.
-        let has_issuer = !own.is_self_signed() && issuers.iter().any(|issuer| own.is_issued_by(issuer));
-        let trusted = Authorities::new(if has_issuer { issuers.clone() } else { vec![own.clone()] });
-        let verified = trusted.verify(&own.der, &[], VerifyParams { lists, role: self.role, now: self.now });
-        let mut signed = issuers.iter().filter(|issuer| has_issuer && !issuer.is_self_signed()).chain([own]);
-        let obsolete = signed.find(|one| !one.is_self_signed() && signature::is_obsolete(&one.der));
-        let algorithm = |one: &ParsedCert| signature::unsupported_algorithm(&one.der).map(Flaw::Algorithm);
+        let has_issuer = !leaf.is_self_signed() && issuers.iter().any(|issuer| leaf.is_issued_by(issuer));
+        let trusted = Authorities::new(if has_issuer { issuers.clone() } else { vec![leaf.clone()] });
+        let verified = trusted.verify(&leaf.der, &[], VerifyParams { crls, role: self.role, now: self.now });
+        let mut signed = issuers.iter().filter(|issuer| has_issuer && !issuer.is_self_signed()).chain([leaf]);
+        let obsolete = signed.find(|cert| !cert.is_self_signed() && signature::is_obsolete(&cert.der));
+        let algorithm = |cert: &ParsedCert| signature::unsupported_algorithm(&cert.der).map(Flaw::Algorithm);
         if let Some(flaw) = obsolete.and_then(algorithm) {
             return Some((Severity::Fault, flaw.to_string()));
         }
-        let limit = match verified {
-            Err(limit) if matches!(limit.flaw(), Flaw::Algorithm(_) | Flaw::Key | Flaw::IsCa) => Some(limit),
+        let limitation = match verified {
+            Err(limitation) if matches!(limitation.flaw(), Flaw::Algorithm(_) | Flaw::Key | Flaw::IsCa) => {
+                Some(limitation)
+            }
             Err(rejection) => return Some((Severity::Fault, rejection.to_string())),
-            Ok(()) if own.is_self_signed() => None,
-            Ok(()) => algorithm(own).map(Rejection::from),
+            Ok(()) if leaf.is_self_signed() => None,
+            Ok(()) => algorithm(leaf).map(Rejection::from),
         };
-        if let Some(limit) = limit {
-            let what =
-                format!("may work with other TLS implementations, but not with this one, because it {limit}");
-            return Some((Severity::Note, what));
+        if let Some(limitation) = limitation {
+            let description = format!(
+                "may work with other TLS implementations, but not with this one, because it {limitation}"
+            );
+            return Some((Severity::Note, description));
         }
-        if has_issuer || own.is_self_signed() || issuers.is_empty() {
+        if has_issuer || leaf.is_self_signed() || issuers.is_empty() {
             return None;
         }
         // A key store may also hold unrelated root CAs that are trusted locally.
         let is_mixed_up =
-            issuers.iter().any(|issuer| issuer.subject == own.issuer || !issuer.is_self_signed());
-        let what =
+            issuers.iter().any(|issuer| issuer.subject == leaf.issuer || !issuer.is_self_signed());
+        let description =
             "is not signed by any other certificate in the file; replace them with its own intermediates";
-        Some((if is_mixed_up { Severity::Fault } else { Severity::Note }, what.to_owned()))
+        Some((if is_mixed_up { Severity::Fault } else { Severity::Note }, description.to_owned()))
     }
 
-    fn authority_findings(&self, path: &Path, authorities: &Authorities, lists: &Crls) -> Vec<Finding> {
+    fn authority_findings(&self, path: &Path, authorities: &Authorities, crls: &Crls) -> Vec<Finding> {
         let entries = authorities.entries();
         let is_useless = !entries.iter().any(|entry| self.check_entry(authorities, entry).is_ok());
         let last_expiry = entries.iter().map(|entry| entry.certificate.not_after).max();
@@ -155,7 +158,7 @@ impl Inspection<'_> {
             let has_successor =
                 || authorities.with_subject(subject).any(|other| other.certificate.not_after > *not_after);
             let is_due = *not_after < self.seconds() + EXPIRY_WARNING_DAYS * 86_400 && !has_successor();
-            let (severity, what) = match authorities.check_entry(entry, self.peer_check(lists)) {
+            let (severity, description) = match authorities.check_entry(entry, self.peer_verify_params(crls)) {
                 Err(rejection) if is_useless => (Severity::Fault, rejection.to_string()),
                 Err(Rejection::Own(Flaw::Expired(_))) if is_due => (
                     expiry,
@@ -178,7 +181,7 @@ impl Inspection<'_> {
                     "is not a CA, so it admits only itself and nothing that it signed".to_owned(),
                 ),
             };
-            findings.push(Finding::new(severity, path, format!("the certificate {title} {what}")));
+            findings.push(Finding::new(severity, path, format!("the certificate {title} {description}")));
         }
         findings.sort();
         if let Some(next) = findings.get(ENTRIES_MAX).map(|next| next.severity) {
@@ -222,12 +225,12 @@ impl Inspection<'_> {
 
     /// Checks an entry without the revocation lists, because a revocation is never a reason to refuse a file.
     fn check_entry(&self, authorities: &Authorities, entry: &Entry) -> Result<(), Rejection> {
-        authorities.check_entry(entry, self.peer_check(&Crls::default()))
+        authorities.check_entry(entry, self.peer_verify_params(&Crls::default()))
     }
 
-    pub(crate) fn peer_check<'a>(&self, lists: &'a Crls) -> VerifyParams<'a> {
+    pub(crate) fn peer_verify_params<'a>(&self, crls: &'a Crls) -> VerifyParams<'a> {
         let role = if self.role == Role::Client { Role::Server } else { Role::Client };
-        VerifyParams { lists, role, now: self.now }
+        VerifyParams { crls, role, now: self.now }
     }
 
     fn seconds(&self) -> i64 {
@@ -239,12 +242,14 @@ impl Inspection<'_> {
 /// intermediate.
 fn missing_issuer_problem(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
     let intermediate = current.path().nth(1).filter(|issuer| !issuer.is_self_signed())?;
-    let mut roots = current.issuers.iter().chain(material.trusted()).filter(|one| one.is_self_signed());
-    if new.own.is_self_signed() || new.path().nth(1).is_some() || roots.any(|root| new.own.is_issued_by(root))
+    let mut roots = current.issuers.iter().chain(material.trusted()).filter(|cert| cert.is_self_signed());
+    if new.leaf.is_self_signed()
+        || new.path().nth(1).is_some()
+        || roots.any(|root| new.leaf.is_issued_by(root))
     {
         return None;
     }
-    Some(match new.own.is_issued_by(intermediate) {
+    Some(match new.leaf.is_issued_by(intermediate) {
         true => format!("the file no longer has the intermediate certificate {}; append it", intermediate.title),
         false => "the file no longer has an intermediate certificate; append the certificate of the new issuer, even \
                   if that is a root"

@@ -69,7 +69,8 @@ impl Authority {
         }
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
-        let [cert_file, key_file] = ["pem", "key"].map(|end| self.directory.join(format!("{stem}.{end}")));
+        let [cert_file, key_file] =
+            ["pem", "key"].map(|extension| self.directory.join(format!("{stem}.{extension}")));
         let mut private = OpenOptions::new();
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut private, 0o600);
@@ -87,7 +88,7 @@ impl Authority {
             let material = files.read().and_then(|contents| contents.parse(Role::Server));
             let material = material.map_err(io::Error::other)?;
             revoked_certs.extend(material.identity.map(|identity| RevokedCertParams {
-                serial_number: SerialNumber::from_slice(&identity.own.serial),
+                serial_number: SerialNumber::from_slice(&identity.leaf.serial),
                 revocation_time: now,
                 reason_code: None,
                 invalidity_date: None,

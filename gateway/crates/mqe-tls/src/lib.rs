@@ -34,6 +34,7 @@ mod name;
 mod parsed;
 mod pem;
 mod rejection;
+mod released;
 mod reloading;
 mod revocation;
 mod signature;

@@ -104,7 +104,7 @@ impl ParsedCert {
     /// Returns the DNS names and IP addresses among the alternative names.
     pub(crate) fn host_names(&self) -> Vec<String> {
         let certificate = certificate::parse(&self.der);
-        let names = certificate.iter().filter_map(|one| one.subject_alternative_name().ok().flatten());
+        let names = certificate.iter().filter_map(|item| item.subject_alternative_name().ok().flatten());
         let host = |name: &GeneralName<'_>| match name {
             GeneralName::DNSName(name) => Some((*name).to_owned()),
             GeneralName::IPAddress(bytes) => {
@@ -181,7 +181,7 @@ impl ParsedCert {
             .map_err(|flaw| self.issuer_rejection(flaw))?;
         // Self-issued certificates, as used for CA key rollover, are exempt from path length and name
         // constraints (RFC 5280, 6.1).
-        let authorities = below.iter().skip(1).filter(|one| one.subject != one.issuer);
+        let authorities = below.iter().skip(1).filter(|item| item.subject != item.issuer);
         if self.path_length.is_some_and(|limit| authorities.clone().count() > limit as usize) {
             return Err(self.issuer_rejection(Flaw::PathTooLong));
         }
@@ -189,7 +189,7 @@ impl ParsedCert {
             let is_in = |subtrees: &[Name]| subtrees.iter().any(|subtree| name.is_within(subtree));
             name.is_empty() || (self.permitted.is_empty() || is_in(&self.permitted)) && !is_in(&self.excluded)
         };
-        let are_allowed = below.first().into_iter().chain(authorities).all(|one| is_allowed(&one.subject));
+        let are_allowed = below.first().into_iter().chain(authorities).all(|item| is_allowed(&item.subject));
         if are_allowed { Ok(()) } else { Err(Flaw::NameConstraint.into()) }
     }
 
@@ -284,7 +284,8 @@ fn directory_names(subtrees: Option<&[GeneralSubtree<'_>]>) -> Vec<Name> {
 /// a constraint, so this crate checks them itself.
 fn without_directory_names(constraints: &[u8]) -> Vec<u8> {
     let filter = |subtrees: der::Element<'_>| {
-        let kept = subtrees.children().into_iter().filter(|one| one.content.first() != Some(&DIRECTORY_NAME));
+        let kept =
+            subtrees.children().into_iter().filter(|item| item.content.first() != Some(&DIRECTORY_NAME));
         der::encode(subtrees.tag, &kept.map(|subtree| subtree.raw).collect::<Vec<_>>().concat())
     };
     der::fields(constraints).into_iter().flat_map(filter).collect()

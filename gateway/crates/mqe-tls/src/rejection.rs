@@ -99,8 +99,8 @@ impl From<Rejection> for rustls::Error {
         };
         let time = UnixTime::now();
         Self::InvalidCertificate(match rejection {
-            Rejection::Own(Flaw::Expired(end)) => {
-                CertificateError::ExpiredContext { time, not_after: at(end) }
+            Rejection::Own(Flaw::Expired(expiry)) => {
+                CertificateError::ExpiredContext { time, not_after: at(expiry) }
             }
             Rejection::Own(Flaw::NotYetValid(start)) => {
                 CertificateError::NotValidYetContext { time, not_before: at(start) }

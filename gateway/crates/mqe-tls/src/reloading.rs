@@ -108,19 +108,19 @@ impl<C> Reloader<C> {
 
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let loaded = self.loaded();
-        let own = loaded
+        let certificate = loaded
             .material
             .identity
             .iter()
             .flat_map(|identity| identity.path())
-            .min_by_key(|one| one.not_after);
+            .min_by_key(|item| item.not_after);
         // A bundle keeps an old CA together with its successor, so report the latest expiry. Earlier ones are
         // reported as findings.
-        let ca = loaded.material.trusted().max_by_key(|one| one.not_after);
+        let ca = loaded.material.trusted().max_by_key(|item| item.not_after);
         let expiries =
-            [self.files.cert.clone().zip(own), self.files.ca.clone().zip(ca)].into_iter().flatten();
+            [self.files.cert.clone().zip(certificate), self.files.ca.clone().zip(ca)].into_iter().flatten();
         expiries
-            .filter_map(|(file, one)| Some(Expiry { file, certificate: Certificate::parse(&one.der)? }))
+            .filter_map(|(file, item)| Some(Expiry { file, certificate: Certificate::parse(&item.der)? }))
             .collect()
     }
 
@@ -137,7 +137,7 @@ impl<C> Reloader<C> {
         let contents = self.files.read().inspect_err(|_| {
             // Once new revocation lists are applied, the content of the last attempt is not the one in use.
             // Force the next reload, even if the files revert to that content.
-            if self.reload_lists(build) {
+            if self.reload_crls(build) {
                 attempt.retry_at = Some(0);
             }
         })?;
@@ -147,7 +147,7 @@ impl<C> Reloader<C> {
         }
         let (outcome, retry_at) = self.try_contents(&contents, now, build);
         if outcome.is_err() {
-            self.reload_lists(build);
+            self.reload_crls(build);
         }
         *attempt = Attempt { digest, outcome: outcome.clone(), retry_at };
         outcome.map(|()| true)
@@ -156,7 +156,7 @@ impl<C> Reloader<C> {
     /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later
     /// revocations.
     pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<LoadedConfig<C>>) -> Result<(), TlsError> {
-        let (Some(authorities), chain @ [own, intermediates @ ..]) =
+        let (Some(authorities), chain @ [certificate, intermediates @ ..]) =
             (&loaded.material.authorities, stream.peer_chain())
         else {
             return Ok(());
@@ -167,23 +167,27 @@ impl<C> Reloader<C> {
         if stream.is_resumed() {
             let sent = chain.iter().filter_map(|der| crate::certificate::parse(der));
             let mut expiry_times =
-                sent.map(|one| one.validity().not_after.timestamp()).chain(loaded.next_expiry);
-            if expiry_times.any(|end| end < seconds(inspection.now)) {
-                authorities.verify(own, intermediates, inspection.peer_check(&loaded.material.lists))?;
+                sent.map(|item| item.validity().not_after.timestamp()).chain(loaded.next_expiry);
+            if expiry_times.any(|expiry| expiry < seconds(inspection.now)) {
+                authorities.verify(
+                    certificate,
+                    intermediates,
+                    inspection.peer_verify_params(&loaded.material.crls),
+                )?;
             }
         }
         if self.files.crl.is_none() {
             return Ok(());
         }
-        let admitted = Arc::new(VerifiedConnection {
+        let connection = Arc::new(VerifiedConnection {
             socket: stream.weak_socket(),
             chain: chain.into(),
             authorities: Arc::clone(authorities),
             time: inspection.now,
         });
-        let current = lock(&self.state).register(Arc::clone(&admitted));
+        let current = lock(&self.state).register(Arc::clone(&connection));
         // The lists may have changed during the handshake.
-        if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&admitted, &current.material.lists) {
+        if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&connection, &current.material.crls) {
             return Err(Rejection::from(Flaw::Revoked).into());
         }
         Ok(())
@@ -201,7 +205,7 @@ impl<C> Reloader<C> {
             Ok(material) => material,
             Err(error) => return (Err(error), None),
         };
-        let starts = material.own_chain().chain(material.trusted()).map(|one| one.not_before);
+        let starts = material.local_chain().chain(material.trusted()).map(|item| item.not_before);
         let next_start = starts.filter(|start| *start > now).min();
         let outcome = self.replace(material, build);
         let retry_at = next_start.filter(|_| outcome.is_err());
@@ -210,8 +214,8 @@ impl<C> Reloader<C> {
 
     /// Applies changed revocation lists while another file is invalid, and returns whether it did. Errors are
     /// dropped because the caller already has one to report.
-    fn reload_lists(&self, build: Build<'_, C>) -> bool {
-        let changed = self.loaded().material.with_changed_lists(&self.files);
+    fn reload_crls(&self, build: Build<'_, C>) -> bool {
+        let changed = self.loaded().material.with_changed_crls(&self.files);
         changed.ok().flatten().is_some_and(|material| self.replace(material, build).is_ok())
     }
 
@@ -219,8 +223,8 @@ impl<C> Reloader<C> {
         let (inspection, previous) = (self.inspection(), self.loaded());
         inspection.check_replacement(&previous.material, &material)?;
         let authorities = material.authorities.clone().unwrap_or_default();
-        if let Some(lists) = material.lists.with_retained(&previous.material.lists, &authorities) {
-            material.lists = Arc::new(lists);
+        if let Some(crls) = material.crls.with_retained(&previous.material.crls, &authorities) {
+            material.crls = Arc::new(crls);
         }
         let loaded = LoadedConfig::new(&inspection, material, build)?;
         let live = {
@@ -228,21 +232,22 @@ impl<C> Reloader<C> {
             state.loaded = Arc::clone(&loaded);
             state.live.clone()
         };
-        let lists = &loaded.material.lists;
+        let crls = &loaded.material.crls;
         // Verifying every connection again would be slow. Do it only if a list names a certificate that the
         // connection may depend on.
-        let mut suspects: Vec<(&Arc<Authorities>, bool)> = Vec::new();
-        for admitted in &live {
-            let Some(socket) = admitted.socket.upgrade() else { continue };
-            let known = suspects.iter().find(|(file, _)| Arc::ptr_eq(file, &admitted.authorities));
+        let mut listed_cache: Vec<(&Arc<Authorities>, bool)> = Vec::new();
+        for connection in &live {
+            let Some(socket) = connection.socket.upgrade() else { continue };
+            let known = listed_cache.iter().find(|(file, _)| Arc::ptr_eq(file, &connection.authorities));
             let has_listed_entry = known.map(|(_, is_listed)| *is_listed).unwrap_or_else(|| {
                 let is_listed =
-                    admitted.authorities.entries().iter().any(|entry| lists.mentions(&entry.certificate));
-                suspects.push((&admitted.authorities, is_listed));
+                    connection.authorities.entries().iter().any(|entry| crls.mentions(&entry.certificate));
+                listed_cache.push((&connection.authorities, is_listed));
                 is_listed
             });
-            let mut sent = admitted.chain.iter().filter_map(|der| ParsedCert::new(der));
-            if (has_listed_entry || sent.any(|one| lists.mentions(&one))) && self.is_revoked(admitted, lists)
+            let mut sent = connection.chain.iter().filter_map(|der| ParsedCert::new(der));
+            if (has_listed_entry || sent.any(|item| crls.mentions(&item)))
+                && self.is_revoked(connection, crls)
             {
                 socket.revoke();
             }
@@ -252,10 +257,11 @@ impl<C> Reloader<C> {
 
     /// Verifies a connection again with new revocation lists, as of its original time. It passed before, so
     /// only the lists can cause a failure.
-    fn is_revoked(&self, admitted: &VerifiedConnection, lists: &Crls) -> bool {
-        let check = Inspection { now: admitted.time, ..self.inspection() }.peer_check(lists);
-        let verify = |(own, intermediates)| admitted.authorities.verify(own, intermediates, check);
-        admitted.chain.split_first().map(verify).is_some_and(|outcome| outcome.is_err())
+    fn is_revoked(&self, connection: &VerifiedConnection, crls: &Crls) -> bool {
+        let params = Inspection { now: connection.time, ..self.inspection() }.peer_verify_params(crls);
+        let verify =
+            |(certificate, intermediates)| connection.authorities.verify(certificate, intermediates, params);
+        connection.chain.split_first().map(verify).is_some_and(|outcome| outcome.is_err())
     }
 
     fn inspection(&self) -> Inspection<'_> {
@@ -265,14 +271,14 @@ impl<C> Reloader<C> {
 
 impl<C> State<C> {
     /// Registers a connection and returns the current configuration.
-    fn register(&mut self, admitted: Arc<VerifiedConnection>) -> Arc<LoadedConfig<C>> {
+    fn register(&mut self, connection: Arc<VerifiedConnection>) -> Arc<LoadedConfig<C>> {
         if self.live.len() == self.live.capacity() {
-            self.live.retain(|one| one.socket.strong_count() > 0);
+            self.live.retain(|item| item.socket.strong_count() > 0);
             // Reserve as much free capacity as there are live entries, so that pruning takes amortized
             // constant time.
             self.live.reserve(self.live.len());
         }
-        self.live.push(admitted);
+        self.live.push(connection);
         Arc::clone(&self.loaded)
     }
 }
@@ -283,8 +289,8 @@ impl<C> LoadedConfig<C> {
         material: Material,
         build: Build<'_, C>,
     ) -> Result<Arc<Self>, FileError> {
-        let expiry_times = material.trusted().map(|one| one.not_after);
-        let next_expiry = expiry_times.filter(|end| *end >= seconds(inspection.now)).min();
+        let expiry_times = material.trusted().map(|item| item.not_after);
+        let next_expiry = expiry_times.filter(|expiry| *expiry >= seconds(inspection.now)).min();
         Ok(Arc::new(Self { config: build(inspection, &material)?, material, next_expiry }))
     }
 }

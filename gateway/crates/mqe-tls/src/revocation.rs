@@ -111,11 +111,11 @@ impl Crls {
     pub(crate) fn findings(&self, path: &Path, now: i64) -> Vec<Finding> {
         let mut findings = Vec::new();
         for list in &self.0 {
-            let mut add = |severity, what: &str| {
+            let mut add = |severity, description: &str| {
                 findings.push(Finding::new(
                     severity,
                     path,
-                    format!("the revocation list of {} {what}", list.title),
+                    format!("the revocation list of {} {description}", list.title),
                 ));
             };
             if let Some(algorithm) = &list.unsupported_algorithm {
@@ -155,8 +155,8 @@ impl Crl {
             return Err(FileError::invalid(path, "a revocation list is damaged; fetch it again"));
         };
         let (title, issuer) = (name::display(list.issuer()), Name::new(list.issuer()));
-        if let Some(what) = unsupported_form(&list) {
-            return Err(FileError::invalid(path, format!("the revocation list of {title} {what}")));
+        if let Some(description) = unsupported_form(&list) {
+            return Err(FileError::invalid(path, format!("the revocation list of {title} {description}")));
         }
         let keys = authorities.with_subject(&issuer).map(|entry| &entry.certificate.key);
         let signatures: Vec<_> = keys.map(|key| (key, signature::verify(&der, key))).collect();

@@ -82,7 +82,7 @@ pub struct Stream {
     /// Decrypted data that has not been read yet.
     plaintext: BytesMut,
     /// The EOF or error that ended the input. It is reported after the remaining plaintext.
-    end: Option<Result<(), TlsError>>,
+    input_end: Option<Result<(), TlsError>>,
 }
 
 impl Stream {
@@ -92,7 +92,7 @@ impl Stream {
         limit: Duration,
     ) -> Result<Self, TlsError> {
         let socket = Arc::new(Socket { tcp, is_revoked: AtomicBool::new(false) });
-        let mut stream = Self { socket, tls: Box::new(tls), plaintext: BytesMut::new(), end: None };
+        let mut stream = Self { socket, tls: Box::new(tls), plaintext: BytesMut::new(), input_end: None };
         let outcome = timeout(limit, stream.negotiate()).await.map_err(|_| TlsError::TimedOut(limit))?;
         let Err(error) = outcome else { return Ok(stream) };
         if matches!(*stream.tls, Connection::Server(_)) {
@@ -104,7 +104,7 @@ impl Stream {
     async fn negotiate(&mut self) -> io::Result<()> {
         loop {
             let flushed = std::future::poll_fn(|cx| Pin::new(&mut *self).poll_flush(cx)).await;
-            match &self.end {
+            match &self.input_end {
                 Some(Err(error)) => return Err(error.clone().into()),
                 _ if !self.tls.is_handshaking() => return flushed,
                 Some(Ok(())) => return Err(TlsError::Closed.into()),
@@ -158,7 +158,7 @@ impl Stream {
 
     /// Returns whether a read would succeed without any input on the socket.
     pub fn has_buffered_input(&self) -> bool {
-        !self.plaintext.is_empty() || self.end.is_some()
+        !self.plaintext.is_empty() || self.input_end.is_some()
     }
 
     /// Returns whether written data is waiting for [`Stream::try_flush`].
@@ -211,9 +211,9 @@ impl Stream {
             // An alert or key update may need to be sent. If that fails, the next write reports the error.
             let _ = self.try_flush();
         }
-        match &self.end {
+        match &self.input_end {
             _ if !self.plaintext.is_empty() => Ok(()),
-            Some(end) => Ok(end.clone()?),
+            Some(input_end) => Ok(input_end.clone()?),
             None => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
@@ -229,8 +229,8 @@ impl Stream {
                 read => Ok(read),
             });
             match length.map_or(outcome, Ok)? {
-                0 => self.end = Some(Ok(())),
-                length => self.end = self.decrypt(&scratch[..length]).err(),
+                0 => self.input_end = Some(Ok(())),
+                length => self.input_end = self.decrypt(&scratch[..length]).err(),
             }
             Ok(())
         })

@@ -30,28 +30,28 @@ pub(crate) enum HostName {
 #[derive(Debug, Clone)]
 pub(crate) struct ServerVerifier {
     pub(crate) authorities: Arc<Authorities>,
-    pub(crate) lists: Arc<Crls>,
+    pub(crate) crls: Arc<Crls>,
     pub(crate) name: HostName,
 }
 
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     authorities: Arc<Authorities>,
-    lists: Arc<Crls>,
+    crls: Arc<Crls>,
     is_mandatory: bool,
     /// The issuer names that a client uses to choose its certificate. If there are none, it may choose any.
     hints: Vec<DistinguishedName>,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(authorities: Arc<Authorities>, lists: Arc<Crls>, is_mandatory: bool) -> Self {
+    pub(crate) fn new(authorities: Arc<Authorities>, crls: Arc<Crls>, is_mandatory: bool) -> Self {
         let names = authorities.entries().iter().map(|entry| match entry.is_ca() {
             true => &entry.certificate.encoded_subject,
             false => &entry.certificate.encoded_issuer,
         });
         let fit = names.clone().map(|name| name.len() + 2).sum::<usize>() <= HINT_BYTES_MAX;
         let hints = names.filter(|_| fit).map(|name| name.clone().into()).collect();
-        Self { authorities, lists, is_mandatory, hints }
+        Self { authorities, crls, is_mandatory, hints }
     }
 }
 
@@ -93,14 +93,14 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.authorities.verify(
-            own,
+            end_entity,
             intermediates,
-            VerifyParams { lists: &self.lists, role: Role::Client, now },
+            VerifyParams { crls: &self.crls, role: Role::Client, now },
         )?;
         Ok(ClientCertVerified::assertion())
     }
@@ -111,20 +111,20 @@ impl ClientCertVerifier for ClientVerifier {
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         requested: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.authorities.verify(
-            own,
+            end_entity,
             intermediates,
-            VerifyParams { lists: &self.lists, role: Role::Server, now },
+            VerifyParams { crls: &self.crls, role: Role::Server, now },
         )?;
         match &self.name {
-            HostName::Requested => verify_server_name(&ParsedCertificate::try_from(own)?, requested)?,
-            HostName::Fixed(name) => verify_server_name(&ParsedCertificate::try_from(own)?, name)?,
+            HostName::Requested => verify_server_name(&ParsedCertificate::try_from(end_entity)?, requested)?,
+            HostName::Fixed(name) => verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?,
             HostName::Any => {}
         }
         Ok(ServerCertVerified::assertion())

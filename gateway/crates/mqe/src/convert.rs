@@ -36,10 +36,10 @@ impl DeviceMessage {
     /// Converts the property headers of an MQ message to fields, and removes them from the payload.
     #[must_use]
     pub fn with_extracted_properties(mut self) -> Self {
-        let described = DataDescription::from_md(&self.descriptor);
-        let length = properties_length(described, &self.payload);
-        let Some(after) = describe_after_headers(described, &self.payload, length) else { return self };
-        let found = parse_properties(described, &self.payload);
+        let description = DataDescription::from_md(&self.descriptor);
+        let length = properties_length(description, &self.payload);
+        let Some(after) = describe_after_headers(description, &self.payload, length) else { return self };
+        let found = parse_properties(description, &self.payload);
         let mut properties = Fields::new();
         for property in found.iter() {
             let name = property.full_name();
@@ -52,8 +52,8 @@ impl DeviceMessage {
             }
         }
         self.headers = Some(RawHeaders {
-            encoding: described.encoding,
-            ccsid: described.ccsid,
+            encoding: description.encoding,
+            ccsid: description.ccsid,
             bytes: self.payload.slice(..length),
         });
         self.payload = self.payload.slice(length..);
@@ -93,11 +93,11 @@ impl DeviceMessage {
     /// Like [`Self::to_mq_with_properties`], but with the given descriptor and no expiry check.
     pub fn to_mq_with_descriptor(&self, md: Mqmd) -> (Mqmd, Bytes) {
         if let Some(RawHeaders { encoding, ccsid, bytes }) = &self.headers {
-            let mut whole = BytesMut::with_capacity(bytes.len() + self.payload.len());
-            whole.extend_from_slice(bytes);
-            whole.extend_from_slice(&self.payload);
+            let mut combined = BytesMut::with_capacity(bytes.len() + self.payload.len());
+            combined.extend_from_slice(bytes);
+            combined.extend_from_slice(&self.payload);
             let format = mq_wire::FormatName::RF_HEADER_2;
-            return (Mqmd { format, encoding: *encoding, ccsid: *ccsid, ..md }, whole.freeze());
+            return (Mqmd { format, encoding: *encoding, ccsid: *ccsid, ..md }, combined.freeze());
         }
         let mut properties = Properties::default();
         for (name, value) in flattened(&self.properties) {
@@ -117,14 +117,14 @@ impl DeviceMessage {
 /// Returns the format of the data after the property headers, or `None` if there are no headers or they are
 /// too long to parse.
 fn describe_after_headers(
-    described: DataDescription,
+    description: DataDescription,
     payload: &Bytes,
     length: usize,
 ) -> Option<DataDescription> {
     if length == 0 || length > HEADERS_BYTES_MAX {
         return None;
     }
-    let (after, rest) = mq_wire::without_properties(described, payload);
+    let (after, rest) = mq_wire::without_properties(description, payload);
     // Leave the message unchanged if the headers also hold folders that are not properties.
     (rest.len() == payload.len() - length).then_some(after)
 }
@@ -235,20 +235,20 @@ mod tests {
             for (name, value) in &values {
                 properties.set(name, value.clone()).unwrap();
             }
-            let of = DataDescription { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid(ccsid) };
-            let (described, body) = prepend_properties(&properties, of, &Bytes::from(data.clone()));
+            let original = DataDescription { format: FormatName::STRING, encoding: Encoding::BIG, ccsid: Ccsid(ccsid) };
+            let (description, body) = prepend_properties(&properties, original, &Bytes::from(data.clone()));
             let md = Mqmd {
-                format: described.format, encoding: described.encoding, ccsid: described.ccsid, ..Mqmd::default()
+                format: description.format, encoding: description.encoding, ccsid: description.ccsid, ..Mqmd::default()
             };
             let device = message(md.clone(), body.clone()).with_extracted_properties();
             prop_assert_eq!(&device.payload[..], &data[..]);
-            prop_assert_eq!((device.descriptor.format, device.descriptor.ccsid), (of.format, of.ccsid));
+            prop_assert_eq!((device.descriptor.format, device.descriptor.ccsid), (original.format, original.ccsid));
             prop_assert_eq!(device.properties.len(), values.len());
             // Round-trip through the encoding used on the wire and on disk.
-            let again = DeviceMessage::from_envelope(&device.envelope(), device.payload.clone()).unwrap();
-            let (back, whole) = again.to_mq_with_properties(1_000).unwrap();
-            prop_assert_eq!(whole, body);
-            prop_assert_eq!((back.format, back.encoding, back.ccsid), (md.format, md.encoding, md.ccsid));
+            let decoded = DeviceMessage::from_envelope(&device.envelope(), device.payload.clone()).unwrap();
+            let (returned, combined) = decoded.to_mq_with_properties(1_000).unwrap();
+            prop_assert_eq!(combined, body);
+            prop_assert_eq!((returned.format, returned.encoding, returned.ccsid), (md.format, md.encoding, md.ccsid));
         }
     }
 
@@ -287,8 +287,8 @@ mod tests {
             let md = Mqmd { format: FormatName::RF_HEADER_2, ..Mqmd::default() };
             let device = message(md.clone(), Bytes::from_static(body)).with_extracted_properties();
             assert_eq!((&device.payload[..], device.headers.is_none()), (body, true));
-            let (back, whole) = device.to_mq_with_properties(1_000).unwrap();
-            assert_eq!((back.format, &whole[..]), (md.format, body));
+            let (returned, combined) = device.to_mq_with_properties(1_000).unwrap();
+            assert_eq!((returned.format, &combined[..]), (md.format, body));
         }
     }
 }

@@ -154,7 +154,7 @@ pub enum CloseReason {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    Off,
+    Disconnected,
     /// Connected, but waiting for the caller to settle the messages from the previous connection, so that
     /// RESUME can list them.
     Settling,
@@ -190,7 +190,7 @@ pub struct Device {
     version: u16,
     part_splitter: PartSplitter<Sequence>,
     /// Reassembles messages from their parts. It outlives the connection, so that a transfer can resume.
-    joiner: Reassembler<Uid>,
+    reassembler: Reassembler<Uid>,
     last_received: Instant,
     last_sent: Instant,
     next_request: u32,
@@ -231,14 +231,14 @@ impl Device {
             id: settings.name.into(),
             settings,
             state,
-            phase: Phase::Off,
+            phase: Phase::Disconnected,
             splitter: Splitter::new(FRAME_BYTES_MAX),
             output: VecDeque::new(),
             actions: VecDeque::new(),
             limits: Limits::default(),
             version: VERSION_MIN,
-            part_splitter: PartSplitter::WHOLE,
-            joiner: Reassembler::EMPTY,
+            part_splitter: PartSplitter::DISABLED,
+            reassembler: Reassembler::EMPTY,
             last_received: now,
             last_sent: now,
             next_request: 0,
@@ -276,7 +276,7 @@ impl Device {
 
     /// Handles the loss of the connection.
     pub fn disconnected(&mut self) {
-        self.phase = Phase::Off;
+        self.phase = Phase::Disconnected;
         self.splitter = Splitter::new(FRAME_BYTES_MAX);
         self.output.clear();
         // Discard the messages that the caller has not seen yet, as if they had never arrived.
@@ -293,12 +293,12 @@ impl Device {
 
     /// Handles bytes received from the gateway.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) {
-        if self.phase == Phase::Off {
+        if self.phase == Phase::Disconnected {
             return;
         }
         self.last_received = now;
         self.splitter.extend(bytes);
-        while self.phase != Phase::Off {
+        while self.phase != Phase::Disconnected {
             match self.splitter.next_frame() {
                 Ok(None) => break,
                 Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
@@ -402,7 +402,7 @@ impl Device {
             self.busy_until = None;
         }
         let silent = match self.phase {
-            Phase::Off | Phase::Settling | Phase::Persisting(_) => false,
+            Phase::Disconnected | Phase::Settling | Phase::Persisting(_) => false,
             Phase::Greeting | Phase::Resuming => self.last_received + self.settings.handshake_timeout <= now,
             Phase::Ready => self.last_received + 3 * self.heartbeat() <= now,
         };
@@ -418,7 +418,7 @@ impl Device {
     /// Returns when [`Device::handle_timeout`] should be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Off | Phase::Settling | Phase::Persisting(_) => None,
+            Phase::Disconnected | Phase::Settling | Phase::Persisting(_) => None,
             Phase::Greeting | Phase::Resuming => Some(self.last_received + self.settings.handshake_timeout),
             Phase::Ready => {
                 let deadline =
@@ -451,7 +451,7 @@ impl Device {
 
     /// Returns whether the device is disconnected.
     pub fn is_disconnected(&self) -> bool {
-        self.phase == Phase::Off
+        self.phase == Phase::Disconnected
     }
 
     /// Returns whether no work is outstanding: all messages are confirmed, all refusals are acknowledged, the
@@ -472,7 +472,7 @@ impl Device {
     fn handle_frame(&mut self, now: Instant, request: RequestId, frame: Frame) {
         match (self.phase, frame) {
             (_, Frame::Error { code, retry_after_ms, text }) => {
-                if code.ends() {
+                if code.closes_connection() {
                     let retry =
                         (retry_after_ms > 0).then(|| Duration::from_millis(u64::from(retry_after_ms)));
                     self.close(CloseReason::Gateway { code, text }, retry);
@@ -485,7 +485,7 @@ impl Device {
                 self.handle_message(head, envelope, payload);
             }
             (Phase::Ready, Frame::MessagePart(span, head, envelope, data)) => {
-                match self.joiner.add(head.uid, span, &data) {
+                match self.reassembler.add(head.uid, span, &data) {
                     Ok(Some(payload)) => self.handle_message(head, envelope, payload),
                     Ok(None) => {}
                     Err(error) => self.close(CloseReason::Protocol(error.to_string()), None),
@@ -503,7 +503,7 @@ impl Device {
                 }
             }
             (Phase::Ready, Frame::Confirmed { .. }) => {
-                if let Some((_, uids)) = self.confirming.take_if(|(asked, _)| *asked == request) {
+                if let Some((_, uids)) = self.confirming.take_if(|(pending, _)| *pending == request) {
                     self.forget(&uids);
                 }
             }
@@ -531,8 +531,9 @@ impl Device {
         // (exactly-once.md#gateway-to-device).
         let (incarnation, session) = (welcome.incarnation, welcome.session);
         let mut records = vec![DeviceRecord::Resuming { incarnation, session }];
-        records
-            .extend(welcome.giver.filter(|giver| self.state.giver != Some(*giver)).map(DeviceRecord::Giver));
+        records.extend(
+            welcome.giver.filter(|issuer| self.state.giver != Some(*issuer)).map(DeviceRecord::Giver),
+        );
         records.iter().for_each(|record| self.state.apply(record));
         let token = self.persist(records, PersistPurpose::Resume);
         self.phase = Phase::Persisting(token);
@@ -556,9 +557,9 @@ impl Device {
     }
 
     fn handle_resumed(&mut self) {
-        let named = std::mem::take(&mut self.resuming);
+        let listed = std::mem::take(&mut self.resuming);
         let (released, stored): (Vec<Uid>, Vec<Uid>) =
-            named.into_iter().partition(|uid| self.state.refusals.contains_key(uid));
+            listed.into_iter().partition(|uid| self.state.refusals.contains_key(uid));
         self.forget(&stored);
         released.into_iter().for_each(|uid| self.handle_refusal_ack(uid));
         self.phase = Phase::Ready;
@@ -651,7 +652,7 @@ impl Device {
                 product: self.settings.product.clone(),
                 giver: self.state.giver,
                 part_bytes: self.settings.part_bytes,
-                partial: self.joiner.partial(),
+                partial: self.reassembler.partial(),
                 ..Hello::new(self.settings.name)
             };
             self.send(now, &Frame::Hello(hello));
@@ -689,9 +690,9 @@ impl Device {
         request
     }
 
-    fn close(&mut self, why: CloseReason, retry_after: Option<Duration>) {
+    fn close(&mut self, reason: CloseReason, retry_after: Option<Duration>) {
         self.disconnected();
-        self.actions.push_back(Action::Ended { why, retry_after });
+        self.actions.push_back(Action::Ended { why: reason, retry_after });
     }
 
     fn heartbeat(&self) -> Duration {

@@ -117,7 +117,7 @@ impl Fields {
         }
         validate(name, &value)?;
         let replaced = self.0.get(name).map_or(0, count_values);
-        let values = self.values() - replaced + count_values(&value);
+        let values = self.value_count() - replaced + count_values(&value);
         if values > VALUES_MAX || depth(&value) >= DEPTH_MAX {
             return Err(FieldError::TooLarge { name: name.to_owned() });
         }
@@ -178,13 +178,13 @@ impl Fields {
     /// Decodes an object that spans all of `bytes`.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut cursor = Cursor::new(bytes);
-        let mut left = VALUES_MAX;
-        let fields = decode_fields(&mut cursor, DEPTH_MAX, &mut left)?;
+        let mut values_left = VALUES_MAX;
+        let fields = decode_fields(&mut cursor, DEPTH_MAX, &mut values_left)?;
         cursor.finish("Fields")?;
         Ok(fields)
     }
 
-    fn values(&self) -> usize {
+    fn value_count(&self) -> usize {
         self.0.values().map(count_values).sum()
     }
 
@@ -219,15 +219,15 @@ impl Fields {
 /// order.
 pub(crate) struct FieldsWriter {
     out: BytesMut,
-    count_values: u16,
-    last: &'static str,
+    field_count: u16,
+    last_name: &'static str,
 }
 
 impl FieldsWriter {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let mut out = BytesMut::with_capacity(bytes);
         out.put_u16(0);
-        Self { out, count_values: 0, last: "" }
+        Self { out, field_count: 0, last_name: "" }
     }
 
     pub(crate) fn value(&mut self, name: &'static str, value: &Value) {
@@ -244,13 +244,13 @@ impl FieldsWriter {
     }
 
     pub(crate) fn finish(mut self) -> Bytes {
-        self.out[..2].copy_from_slice(&self.count_values.to_be_bytes());
+        self.out[..2].copy_from_slice(&self.field_count.to_be_bytes());
         self.out.freeze()
     }
 
     fn begin(&mut self, name: &'static str, code: u8) -> &mut BytesMut {
-        debug_assert!(is_name(name.as_bytes()) && self.last < name);
-        (self.count_values, self.last) = (self.count_values + 1, name);
+        debug_assert!(is_name(name.as_bytes()) && self.last_name < name);
+        (self.field_count, self.last_name) = (self.field_count + 1, name);
         put_field_header(&mut self.out, name, code);
         &mut self.out
     }
@@ -265,7 +265,7 @@ pub fn is_name(name: &[u8]) -> bool {
 fn count_values(value: &Value) -> usize {
     match value {
         Value::Array(values) => 1 + values.iter().map(count_values).sum::<usize>(),
-        Value::Fields(fields) => 1 + fields.values(),
+        Value::Fields(fields) => 1 + fields.value_count(),
         _ => 1,
     }
 }
@@ -331,8 +331,12 @@ fn put_length_prefixed(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-fn decode_fields(cursor: &mut Cursor<'_>, depth: usize, left: &mut usize) -> Result<Fields, DecodeError> {
-    const WHAT: &str = "Fields.name";
+fn decode_fields(
+    cursor: &mut Cursor<'_>,
+    depth: usize,
+    values_left: &mut usize,
+) -> Result<Fields, DecodeError> {
+    const CONTEXT: &str = "Fields.name";
     if depth == 0 {
         let kind = DecodeErrorKind::TooLarge { found: DEPTH_MAX as u64 + 1, max: DEPTH_MAX as u64 };
         return Err(cursor.error("Fields.depth", kind));
@@ -340,15 +344,15 @@ fn decode_fields(cursor: &mut Cursor<'_>, depth: usize, left: &mut usize) -> Res
     let mut fields = Fields::new();
     for _ in 0..cursor.u16("Fields.count")? {
         let at = cursor.clone();
-        let name = cursor.short_text(WHAT)?;
+        let name = cursor.short_text(CONTEXT)?;
         if !is_name(name.as_bytes()) {
-            return Err(at.error(WHAT, DecodeErrorKind::Name));
+            return Err(at.error(CONTEXT, DecodeErrorKind::Name));
         }
         if fields.0.last_key_value().is_some_and(|(last, _)| **last >= *name) {
-            return Err(at.error(WHAT, DecodeErrorKind::Order));
+            return Err(at.error(CONTEXT, DecodeErrorKind::Order));
         }
         let code = cursor.u8("Fields.type")?;
-        let value = decode_value(cursor, code, depth, left)?;
+        let value = decode_value(cursor, code, depth, values_left)?;
         fields.0.insert(name.to_owned().into(), value);
     }
     Ok(fields)
@@ -358,41 +362,41 @@ fn decode_value(
     cursor: &mut Cursor<'_>,
     code: u8,
     depth: usize,
-    left: &mut usize,
+    values_left: &mut usize,
 ) -> Result<Value, DecodeError> {
-    const WHAT: &str = "Fields.value";
+    const CONTEXT: &str = "Fields.value";
     let at = cursor.clone();
-    *left = left.checked_sub(1).ok_or_else(|| {
+    *values_left = values_left.checked_sub(1).ok_or_else(|| {
         let max = VALUES_MAX as u64;
-        at.error(WHAT, DecodeErrorKind::TooLarge { found: max + 1, max })
+        at.error(CONTEXT, DecodeErrorKind::TooLarge { found: max + 1, max })
     })?;
     Ok(match code {
-        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.length_prefixed(WHAT, usize::MAX)?)),
+        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.length_prefixed(CONTEXT, usize::MAX)?)),
         ASCII => {
-            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
             let text = std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii());
-            Value::Ascii(text.ok_or_else(|| at.error(WHAT, DecodeErrorKind::Text))?.to_owned())
+            Value::Ascii(text.ok_or_else(|| at.error(CONTEXT, DecodeErrorKind::Text))?.to_owned())
         }
         0xC2 => {
-            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
             let (pairs, odd) = bytes.as_chunks::<2>();
             let units = char::decode_utf16(pairs.iter().map(|pair| u16::from_be_bytes(*pair)));
             let text = units.collect::<Result<String, _>>().ok().filter(|_| odd.is_empty());
-            Value::Unicode(text.ok_or_else(|| at.error(WHAT, DecodeErrorKind::Text))?)
+            Value::Unicode(text.ok_or_else(|| at.error(CONTEXT, DecodeErrorKind::Text))?)
         }
-        0xC3 => match cursor.u8(WHAT)? {
+        0xC3 => match cursor.u8(CONTEXT)? {
             0 => Value::Boolean(false),
             1 => Value::Boolean(true),
-            found => return Err(at.error(WHAT, DecodeErrorKind::Code { found })),
+            found => return Err(at.error(CONTEXT, DecodeErrorKind::Code { found })),
         },
-        0xC4 => Value::Byte(cursor.u8(WHAT)?),
-        0xC5 => Value::Short(cursor.array(WHAT).map(i16::from_be_bytes)?),
-        0xC6 => Value::Int(cursor.array(WHAT).map(i32::from_be_bytes)?),
-        0xC7 => Value::Long(cursor.array(WHAT).map(i64::from_be_bytes)?),
-        0xC8 => Value::Float(cursor.array(WHAT).map(f32::from_be_bytes)?),
-        0xC9 => Value::Double(cursor.array(WHAT).map(f64::from_be_bytes)?),
+        0xC4 => Value::Byte(cursor.u8(CONTEXT)?),
+        0xC5 => Value::Short(cursor.array(CONTEXT).map(i16::from_be_bytes)?),
+        0xC6 => Value::Int(cursor.array(CONTEXT).map(i32::from_be_bytes)?),
+        0xC7 => Value::Long(cursor.array(CONTEXT).map(i64::from_be_bytes)?),
+        0xC8 => Value::Float(cursor.array(CONTEXT).map(f32::from_be_bytes)?),
+        0xC9 => Value::Double(cursor.array(CONTEXT).map(f64::from_be_bytes)?),
         0xCA => {
-            let count = cursor.u32(WHAT)?;
+            let count = cursor.u32(CONTEXT)?;
             let element = cursor.u8("Fields.element type")?;
             if element == 0xCA || (count == 0 && element != 0xC0) || !(0xC0..=0xCB).contains(&element) {
                 return Err(at.error("Fields.element type", DecodeErrorKind::Code { found: element }));
@@ -401,15 +405,15 @@ fn decode_value(
             // consumes input and counts against `VALUES_MAX`.
             let mut values = Vec::new();
             for _ in 0..count {
-                values.push(decode_value(cursor, element, depth, left)?);
+                values.push(decode_value(cursor, element, depth, values_left)?);
             }
             Value::Array(values)
         }
         0xCB => {
-            let bytes = cursor.length_prefixed(WHAT, usize::MAX)?;
+            let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
             let mut inner = Cursor::new(bytes);
-            let fields = decode_fields(&mut inner, depth - 1, left)?;
-            inner.finish(WHAT)?;
+            let fields = decode_fields(&mut inner, depth - 1, values_left)?;
+            inner.finish(CONTEXT)?;
             Value::Fields(fields)
         }
         found => return Err(at.error("Fields.type", DecodeErrorKind::Code { found })),

@@ -59,7 +59,7 @@ mq_wire::constants! {
 
 impl ErrorCode {
     /// Returns whether the connection is closed after the frame.
-    pub fn ends(self) -> bool {
+    pub fn closes_connection(self) -> bool {
         !matches!(self, Self::UNKNOWN_TYPE | Self::NOT_RESUMED)
     }
 }
@@ -406,14 +406,14 @@ impl Frame {
 
     /// Encodes the frame, including its length field.
     pub fn to_bytes(&self, request: RequestId) -> Bytes {
-        let carried = match self {
+        let data_bytes = match self {
             Self::Message(_, envelope, payload) | Self::Put(Put { envelope, payload, .. }) => {
                 envelope.len() + payload.len()
             }
             _ => 0,
         };
         // Reserve enough for the fields of most frames, to avoid reallocating.
-        let mut out = BytesMut::with_capacity(carried + 128);
+        let mut out = BytesMut::with_capacity(data_bytes + 128);
         self.encode(request, &mut out);
         out.freeze()
     }

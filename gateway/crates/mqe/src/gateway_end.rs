@@ -99,7 +99,7 @@ impl DeviceConnection {
             splitter: Splitter::new(HELLO_BYTES_MAX),
             limits,
             version: 0,
-            part_splitter: PartSplitter::WHOLE,
+            part_splitter: PartSplitter::DISABLED,
             last_received: now,
             output: VecDeque::new(),
             output_bytes: 0,
@@ -214,7 +214,7 @@ impl DeviceConnection {
             self.limits = welcome.limits;
             self.version = welcome.version;
             if welcome.version < 2 {
-                self.part_splitter = PartSplitter::WHOLE;
+                self.part_splitter = PartSplitter::DISABLED;
             }
             self.splitter.set_frame_bytes_max(welcome.limits.frame_bytes_max as usize);
         }

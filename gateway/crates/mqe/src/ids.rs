@@ -42,13 +42,13 @@ impl DeviceName {
     }
 
     /// Parses a device name or a class address.
-    pub fn or_class(text: &str) -> Result<Self, NameError> {
+    pub fn parse_name_or_class(text: &str) -> Result<Self, NameError> {
         text.strip_prefix('/').map_or_else(|| Self::new(text), Self::of_class)
     }
 
     /// Parses a device name or a class address from the bytes of a store record.
     pub(crate) fn from_stored(bytes: &[u8]) -> Option<Self> {
-        Self::or_class(std::str::from_utf8(bytes).ok()?).ok()
+        Self::parse_name_or_class(std::str::from_utf8(bytes).ok()?).ok()
     }
 
     /// Returns whether this is a class address.

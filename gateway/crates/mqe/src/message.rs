@@ -337,8 +337,8 @@ fn write_int(out: &mut FieldsWriter, name: &'static str, value: i32, default: i3
     }
 }
 
-fn decode_error(what: &'static str, kind: DecodeErrorKind) -> DecodeError {
-    DecodeError { what, offset: 0, kind }
+fn decode_error(context: &'static str, kind: DecodeErrorKind) -> DecodeError {
+    DecodeError { what: context, offset: 0, kind }
 }
 
 fn write_text<const N: usize>(out: &mut FieldsWriter, name: &'static str, value: &Chars<N>) {

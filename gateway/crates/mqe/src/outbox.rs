@@ -278,9 +278,9 @@ impl Outbox {
             body: message.payload.clone(),
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
-        let kept = Entry { location: stored.place, bytes: bytes as u32, lane };
+        let queued = Entry { location: stored.place, bytes: bytes as u32, lane };
         found.uncommitted = (found.uncommitted.0 + 1, found.uncommitted.1 + bytes as u64);
-        self.units.entry(unit).or_default().push((found.number, stored.id, kept));
+        self.units.entry(unit).or_default().push((found.number, stored.id, queued));
         Ok(stored.id)
     }
 
@@ -340,7 +340,7 @@ impl Outbox {
         let Some(found) = self.targets.get_mut(target).filter(|_| !is_held) else { return (0, Vec::new()) };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (id, entry) in &found.entries {
-            if found.backoffs.get(&entry.lane).is_some_and(|hold| hold.until > now.instant) {
+            if found.backoffs.get(&entry.lane).is_some_and(|backoff| backoff.until > now.instant) {
                 continue;
             }
             bytes += u64::from(entry.bytes);
@@ -408,9 +408,9 @@ impl Outbox {
     pub fn hold(&mut self, now: Now, target: &str, id: Id) -> Option<Duration> {
         let found = self.targets.get_mut(target)?;
         let lane = found.entries.get(&id)?.lane;
-        let hold = found.backoffs.entry(lane).or_insert(Backoff { until: now.instant, tries: 0 });
-        let wait = BACKOFF_MIN.saturating_mul(1 << hold.tries.min(6)).min(BACKOFF_MAX);
-        *hold = Backoff { until: now.instant + wait, tries: hold.tries.saturating_add(1) };
+        let backoff = found.backoffs.entry(lane).or_insert(Backoff { until: now.instant, tries: 0 });
+        let wait = BACKOFF_MIN.saturating_mul(1 << backoff.tries.min(6)).min(BACKOFF_MAX);
+        *backoff = Backoff { until: now.instant + wait, tries: backoff.tries.saturating_add(1) };
         Some(wait)
     }
 
@@ -421,7 +421,7 @@ impl Outbox {
 
     /// Returns the earliest time at which a device's backoff ends.
     pub fn next_due(&self, target: &str) -> Option<Instant> {
-        self.targets.get(target)?.backoffs.values().map(|hold| hold.until).min()
+        self.targets.get(target)?.backoffs.values().map(|backoff| backoff.until).min()
     }
 
     /// Returns a summary of the entries waiting for a target.

@@ -85,7 +85,7 @@ pub(crate) struct PartSplitter<K> {
 }
 
 impl<K: PartialEq> PartSplitter<K> {
-    pub(crate) const WHOLE: Self = Self { part_bytes: 0, partial: None };
+    pub(crate) const DISABLED: Self = Self { part_bytes: 0, partial: None };
 
     /// Returns the span, envelope and data of each part that the peer lacks, or `None` if the payload is sent
     /// whole.

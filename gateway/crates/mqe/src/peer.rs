@@ -18,7 +18,7 @@ pub use crate::released::peer::*;
 
 /// The format version, which is the first byte of each request or response list.
 const VERSION: u8 = 1;
-const WHAT: &str = "frame between gateways";
+const CONTEXT: &str = "frame between gateways";
 /// The maximum size of a refusal reason, an encoded put history or an encoded access state.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
 
@@ -75,7 +75,7 @@ pub struct Handover {
     pub(crate) is_reset: bool,
     pub(crate) previous_stores: Vec<StoreIdentity>,
     pub(crate) tombstones: Vec<Uid>,
-    pub(crate) put_marks: Vec<(Incarnation, Vec<u8>)>,
+    pub(crate) put_histories: Vec<(Incarnation, Vec<u8>)>,
     pub(crate) access_state: Vec<u8>,
     /// The time at which the device was last seen, or 0 if it never was.
     pub(crate) last_seen_ms: u64,
@@ -86,7 +86,7 @@ pub struct Handover {
 
 /// The response to a [`Request`]. It is sent only when the state that it reports is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The response to `Ask` and `Batch`: the number and uids of the last accepted batch.
     Last(u64, Vec<Uid>),
     /// The move is in progress at the receiver.
@@ -103,15 +103,15 @@ pub enum Answer {
 }
 
 impl<B> Request<B> {
-    /// Converts each message in the request with `change`.
-    pub fn try_map<C, E>(self, mut change: impl FnMut(B) -> Result<C, E>) -> Result<Request<C>, E> {
+    /// Converts each message in the request with `convert`.
+    pub fn try_map<C, E>(self, mut convert: impl FnMut(B) -> Result<C, E>) -> Result<Request<C>, E> {
         Ok(match self {
             Self::Ask => Request::Ask,
             Self::Begin(id) => Request::Begin(id),
             Self::End(id, handover) => Request::End(id, handover),
             Self::Abandon(id) => Request::Abandon(id),
             Self::Batch(number, messages) => {
-                let messages = messages.into_iter().map(|(state, body)| Ok((state, change(body)?)));
+                let messages = messages.into_iter().map(|(state, body)| Ok((state, convert(body)?)));
                 Request::Batch(number, messages.collect::<Result<_, E>>()?)
             }
         })
@@ -159,65 +159,65 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
 pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, DecodeError> {
     let message = |cursor: &mut Cursor<'_>| {
         let (state, envelope) =
-            (DeliveryState::read(cursor)?, cursor.length_prefixed(WHAT, ENVELOPE_BYTES_MAX)?);
-        let payload = bytes.slice_ref(cursor.length_prefixed(WHAT, FRAME_BYTES_MAX)?);
+            (DeliveryState::read(cursor)?, cursor.length_prefixed(CONTEXT, ENVELOPE_BYTES_MAX)?);
+        let payload = bytes.slice_ref(cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?);
         Ok((state, DeviceMessage::from_envelope(envelope, payload)?))
     };
     decode_versioned_list(bytes, |cursor| {
-        let device = DeviceName::new(cursor.short_text(WHAT)?)
-            .map_err(|_| cursor.error(WHAT, DecodeErrorKind::Name))?;
-        let request = match cursor.u8(WHAT)? {
+        let device = DeviceName::new(cursor.short_text(CONTEXT)?)
+            .map_err(|_| cursor.error(CONTEXT, DecodeErrorKind::Name))?;
+        let request = match cursor.u8(CONTEXT)? {
             1 => Request::Ask,
             2 => Request::Begin(MoveId::read(cursor)?),
-            3 => Request::Batch(cursor.u64(WHAT)?, read_list(cursor, message)?),
+            3 => Request::Batch(cursor.u64(CONTEXT)?, read_list(cursor, message)?),
             code @ (4 | 6) => {
                 let (id, mut handover) = (MoveId::read(cursor)?, read_list(cursor, Handover::read)?.pop());
                 if let Some(handover) = handover.as_mut().filter(|_| code == 6) {
-                    handover.hosted = cursor.length_prefixed(WHAT, FRAME_BYTES_MAX)?.to_vec();
+                    handover.hosted = cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?.to_vec();
                 }
                 Request::End(id, handover.map(Box::new))
             }
             5 => Request::Abandon(MoveId::read(cursor)?),
-            found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
+            found => return Err(cursor.error(CONTEXT, DecodeErrorKind::Code { found })),
         };
         Ok((device, request))
     })
 }
 
 /// Encodes responses, which must be in the order of their requests.
-pub fn encode_answers(answers: &[Answer]) -> Vec<u8> {
+pub fn encode_responses(responses: &[Response]) -> Vec<u8> {
     let mut out = vec![VERSION];
-    put_list(answers, &mut out, |answer, out| match answer {
-        Answer::Last(number, uids) => {
+    put_list(responses, &mut out, |response, out| match response {
+        Response::Last(number, uids) => {
             out.put_u8(1);
             out.put_u64(*number);
             put_uids(uids, out);
         }
-        Answer::Begun => out.put_u8(2),
-        Answer::Ended => out.put_u8(3),
-        Answer::NeverBegun => out.put_u8(4),
-        Answer::Returning => out.put_u8(5),
-        Answer::Refused(why) => {
+        Response::Begun => out.put_u8(2),
+        Response::Ended => out.put_u8(3),
+        Response::NeverBegun => out.put_u8(4),
+        Response::Returning => out.put_u8(5),
+        Response::Refused(reason) => {
             out.put_u8(6);
-            put_length_prefixed(why.as_bytes(), out);
+            put_length_prefixed(reason.as_bytes(), out);
         }
     });
     out
 }
 
 /// Decodes responses.
-pub fn decode_answers(bytes: &[u8]) -> Result<Vec<Answer>, DecodeError> {
+pub fn decode_responses(bytes: &[u8]) -> Result<Vec<Response>, DecodeError> {
     decode_versioned_list(bytes, |cursor| {
-        Ok(match cursor.u8(WHAT)? {
-            1 => Answer::Last(cursor.u64(WHAT)?, read_list(cursor, Uid::read)?),
-            2 => Answer::Begun,
-            3 => Answer::Ended,
-            4 => Answer::NeverBegun,
-            5 => Answer::Returning,
-            6 => Answer::Refused(
-                String::from_utf8_lossy(cursor.length_prefixed(WHAT, SHORT_BYTES_MAX)?).into_owned(),
+        Ok(match cursor.u8(CONTEXT)? {
+            1 => Response::Last(cursor.u64(CONTEXT)?, read_list(cursor, Uid::read)?),
+            2 => Response::Begun,
+            3 => Response::Ended,
+            4 => Response::NeverBegun,
+            5 => Response::Returning,
+            6 => Response::Refused(
+                String::from_utf8_lossy(cursor.length_prefixed(CONTEXT, SHORT_BYTES_MAX)?).into_owned(),
             ),
-            found => return Err(cursor.error(WHAT, DecodeErrorKind::Code { found })),
+            found => return Err(cursor.error(CONTEXT, DecodeErrorKind::Code { found })),
         })
     })
 }
@@ -237,7 +237,7 @@ impl MoveId {
     }
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { number: cursor.u32(WHAT)?, ordered_ms: cursor.u64(WHAT)? })
+        Ok(Self { number: cursor.u32(CONTEXT)?, ordered_ms: cursor.u64(CONTEXT)? })
     }
 }
 
@@ -255,9 +255,9 @@ impl DeliveryState {
     fn read(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             uid: Uid::read(cursor)?,
-            expiry_ms: cursor.u64(WHAT)?,
-            releases: cursor.u8(WHAT)?,
-            doubt: read_list(cursor, |cursor| Ok((Uid::read(cursor)?, cursor.u64(WHAT)?)))?.pop(),
+            expiry_ms: cursor.u64(CONTEXT)?,
+            releases: cursor.u8(CONTEXT)?,
+            doubt: read_list(cursor, |cursor| Ok((Uid::read(cursor)?, cursor.u64(CONTEXT)?)))?.pop(),
         })
     }
 }
@@ -269,30 +269,32 @@ impl Handover {
         out.put_u64(self.last_session.0);
         out.put_u64(self.highest_session.0);
         out.put_u8(self.is_reset.into());
-        put_list(&self.previous_stores, out, |giver, out| out.put_slice(&giver.0));
+        put_list(&self.previous_stores, out, |identity, out| out.put_slice(&identity.0));
         put_uids(&self.tombstones, out);
-        put_list(&self.put_marks, out, |(incarnation, mark), out| {
+        put_list(&self.put_histories, out, |(incarnation, history), out| {
             out.put_u32(incarnation.0);
-            put_length_prefixed(mark, out);
+            put_length_prefixed(history, out);
         });
         put_length_prefixed(&self.access_state, out);
         out.put_u64(self.last_seen_ms);
     }
 
     fn read(cursor: &mut Cursor<'_>) -> Result<Self, DecodeError> {
-        let short =
-            |cursor: &mut Cursor<'_>| cursor.length_prefixed(WHAT, SHORT_BYTES_MAX).map(<[u8]>::to_vec);
+        let read_short_bytes =
+            |cursor: &mut Cursor<'_>| cursor.length_prefixed(CONTEXT, SHORT_BYTES_MAX).map(<[u8]>::to_vec);
         Ok(Self {
-            highest_incarnation: Incarnation(cursor.u32(WHAT)?),
-            active_incarnation: Incarnation(cursor.u32(WHAT)?),
-            last_session: SessionId(cursor.u64(WHAT)?),
-            highest_session: SessionId(cursor.u64(WHAT)?),
-            is_reset: cursor.u8(WHAT)? != 0,
-            previous_stores: read_list(cursor, |cursor| cursor.array(WHAT).map(StoreIdentity))?,
+            highest_incarnation: Incarnation(cursor.u32(CONTEXT)?),
+            active_incarnation: Incarnation(cursor.u32(CONTEXT)?),
+            last_session: SessionId(cursor.u64(CONTEXT)?),
+            highest_session: SessionId(cursor.u64(CONTEXT)?),
+            is_reset: cursor.u8(CONTEXT)? != 0,
+            previous_stores: read_list(cursor, |cursor| cursor.array(CONTEXT).map(StoreIdentity))?,
             tombstones: read_list(cursor, Uid::read)?,
-            put_marks: read_list(cursor, |cursor| Ok((Incarnation(cursor.u32(WHAT)?), short(cursor)?)))?,
-            access_state: short(cursor)?,
-            last_seen_ms: cursor.u64(WHAT)?,
+            put_histories: read_list(cursor, |cursor| {
+                Ok((Incarnation(cursor.u32(CONTEXT)?), read_short_bytes(cursor)?))
+            })?,
+            access_state: read_short_bytes(cursor)?,
+            last_seen_ms: cursor.u64(CONTEXT)?,
             hosted: Vec::new(),
         })
     }
@@ -315,7 +317,7 @@ pub(crate) fn read_list<'a, T>(
     cursor: &mut Cursor<'a>,
     read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    (0..cursor.u32(WHAT)?).map(|_| read(cursor)).collect()
+    (0..cursor.u32(CONTEXT)?).map(|_| read(cursor)).collect()
 }
 
 pub(crate) fn put_uids(uids: &[Uid], out: &mut Vec<u8>) {
@@ -332,11 +334,11 @@ fn decode_versioned_list<'a, T>(
     read: impl Fn(&mut Cursor<'a>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let mut cursor = Cursor::new(bytes);
-    let found = cursor.u8(WHAT)?;
+    let found = cursor.u8(CONTEXT)?;
     if found != VERSION {
         return Err(cursor.error("version of the link between gateways", DecodeErrorKind::Code { found }));
     }
     let items = read_list(&mut cursor, read)?;
-    cursor.finish(WHAT)?;
+    cursor.finish(CONTEXT)?;
     Ok(items)
 }

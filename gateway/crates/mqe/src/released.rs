@@ -1,17 +1,22 @@
 //! Released names of items that have been renamed. They keep working, but are hidden from the documentation.
 
 use bytes::Bytes;
-use mq_wire::Mqmd;
+use mq_wire::{Mqmd, NameError};
 
 use crate::DeviceMessage;
+use crate::DeviceName;
 use crate::device_end::Device;
+use crate::frame::ErrorCode;
 
 pub(crate) mod device_end {
     pub use crate::device_end::CloseReason as EndWhy;
 }
 
 pub(crate) mod peer {
-    pub use crate::peer::DeliveryState as Passage;
+    pub use crate::peer::{
+        DeliveryState as Passage, Response as Answer, decode_responses as decode_answers,
+        encode_responses as encode_answers,
+    };
 }
 
 impl Device {
@@ -30,6 +35,20 @@ impl DeviceMessage {
     #[doc(hidden)]
     pub fn joined(&self, md: Mqmd) -> (Mqmd, Bytes) {
         self.to_mq_with_descriptor(md)
+    }
+}
+
+impl ErrorCode {
+    #[doc(hidden)]
+    pub fn ends(self) -> bool {
+        self.closes_connection()
+    }
+}
+
+impl DeviceName {
+    #[doc(hidden)]
+    pub fn or_class(text: &str) -> Result<Self, NameError> {
+        Self::parse_name_or_class(text)
     }
 }
 

@@ -81,75 +81,78 @@ impl<'a> Cursor<'a> {
         self.bytes.len() - self.position
     }
 
-    pub(crate) fn error(&self, what: &'static str, kind: DecodeErrorKind) -> DecodeError {
-        DecodeError { what, offset: self.position, kind }
+    pub(crate) fn error(&self, context: &'static str, kind: DecodeErrorKind) -> DecodeError {
+        DecodeError { what: context, offset: self.position, kind }
     }
 
-    pub(crate) fn take(&mut self, what: &'static str, length: usize) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn take(&mut self, context: &'static str, length: usize) -> Result<&'a [u8], DecodeError> {
         let rest = &self.bytes[self.position..];
         let Some(taken) = rest.get(..length) else {
-            return Err(self.error(what, DecodeErrorKind::Truncated { needed: length, left: rest.len() }));
+            return Err(self.error(context, DecodeErrorKind::Truncated { needed: length, left: rest.len() }));
         };
         self.position += length;
         Ok(taken)
     }
 
-    pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
+    pub(crate) fn array<const N: usize>(&mut self, context: &'static str) -> Result<[u8; N], DecodeError> {
         let mut fixed = [0; N];
-        fixed.copy_from_slice(self.take(what, N)?);
+        fixed.copy_from_slice(self.take(context, N)?);
         Ok(fixed)
     }
 
-    pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
-        self.array(what).map(u8::from_be_bytes)
+    pub(crate) fn u8(&mut self, context: &'static str) -> Result<u8, DecodeError> {
+        self.array(context).map(u8::from_be_bytes)
     }
 
-    pub(crate) fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
-        self.array(what).map(u16::from_be_bytes)
+    pub(crate) fn u16(&mut self, context: &'static str) -> Result<u16, DecodeError> {
+        self.array(context).map(u16::from_be_bytes)
     }
 
-    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
-        self.array(what).map(u32::from_be_bytes)
+    pub(crate) fn u32(&mut self, context: &'static str) -> Result<u32, DecodeError> {
+        self.array(context).map(u32::from_be_bytes)
     }
 
-    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        self.array(what).map(u64::from_be_bytes)
+    pub(crate) fn u64(&mut self, context: &'static str) -> Result<u64, DecodeError> {
+        self.array(context).map(u64::from_be_bytes)
     }
 
     /// Reads at most `max` bytes with a u32 length prefix.
     pub(crate) fn length_prefixed(
         &mut self,
-        what: &'static str,
+        context: &'static str,
         max: usize,
     ) -> Result<&'a [u8], DecodeError> {
         let at = self.clone();
-        let length = self.u32(what)?;
+        let length = self.u32(context)?;
         let length = length as usize;
         if length > max {
-            return Err(at.error(what, DecodeErrorKind::TooLarge { found: length as u64, max: max as u64 }));
+            return Err(
+                at.error(context, DecodeErrorKind::TooLarge { found: length as u64, max: max as u64 })
+            );
         }
-        self.take(what, length)
+        self.take(context, length)
     }
 
     /// Reads ASCII text with a u8 length prefix.
-    pub(crate) fn short_text(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
-        let length = self.u8(what)?;
+    pub(crate) fn short_text(&mut self, context: &'static str) -> Result<&'a str, DecodeError> {
+        let length = self.u8(context)?;
         let at = self.clone();
-        let bytes = self.take(what, usize::from(length))?;
+        let bytes = self.take(context, usize::from(length))?;
         let text = std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii());
-        text.ok_or_else(|| at.error(what, DecodeErrorKind::Text))
+        text.ok_or_else(|| at.error(context, DecodeErrorKind::Text))
     }
 
     /// Reads a gateway name with a u8 length prefix.
-    pub(crate) fn gateway_name(&mut self, what: &'static str) -> Result<mq_wire::QMgrName, DecodeError> {
-        mq_wire::QMgrName::new(self.short_text(what)?).map_err(|_| self.error(what, DecodeErrorKind::Name))
+    pub(crate) fn gateway_name(&mut self, context: &'static str) -> Result<mq_wire::QMgrName, DecodeError> {
+        mq_wire::QMgrName::new(self.short_text(context)?)
+            .map_err(|_| self.error(context, DecodeErrorKind::Name))
     }
 
     /// Fails if any input remains.
-    pub(crate) fn finish(&self, what: &'static str) -> Result<(), DecodeError> {
+    pub(crate) fn finish(&self, context: &'static str) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
-            left => Err(self.error(what, DecodeErrorKind::Trailing { left })),
+            left => Err(self.error(context, DecodeErrorKind::Trailing { left })),
         }
     }
 }

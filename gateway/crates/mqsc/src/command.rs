@@ -169,7 +169,7 @@ pub enum Matching {
 
 impl Display {
     /// Creates a DISPLAY command with no filter or selection parameters.
-    pub fn of(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
+    pub fn new(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
         Self { kinds, pattern, show, filter: None, select: Vec::new(), matching: Matching::default() }
     }
 

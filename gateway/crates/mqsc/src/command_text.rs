@@ -10,11 +10,12 @@ use crate::print::{quoted, settings};
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = |name: &dyn fmt::Display| match name.to_string() {
+        let name_argument = |name: &dyn fmt::Display| match name.to_string() {
             name if name.is_empty() => String::new(),
             name => format!("({})", quoted(&name)),
         };
-        let object = |kind: ObjectKind, name: &dyn fmt::Display| format!("{}{}", kind.noun(), named(name));
+        let object =
+            |kind: ObjectKind, name: &dyn fmt::Display| format!("{}{}", kind.noun(), name_argument(name));
         let given = |kind: ObjectKind, attributes: &Attributes| match kind
             .type_words()
             .filter(|_| !kind.is_queue())
@@ -26,7 +27,7 @@ impl fmt::Display for Command {
             Self::Define(define) => {
                 write!(f, "DEFINE {}", object(define.kind, &define.name))?;
                 if let Some(like) = define.like {
-                    write!(f, " LIKE{}", named(&like))?;
+                    write!(f, " LIKE{}", name_argument(&like))?;
                 }
                 f.write_str(if define.replace { " REPLACE" } else { "" })?;
                 f.write_str(&given(define.kind, &define.attributes))
@@ -44,34 +45,43 @@ impl fmt::Display for Command {
                 let noun = display.kinds.iter().next().map_or("", ObjectKind::noun);
                 write!(f, "DISPLAY {noun}({})", display.pattern)
             }
-            Self::Clear { queue } => write!(f, "CLEAR QLOCAL{}", named(queue)),
+            Self::Clear { queue } => write!(f, "CLEAR QLOCAL{}", name_argument(queue)),
             Self::Move { from, to, add } => {
-                let how = if *add { "ADD" } else { "MOVE" };
-                write!(f, "MOVE QLOCAL{} TOQLOCAL{} TYPE({how})", named(from), named(to))
+                let move_type = if *add { "ADD" } else { "MOVE" };
+                write!(
+                    f,
+                    "MOVE QLOCAL{} TOQLOCAL{} TYPE({move_type})",
+                    name_argument(from),
+                    name_argument(to)
+                )
             }
-            Self::Start(Start { what, name, .. }) => write!(f, "START {}{}", noun(*what), named(name)),
-            Self::Stop(Stop::Other { what, name, .. }) => write!(f, "STOP {}{}", noun(*what), named(name)),
+            Self::Start(Start { what: target, name, .. }) => {
+                write!(f, "START {}{}", noun(*target), name_argument(name))
+            }
+            Self::Stop(Stop::Other { what: target, name, .. }) => {
+                write!(f, "STOP {}{}", noun(*target), name_argument(name))
+            }
             Self::Stop(Stop::Channel(stop)) => {
                 write!(
                     f,
                     "STOP CHANNEL{} MODE({})",
-                    named(&stop.name),
+                    name_argument(&stop.name),
                     format!("{:?}", stop.mode).to_uppercase()
                 )
             }
             Self::Stop(Stop::Connection { connection }) => write!(f, "STOP CONN({connection})"),
             Self::PingQueueManager => f.write_str("PING QMGR"),
             Self::PingChannel { channel, length } => {
-                write!(f, "PING CHANNEL{} DATALEN({length})", named(channel))
+                write!(f, "PING CHANNEL{} DATALEN({length})", name_argument(channel))
             }
             Self::ResetChannel { channel, sequence } => {
-                write!(f, "RESET CHANNEL{} SEQNUM({sequence})", named(channel))
+                write!(f, "RESET CHANNEL{} SEQNUM({sequence})", name_argument(channel))
             }
             Self::ResetQueueStatistics { pattern } => write!(f, "RESET QSTATS({pattern})"),
             Self::ResetStatistics => f.write_str("RESET QMGR TYPE(STATISTICS)"),
             Self::ResolveChannel { channel, commit } => {
                 let action = if *commit { "COMMIT" } else { "BACKOUT" };
-                write!(f, "RESOLVE CHANNEL{} ACTION({action})", named(channel))
+                write!(f, "RESOLVE CHANNEL{} ACTION({action})", name_argument(channel))
             }
             Self::RefreshSecurity => f.write_str("REFRESH SECURITY"),
             Self::SetChannelAuth(set) => {
@@ -81,13 +91,13 @@ impl fmt::Display for Command {
                     RecordAction::Remove => "REMOVE",
                     RecordAction::RemoveAll => "REMOVEALL",
                 };
-                write!(f, "SET CHLAUTH{} ACTION({action})", named(&set.profile))?;
+                write!(f, "SET CHLAUTH{} ACTION({action})", name_argument(&set.profile))?;
                 f.write_str(&set.kind.map(|kind| given(kind, &set.attributes)).unwrap_or_default())
             }
             Self::SetAuthority(set) => {
                 let verb = if set.delete { "DELETE" } else { "SET" };
                 let all = settings(ObjectKind::AuthorityRecord, &set.attributes);
-                write!(f, "{verb} AUTHREC PROFILE{}{all}", named(&set.profile))
+                write!(f, "{verb} AUTHREC PROFILE{}{all}", name_argument(&set.profile))
             }
             Self::NoEffect { verb, noun } => write!(f, "{verb} {noun}"),
             Self::End => f.write_str("END"),
@@ -95,8 +105,8 @@ impl fmt::Display for Command {
     }
 }
 
-fn noun(what: Runnable) -> &'static str {
-    match what {
+fn noun(target: Runnable) -> &'static str {
+    match target {
         Runnable::Channel => "CHANNEL",
         Runnable::ChannelInitiator => "CHINIT",
         Runnable::CommandServer => "CMDSERV",

@@ -187,9 +187,9 @@ kinds! {
 
 impl ObjectKind {
     fn info(self) -> &'static KindInfo {
-        let facts = &KIND_INFO[self as usize];
-        debug_assert!(facts.kind == self);
-        facts
+        let info = &KIND_INFO[self as usize];
+        debug_assert!(info.kind == self);
+        info
     }
 
     /// Returns the namespace that objects of this kind belong to.

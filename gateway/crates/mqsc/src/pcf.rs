@@ -94,11 +94,11 @@ pub fn reject_malformed(bytes: &[u8], order: ByteOrder, error: &PcfError) -> Vec
 fn parse_command(message: &Message) -> Result<(Command, Responses), CommandError> {
     let id = message.header.command;
     let mut arguments = Arguments::new(&message.parameters)?;
-    let mut form = ResponseFormat::Objects;
+    let mut response_format = ResponseFormat::Objects;
     let command = match Family::for_command(id) {
         Some((family, Operation::Inquire)) => Command::Display(inquire::objects(family, &mut arguments)?),
         Some((family, Operation::Names(list))) => {
-            form = ResponseFormat::names(family, list);
+            response_format = ResponseFormat::names(family, list);
             Command::Display(inquire::names(family, &mut arguments)?)
         }
         Some((family, Operation::Create)) => define(family, false, &mut arguments)?,
@@ -108,7 +108,7 @@ fn parse_command(message: &Message) -> Result<(Command, Responses), CommandError
         None => action::parse_command(id, &mut arguments)?,
     };
     arguments.finish()?;
-    Ok((command, Responses::new(id, form)))
+    Ok((command, Responses::new(id, response_format)))
 }
 
 fn define(family: &Family, is_copy: bool, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
@@ -193,13 +193,13 @@ fn escape(message: &Message) -> Result<(Command, Responses), Vec<Message>> {
         }
         Err(errors) => {
             let lines = errors.iter().map(|error| {
-                let (amq, place) = (error.mistake.amq(), error.place);
+                let (amq, position) = (error.mistake.amq(), error.place);
                 format!(
                     "{}: {}\nline {}, column {}: {}\n",
                     amq.with_letter(),
                     amq.text(),
-                    place.line,
-                    place.column,
+                    position.line,
+                    position.column,
                     error.mistake
                 )
             });

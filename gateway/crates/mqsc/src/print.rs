@@ -76,9 +76,10 @@ pub fn definition(kind: ObjectKind, name: Name, attributes: &Attributes, replace
 fn record_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> String {
     let word = |attribute| attributes.keyword(attribute).map_or("", Keyword::word);
     if kind == ObjectKind::AuthorityRecord {
-        let (entity, of) = (attributes.text(Attribute::ENTITY).unwrap_or_default(), word(Attribute::OBJTYPE));
+        let (entity, target_type) =
+            (attributes.text(Attribute::ENTITY).unwrap_or_default(), word(Attribute::OBJTYPE));
         // There is only one queue manager, so the command for its record has no PROFILE parameter.
-        let profile = match of {
+        let profile = match target_type {
             "QMGR" => String::new(),
             _ => format!("PROFILE({}) ", quoted(&name.to_string())),
         };
@@ -87,7 +88,7 @@ fn record_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> S
             granted.iter().map(|value| format_value(ValueType::Flag, value, str::to_owned)).collect();
         let (entity, granted) = (quoted(entity), granted.join(","));
         return format!(
-            "SET AUTHREC {profile}OBJTYPE({of}) {}({entity}) +\n   AUTHRMV(ALL) AUTHADD({granted})\n",
+            "SET AUTHREC {profile}OBJTYPE({target_type}) {}({entity}) +\n   AUTHRMV(ALL) AUTHADD({granted})\n",
             word(Attribute::ENTTYPE)
         );
     }
@@ -156,7 +157,7 @@ fn format_attribute(row: &Row, value: &Value, text: fn(&str) -> String) -> Strin
 fn format_value(values: ValueType, value: &Value, text: fn(&str) -> String) -> String {
     match value {
         Value::Int(number) => {
-            values.word_of(*number).map_or_else(|| number.to_string(), |keyword| keyword.to_string())
+            values.keyword_for(*number).map_or_else(|| number.to_string(), |keyword| keyword.to_string())
         }
         Value::Text(word) if matches!(values, ValueType::Choice(_)) => word.clone(),
         Value::Text(value) => text(value),
@@ -165,8 +166,9 @@ fn format_value(values: ValueType, value: &Value, text: fn(&str) -> String) -> S
         Value::Flag(on) => i32::from(*on).to_string(),
         Value::List(items) if items.is_empty() => text(""),
         Value::List(items) => {
-            let of = if let ValueType::List { of, .. } = values { *of } else { values };
-            let items: Vec<_> = items.iter().map(|item| format_value(of, item, text)).collect();
+            let target_type =
+                if let ValueType::List { of: target_type, .. } = values { *target_type } else { values };
+            let items: Vec<_> = items.iter().map(|item| format_value(target_type, item, text)).collect();
             items.join(",")
         }
     }

@@ -4,6 +4,7 @@ use mq_wire::pcf::Message;
 
 use crate::pcf::{CommandError, Responses};
 use crate::{Amq, Command, DisplayedObject, Namespace, ObjectKind, Outcome, Session};
+use crate::{Display, Keyword, Kinds, Pattern, Row, Show};
 
 pub use crate::{
     LocatedCommand as Located, Namespace as Space, Runnable as Runs, SourcePosition as Place,
@@ -57,5 +58,19 @@ impl Session {
     #[doc(hidden)]
     pub fn answered(&mut self, failed: bool) {
         self.record_result(failed)
+    }
+}
+
+impl Display {
+    #[doc(hidden)]
+    pub fn of(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
+        Self::new(kinds, pattern, show)
+    }
+}
+
+impl Row {
+    #[doc(hidden)]
+    pub fn word_of(&self, number: i32) -> Option<Keyword> {
+        self.keyword_for(number)
     }
 }

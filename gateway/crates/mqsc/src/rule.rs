@@ -44,8 +44,8 @@ impl Unmatchable {
         let blocks = matches!(kind, ObjectKind::BlockAddress | ObjectKind::BlockUser)
             || attributes.is(USERSRC, Keyword::NOACCESS);
         let name = profile.to_string();
-        let of_profile = name.contains('@').then_some(("channel names do not contain @", true));
-        let mut found = vec![Self::new(None, &name, of_profile, blocks)];
+        let profile_flaw = name.contains('@').then_some(("channel names do not contain @", true));
+        let mut found = vec![Self::new(None, &name, profile_flaw, blocks)];
         let required = match kind {
             ObjectKind::BlockAddress => Some(ADDRLIST),
             ObjectKind::BlockUser => Some(USERLIST),
@@ -85,7 +85,7 @@ impl Unmatchable {
     ) -> Option<Self> {
         let profile = profile.to_string();
         let is_channel = matches!(object_type, Keyword::CHANNEL | Keyword::CLNTCONN);
-        let of_profile = if profile.contains('@') && profile != "@class" && object_type != Keyword::QMGR {
+        let profile_flaw = if profile.contains('@') && profile != "@class" && object_type != Keyword::QMGR {
             Some(("only the profile '@class' contains @", true))
         } else {
             let is_long = is_channel
@@ -93,8 +93,8 @@ impl Unmatchable {
             is_long.then_some(("channel names have at most 20 characters", true))
         };
         let length_max = if entity_type == Attribute::PRINCIPAL { USER_LENGTH_MAX } else { 64 };
-        let of_entity = Self::new(Some(entity_type), name, check_entity(name, length_max), false);
-        Self::most_severe([Self::new(None, &profile, of_profile, false), of_entity])
+        let entity_finding = Self::new(Some(entity_type), name, check_entity(name, length_max), false);
+        Self::most_severe([Self::new(None, &profile, profile_flaw, false), entity_finding])
     }
 
     /// Checks the record that a command adds. Removing a record is always allowed.
@@ -107,11 +107,13 @@ impl Unmatchable {
             }
             Command::SetAuthority(set) if !set.delete => {
                 let object_type = set.attributes.keyword(Attribute::OBJTYPE)?;
-                Self::most_severe([Attribute::PRINCIPAL, Attribute::GROUP].into_iter().flat_map(|of| {
-                    set.attributes
-                        .texts(of)
-                        .map(move |name| Self::in_authority(set.profile, object_type, of, name))
-                }))
+                Self::most_severe([Attribute::PRINCIPAL, Attribute::GROUP].into_iter().flat_map(
+                    |entity_type| {
+                        set.attributes
+                            .texts(entity_type)
+                            .map(move |name| Self::in_authority(set.profile, object_type, entity_type, name))
+                    },
+                ))
             }
             _ => None,
         }

@@ -44,11 +44,11 @@ impl Script {
 pub fn read_script(name: &str, text: &[u8]) -> Script {
     let name: Arc<str> = name.into();
     if is_utf_16(text) {
-        let (number, place) = (1, SourcePosition { line: 1, column: 1 });
-        let command = Err(vec![error(&name, place, SyntaxErrorKind::Utf16)]);
+        let (number, position) = (1, SourcePosition { line: 1, column: 1 });
+        let command = Err(vec![error(&name, position, SyntaxErrorKind::Utf16)]);
         return Script {
             name,
-            commands: vec![LocatedCommand { number, place, text: String::new(), command }],
+            commands: vec![LocatedCommand { number, place: position, text: String::new(), command }],
         };
     }
     let commands = read_commands(name.clone(), &decode(text), None).collect();
@@ -129,26 +129,26 @@ pub(crate) fn read_source(file: &Arc<str>, source: &Source) -> Result<Command, V
         return Err(vec![error(file, source.start_position(), SyntaxErrorKind::EndOfInput)]);
     }
     if source.text.chars().count() > COMMAND_CHARACTERS_MAX {
-        let mistake = SyntaxErrorKind::TooLong { max: COMMAND_CHARACTERS_MAX };
-        return Err(vec![error(file, source.start_position(), mistake)]);
+        let kind = SyntaxErrorKind::TooLong { max: COMMAND_CHARACTERS_MAX };
+        return Err(vec![error(file, source.start_position(), kind)]);
     }
-    let resolved = parse(&source.text).map_err(|mistake| vec![mistake]).and_then(|words| resolve(&words));
+    let resolved = parse(&source.text).map_err(|kind| vec![kind]).and_then(|words| resolve(&words));
     resolved.map_err(|mut errors| {
         errors.sort_by_key(|(offset, _)| *offset);
         let secrets = secret::ranges(&source.text);
-        let to_syntax_error = |(offset, mistake): (usize, SyntaxErrorKind)| {
+        let to_syntax_error = |(offset, kind): (usize, SyntaxErrorKind)| {
             let is_secret = secrets.iter().any(|range| range.contains(&offset))
-                || !secret::ranges(mistake.word()).is_empty();
-            let mistake =
-                if is_secret { SyntaxErrorKind::Stray { word: secret::HIDDEN.to_owned() } } else { mistake };
-            error(file, source.position(offset), mistake)
+                || !secret::ranges(kind.word()).is_empty();
+            let kind =
+                if is_secret { SyntaxErrorKind::Stray { word: secret::HIDDEN.to_owned() } } else { kind };
+            error(file, source.position(offset), kind)
         };
         errors.into_iter().map(to_syntax_error).collect()
     })
 }
 
-fn error(file: &Arc<str>, place: SourcePosition, mistake: SyntaxErrorKind) -> SyntaxError {
-    SyntaxError { file: file.clone(), place, mistake }
+fn error(file: &Arc<str>, position: SourcePosition, kind: SyntaxErrorKind) -> SyntaxError {
+    SyntaxError { file: file.clone(), place: position, mistake: kind }
 }
 
 /// Returns `true` if the bytes start with a UTF-16 byte order mark. Decoding them as ISO 8859-1 would corrupt

@@ -20,7 +20,7 @@ pub struct Session {
     echo: bool,
     /// The number of the most recent command.
     number: u32,
-    read: u32,
+    commands_read: u32,
     syntax_errors: u32,
     not_processed: u32,
     ended: bool,
@@ -49,7 +49,7 @@ impl Session {
             name: name.into(),
             echo,
             number: 0,
-            read: 0,
+            commands_read: 0,
             syntax_errors: 0,
             not_processed: 0,
             ended: false,
@@ -72,7 +72,7 @@ impl Session {
     /// Returns `true` if the input is evidently not MQSC, because its first 100 or more commands all have
     /// syntax errors.
     pub fn is_not_mqsc(&self) -> bool {
-        self.syntax_errors >= 100 && self.syntax_errors == self.read
+        self.syntax_errors >= 100 && self.syntax_errors == self.commands_read
     }
 
     /// Returns `true` if a command is waiting for a continuation line.
@@ -83,11 +83,11 @@ impl Session {
     /// Processes the next line, given without its line ending.
     pub fn line(&mut self, line: &str) -> Vec<Step> {
         let mut steps = Vec::new();
-        let begins = !self.reader.is_open() && !is_comment_or_blank(line);
+        let starts_command = !self.reader.is_open() && !is_comment_or_blank(line);
         let complete = self.reader.line(line);
         if self.echo {
             let shown = self.reader.masked_line(line, &complete);
-            let echo = match begins {
+            let echo = match starts_command {
                 true => format!("{:6} : {shown}\n", self.number + 1),
                 false => format!("       : {shown}\n"),
             };
@@ -121,13 +121,13 @@ impl Session {
         match read_source(&self.name, source) {
             Ok(Command::End) => self.ended = true,
             Ok(command) => {
-                self.read += 1;
+                self.commands_read += 1;
                 steps.push(Step::Do { command: Box::new(command), text: source.text.trim().to_owned() });
             }
             Err(errors) => {
-                self.read += 1;
+                self.commands_read += 1;
                 self.syntax_errors += 1;
-                steps.push(Step::Print(errors.iter().map(|mistake| format_error(source, mistake)).collect()));
+                steps.push(Step::Print(errors.iter().map(|problem| format_error(source, problem)).collect()));
             }
         }
     }
@@ -139,8 +139,12 @@ impl Session {
             1 => format!("{one}\n"),
             _ => format!("{number} {many}\n"),
         };
-        let mut text =
-            count(self.read, "No MQSC commands read.", "One MQSC command read.", "MQSC commands read.");
+        let mut text = count(
+            self.commands_read,
+            "No MQSC commands read.",
+            "One MQSC command read.",
+            "MQSC commands read.",
+        );
         text += &count(
             self.syntax_errors,
             "No commands have a syntax error.",
@@ -166,17 +170,17 @@ const SEGMENT_BYTES_MAX: usize = 2_048;
 
 /// Formats a syntax error as runmqsc does, and adds its position, the offending word and what was expected.
 fn format_error(source: &Source, error: &SyntaxError) -> String {
-    let (amq, mistake, place) = (error.mistake.amq(), &error.mistake, error.place);
+    let (amq, problem, position) = (error.mistake.amq(), &error.mistake, error.place);
     let mut text = format!("{}: {}\n", amq.with_letter(), amq.text());
     let segment = source.text.trim();
     // Do not repeat a line that looks nothing like MQSC, because it may be from a file of tokens.
-    if !segment.is_empty() && (segment.contains('(') || !matches!(mistake, SyntaxErrorKind::Verb { .. })) {
+    if !segment.is_empty() && (segment.contains('(') || !matches!(problem, SyntaxErrorKind::Verb { .. })) {
         let shown = &segment[..segment.floor_char_boundary(SEGMENT_BYTES_MAX)];
         let more = if shown.len() < segment.len() { " ..." } else { "" };
         _ = writeln!(text, "{}{more}", secret::mask(shown));
     }
-    _ = writeln!(text, "line {}, column {}: {mistake}", place.line, place.column);
-    if matches!(mistake, SyntaxErrorKind::Verb { .. }) {
+    _ = writeln!(text, "line {}, column {}: {problem}", position.line, position.column);
+    if matches!(problem, SyntaxErrorKind::Verb { .. }) {
         let verbs: Vec<_> = Verb::WORDS.to_vec();
         _ = writeln!(text, "Valid MQSC commands are: {}", verbs.join(", "));
     }

@@ -12,7 +12,7 @@ pub(crate) const COMMAND_CHARACTERS_MAX: usize = 32_768;
 
 /// The maximum size in bytes of a command that is scanned for secrets. A longer command is rejected, and its
 /// lines are not echoed.
-const SHOWN_BYTES_MAX: usize = 4 * COMMAND_CHARACTERS_MAX;
+const ECHO_BYTES_MAX: usize = 4 * COMMAND_CHARACTERS_MAX;
 
 /// A position in a script. Lines and columns start at 1, and columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -51,9 +51,11 @@ impl Source {
     /// Converts a byte offset in the joined text to a position in the script.
     pub(crate) fn position(&self, offset: usize) -> SourcePosition {
         let at = self.pieces.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
-        let Some((start, place)) = self.pieces.get(at) else { return SourcePosition { line: 1, column: 1 } };
+        let Some((start, position)) = self.pieces.get(at) else {
+            return SourcePosition { line: 1, column: 1 };
+        };
         let before = self.text.get(*start..offset).map_or(0, |text| text.chars().count());
-        SourcePosition { line: place.line, column: place.column.saturating_add(before as u32) }
+        SourcePosition { line: position.line, column: position.column.saturating_add(before as u32) }
     }
 
     /// Returns the position of the first nonblank character.
@@ -62,13 +64,13 @@ impl Source {
         self.position(blanks)
     }
 
-    fn push(&mut self, piece: &str, place: SourcePosition) {
+    fn push(&mut self, piece: &str, position: SourcePosition) {
         // Stop accumulating. The command will be rejected anyway, and an unterminated one could span the
         // whole script.
         if self.text.len() > KEPT_BYTES_MAX {
             return;
         }
-        self.pieces.push((self.text.len(), place));
+        self.pieces.push((self.text.len(), position));
         self.text.push_str(piece);
     }
 }
@@ -116,8 +118,8 @@ impl LineReader {
         }
         let (mut rest, mut column) = (line, 1);
         loop {
-            let place = SourcePosition { line: self.lines, column };
-            let (command, used) = read_piece(self.open.take(), rest, place);
+            let position = SourcePosition { line: self.lines, column };
+            let (command, used) = read_piece(self.open.take(), rest, position);
             match command {
                 Piece::Complete(source) if source.text.trim().is_empty() => {}
                 // Without a limit, a line with many semicolons could use unbounded memory.
@@ -149,19 +151,19 @@ impl LineReader {
         }
         let mut shown: Vec<char> = line.chars().collect();
         for source in complete.iter().chain(self.open.as_ref().map(|open| &open.source)) {
-            if source.text.len() > SHOWN_BYTES_MAX {
+            if source.text.len() > ECHO_BYTES_MAX {
                 return secret::HIDDEN.to_owned();
             }
             let secrets = secret::ranges(&source.text);
-            for (index, (start, place)) in source.pieces.iter().enumerate() {
-                if place.line != self.lines {
+            for (index, (start, position)) in source.pieces.iter().enumerate() {
+                if position.line != self.lines {
                     continue;
                 }
                 let end = source.pieces.get(index + 1).map_or(source.text.len(), |(next, _)| *next);
                 let is_secret = |at: usize| secrets.iter().any(|range| range.contains(&at));
                 let piece = source.text[*start..end].char_indices();
-                let places = shown.iter_mut().skip(place.column as usize - 1);
-                for ((at, _), character) in piece.zip(places) {
+                let line_characters = shown.iter_mut().skip(position.column as usize - 1);
+                for ((at, _), character) in piece.zip(line_characters) {
                     if is_secret(start + at) {
                         *character = '*';
                     }
@@ -194,7 +196,7 @@ enum Piece {
 
 /// Appends a line, or the rest of one, to the pending command. Also returns the number of bytes consumed,
 /// which is up to and including a semicolon, or else all of them.
-fn read_piece(open: Option<PendingCommand>, line: &str, place: SourcePosition) -> (Piece, usize) {
+fn read_piece(open: Option<PendingCommand>, line: &str, position: SourcePosition) -> (Piece, usize) {
     let (mut source, start, mut in_quotes) = match open {
         None => (Source { text: String::new(), pieces: Vec::new(), unfinished: false }, 0, false),
         Some(open) => {
@@ -203,12 +205,13 @@ fn read_piece(open: Option<PendingCommand>, line: &str, place: SourcePosition) -
             (open.source, start, open.in_quotes)
         }
     };
-    let place = SourcePosition { column: place.column + line[..start].chars().count() as u32, ..place };
+    let position =
+        SourcePosition { column: position.column + line[..start].chars().count() as u32, ..position };
     for (at, character) in line.char_indices().skip_while(|(at, _)| *at < start) {
         match character {
             '\'' => in_quotes = !in_quotes,
             ';' if !in_quotes => {
-                source.push(&line[start..at], place);
+                source.push(&line[start..at], position);
                 return (Piece::Complete(source), at + 1);
             }
             _ => {}
@@ -217,11 +220,11 @@ fn read_piece(open: Option<PendingCommand>, line: &str, place: SourcePosition) -
     let body = &line[start..];
     for (sign, continuation) in [('+', Continuation::Nonblank), ('-', Continuation::Column1)] {
         if let Some(body) = body.trim_end().strip_suffix(sign) {
-            source.push(body, place);
+            source.push(body, position);
             return (Piece::PendingCommand(PendingCommand { source, continuation, in_quotes }), line.len());
         }
     }
-    source.push(body, place);
+    source.push(body, position);
     (Piece::Complete(source), line.len())
 }
 
@@ -278,14 +281,14 @@ mod tests {
     #[test]
     fn positions_refer_to_original_lines() {
         let found: Vec<_> = commands("A +\n  B('ø') C\nX; Y").collect();
-        let place = |command: usize, text: &str| {
+        let position = |command: usize, text: &str| {
             let command = &found[command];
-            let place = command.position(command.text.find(text).unwrap());
-            (place.line, place.column)
+            let position = command.position(command.text.find(text).unwrap());
+            (position.line, position.column)
         };
-        assert_eq!(place(0, "A"), (1, 1));
-        assert_eq!(place(0, "B"), (2, 3));
-        assert_eq!(place(0, "C"), (2, 10));
-        assert_eq!(place(2, "Y"), (3, 4));
+        assert_eq!(position(0, "A"), (1, 1));
+        assert_eq!(position(0, "B"), (2, 3));
+        assert_eq!(position(0, "C"), (2, 10));
+        assert_eq!(position(2, "Y"), (3, 4));
     }
 }

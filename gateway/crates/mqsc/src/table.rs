@@ -339,8 +339,8 @@ impl Row {
     }
 
     /// Returns the keyword for a special integer value, if it has one.
-    pub fn word_of(&self, number: i32) -> Option<Keyword> {
-        self.values.word_of(number)
+    pub fn keyword_for(&self, number: i32) -> Option<Keyword> {
+        self.values.keyword_for(number)
     }
 
     /// Validates a value for this attribute.
@@ -363,17 +363,17 @@ impl Row {
 
     /// Parses the words between the parentheses into a value.
     pub(crate) fn read(&self, words: &[Word]) -> Result<Value, ValueError> {
-        if let ValueType::List { of, max } = self.values {
+        if let ValueType::List { of: item_type, max } = self.values {
             if words.len() > max {
                 return Err(too_many(words, max));
             }
             if let [only] = words
                 && only.text.trim().is_empty()
-                && !matches!(of, ValueType::Choice(_))
+                && !matches!(item_type, ValueType::Choice(_))
             {
                 return Ok(Value::List(Vec::new()));
             }
-            let items = words.iter().map(|word| of.read_one(&word.value(), word.quoted));
+            let items = words.iter().map(|word| item_type.read_one(&word.value(), word.quoted));
             return if words.is_empty() {
                 Err(ValueError::Empty)
             } else {
@@ -494,11 +494,11 @@ impl ValueType {
             }
             (Self::Choice(_), Value::Text(text)) if self.added_number(text).is_some() => Ok(()),
             (Self::Flag, Value::Flag(_)) => Ok(()),
-            (Self::List { of, max }, Value::List(values)) => {
+            (Self::List { of: item_type, max }, Value::List(values)) => {
                 if values.len() > max {
                     return Err(ValueError::TooMany { value: String::new(), found: values.len(), max });
                 }
-                values.iter().try_for_each(|value| of.check(value))
+                values.iter().try_for_each(|value| item_type.check(value))
             }
             _ => Err(ValueError::WrongType),
         }
@@ -517,7 +517,7 @@ impl ValueType {
     }
 
     /// Returns the keyword for a special integer value, if it has one.
-    pub(crate) fn word_of(&self, number: i32) -> Option<Keyword> {
+    pub(crate) fn keyword_for(&self, number: i32) -> Option<Keyword> {
         let Self::Int { words, .. } = *self else { return None };
         words.iter().find(|(_, known)| *known == number).map(|(keyword, _)| *keyword)
     }

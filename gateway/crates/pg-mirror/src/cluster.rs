@@ -23,14 +23,14 @@ pub struct NodeRow {
 impl Database {
     /// Stores this node's status report. Also deletes the stale reports of this node's earlier sessions, and
     /// any report older than a day.
-    pub fn report(&self, report: &str, silent_after: Duration) -> Result<(), MirrorError> {
+    pub fn report(&self, report: &str, stale_after: Duration) -> Result<(), MirrorError> {
         let sql = "WITH gone AS (DELETE FROM node WHERE pid <> pg_backend_pid() AND (reported_at < now() - interval '1 day' \
                  OR name = $1 AND (reported_at < now() - make_interval(secs => $3) \
                      OR pid NOT IN (SELECT pid FROM pg_stat_activity)))) \
              INSERT INTO node VALUES (pg_backend_pid(), $1, $2, now()) \
              ON CONFLICT (pid) DO UPDATE SET name = $1, report = $2, reported_at = now() \
              RETURNING set_config('synchronous_commit', 'local', true)";
-        self.query(sql, &[&self.options.node, &report, &silent_after.as_secs_f64()])?;
+        self.query(sql, &[&self.options.node, &report, &stale_after.as_secs_f64()])?;
         Ok(())
     }
 

@@ -188,7 +188,7 @@ pub(crate) fn describe(error: &(dyn Error + 'static)) -> String {
     if let Some(from_server) = error.downcast_ref().and_then(tokio_postgres::Error::as_db_error) {
         return from_server.message().to_owned();
     }
-    if let Some(tls) = mqe_tls::TlsError::among_causes(error) {
+    if let Some(tls) = mqe_tls::TlsError::find_in_causes(error) {
         return tls.to_string();
     }
     let causes = std::iter::successors(Some(error), |error| (*error).source());

@@ -166,12 +166,12 @@ impl Database {
         &self,
         work: impl AsyncFnOnce(&mut Session) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let unavailable = |why: String| Failure::Other(MirrorError::Unavailable(why));
+        let unavailable = |reason: String| Failure::Other(MirrorError::Unavailable(reason));
         let runtime =
             self.runtime.as_ref().ok_or_else(|| unavailable("the connection is closed".to_owned()))?;
-        let mut kept = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         let (session, timeout) =
-            (kept.take().filter(|session| !session.client.is_closed()), self.options.timeout);
+            (cached.take().filter(|session| !session.client.is_closed()), self.options.timeout);
         let (session, outcome) = runtime.block_on(async {
             let mut session = match session {
                 Some(session) => session,
@@ -183,7 +183,7 @@ impl Database {
                 .await
                 {
                     Ok(session) => session,
-                    Err(why) => return (None, Err(unavailable(why.to_string()))),
+                    Err(reason) => return (None, Err(unavailable(reason.to_string()))),
                 },
             };
             match tokio::time::timeout(timeout, work(&mut session)).await {
@@ -193,13 +193,13 @@ impl Database {
                 Ok(outcome) => (Some(session), outcome),
                 Err(_) => {
                     drop(session);
-                    let silent = || "PostgreSQL does not respond in time".to_owned();
+                    let no_response = || "PostgreSQL does not respond in time".to_owned();
                     let diagnosis = tokio::time::timeout(timeout / 2, self.diagnose()).await;
-                    (None, Err(unavailable(diagnosis.ok().flatten().unwrap_or_else(silent))))
+                    (None, Err(unavailable(diagnosis.ok().flatten().unwrap_or_else(no_response))))
                 }
             }
         });
-        *kept = session;
+        *cached = session;
         outcome
     }
 

@@ -64,7 +64,7 @@ impl Database {
     }
 
     fn parse_head(&self, row: &Row) -> Result<Head, Failure> {
-        let unusable = |why: String| Failure::Other(MirrorError::Unusable(why));
+        let unusable = |reason: String| Failure::Other(MirrorError::Unusable(reason));
         let (schema, version, gateway): (_, i32, &str) =
             (&self.options.schema, row.try_get("version")?, row.try_get("gateway")?);
         if version != VERSION {

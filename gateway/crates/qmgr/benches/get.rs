@@ -44,10 +44,10 @@ impl Bench {
         let (mut batch, mut out) = (self.store.begin(), Vec::new());
         let start = Instant::now();
         self.qm.apply(self.now, ConnId(1), CallId(self.calls), verb, &mut batch, &mut out);
-        let took = start.elapsed();
+        let elapsed = start.elapsed();
         self.store.submit(batch);
         match out.pop() {
-            Some(Effect::Answer { reply, .. }) => (reply, took),
+            Some(Effect::Answer { reply, .. }) => (reply, elapsed),
             other => panic!("{other:?}"),
         }
     }
@@ -69,7 +69,7 @@ fn id(kind: u8, number: u64) -> [u8; 24] {
 
 /// Returns the time per get in nanoseconds.
 fn measure(bench: &mut Bench, handle: i32, messages: u64, by: GetBy) -> u128 {
-    let (mut least, mut number, mut next) = (Duration::MAX, 1_u64, (0..messages).cycle());
+    let (mut fastest, mut number, mut next) = (Duration::MAX, 1_u64, (0..messages).cycle());
     for _ in 0..ROUNDS {
         let mut sum = Duration::ZERO;
         for _ in 0..GETS {
@@ -91,19 +91,19 @@ fn measure(bench: &mut Bench, handle: i32, messages: u64, by: GetBy) -> u128 {
                 correl_id: CorrelId(id(2, number)),
                 ..GetRequest::new(handle, gmo, 100)
             };
-            let (reply, took) = bench.call(Verb::Get(Box::new(request)));
+            let (reply, elapsed) = bench.call(Verb::Get(Box::new(request)));
             assert!(matches!(reply, Reply::Got(_)), "{reply:?}");
-            sum += took;
+            sum += elapsed;
             bench.put(handle, number);
         }
-        least = least.min(sum);
+        fastest = fastest.min(sum);
     }
-    least.as_nanos() / u128::from(GETS)
+    fastest.as_nanos() / u128::from(GETS)
 }
 
 fn main() {
-    let given: Vec<u64> = std::env::args().filter_map(|word| word.parse().ok()).collect();
-    let sizes = if given.is_empty() { vec![1_000, 1_000_000] } else { given };
+    let requested: Vec<u64> = std::env::args().filter_map(|word| word.parse().ok()).collect();
+    let sizes = if requested.is_empty() { vec![1_000, 1_000_000] } else { requested };
     for messages in sizes {
         let name = QMgrName(Chars::truncated("QM1"));
         let settings = Settings {
@@ -135,11 +135,11 @@ fn main() {
         };
         let handle = opened.handle;
         (0..messages).for_each(|number| bench.put(handle, number));
-        for (what, by) in
+        for (label, by) in
             [("first", GetBy::First), ("by MsgId", GetBy::MsgId), ("by CorrelId", GetBy::CorrelId)]
         {
             println!(
-                "{messages:>9} messages, {what:<11} {:>6} ns",
+                "{messages:>9} messages, {label:<11} {:>6} ns",
                 measure(&mut bench, handle, messages, by)
             );
         }

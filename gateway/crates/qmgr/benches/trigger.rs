@@ -73,10 +73,10 @@ impl Bench {
         let (mut batch, mut out) = (self.store.begin(), Vec::new());
         let start = Instant::now();
         self.qm.apply(self.now, CONN, CallId(self.calls), verb, &mut batch, &mut out);
-        let took = start.elapsed();
+        let elapsed = start.elapsed();
         self.store.submit(batch);
         match out.into_iter().next() {
-            Some(Effect::Answer { reply, .. }) => (reply, took),
+            Some(Effect::Answer { reply, .. }) => (reply, elapsed),
             other => panic!("{other:?}"),
         }
     }
@@ -116,9 +116,9 @@ impl Bench {
                 passed: None,
                 properties: Properties::default(),
             };
-            let (reply, took) = self.call(Verb::Put(Box::new(request)));
+            let (reply, elapsed) = self.call(Verb::Put(Box::new(request)));
             assert!(matches!(reply, Reply::Put(_)), "{reply:?}");
-            sum += took;
+            sum += elapsed;
         }
         for handle in queues.iter().copied().chain([self.init]) {
             let gmo = Mqgmo { options: GetOptions::NO_SYNCPOINT, ..Mqgmo::default() };
@@ -145,8 +145,8 @@ fn compare(bench: &mut Bench, variants: &[(&str, &[i32])], puts: usize) {
             times[ROUNDS / 2]
         })
         .collect();
-    for ((what, _), median) in variants.iter().zip(&medians) {
-        println!("{what:<60} {median:>7} ns  {:>5.2} x", *median as f64 / medians[0] as f64);
+    for ((label, _), median) in variants.iter().zip(&medians) {
+        println!("{label:<60} {median:>7} ns  {:>5.2} x", *median as f64 / medians[0] as f64);
     }
 }
 

@@ -21,10 +21,10 @@
 //!
 //! The caller manages users, groups and passwords ([`Accounts`]). Passwords never reach this crate.
 
+mod authority_set;
 mod channels;
 mod command;
 mod connect;
-mod authority_set;
 mod on_behalf;
 mod open;
 mod partner;
@@ -42,10 +42,10 @@ use mq_wire::{Reason, UserId};
 use mqsc::{Attribute, Keyword, Unmatchable};
 use store::Commit;
 
+pub(crate) use self::authority_set::ObjectType;
 pub(crate) use self::channels::{ChannelRules, PREFIX as CHANNELS};
 pub(crate) use self::connect::queue_manager_profile;
 pub use self::connect::{ConnectionOrigin, Login};
-pub(crate) use self::authority_set::ObjectType;
 pub(crate) use self::open::{AccessRequest, is_system};
 pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
 pub use self::refusal::{AccessRefusal, RefusedCall};
@@ -125,18 +125,18 @@ impl QueueManager {
     /// Records a refusal, which the caller receives with the effects of this step, and raises an authority
     /// event if enabled. Every refusal passes through here. The events for opens and closes are raised by
     /// `events`, which knows the call.
-    pub(crate) fn record_refusal(&mut self, refused: AccessRefusal) {
-        let qualifier = match refused.call {
+    pub(crate) fn record_refusal(&mut self, refusal: AccessRefusal) {
+        let qualifier = match refusal.call {
             RefusedCall::Connect => Some(Qualifier::ConnectNotAuthorized),
             RefusedCall::Command => Some(Qualifier::CommandNotAuthorized),
             RefusedCall::Open | RefusedCall::Close => None,
         };
-        if let Some(qualifier) = qualifier.filter(|_| !refused.only_warned) {
+        if let Some(qualifier) = qualifier.filter(|_| !refusal.only_warned) {
             let event = Event::new(Attribute::AUTHOREV, Reason::NOT_AUTHORIZED).qualified(qualifier);
-            let event = event.chars(ParameterId::CACF_USER_IDENTIFIER, refused.user);
-            self.raise_event(event.chars(ParameterId::CACF_APPL_NAME, refused.appl_name));
+            let event = event.chars(ParameterId::CACF_USER_IDENTIFIER, refusal.user);
+            self.raise_event(event.chars(ParameterId::CACF_APPL_NAME, refusal.appl_name));
         }
-        self.rules.refusals.push(refused);
+        self.rules.refusals.push(refusal);
     }
 
     /// Describes the first few stored records that can never match, and counts the rest.
@@ -148,9 +148,14 @@ impl QueueManager {
             Some(format!("CHLAUTH({name}) is not enforced: {found}; remove it with ACTION(REMOVE)"))
         });
         let authorities = self.rules.authorities.iter().filter_map(|(key, _)| {
-            let of =
+            let entity_attribute =
                 if key.entity.keyword() == Keyword::GROUP { Attribute::GROUP } else { Attribute::PRINCIPAL };
-            let found = Unmatchable::in_authority(key.profile, key.object_type.0, of, key.entity.name())?;
+            let found = Unmatchable::in_authority(
+                key.profile,
+                key.object_type.0,
+                entity_attribute,
+                key.entity.name(),
+            )?;
             Some(format!("AUTHREC {} is not enforced: {found}; remove it with DELETE AUTHREC", key.profile))
         });
         let mut all = channels.chain(authorities);
@@ -160,10 +165,10 @@ impl QueueManager {
         listed
     }
 
-    /// Adds the default records that the store lacks. `has` is the version of the default objects that it
+    /// Adds the default records that the store lacks. `installed_version` is the version of the default objects that it
     /// already contains.
-    pub(crate) fn add_default_rules(&mut self, now_ms: u64, has: u8, commit: &mut Commit) {
-        for command in crate::object::defaults::rules(self.settings.dev_objects, has) {
+    pub(crate) fn add_default_rules(&mut self, now_ms: u64, installed_version: u8, commit: &mut Commit) {
+        for command in crate::object::defaults::rules(self.settings.dev_objects, installed_version) {
             // Errors are ignored because these commands are built in, and a test runs all of them.
             if let Ok(command) = mqsc::read_command(command) {
                 let _ = match command {

@@ -214,7 +214,7 @@ pub(crate) struct InFlightBatch {
     pub(crate) commit: Option<Commit>,
     pub(crate) dead_letters: u32,
     /// The reason why the whole batch must be refused. Used only at the receiving end.
-    pub(crate) refused: Option<Reason>,
+    pub(crate) refusal_reason: Option<Reason>,
 }
 
 /// The counters that DISPLAY CHSTATUS shows.
@@ -270,20 +270,20 @@ impl Channels {
     }
 
     /// Returns a strictly increasing LUWID, even within one millisecond or after the clock moves back.
-    fn new_luwid(&mut self, wall_ms: u64, before: Luwid) -> Luwid {
-        let least = self.last_luwid.max(u64::from_be_bytes(before.0)) + 1;
-        self.last_luwid = least.max(wall_ms << 16);
+    fn new_luwid(&mut self, wall_ms: u64, previous: Luwid) -> Luwid {
+        let minimum = self.last_luwid.max(u64::from_be_bytes(previous.0)) + 1;
+        self.last_luwid = minimum.max(wall_ms << 16);
         Luwid(self.last_luwid.to_be_bytes())
     }
 
     /// Returns the durable state of a channel end, and creates it if needed. The first partner inherits any
     /// sequence number that an operator set before it connected.
     pub(crate) fn sync_state(&mut self, end: ChannelEnd) -> &mut SyncState {
-        let first = ChannelEnd { partner: QMgrName::BLANK, ..end };
+        let blank_end = ChannelEnd { partner: QMgrName::BLANK, ..end };
         let known = self.syncs.contains_key(&end);
-        let given = if known { None } else { self.syncs.remove(&first) };
-        let holder = self.new_lock_owner();
-        self.syncs.entry(end).or_insert_with(|| given.unwrap_or_else(|| SyncState::new(holder)))
+        let inherited = if known { None } else { self.syncs.remove(&blank_end) };
+        let lock_owner = self.new_lock_owner();
+        self.syncs.entry(end).or_insert_with(|| inherited.unwrap_or_else(|| SyncState::new(lock_owner)))
     }
 
     /// Returns the durable state for each partner at one end of a channel.
@@ -292,8 +292,8 @@ impl Channels {
         channel: Name,
         sends: bool,
     ) -> impl Iterator<Item = (&ChannelEnd, &SyncState)> {
-        let first = ChannelEnd { channel, sends, partner: QMgrName::BLANK };
-        self.syncs.range(first..).take_while(move |(end, _)| (end.channel, end.sends) == (channel, sends))
+        let blank_end = ChannelEnd { channel, sends, partner: QMgrName::BLANK };
+        self.syncs.range(blank_end..).take_while(move |(end, _)| (end.channel, end.sends) == (channel, sends))
     }
 
     /// Returns the running instances of a channel.

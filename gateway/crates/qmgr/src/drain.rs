@@ -73,7 +73,7 @@ impl QueueManager {
     pub fn lock_next_of_drained(
         &mut self,
         now: Now,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         messages_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<LockedMessage>, Reason> {
@@ -104,7 +104,14 @@ impl QueueManager {
                 continue;
             }
             let before = all.len();
-            self.lock_more(now, number, holder, LockLimits { messages_max, bytes_max }, &mut all, &mut bytes);
+            self.lock_more(
+                now,
+                number,
+                lock_owner,
+                LockLimits { messages_max, bytes_max },
+                &mut all,
+                &mut bytes,
+            );
             if self.directory.local(number).is_some_and(|local| local.index.len() > 0) {
                 self.drained.mark_ready(number);
                 if all.len() == before {

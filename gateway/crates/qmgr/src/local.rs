@@ -171,14 +171,14 @@ impl QueueManager {
         &mut self,
         now: Now,
         queue: &QName,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         messages_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<LockedMessage>, Reason> {
         if self.directory.by_name(*queue).is_some_and(QueueObject::is_held_exclusively) {
             return Err(Reason::OBJECT_IN_USE);
         }
-        self.lock_next_as_opener(now, queue, holder, messages_max, bytes_max)
+        self.lock_next_as_opener(now, queue, lock_owner, messages_max, bytes_max)
     }
 
     /// Like [`Self::lock_next`], for a channel that has itself opened the queue exclusively.
@@ -186,7 +186,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         queue: &QName,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         messages_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<LockedMessage>, Reason> {
@@ -199,7 +199,14 @@ impl QueueManager {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
         let (mut locked, mut bytes) = (Vec::new(), 0);
-        self.lock_more(now, number, holder, LockLimits { messages_max, bytes_max }, &mut locked, &mut bytes);
+        self.lock_more(
+            now,
+            number,
+            lock_owner,
+            LockLimits { messages_max, bytes_max },
+            &mut locked,
+            &mut bytes,
+        );
         self.sweep_soon(now);
         Ok(locked)
     }
@@ -210,7 +217,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         number: u64,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         LockLimits { messages_max, bytes_max }: LockLimits,
         locked: &mut Vec<LockedMessage>,
         bytes: &mut usize,
@@ -231,7 +238,7 @@ impl QueueManager {
             *bytes += length;
             local.uncommitted_gets += 1;
             let id = self.held.add(HeldMessage { queue: number, key, entry });
-            self.locks.insert((holder, id));
+            self.locks.insert((lock_owner, id));
             locked.push(LockedMessage {
                 id: entry.id,
                 place: entry.place,
@@ -248,46 +255,46 @@ impl QueueManager {
         }
     }
 
-    /// Returns locked messages to their positions on the queue. Ignores ids that `holder` has not locked.
+    /// Returns locked messages to their positions on the queue. Ignores ids that `lock_owner` has not locked.
     pub fn unlock(
         &mut self,
         now: Now,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         ids: &[Id],
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let ids = ids.iter().copied().filter(|id| self.locks.remove(&(holder, *id))).collect();
+        let ids = ids.iter().copied().filter(|id| self.locks.remove(&(lock_owner, *id))).collect();
         let held = self.held.take_all(ids);
         self.requeue_backed_out(now, held, batch, out);
         self.finish_step(now, batch, out);
     }
 
-    /// Unlocks all messages that `holder` has locked.
-    pub fn unlock_all(&mut self, now: Now, holder: LockOwner, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let all = self.locks.range((holder, Id::from_u64(0))..=(holder, Id::from_u64(u64::MAX)));
+    /// Unlocks all messages that `lock_owner` has locked.
+    pub fn unlock_all(&mut self, now: Now, lock_owner: LockOwner, batch: &mut Batch, out: &mut Vec<Effect>) {
+        let all = self.locks.range((lock_owner, Id::from_u64(0))..=(lock_owner, Id::from_u64(u64::MAX)));
         let ids: Vec<Id> = all.map(|(_, id)| *id).collect();
-        self.unlock(now, holder, &ids, batch, out);
+        self.unlock(now, lock_owner, &ids, batch, out);
     }
 
-    /// Returns whether `holder` still has the message locked. Check this before writing anything for the
+    /// Returns whether `lock_owner` still has the message locked. Check this before writing anything for the
     /// message.
-    pub fn is_locked(&self, holder: LockOwner, id: Id) -> bool {
-        self.locks.contains(&(holder, id))
+    pub fn is_locked(&self, lock_owner: LockOwner, id: Id) -> bool {
+        self.locks.contains(&(lock_owner, id))
     }
 
     /// Adds the deletions of locked messages to the caller's commit record, after checking each lock again.
     /// Returns whether each message was locked. The deletions take effect with [`Self::on_commit`], or
     /// immediately if the record belongs to no unit.
-    pub fn take_locked(&mut self, holder: LockOwner, ids: &[Id], commit: &mut Commit) -> Vec<bool> {
+    pub fn take_locked(&mut self, lock_owner: LockOwner, ids: &[Id], commit: &mut Commit) -> Vec<bool> {
         let mut taken = Vec::with_capacity(ids.len());
         for id in ids {
-            let held = self.held.get(*id).filter(|_| self.locks.remove(&(holder, *id)));
+            let held = self.held.get(*id).filter(|_| self.locks.remove(&(lock_owner, *id)));
             taken.push(held.is_some());
             let Some(held) = held.copied() else { continue };
             delete_message(&held.entry, commit);
             if let Some(unit) = commit.unit {
-                self.units.entry(unit).or_default().taken.push((holder, *id));
+                self.units.entry(unit).or_default().taken.push((lock_owner, *id));
                 continue;
             }
             self.specials.remove(&held.entry);
@@ -378,11 +385,11 @@ impl QueueManager {
         let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let taken = taken.into_iter().map(|(_, id)| id).collect();
         let (puts, gets) = (self.held.take_all(puts), self.held.take_all(taken));
-        let mut lost = Commit::default();
+        let mut deletions = Commit::default();
         for held in puts.iter().filter(|held| self.directory.local(held.queue).is_none()) {
-            delete_message(&held.entry, &mut lost);
+            delete_message(&held.entry, &mut deletions);
         }
-        batch.commit(lost);
+        batch.commit(deletions);
         self.apply_committed_unit(now, UnitMessages { id: Some(unit), puts, gets }, batch, out);
         self.finish_step(now, batch, out);
     }

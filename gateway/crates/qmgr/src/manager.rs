@@ -47,10 +47,10 @@ pub struct QueueManager {
     pub(crate) own_definition_position: Position,
     pub(crate) directory: Directory,
     /// The definitions of all objects other than queues.
-    pub(crate) others: BTreeMap<(Namespace, Name), Definition>,
+    pub(crate) other_definitions: BTreeMap<(Namespace, Name), Definition>,
     pub(crate) connections: BTreeMap<ConnId, Connection>,
     /// The connections that an operator has stopped, kept until their sockets close.
-    pub(crate) stopped: BTreeSet<ConnId>,
+    pub(crate) stopped_connections: BTreeSet<ConnId>,
     /// The TLS sessions of client connections.
     pub(crate) tls_sessions: BTreeMap<ConnId, std::sync::Arc<crate::TlsSession>>,
     /// The sockets of client connections.
@@ -75,7 +75,7 @@ pub struct QueueManager {
     pub(crate) delayed: DelayedMessages,
     pub(crate) scans: Scans,
     /// The gets that have taken a message and are waiting for its record to be read.
-    pub(crate) reading: BTreeMap<(ConnId, CallId), PendingRead>,
+    pub(crate) pending_reads: BTreeMap<(ConnId, CallId), PendingRead>,
     /// The time at which the first co-operative mark expires, for each queue.
     pub(crate) mark_deadlines: BTreeSet<(Instant, u64)>,
     /// The rarely used message attributes that are stored apart from the index entries.
@@ -113,7 +113,7 @@ pub struct QueueManager {
     /// The number of messages in the store that belong to no queue.
     pub(crate) orphans: u64,
     /// Whether the command server is running.
-    pub(crate) serves_commands: bool,
+    pub(crate) command_server_running: bool,
     pub(crate) tallies: crate::monitoring::tally::Tallies,
     /// The event, statistics and accounting messages to put at the end of this step.
     pub(crate) pending_events: Vec<PendingEvent>,
@@ -154,10 +154,10 @@ impl QueueManager {
     ) {
         self.update_dirty_positions(batch);
         let delay_ms = extras.delay_ms;
-        let (subject, counted) = (CallTarget::of(&verb), self.classify_call(conn, &verb));
+        let (target, call_kind) = (CallTarget::from_verb(&verb), self.classify_call(conn, &verb));
         let result = match verb {
             Verb::Connect(connect) => self.connect(now, conn, &connect),
-            _ if self.stopped.contains(&conn) => Err(Reason::CONNECTION_BROKEN),
+            _ if self.stopped_connections.contains(&conn) => Err(Reason::CONNECTION_BROKEN),
             _ if !self.connections.contains_key(&conn) => Err(Reason::HCONN_ERROR),
             Verb::Disconnect => Ok(self.disconnect(now, conn, batch, out)),
             _ if self.stopping => Err(Reason::Q_MGR_STOPPING),
@@ -193,12 +193,12 @@ impl QueueManager {
         };
         self.count_call(
             conn,
-            counted,
+            call_kind,
             result.as_ref().map(|response| &response.reply).map_err(|reason| *reason),
         );
         if let Err(reason) = &result {
             self.add_appl_name_to_refusals(conn);
-            self.raise_failed_call_event(conn, subject, *reason);
+            self.raise_failed_call_event(conn, target, *reason);
         }
         let response = result.unwrap_or_else(|reason| Response::immediate(failure_reply(reason)));
         out.push(Effect::Answer { conn, call, needs: response.after_durable, reply: response.reply });
@@ -214,7 +214,7 @@ impl QueueManager {
         self.close_all(now, conn, batch, out);
         self.publish_accounting(now, conn, Some(DisconnectType::Implicit));
         self.connections.remove(&conn);
-        self.stopped.remove(&conn);
+        self.stopped_connections.remove(&conn);
         self.tls_sessions.remove(&conn);
         self.client_sockets.remove(&conn);
         self.finish_step(now, batch, out);
@@ -228,8 +228,8 @@ impl QueueManager {
         let events = (!self.pending_events.is_empty()).then_some(self.last_step);
         // Pending trigger checks are due immediately, so use a time in the past.
         let triggers = (!self.triggers.is_idle()).then_some(self.triggers.started);
-        let Statistics { due, accounts_due, .. } = self.statistics;
-        let others = [events, triggers, due, accounts_due, channel];
+        let Statistics { due, accounting_due, .. } = self.statistics;
+        let others = [events, triggers, due, accounting_due, channel];
         [wait, marks, self.sweep.next_step, self.clear_at, self.delayed.next_check]
             .into_iter()
             .chain(others)
@@ -290,9 +290,9 @@ impl QueueManager {
     }
 
     /// Raises the queue manager's stop event, once.
-    fn raise_stop_event(&mut self, how: Qualifier) {
+    fn raise_stop_event(&mut self, qualifier: Qualifier) {
         if !self.quiescing {
-            self.raise_event(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_NOT_ACTIVE).qualified(how));
+            self.raise_event(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_NOT_ACTIVE).qualified(qualifier));
         }
     }
 
@@ -353,7 +353,7 @@ impl QueueManager {
 
     /// Returns the attributes of a channel that the listener needs.
     pub fn channel(&self, name: &ChannelName) -> Option<ChannelView> {
-        let definition = self.others.get(&(Namespace::Channel, Name::from(*name)))?;
+        let definition = self.other_definitions.get(&(Namespace::Channel, Name::from(*name)))?;
         let int = |attribute| definition.attributes.int(attribute).unwrap_or_default();
         Some(ChannelView {
             name: *name,
@@ -417,12 +417,12 @@ impl QueueManager {
         let rights = match &connect.entrance {
             ConnectionKind::Owner(rights) => *rights,
             // This is a new conversation on a socket that was opened before the channel stopped.
-            ConnectionKind::Channel(arrival) if self.is_channel_stopped(&arrival.channel) => {
+            ConnectionKind::Channel(origin) if self.is_channel_stopped(&origin.channel) => {
                 return Err(Reason::CHANNEL_NOT_AVAILABLE);
             }
-            ConnectionKind::Channel(arrival) => {
+            ConnectionKind::Channel(origin) => {
                 let tls = self.tls_sessions.get(&conn).cloned();
-                self.admit(connect, arrival, tls.as_deref()).ok_or(Reason::NOT_AUTHORIZED)?
+                self.admit(connect, origin, tls.as_deref()).ok_or(Reason::NOT_AUTHORIZED)?
             }
         };
         self.connections.insert(conn, Connection::new(connect, rights, now.wall_ms));
@@ -433,8 +433,8 @@ impl QueueManager {
     /// Adds the connection's application name to the pending refusals.
     fn add_appl_name_to_refusals(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        for refused in &mut self.rules.refusals {
-            refused.appl_name = connection.appl_name;
+        for refusal in &mut self.rules.refusals {
+            refusal.appl_name = connection.appl_name;
         }
     }
 
@@ -465,12 +465,14 @@ impl QueueManager {
         }
         self.update_dirty_positions(batch);
         self.expired.write_deletions(&mut self.directory, &mut self.specials, batch);
-        let unread = self.expired.take_read_requests();
-        out.extend(unread.into_iter().map(|(id, place)| Effect::ReadExpired { id, place }));
+        let read_requests = self.expired.take_read_requests();
+        out.extend(
+            read_requests.into_iter().map(|(id, location)| Effect::ReadExpired { id, place: location }),
+        );
         self.sweep_soon(now);
         self.notify_arrivals(out);
-        let refused = self.rules.refusals.drain(..);
-        out.extend(refused.map(|refused: AccessRefusal| Effect::Refused(Box::new(refused))));
+        let refusal = self.rules.refusals.drain(..);
+        out.extend(refusal.map(|refusal: AccessRefusal| Effect::Refused(Box::new(refusal))));
     }
 
     /// Updates the change position of the queues in `dirty`. The record that deleted their messages is in

@@ -193,8 +193,9 @@ const PREFIXES: &[(Namespace, &[u8])] = &[
 
 /// Returns `true` if `key` belongs to an object other than a queue or the queue manager.
 pub(crate) fn is_other_object_key(key: &[u8]) -> bool {
-    let space = PREFIXES.iter().find(|(_, prefix)| key.get(..2) == Some(prefix)).map(|(space, _)| *space);
-    space.is_some_and(|space| !matches!(space, Namespace::QueueManager | Namespace::Queue))
+    let namespace =
+        PREFIXES.iter().find(|(_, prefix)| key.get(..2) == Some(prefix)).map(|(namespace, _)| *namespace);
+    namespace.is_some_and(|namespace| !matches!(namespace, Namespace::QueueManager | Namespace::Queue))
 }
 
 /// The store keys for state other than definitions.
@@ -237,9 +238,9 @@ impl Definition {
 
     /// Returns the definition's key in the store.
     pub(crate) fn key(&self) -> Vec<u8> {
-        let space = self.kind.namespace();
+        let namespace = self.kind.namespace();
         let prefix =
-            PREFIXES.iter().find(|(known, _)| *known == space).map_or(&b"q?"[..], |(_, prefix)| prefix);
+            PREFIXES.iter().find(|(known, _)| *known == namespace).map_or(&b"q?"[..], |(_, prefix)| prefix);
         [prefix, self.name.object().0.trimmed()].concat()
     }
 

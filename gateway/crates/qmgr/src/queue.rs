@@ -167,12 +167,12 @@ impl LocalQueue {
         self.index.remove(key)
     }
 
-    /// Returns the first unexpired message after `after` that matches `want` and is not marked for any of
+    /// Returns the first unexpired message after `after` that matches `criteria` and is not marked for any of
     /// `marked_for`. Expired messages found on the way are added to `expired`, and the caller must remove
     /// them.
     pub(crate) fn find(
         &mut self,
-        want: &MatchCriteria,
+        criteria: &MatchCriteria,
         marked_for: &[MarkScope],
         after: Option<Key>,
         wall_ms: u64,
@@ -180,7 +180,7 @@ impl LocalQueue {
     ) -> Option<Key> {
         let mut after = after;
         loop {
-            let key = self.index.find(want, after, wall_ms, expired)?;
+            let key = self.index.find(criteria, after, wall_ms, expired)?;
             if marked_for.is_empty() || self.marks.is_empty() {
                 return Some(key);
             }
@@ -229,7 +229,7 @@ pub(crate) struct Directory {
     /// empty.
     objects: BTreeMap<u64, Box<QueueObject>>,
     /// Pairs of an initiation queue and a queue that names it in INITQ.
-    initiated: BTreeSet<(QName, u64)>,
+    by_init_q: BTreeSet<(QName, u64)>,
 }
 
 impl Directory {
@@ -249,16 +249,16 @@ impl Directory {
     /// Records that a queue's INITQ changed from `old` to `new`.
     pub(crate) fn update_init_q(&mut self, number: u64, old: QName, new: QName) {
         if old != new {
-            self.initiated.remove(&(old, number));
+            self.by_init_q.remove(&(old, number));
         }
         if !new.is_blank() {
-            self.initiated.insert((new, number));
+            self.by_init_q.insert((new, number));
         }
     }
 
     /// Returns the queues that name `init_q` as their initiation queue.
     pub(crate) fn queues_with_init_q(&self, init_q: QName) -> Vec<u64> {
-        self.initiated.range((init_q, 0)..=(init_q, u64::MAX)).map(|(_, number)| *number).collect()
+        self.by_init_q.range((init_q, 0)..=(init_q, u64::MAX)).map(|(_, number)| *number).collect()
     }
 
     pub(crate) fn number(&self, name: QName) -> Option<u64> {
@@ -330,10 +330,10 @@ impl ExpiredMessages {
     }
 
     /// Updates a message's location after compaction. Returns `true` if the message was found.
-    pub(crate) fn set_location(&mut self, id: Id, place: Location) -> bool {
+    pub(crate) fn set_location(&mut self, id: Id, location: Location) -> bool {
         let entry = self.to_delete.get_mut(&id).or_else(|| self.unread.get_mut(&id));
         let Some((_, entry)) = entry else { return false };
-        entry.place = place;
+        entry.place = location;
         true
     }
 

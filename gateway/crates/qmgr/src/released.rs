@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mq_wire::Mqmd;
 use mq_wire::{LastBatch, Reason, UserId};
 use mqsc::{Display, DisplayedObject, Name, ObjectKind};
 use store::{Batch, DiskSpace, Id, Location, UnitId};
@@ -11,6 +12,7 @@ use crate::{
     Disposal, DisposalError, Effect, Event, InDoubtReport, Mismatch, Now, PartnerCall, QueueManager,
     TlsSession, UndeliverableMessage,
 };
+use crate::{Context, IdCheck};
 
 pub use crate::{
     AccessRefusal as Refused, ConditionStatus as ConditionFound, ConnectionKind as Entrance,
@@ -166,5 +168,19 @@ impl QueueManager {
     #[doc(hidden)]
     pub fn lies(&self, id: Id) -> Option<(Location, u32)> {
         self.current_location(id)
+    }
+}
+
+impl Context {
+    #[doc(hidden)]
+    pub fn of(md: &Mqmd) -> Self {
+        Self::from_descriptor(md)
+    }
+}
+
+impl IdCheck {
+    #[doc(hidden)]
+    pub fn fits(&self, md: &Mqmd) -> bool {
+        self.matches(md)
     }
 }

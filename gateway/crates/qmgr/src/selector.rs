@@ -88,12 +88,12 @@ impl MessageSelector {
 }
 
 /// Finds `field = 'text'` among the terms that must all be true.
-fn required_value<'a>(condition: &'a Expr, wanted: &Field) -> Option<&'a str> {
+fn required_value<'a>(condition: &'a Expr, target: &Field) -> Option<&'a str> {
     match condition {
-        Expr::And(terms) => terms.iter().find_map(|term| required_value(term, wanted)),
+        Expr::And(terms) => terms.iter().find_map(|term| required_value(term, target)),
         Expr::Compare(Comparison::Equal, sides) => match &**sides {
             [Expr::Field(field), Expr::Literal(Value::Text(text))]
-            | [Expr::Literal(Value::Text(text)), Expr::Field(field)] => (field == wanted).then_some(text),
+            | [Expr::Literal(Value::Text(text)), Expr::Field(field)] => (field == target).then_some(text),
             _ => None,
         },
         _ => None,

@@ -53,32 +53,32 @@ impl QueueManager {
     ) -> Result<Self, StartError> {
         let stored = StoredState::decode(recovered, now)?;
         let mut commit = Commit::default();
-        let first = stored.q_mgr.is_none();
-        if let Some(this) = &stored.q_mgr {
-            let (found, expected) = (QMgrName(this.queue_name().0), settings.name);
+        let is_first_start = stored.q_mgr.is_none();
+        if let Some(own_definition) = &stored.q_mgr {
+            let (found, expected) = (QMgrName(own_definition.queue_name().0), settings.name);
             if found != expected {
                 return Err(StartError::OtherName { found, wanted: expected });
             }
         }
-        let this = stored.q_mgr.unwrap_or_else(|| initial_definition(&settings, now));
+        let own_definition = stored.q_mgr.unwrap_or_else(|| initial_definition(&settings, now));
         let hash_key = stored.hash_key.unwrap_or_else(|| {
             let key: Vec<u8> = settings.hash_key.iter().flat_map(|half| half.to_le_bytes()).collect();
             commit.set(key::HASH, key);
             settings.hash_key
         });
-        if first {
-            commit.set(this.key(), this.encode());
+        if is_first_start {
+            commit.set(own_definition.key(), own_definition.encode());
         }
-        let monitoring = MonitoringSettings::from_attributes(&this.attributes);
+        let monitoring = MonitoringSettings::from_attributes(&own_definition.attributes);
         let mut manager = Self {
             hash_key,
-            serves_commands: command_server::starts_automatically(&this.attributes),
-            own_definition: this,
-            own_definition_position: if first { batch.position() } else { Position::default() },
+            command_server_running: command_server::starts_automatically(&own_definition.attributes),
+            own_definition,
+            own_definition_position: if is_first_start { batch.position() } else { Position::default() },
             directory: stored.directory,
-            others: BTreeMap::new(),
+            other_definitions: BTreeMap::new(),
             connections: BTreeMap::new(),
-            stopped: BTreeSet::new(),
+            stopped_connections: BTreeSet::new(),
             tls_sessions: BTreeMap::new(),
             client_sockets: BTreeMap::new(),
             units: BTreeMap::new(),
@@ -95,7 +95,7 @@ impl QueueManager {
             expired: ExpiredMessages::default(),
             delayed: DelayedMessages::default(),
             scans: Scans::default(),
-            reading: BTreeMap::new(),
+            pending_reads: BTreeMap::new(),
             mark_deadlines: BTreeSet::new(),
             specials: SpecialsTable::default(),
             running: RunningObjects::default(),
@@ -126,7 +126,7 @@ impl QueueManager {
             settings,
         };
         for definition in stored.others {
-            manager.others.insert((definition.kind.namespace(), definition.name), definition);
+            manager.other_definitions.insert((definition.kind.namespace(), definition.name), definition);
         }
         if let Some(record) = &stored.ages {
             manager.ages.recover(key::AGES, record)?;
@@ -151,10 +151,10 @@ impl QueueManager {
         // administrator stay deleted.
         if stored.defaults < defaults::VERSION {
             commit.set(key::DEFAULTS, vec![defaults::VERSION]);
-            missing = defaults::objects(&manager.settings, stored.defaults.max(u8::from(!first)));
+            missing = defaults::objects(&manager.settings, stored.defaults.max(u8::from(!is_first_start)));
             missing.retain(|(kind, name, _)| match kind.is_queue() {
                 true => manager.directory.number(name.queue()).is_none(),
-                false => !manager.others.contains_key(&(kind.namespace(), *name)),
+                false => !manager.other_definitions.contains_key(&(kind.namespace(), *name)),
             });
             new_rules = Some(stored.defaults);
         }
@@ -163,7 +163,7 @@ impl QueueManager {
         let default = Attributes::defaults(ObjectKind::QueueManager);
         let has_default_conn_auth =
             |of: &Attributes| of.get(Attribute::CONNAUTH) == default.get(Attribute::CONNAUTH);
-        if !first
+        if !is_first_start
             && stored.defaults < 3
             && manager.settings.dev_objects
             && has_default_conn_auth(&manager.own_definition.attributes)
@@ -176,9 +176,9 @@ impl QueueManager {
         if manager.directory.number(gateway.1.queue()).is_none() {
             missing.push(gateway);
         }
-        for (kind, name, given) in missing {
+        for (kind, name, overrides) in missing {
             let mut attributes = Attributes::defaults(kind);
-            attributes.merge(&given);
+            attributes.merge(&overrides);
             manager.add_definition(now, kind, name, attributes, batch.position(), &mut commit);
         }
         if let Some(installed_version) = new_rules {
@@ -197,8 +197,9 @@ impl QueueManager {
     ) {
         for message in recovered.messages.iter().filter(|message| message.owner.0 >> 63 == 0) {
             // Non-persistent messages that reached the disk survive only with NPMCLASS(HIGH).
-            let kept = |object: &QueueObject| object.attrs.npm_class_high && object.local.is_some();
-            if !message.persistent && !self.directory.get(message.owner.0).is_some_and(kept) {
+            let is_npm_class_high =
+                |object: &QueueObject| object.attrs.npm_class_high && object.local.is_some();
+            if !message.persistent && !self.directory.get(message.owner.0).is_some_and(is_npm_class_high) {
                 commit.delete(message.id, message.place);
                 continue;
             }
@@ -224,12 +225,12 @@ impl QueueManager {
                 self.orphans += 1;
                 continue;
             };
-            if let Some(holder) = in_doubt.get(&message.id) {
+            if let Some(lock_owner) = in_doubt.get(&message.id) {
                 // The channel partner may have received the message, so lock it until the in-doubt batch is
                 // resolved.
                 local.uncommitted_gets += 1;
                 let id = self.held.add(HeldMessage { queue: number, key, entry });
-                self.locks.insert((*holder, id));
+                self.locks.insert((*lock_owner, id));
                 continue;
             }
             if let Some(due_ms) = self.specials.pending_due_time(&entry, now) {

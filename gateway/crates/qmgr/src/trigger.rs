@@ -259,11 +259,11 @@ impl QueueManager {
     /// Runs at the end of each call. Puts the ready trigger messages, and evaluates the recorded trigger
     /// events one at a time.
     pub(crate) fn process_triggers(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        for looks in 0.. {
+        for evaluations in 0.. {
             while let Some(trigger) = self.triggers.ready.pop_front() {
                 self.put_trigger(now, trigger, batch, out);
             }
-            if looks == EVALUATIONS_MAX {
+            if evaluations == EVALUATIONS_MAX {
                 break;
             }
             let Some((number, event)) = self.triggers.pending_events.pop_first() else { break };
@@ -286,15 +286,15 @@ impl QueueManager {
         if let Err(reason) = put {
             self.triggers.putting = Some(PutInProgress::DeadLetter);
             let letter = UndeliverableMessage { reason, queue: init_q, q_mgr: self.settings.name, md, body };
-            let dead = match from_dead_letter {
+            let dead_letter_result = match from_dead_letter {
                 true => Err(reason),
                 false => self.dead_letter(now, letter, None, batch, &mut held),
             };
-            let outcome = match dead {
+            let outcome = match dead_letter_result {
                 Ok(()) => TriggerOutcome::DeadLetter(reason),
                 Err(_) => TriggerOutcome::Lost(reason),
             };
-            self.triggers.dropped += u64::from(dead.is_err());
+            self.triggers.dropped += u64::from(dead_letter_result.is_err());
             if let Some(object) = self.directory.get_mut(queue) {
                 let name = object.definition.queue_name();
                 self.triggers.warnings.push(format!("{name}, initiation queue {init_q}: {outcome}"));

@@ -39,9 +39,7 @@ fn main() {
     // The number of devices drained per measurement, for each entry of `COMMIT_DEVICES`.
     let slices = args.pick([3200, 1500], [640, 150]);
     let devices = slices.iter().sum::<usize>() * IN_FLIGHT.len() * args.runs;
-    println!(
-        "{devices} devices with {DEVICE_MESSAGES} messages of {BODY_BYTES} bytes; times are per commit"
-    );
+    println!("{devices} devices with {DEVICE_MESSAGES} messages of {BODY_BYTES} bytes; times are per commit");
     let (mut core, _) = Core::open(&args.path("store"));
     let ids = core.load(devices * DEVICE_MESSAGES, devices, &rig::body(BODY_BYTES));
     let log = Log::create(&args.path("log"), devices * DEVICE_MESSAGES);
@@ -118,9 +116,9 @@ fn drain(
     row: &mut Row,
 ) {
     let before = core.stat().syncs;
-    let (begun, mut last) = (Instant::now(), Position::default());
+    let (started, mut last) = (Instant::now(), Position::default());
     for group in selected.chunks(devices_per_commit) {
-        let commit_begun = Instant::now();
+        let commit_started = Instant::now();
         let group_ids: Vec<Vec<Id>> = group
             .iter()
             .map(|device| (0..DEVICE_MESSAGES).map(|message| ids[message * devices + device]).collect())
@@ -131,12 +129,12 @@ fn drain(
         last = core.turn(|builder| group_ids.iter().for_each(|ids| builder.delete(ids)));
         core.wait(last, in_flight);
         if in_flight == 1 {
-            row.commit_ms.push(commit_begun.elapsed().as_secs_f64() * 1e3);
+            row.commit_ms.push(commit_started.elapsed().as_secs_f64() * 1e3);
         }
     }
     core.wait(last, 1);
     let messages = (selected.len() * DEVICE_MESSAGES) as f64;
-    row.rates.push(messages / begun.elapsed().as_secs_f64());
+    row.rates.push(messages / started.elapsed().as_secs_f64());
     row.syncs.push((core.stat().syncs - before) as f64 / messages);
 }
 
@@ -155,11 +153,11 @@ impl Log {
         let checksum = crc32fast::hash(&record[4..]);
         record[..4].copy_from_slice(&checksum.to_le_bytes());
         let piece = record.repeat(1000);
-        let mut left = messages * RECORD_BYTES;
-        while left > 0 {
-            let part = &piece[..left.min(piece.len())];
-            file.write_all_at(part, (messages * RECORD_BYTES - left) as u64).unwrap();
-            left -= part.len();
+        let mut remaining = messages * RECORD_BYTES;
+        while remaining > 0 {
+            let part = &piece[..remaining.min(piece.len())];
+            file.write_all_at(part, (messages * RECORD_BYTES - remaining) as u64).unwrap();
+            remaining -= part.len();
         }
         file.sync_all().unwrap();
         Self { file }
@@ -173,7 +171,7 @@ impl Log {
         baseline: &mut BaselineFile,
         row: &mut Row,
     ) {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut acknowledgements = Vec::new();
         for group in selected.chunks(devices_per_commit) {
             acknowledgements.clear();
@@ -192,6 +190,6 @@ impl Log {
             }
             baseline.append(&acknowledgements);
         }
-        row.rates.push((selected.len() * DEVICE_MESSAGES) as f64 / begun.elapsed().as_secs_f64());
+        row.rates.push((selected.len() * DEVICE_MESSAGES) as f64 / started.elapsed().as_secs_f64());
     }
 }

@@ -55,17 +55,17 @@ fn run_case(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usi
     for _ in 0..args.runs {
         for (baseline, rates) in baselines.iter_mut().zip(&mut baseline_rates) {
             baseline.reset_if_large();
-            let (begun, mut messages) = (Instant::now(), 0);
-            while begun.elapsed() < slice {
+            let (started, mut messages) = (Instant::now(), 0);
+            while started.elapsed() < slice {
                 baseline.append(&bytes);
                 messages += batch_messages;
             }
-            rates.push(messages as f64 / begun.elapsed().as_secs_f64());
+            rates.push(messages as f64 / started.elapsed().as_secs_f64());
         }
         for (index, in_flight) in IN_FLIGHT.into_iter().enumerate() {
             let before = core.stat().syncs;
-            let (begun, mut messages, mut last) = (Instant::now(), 0, Position::default());
-            while begun.elapsed() < slice {
+            let (started, mut messages, mut last) = (Instant::now(), 0, Position::default());
+            while started.elapsed() < slice {
                 last = core.turn(|builder| {
                     for number in messages..messages + batch_messages {
                         builder.message(number as u64 % OWNERS, &body);
@@ -76,7 +76,7 @@ fn run_case(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usi
                 core.wait(last, in_flight);
             }
             core.wait(last, 1);
-            rates[index].push(messages as f64 / begun.elapsed().as_secs_f64());
+            rates[index].push(messages as f64 / started.elapsed().as_secs_f64());
             syncs[index].push((core.stat().syncs - before) as f64 / messages as f64);
         }
     }

@@ -17,7 +17,7 @@ use std::time::Instant;
 use rig::{Args, Core};
 
 const BODY_BYTES: usize = 256;
-const TIMES_BEFORE: usize = 10;
+const DRAIN_ROUNDS: usize = 10;
 
 const KINDS: [(&str, bool, bool); 4] = [
     ("killed", false, false),
@@ -33,17 +33,17 @@ fn main() {
     for (number, (_, drained, closed)) in KINDS.into_iter().enumerate() {
         create_store(&args.path(&number.to_string()), messages, owners, drained, closed);
     }
-    let (mut opens, mut firsts) = ([const { Vec::new() }; 4], [const { Vec::new() }; 4]);
+    let (mut open_times, mut first_body_times) = ([const { Vec::new() }; 4], [const { Vec::new() }; 4]);
     for _ in 0..args.runs {
         for number in 0..KINDS.len() {
             let copy = args.path("copy");
             copy_all(&args.path(&number.to_string()), &copy);
-            let begun = Instant::now();
+            let started = Instant::now();
             let (core, recovered) = Core::open(&copy);
-            opens[number].push(begun.elapsed().as_secs_f64());
+            open_times[number].push(started.elapsed().as_secs_f64());
             let first = recovered.messages.first().unwrap();
             assert_eq!(core.store.body(first.id, first.place).read().unwrap().body.len(), BODY_BYTES);
-            firsts[number].push(begun.elapsed().as_secs_f64());
+            first_body_times[number].push(started.elapsed().as_secs_f64());
             assert_eq!(recovered.messages.len(), messages);
             drop(core);
             std::fs::remove_dir_all(&copy).unwrap();
@@ -53,9 +53,9 @@ fn main() {
     for (number, (name, ..)) in KINDS.into_iter().enumerate() {
         println!(
             "{name:<42} {:>9.3} {:>12.3} {:>7.2} {:>9.1}",
-            rig::median(&opens[number]),
-            rig::median(&firsts[number]),
-            rig::ratio(&firsts[number], &firsts[0]),
+            rig::median(&open_times[number]),
+            rig::median(&first_body_times[number]),
+            rig::ratio(&first_body_times[number], &first_body_times[0]),
             rig::disk_bytes(&args.path(&number.to_string())) as f64 / (1 << 20) as f64
         );
     }
@@ -65,7 +65,7 @@ fn create_store(directory: &Path, messages: usize, owners: usize, drained: bool,
     let (mut core, _) = Core::open(directory);
     let body = rig::body(BODY_BYTES);
     if drained {
-        for _ in 0..TIMES_BEFORE {
+        for _ in 0..DRAIN_ROUNDS {
             let ids = core.load(messages, owners, &body);
             core.delete_all(&ids);
         }

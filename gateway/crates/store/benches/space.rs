@@ -44,16 +44,16 @@ fn measure_reclaim(args: &Args) {
     let directory = args.path("back");
     let (mut core, _) = Core::open(&directory);
     let empty = rig::disk_bytes(&directory);
-    let begun = Instant::now();
+    let started = Instant::now();
     let ids = core.load(bytes / BODY_BYTES, OWNERS, &rig::body(BODY_BYTES));
-    let (stored, stored_s) = (rig::disk_bytes(&directory), begun.elapsed().as_secs_f64());
+    let (stored, stored_s) = (rig::disk_bytes(&directory), started.elapsed().as_secs_f64());
     let live = core.stat().live_bytes;
-    let begun = Instant::now();
+    let started = Instant::now();
     core.delete_all(&ids);
     println!(
         "1. {} MiB of bodies stored in {stored_s:.1} s and drained in {:.1} s, then idle",
         bytes >> 20,
-        { begun.elapsed().as_secs_f64() }
+        { started.elapsed().as_secs_f64() }
     );
     println!("{:>22} {:>10} {:>14} {:>9}", "", "disk MiB", "of the bodies", "segments");
     let row = |when: &str, disk: u64, stat: &Stat| {
@@ -67,9 +67,9 @@ fn measure_reclaim(args: &Args) {
     row("empty", empty, &Stat::default());
     row("stored", stored, &core.stat());
     println!("{:>22} {:>10.2} of the live records", "", stored as f64 / live as f64);
-    let begun = Instant::now();
+    let started = Instant::now();
     for second in seconds {
-        core.idle((begun + Duration::from_secs(*second)).saturating_duration_since(Instant::now()));
+        core.idle((started + Duration::from_secs(*second)).saturating_duration_since(Instant::now()));
         row(&format!("{second} s after the drain"), rig::disk_bytes(&directory), &core.stat());
     }
     print_files(&directory);
@@ -117,7 +117,7 @@ fn measure_churn(args: &Args, bytes: u64) {
     let mut window: VecDeque<Id> = VecDeque::new();
     let (mut segment, mut retained) = (0, 0_u64);
     let mut samples = DiskSamples::default();
-    let (begun, mut sampled_at, mut stored) = (Instant::now(), Instant::now(), 0_u64);
+    let (started, mut sampled_at, mut stored) = (Instant::now(), Instant::now(), 0_u64);
     while stored * (BODY_BYTES as u64) < bytes {
         let to_delete: Vec<Id> = window.drain(..window.len().saturating_sub(WINDOW_MESSAGES)).collect();
         let last = core.turn(|builder| {
@@ -141,7 +141,7 @@ fn measure_churn(args: &Args, bytes: u64) {
             samples.sample(&directory, &core.stat());
         }
     }
-    let seconds = begun.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     println!(
         "2. {:.1} GiB of bodies through the store in {seconds:.1} s ({:.0} msg/s), {WINDOW_MESSAGES} messages live, \
          and {retained} that are never deleted",

@@ -130,8 +130,10 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
             }
         }
     }
-    let of = |waits: &Latencies| [&waits.p50, &waits.p99, &waits.max].map(|values| rig::median(values));
-    let ([p50, p99, max], [busy_p50, busy_p99, busy_max]) = (of(&quiet), of(&busy));
+    let medians = |latencies: &Latencies| {
+        [&latencies.p50, &latencies.p99, &latencies.max].map(|values| rig::median(values))
+    };
+    let ([p50, p99, max], [busy_p50, busy_p99, busy_max]) = (medians(&quiet), medians(&busy));
     let unit = match load {
         Load::Compaction => "MiB moved",
         Load::Checkpoints => "checkpoints",
@@ -181,8 +183,8 @@ impl Bench {
 
     /// Measures puts without background work.
     fn measure_quiet(&mut self) -> Vec<(f64, bool)> {
-        let (begun, mut puts) = (Instant::now(), Vec::new());
-        while begun.elapsed() < self.slice {
+        let (started, mut puts) = (Instant::now(), Vec::new());
+        while started.elapsed() < self.slice {
             let put = Instant::now();
             let last = self.core.bare_turn(|builder| {
                 (0..self.batch_messages).for_each(|owner| _ = builder.message(owner as u64, &self.body));
@@ -198,12 +200,12 @@ impl Bench {
         let (mut moved, mut checkpoints) = (self.core.stat().moved_bytes, self.core.stat().checkpoints);
         let copier = (load == Load::Backup).then(|| Copier::start(&self.directory, &self.target));
         let (moved_before, checkpoints_before) = (moved, checkpoints);
-        let (begun, mut puts, mut purged) = (Instant::now(), Vec::new(), 0);
+        let (started, mut puts, mut purged) = (Instant::now(), Vec::new(), 0);
         if load == Load::Checkpoints {
             drop(self.core.store.snapshot());
         }
         loop {
-            let in_time = begun.elapsed() < self.slice;
+            let in_time = started.elapsed() < self.slice;
             // A purge or backup is measured until it completes.
             let keep_running = match (load, &copier) {
                 (Load::Purge, _) => !self.to_purge.is_empty(),
@@ -270,8 +272,8 @@ impl Copier {
         let thread = std::thread::spawn(move || {
             let mut bytes = 0;
             for (number, ticket) in queue.iter().enumerate() {
-                let point = Snapshot::from_ticket(ticket, &directory, 0).unwrap();
-                bytes += point.copy_to(&target.join(number.to_string()), false).unwrap().bytes_copied;
+                let snapshot = Snapshot::from_ticket(ticket, &directory, 0).unwrap();
+                bytes += snapshot.copy_to(&target.join(number.to_string()), false).unwrap().bytes_copied;
                 done.store(false, Ordering::Release);
             }
             // Remove the copies only at the end, because removal would disturb the measurement and is not

@@ -102,8 +102,8 @@ pub struct Commit {
 
 impl Commit {
     /// Deletes a message as part of this commit.
-    pub fn delete(&mut self, id: Id, place: Location) {
-        self.kills.push(Deletion { id, place });
+    pub fn delete(&mut self, id: Id, location: Location) {
+        self.kills.push(Deletion { id, place: location });
     }
 
     /// Sets a key.
@@ -248,20 +248,20 @@ impl Batch {
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
         let order = message.order.unwrap_or(id.as_u64());
-        let place = self.allocate(record::message_length(&message), 1, record::MESSAGE_LINE);
-        let stored = Stored { id, order, place };
+        let location = self.allocate(record::message_length(&message), 1, record::MESSAGE_LINE);
+        let stored = Stored { id, order, place: location };
         self.messages.push(self.ops.len() as u32);
         if let Some(file) = &message.file {
-            self.file_bytes = self.file_bytes.saturating_add(file.name.length as usize);
+            self.file_bytes = self.file_bytes.saturating_add(file.reference.length as usize);
         }
-        self.push(Op::Message(stored, message), place);
+        self.push(Op::Message(stored, message), location);
         stored
     }
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
-        let place = self.allocate(record::keyed_length(&change), 1, record::SHORT_LINE);
-        self.push(Op::Keyed(unit, change), place);
+        let location = self.allocate(record::keyed_length(&change), 1, record::SHORT_LINE);
+        self.push(Op::Keyed(unit, change), location);
     }
 
     /// Adds a commit record, unless it is empty.
@@ -269,30 +269,30 @@ impl Batch {
         if !commit.is_empty() {
             let records = 1 + commit.changes.len() as u32;
             let lines = u64::from(records) * record::SHORT_LINE;
-            let place = self.allocate(record::commit_length(&commit), records, lines);
-            self.push(Op::Commit(commit), place);
+            let location = self.allocate(record::commit_length(&commit), records, lines);
+            self.push(Op::Commit(commit), location);
         }
     }
 
     /// Rolls back a unit. `written` lists the messages that were written in it.
     pub fn back_out(&mut self, unit: UnitId, written: Vec<Deletion>) {
-        let place = self.allocate(record::SHORT_HEAD, 1, record::SHORT_LINE);
-        self.push(Op::BackOut(unit, written), place);
+        let location = self.allocate(record::SHORT_HEAD, 1, record::SHORT_LINE);
+        self.push(Op::BackOut(unit, written), location);
     }
 
     /// Adds a prepare record, which makes the unit survive a restart.
     pub fn prepare(&mut self, prepare: Prepare) {
-        let place = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_LINE);
-        self.push(Op::Prepare(prepare), place);
+        let location = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_LINE);
+        self.push(Op::Prepare(prepare), location);
     }
 
     /// Adds copies of records for compaction, and returns their new locations.
     pub(crate) fn add_moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Location> {
         let lines = record::moved_lines_length(&moved);
-        let place = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines);
-        let places = record::moved_locations(&moved, place).collect();
-        self.push(Op::Moved(moved), place);
-        places
+        let location = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines);
+        let locations = record::moved_locations(&moved, location).collect();
+        self.push(Op::Moved(moved), location);
+        locations
     }
 
     /// Returns the operations added so far.
@@ -340,19 +340,19 @@ impl Batch {
         self.bytes = self.bytes.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
         let layout = self.layout.get_or_insert_with(|| self.head.begin_batch());
         let before = layout.end_of_group();
-        let (place, opened) = layout.allocate(bytes, records, lines);
-        if place.segment != before.segment {
+        let (location, opened) = layout.allocate(bytes, records, lines);
+        if location.segment != before.segment {
             self.segment_ends.push(before);
         }
         if let Some(position) = opened {
-            self.groups.push(GroupPlan { position, first_record: place.record, first_op: self.ops.len() });
+            self.groups.push(GroupPlan { position, first_record: location.record, first_op: self.ops.len() });
         }
-        place
+        location
     }
 
-    fn push(&mut self, op: Op, place: Location) {
+    fn push(&mut self, op: Op, location: Location) {
         self.ops.push(op);
-        self.locations.push(place);
+        self.locations.push(location);
     }
 }
 
@@ -381,12 +381,12 @@ mod tests {
     fn every_record_adds_to_batch_size() {
         let mut batch = Batch::detached(1);
         let unit = batch.new_unit();
-        let (id, place) = (Id::new(1, 1), Location::default());
+        let (id, location) = (Id::new(1, 1), Location::default());
         let change = KeyedChange { key: vec![b'k'; 10], value: Some(Bytes::from(vec![0; 1_000])) };
         let mut commit = Commit::default();
         commit.set(vec![b'k'; 10], vec![0; 1_000]);
-        (0..100).for_each(|_| commit.delete(id, place));
-        let kills = vec![Deletion { id, place }; 100];
+        (0..100).for_each(|_| commit.delete(id, location));
+        let deletions = vec![Deletion { id, place: location }; 100];
         let message = NewMessage {
             unit: Some(unit),
             owner: OwnerId(1),
@@ -402,14 +402,14 @@ mod tests {
         let adds: [&dyn Fn(&mut Batch); 5] = [
             &|batch| _ = batch.message(message.clone()),
             &|batch| batch.keyed(Some(unit), change.clone()),
-            &|batch| batch.prepare(Prepare { unit, kills: kills.clone(), note: Bytes::from(vec![0; 9]) }),
+            &|batch| batch.prepare(Prepare { unit, kills: deletions.clone(), note: Bytes::from(vec![0; 9]) }),
             &|batch| batch.commit(commit.clone()),
             &|batch| batch.back_out(unit, Vec::new()),
         ];
-        for (add, least) in adds.iter().zip([1_000, 1_010, 809, 1_810, 8]) {
+        for (add, min_bytes) in adds.iter().zip([1_000, 1_010, 809, 1_810, 8]) {
             let before = batch.bytes();
             add(&mut batch);
-            assert!(batch.bytes() - before >= least, "{:?}", batch.ops().last());
+            assert!(batch.bytes() - before >= min_bytes, "{:?}", batch.ops().last());
         }
         // The size equals the distance from the first record to where the next one would begin.
         let end = batch.allocate(1, 1, 1);

@@ -35,13 +35,13 @@ pub(crate) struct BodyFileRef {
 /// to it.
 #[derive(Debug, Clone)]
 pub struct BodyFile {
-    pub(crate) name: BodyFileRef,
+    pub(crate) reference: BodyFileRef,
     pub(crate) guard: Arc<RemovalGuard>,
 }
 
 impl PartialEq for BodyFile {
     fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
+        self.reference == other.reference
     }
 }
 
@@ -50,7 +50,7 @@ impl Eq for BodyFile {}
 impl BodyFile {
     /// Returns the length of the file, which holds that many bytes from the end of the body.
     pub fn length(&self) -> u64 {
-        self.name.length
+        self.reference.length
     }
 
     /// Returns whether other handles to the file exist.
@@ -60,7 +60,7 @@ impl BodyFile {
 
     /// Removes the file. The deletion of the last record that referred to it must be durable.
     pub(crate) fn remove(&self) {
-        let (files, path) = (self.guard.files.as_ref(), path_of(self.name.number));
+        let (files, path) = (self.guard.files.as_ref(), path_of(self.reference.number));
         if let Err(error) = files.remove(&path) {
             tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
         }
@@ -68,12 +68,12 @@ impl BodyFile {
 
     /// Reads the file, and verifies its length and checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>, StoreError> {
-        let BodyFileRef { number, length, checksum } = self.name;
+        let BodyFileRef { number, length, checksum } = self.reference;
         let (files, path) = (self.guard.files.as_ref(), path_of(number));
-        let damaged = |what: &str| StoreError::Damaged {
+        let damaged = |problem: &str| StoreError::Damaged {
             path: files.display_path(&path),
             offset: 0,
-            what: what.to_owned(),
+            what: problem.to_owned(),
         };
         let file = files.open(&path).map_err(failed(files, "open", &path))?;
         let file = file.ok_or_else(|| damaged("a body file is missing"))?;
@@ -145,10 +145,10 @@ impl BodyFiles {
     pub fn write(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
         let number = Id::new(self.start, self.next.fetch_add(1, Ordering::Relaxed)).as_u64();
         let (files, path) = (self.files.as_ref(), path_of(number));
-        let name = BodyFileRef { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
-        let file = files.create(&path, name.length).map_err(failed(files, "create", &path))?;
+        let reference = BodyFileRef { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
+        let file = files.create(&path, reference.length).map_err(failed(files, "create", &path))?;
         // Create the handle first, so that any failure below removes the file.
-        let body = self.handle(name);
+        let body = self.handle(reference);
         file.write_at(bytes, 0).map_err(failed(files, "write", &path))?;
         if is_planted(Bug::BodyNotSynced) {
             return Ok(body);
@@ -159,13 +159,13 @@ impl BodyFiles {
     }
 
     /// Returns a handle to an existing file.
-    pub(crate) fn handle(&self, name: BodyFileRef) -> BodyFile {
+    pub(crate) fn handle(&self, reference: BodyFileRef) -> BodyFile {
         let files = Arc::clone(&self.files);
         BodyFile {
-            name,
+            reference,
             guard: Arc::new(RemovalGuard {
                 files,
-                number: name.number,
+                number: reference.number,
                 is_referenced: AtomicBool::new(false),
             }),
         }

@@ -128,16 +128,16 @@ pub(crate) struct RecoveredIndex {
 
 impl Index {
     pub(crate) fn start(
-        setup: &IndexConfig,
-        resumed: RecoveredIndex,
+        config: &IndexConfig,
+        recovered_index: RecoveredIndex,
         has_thread: bool,
     ) -> Result<Self, StoreError> {
-        let RecoveredIndex { mut saved, buffer, open } = resumed;
+        let RecoveredIndex { mut saved, buffer, open } = recovered_index;
         let summaries = saved.iter_mut().flat_map(|saved| std::mem::take(&mut saved.summaries));
         let recovered = summaries.map(|(owner, summary)| (OwnerId(owner), summary)).collect();
         let changed =
             saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, Summary::EMPTY)).collect();
-        let indexer = Indexer::new(setup, saved);
+        let indexer = Indexer::new(config, saved);
         Ok(Self {
             shared: indexer.shared(),
             worker: Worker::start(indexer, has_thread)?,
@@ -155,8 +155,8 @@ impl Index {
 
     /// Buffers the rows of a batch that is being submitted.
     pub(crate) fn add_batch(&mut self, batch: &Batch) {
-        for (op, place) in batch.ops.iter().zip(&batch.locations) {
-            self.buffer.add_op(op, *place);
+        for (op, location) in batch.ops.iter().zip(&batch.locations) {
+            self.buffer.add_op(op, *location);
             if let Op::Message(_, message) = op
                 && self.buffer.is_indexed(message.owner)
             {
@@ -173,8 +173,11 @@ impl Index {
 
     /// Returns whether the index needs a checkpoint, to flush its buffer or to retry after a failure.
     pub(crate) fn needs_checkpoint(&mut self, is_idle: bool) -> bool {
-        let is_behind = self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
-        if is_behind && self.frozen.is_empty() && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
+        let is_outdated =
+            self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
+        if is_outdated
+            && self.frozen.is_empty()
+            && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
         {
             self.last_retry = Some(Instant::now());
             return true;

@@ -103,7 +103,7 @@ pub struct Journal {
     upkeep: Upkeep,
     scratch: Option<ColdIndex>,
     index: Option<Index>,
-    index_setup: Option<IndexConfig>,
+    index_config: Option<IndexConfig>,
     ledger: Ledger,
     start: u32,
     nonce: u64,
@@ -116,7 +116,7 @@ pub struct Journal {
     recent_bytes: usize,
     /// The old locations of the messages moved by each batch. They are read from there until the batch is
     /// durable.
-    moving: VecDeque<(Position, HashMap<Id, Location>)>,
+    pending_moves: VecDeque<(Position, HashMap<Id, Location>)>,
     checkpoints: u64,
     recoveries: u64,
     index_rebuilds: u64,
@@ -147,7 +147,7 @@ enum Worker {
 /// Whether the committer and the compactor run on their own threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Threads {
-    Own,
+    Dedicated,
     #[cfg(test)]
     Inline,
 }
@@ -155,7 +155,7 @@ enum Threads {
 impl Journal {
     /// Opens or creates a data directory. The new start is durable when this returns.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
-        Self::open_on(standalone_files(&options)?, options, None, Threads::Own)
+        Self::open_on(standalone_files(&options)?, options, None, Threads::Dedicated)
     }
 
     /// Like [`Journal::open`], with a [`QueueIndex`] for the messages of these owners.
@@ -183,25 +183,25 @@ impl Journal {
         bytes_max: u64,
     ) -> Result<(Self, Recovered), StoreError> {
         let folder = Arc::new(SledFolder(options.directory.join(index::DIRECTORY)));
-        Self::open_on(files, options, Some(IndexConfig { folder, owners, bytes_max }), Threads::Own)
+        Self::open_on(files, options, Some(IndexConfig { folder, owners, bytes_max }), Threads::Dedicated)
     }
 
     /// Opens a data directory without modifying it. All writes by recovery and by the caller stay in memory,
     /// and are discarded when the journal is dropped. No service can use the directory in the meantime.
     pub fn open_unchanged(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         let files = Arc::new(crate::files::overlay::Overlay::new(&options.directory));
-        Self::open_on(files, OpenOptions { index: false, ..options }, None, Threads::Own)
+        Self::open_on(files, OpenOptions { index: false, ..options }, None, Threads::Dedicated)
     }
 
     fn open_on(
         files: Arc<dyn Files>,
         mut options: OpenOptions,
-        index_setup: Option<IndexConfig>,
+        index_config: Option<IndexConfig>,
         threads: Threads,
     ) -> Result<(Self, Recovered), StoreError> {
         options.segment_bytes = options.segment_bytes.clamp(SEGMENT_BYTES_MIN, u64::from(u32::MAX / 2));
         let lock = lock_directory(files.as_ref())?;
-        Self::begin_start(files, lock, options, index_setup, threads, None)
+        Self::begin_start(files, lock, options, index_config, threads, None)
     }
 
     /// Begins a new start on a locked directory. For a recovery in a running process, `truncate_at` is the
@@ -210,13 +210,13 @@ impl Journal {
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
         options: OpenOptions,
-        index_setup: Option<IndexConfig>,
+        index_config: Option<IndexConfig>,
         threads: Threads,
         truncate_at: Option<JournalOffset>,
     ) -> Result<(Self, Recovered), StoreError> {
         let segment_bytes = options.segment_bytes;
         let (opened, nonce) =
-            recover::open(&files, lock.as_ref(), segment_bytes, index_setup.as_ref(), truncate_at)?;
+            recover::open(&files, lock.as_ref(), segment_bytes, index_config.as_ref(), truncate_at)?;
         let recover::OpenedJournal { writer, segments, ledger, recovered, index } = opened;
         let (start, written) = (writer.start, writer.written);
         let layout = Layout::new(segment_bytes, written, writer.records(), writer.lines_length());
@@ -224,9 +224,11 @@ impl Journal {
         let shared = Arc::new(shared);
         shared.publish_stats(&writer, std::iter::empty());
         let scratch = options.index.then(|| ColdIndex::new(&options.directory));
-        let index = index_setup.as_ref().zip(index);
+        let index = index_config.as_ref().zip(index);
         let index = index
-            .map(|(setup, resumed)| Index::start(setup, resumed, threads == Threads::Own))
+            .map(|(config, recovered_index)| {
+                Index::start(config, recovered_index, threads == Threads::Dedicated)
+            })
             .transpose()?;
         let committer = Committer::new(
             Arc::clone(&files),
@@ -236,7 +238,7 @@ impl Journal {
             writer,
         );
         let (worker, compactor) = match threads {
-            Threads::Own => (start_thread(&shared, committer)?, Compactor::start(Arc::clone(&shared))?),
+            Threads::Dedicated => (start_thread(&shared, committer)?, Compactor::start(Arc::clone(&shared))?),
             #[cfg(test)]
             Threads::Inline => (Worker::Inline(Box::new(committer)), Compactor::Inline(None)),
         };
@@ -247,7 +249,7 @@ impl Journal {
             upkeep: Upkeep::new(compactor),
             scratch,
             index,
-            index_setup,
+            index_config,
             ledger,
             start,
             nonce,
@@ -256,7 +258,7 @@ impl Journal {
             next_unit: 1,
             recent: VecDeque::new(),
             recent_bytes: 0,
-            moving: VecDeque::new(),
+            pending_moves: VecDeque::new(),
             checkpoints: 1,
             recoveries: 0,
             index_rebuilds: 0,
@@ -284,23 +286,25 @@ impl Journal {
         // Only replay uses the list of committed changes.
         let mut committed = Vec::new();
         let ledger = &mut self.ledger;
-        ledger.release_last_bodies();
-        for (op, place) in batch.ops.iter().zip(&batch.locations) {
-            let place = *place;
+        ledger.release_recent_bodies();
+        for (op, location) in batch.ops.iter().zip(&batch.locations) {
+            let location = *location;
             match op {
                 Op::Message(_, message) => {
                     let bytes = record::message_length(message);
-                    ledger.add_message(message.unit, place, bytes, message.file.as_ref());
+                    ledger.add_message(message.unit, location, bytes, message.file.as_ref());
                 }
-                Op::Keyed(unit, change) => ledger.add_keyed(*unit, change.clone(), place, &mut committed),
+                Op::Keyed(unit, change) => ledger.add_keyed(*unit, change.clone(), location, &mut committed),
                 Op::Commit(commit) => {
                     let deletions = commit.kills.iter().copied();
-                    let changes = commit.changes.iter().cloned().zip(change_locations(commit, place));
-                    ledger.commit(commit.unit, place, deletions, changes, &mut committed);
+                    let changes = commit.changes.iter().cloned().zip(change_locations(commit, location));
+                    ledger.commit(commit.unit, location, deletions, changes, &mut committed);
                 }
-                Op::BackOut(unit, written) => ledger.back_out(*unit, Some(place), written),
-                Op::Prepare(prepare) => ledger.prepare(prepare.unit, place),
-                Op::Moved(copies) => ledger.moved(place, copies, record::moved_locations(copies, place)),
+                Op::BackOut(unit, written) => ledger.back_out(*unit, Some(location), written),
+                Op::Prepare(prepare) => ledger.prepare(prepare.unit, location),
+                Op::Moved(copies) => {
+                    ledger.moved(location, copies, record::moved_locations(copies, location))
+                }
             }
         }
         for segment_end in &batch.segment_ends {
@@ -323,8 +327,8 @@ impl Journal {
         {
             self.recent_bytes -= batch_memory(&oldest);
         }
-        while self.moving.front().is_some_and(|moving| moving.0 <= durable) {
-            self.moving.pop_front();
+        while self.pending_moves.front().is_some_and(|moving| moving.0 <= durable) {
+            self.pending_moves.pop_front();
         }
     }
 
@@ -354,7 +358,7 @@ impl Journal {
 
     /// Processes the result of a checkpoint, if the committer has finished one.
     fn finish_checkpoint(&mut self) {
-        let Some(outcome) = self.shared.take_checkpointed() else { return };
+        let Some(outcome) = self.shared.take_checkpoint_result() else { return };
         self.checkpoint_in_progress = false;
         if let Some(PendingCheckpoint { checkpoint, droppable, .. }) = outcome {
             self.checkpoints += 1;
@@ -405,13 +409,13 @@ impl Journal {
     /// Stops the committer after it has finished the queued jobs.
     fn stop(&mut self) {
         self.shared.stop();
-        let ended = match self.worker.take() {
+        let joined = match self.worker.take() {
             Some(Worker::Thread(thread)) => thread.join().is_ok(),
             #[cfg(test)]
             Some(Worker::Inline(_)) => true,
             None => true,
         };
-        if !ended {
+        if !joined {
             tracing::error!("the committer's thread has panicked");
         }
     }
@@ -439,7 +443,7 @@ impl Store for Journal {
         batch.seal();
         self.batch = batch.position.batch;
         self.next_id = batch.next_id;
-        if self.upkeep.touched() {
+        if self.upkeep.batch_submitted() {
             self.shared.request_turn();
         }
         self.apply_batch(&batch);
@@ -447,32 +451,32 @@ impl Store for Journal {
         let batch = Arc::new(batch);
         self.recent_bytes += batch_memory(&batch);
         self.recent.push_back(Arc::clone(&batch));
-        self.shared.push(Job::Batch(SubmittedBatch { batch, since: Instant::now() }));
+        self.shared.push(Job::Batch(SubmittedBatch { batch, submitted_at: Instant::now() }));
         self.trim_recent();
         position
     }
 
-    fn body(&self, id: Id, place: Location) -> BodyRef {
-        let place = self.ledger.resolve(id, place);
-        let file = self.ledger.body_at(place);
+    fn body(&self, id: Id, location: Location) -> BodyRef {
+        let location = self.ledger.resolve(id, location);
+        let file = self.ledger.body_at(location);
         if id.start() == self.start {
             let index = self.recent.partition_point(|batch| batch.next_id <= id.counter());
             if let Some(batch) = self.recent.get(index)
                 && let Some((stored, _)) = batch.find(id)
             {
-                let (batch, place) = (Arc::clone(batch), stored.place);
-                return match self.segments.slot(place.segment) {
-                    Some(slot) => BodyRef::new(id, place, Arc::new(CachedSource::new(&batch, slot, file))),
+                let (batch, location) = (Arc::clone(batch), stored.place);
+                return match self.segments.slot(location.segment) {
+                    Some(slot) => BodyRef::new(id, location, Arc::new(CachedSource::new(&batch, slot, file))),
                     // The message was deleted or moved and its segment was removed, so only the cached batch
                     // has it.
-                    None => BodyRef::new(id, place, batch),
+                    None => BodyRef::new(id, location, batch),
                 };
             }
         }
         // Read a moved message from its old location until the copy is durable. The old segment is kept until
         // then.
         let durable = self.shared.durable_position();
-        let moving = self.moving.iter().rev().take_while(|(position, _)| *position > durable);
+        let moving = self.pending_moves.iter().rev().take_while(|(position, _)| *position > durable);
         let from = moving.filter_map(|(_, from)| from.get(&id).copied()).next();
         if let Some(from) = from
             && let Some(segment) = self.segments.get(from.segment)
@@ -480,9 +484,9 @@ impl Store for Journal {
             let segment = Arc::new(Slot::from(segment));
             return BodyRef::new(id, from, Arc::new(SegmentSource { segment, file }));
         }
-        match self.segments.slot(place.segment) {
-            Some(segment) => BodyRef::new(id, place, Arc::new(SegmentSource { segment, file })),
-            None => BodyRef::new(id, place, Arc::new(MissingSource)),
+        match self.segments.slot(location.segment) {
+            Some(segment) => BodyRef::new(id, location, Arc::new(SegmentSource { segment, file })),
+            None => BodyRef::new(id, location, Arc::new(MissingSource)),
         }
     }
 
@@ -566,7 +570,7 @@ impl Store for Journal {
         let threads = match self.worker {
             #[cfg(test)]
             Some(Worker::Inline(_)) => Threads::Inline,
-            _ => Threads::Own,
+            _ => Threads::Dedicated,
         };
         self.worker = None;
         self.close_indexes();
@@ -576,7 +580,7 @@ impl Store for Journal {
             files,
             lock,
             self.options.clone(),
-            self.index_setup.clone(),
+            self.index_config.clone(),
             threads,
             truncate_at,
         )?;
@@ -705,6 +709,6 @@ pub(crate) fn failed_snapshot() -> SnapshotTicket {
 
 /// Estimates the memory used by a cached batch.
 fn batch_memory(batch: &Batch) -> usize {
-    let each = size_of::<Op>() + size_of::<Location>();
-    batch.bytes + batch.file_bytes + batch.ops.capacity() * each
+    let bytes_per_op = size_of::<Op>() + size_of::<Location>();
+    batch.bytes + batch.file_bytes + batch.ops.capacity() * bytes_per_op
 }

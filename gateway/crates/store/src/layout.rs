@@ -37,7 +37,7 @@ pub(crate) struct Layout {
     segment_bytes: u64,
     segment: u32,
     /// The offset of the next record if a group is open, and otherwise of the next group.
-    at: u64,
+    offset: u64,
     open: bool,
     record: u32,
     lines: u64,
@@ -56,7 +56,7 @@ impl Layout {
         Self {
             segment_bytes,
             segment: position.segment,
-            at: u64::from(position.offset),
+            offset: u64::from(position.offset),
             open: false,
             record,
             lines,
@@ -72,23 +72,23 @@ impl Layout {
         records: u32,
         lines: u64,
     ) -> (Location, Option<JournalOffset>) {
-        let begin = if self.open { self.at } else { self.at + group::HEADER };
-        let need = required_segment_size(begin + bytes, self.lines + lines);
-        let fresh = self.at == 0 && !self.open;
-        if need > self.segment_bytes && !fresh {
-            *self = Self { open: false, at: 0, record: 0, lines: 0, segment: self.segment + 1, ..*self };
+        let begin = if self.open { self.offset } else { self.offset + group::HEADER };
+        let required = required_segment_size(begin + bytes, self.lines + lines);
+        let is_segment_empty = self.offset == 0 && !self.open;
+        if required > self.segment_bytes && !is_segment_empty {
+            *self = Self { open: false, offset: 0, record: 0, lines: 0, segment: self.segment + 1, ..*self };
         }
         let opened = (!self.open).then(|| {
             let position = self.next_offset();
-            self.at += group::HEADER;
+            self.offset += group::HEADER;
             self.open = true;
             position
         });
-        let place = Location { segment: self.segment, offset: self.at as u32, record: self.record };
-        self.at += bytes;
+        let location = Location { segment: self.segment, offset: self.offset as u32, record: self.record };
+        self.offset += bytes;
         self.record += records;
         self.lines += lines;
-        (place, opened)
+        (location, opened)
     }
 
     /// Switches to the next segment, whose first block is for a mark group. Returns the end of the old
@@ -97,7 +97,7 @@ impl Layout {
         let segment_end = self.end_of_group();
         *self = Self {
             segment: self.segment + 1,
-            at: BLOCK,
+            offset: BLOCK,
             open: false,
             record: 0,
             lines: 0,
@@ -110,7 +110,7 @@ impl Layout {
     /// Closes the open group, so that the next one begins at the next block boundary.
     pub(crate) fn close(&mut self) {
         if self.open {
-            self.at = align(self.at);
+            self.offset = align(self.offset);
             self.open = false;
             self.mark_free = true;
         }
@@ -123,18 +123,18 @@ impl Layout {
         }
         let position = self.next_offset();
         self.mark_free = false;
-        self.at += BLOCK;
+        self.offset += BLOCK;
         Some(position)
     }
 
     /// Returns the aligned end of the open group, or else of the last group.
     pub(crate) fn end_of_group(&self) -> JournalOffset {
-        JournalOffset { segment: self.segment, offset: align(self.at) as u32 }
+        JournalOffset { segment: self.segment, offset: align(self.offset) as u32 }
     }
 
     /// Returns the offset of the next group, or of the next record if a group is open.
     pub(crate) fn next_offset(&self) -> JournalOffset {
-        JournalOffset { segment: self.segment, offset: self.at as u32 }
+        JournalOffset { segment: self.segment, offset: self.offset as u32 }
     }
 }
 
@@ -175,8 +175,8 @@ mod tests {
     fn overflowing_record_starts_next_segment() {
         let mut layout = layout();
         layout.allocate(40_000, 1, 10);
-        let (place, opened) = layout.allocate(20_000, 1, 10);
-        assert_eq!(place, Location { segment: 4, offset: 80, record: 0 });
+        let (location, opened) = layout.allocate(20_000, 1, 10);
+        assert_eq!(location, Location { segment: 4, offset: 80, record: 0 });
         assert_eq!(opened, Some(JournalOffset { segment: 4, offset: 0 }));
     }
 

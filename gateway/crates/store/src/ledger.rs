@@ -63,54 +63,54 @@ impl Ledger {
     }
 
     /// Adds a live record that is not a message.
-    fn add(&mut self, place: Location) {
-        self.segment(place.segment).add(place.record);
+    fn add(&mut self, location: Location) {
+        self.segment(location.segment).add(location.record);
     }
 
     /// Marks a record that is not a message as dead. Returns whether it was live.
-    fn mark_dead(&mut self, place: Location) -> bool {
-        self.segments.get_mut(&place.segment).is_some_and(|segment| segment.mark_dead(place.record))
+    fn mark_dead(&mut self, location: Location) -> bool {
+        self.segments.get_mut(&location.segment).is_some_and(|segment| segment.mark_dead(location.record))
     }
 
     /// Adds a record that is immediately dead. The ledger holds its effect, so it is not needed after the
     /// next checkpoint.
-    pub(crate) fn add_dead(&mut self, place: Location) {
-        self.add(place);
-        self.mark_dead(place);
+    pub(crate) fn add_dead(&mut self, location: Location) {
+        self.add(location);
+        self.mark_dead(location);
     }
 
     /// Adds a live message whose record is `bytes` long.
     pub(crate) fn add_message(
         &mut self,
         unit: Option<UnitId>,
-        place: Location,
+        location: Location,
         bytes: u64,
         file: Option<&BodyFile>,
     ) {
-        self.segment(place.segment).add_message(place.record, bytes);
+        self.segment(location.segment).add_message(location.record, bytes);
         self.messages += 1;
         if let Some(file) = file {
-            self.bodies.add_reference(place, file);
+            self.bodies.add_reference(location, file);
         }
         if let Some(unit) = unit {
-            self.units.entry(unit).or_default().messages.insert(place);
+            self.units.entry(unit).or_default().messages.insert(location);
         }
     }
 
-    /// Deletes a message. `place` may be its location from before a move.
-    pub(crate) fn delete_message(&mut self, id: Id, place: Location) {
-        let place = self.moved.remove(&id).unwrap_or(place);
-        self.delete_message_at(place);
+    /// Deletes a message. `location` may be its location from before a move.
+    pub(crate) fn delete_message(&mut self, id: Id, location: Location) {
+        let location = self.moved.remove(&id).unwrap_or(location);
+        self.delete_message_at(location);
     }
 
-    fn delete_message_at(&mut self, place: Location) {
+    fn delete_message_at(&mut self, location: Location) {
         if self
             .segments
-            .get_mut(&place.segment)
-            .is_some_and(|segment| segment.mark_message_dead(place.record))
+            .get_mut(&location.segment)
+            .is_some_and(|segment| segment.mark_message_dead(location.record))
         {
             self.messages -= 1;
-            self.bodies.remove_reference(place);
+            self.bodies.remove_reference(location);
         }
     }
 
@@ -119,13 +119,13 @@ impl Ledger {
         &mut self,
         unit: Option<UnitId>,
         change: KeyedChange,
-        place: Location,
+        location: Location,
         committed: &mut Vec<CommittedChange>,
     ) {
-        self.add(place);
+        self.add(location);
         match unit {
-            Some(unit) => self.units.entry(unit).or_default().keyed.push((change, place)),
-            None => self.set(change, place, committed),
+            Some(unit) => self.units.entry(unit).or_default().keyed.push((change, location)),
+            None => self.set(change, location, committed),
         }
     }
 
@@ -133,44 +133,44 @@ impl Ledger {
     pub(crate) fn commit(
         &mut self,
         unit: Option<UnitId>,
-        place: Location,
+        location: Location,
         deletions: impl IntoIterator<Item = Deletion>,
         changes: impl IntoIterator<Item = (KeyedChange, Location)>,
         committed: &mut Vec<CommittedChange>,
     ) {
-        self.add_dead(place);
+        self.add_dead(location);
         if let Some(unit) = unit.and_then(|u| self.units.remove(&u)) {
-            for (change, place) in unit.keyed {
-                self.set(change, place, committed);
+            for (change, location) in unit.keyed {
+                self.set(change, location, committed);
             }
-            if let Some(place) = unit.prepared {
-                self.mark_dead(place);
+            if let Some(location) = unit.prepared {
+                self.mark_dead(location);
             }
         }
         for deletion in deletions {
             self.delete_message(deletion.id, deletion.place);
         }
-        for (change, place) in changes {
-            self.add(place);
+        for (change, location) in changes {
+            self.add(location);
             if is_planted(Bug::CommitKeysUncounted) {
-                self.mark_dead(place);
+                self.mark_dead(location);
             }
-            self.set(change, place, committed);
+            self.set(change, location, committed);
         }
     }
 
-    /// Backs out a unit, and marks its records as dead. `place` is the location of the back-out record, if
+    /// Backs out a unit, and marks its records as dead. `location` is the location of the back-out record, if
     /// there is one.
-    pub(crate) fn back_out(&mut self, unit: UnitId, place: Option<Location>, written: &[Deletion]) {
-        if let Some(place) = place {
-            self.add_dead(place);
+    pub(crate) fn back_out(&mut self, unit: UnitId, location: Option<Location>, written: &[Deletion]) {
+        if let Some(location) = location {
+            self.add_dead(location);
         }
         if let Some(unit) = self.units.remove(&unit) {
-            for place in unit.messages {
-                self.delete_message_at(place);
+            for location in unit.messages {
+                self.delete_message_at(location);
             }
-            for place in unit.keyed.iter().map(|k| k.1).chain(unit.prepared) {
-                self.mark_dead(place);
+            for location in unit.keyed.iter().map(|k| k.1).chain(unit.prepared) {
+                self.mark_dead(location);
             }
         }
         for deletion in written {
@@ -178,46 +178,47 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn prepare(&mut self, unit: UnitId, place: Location) {
-        self.add(place);
+    pub(crate) fn prepare(&mut self, unit: UnitId, location: Location) {
+        self.add(location);
         // If the unit is prepared again, the newer record replaces the older one.
-        if let Some(older) = self.units.entry(unit).or_default().prepared.replace(place) {
+        if let Some(older) = self.units.entry(unit).or_default().prepared.replace(location) {
             self.mark_dead(older);
         }
     }
 
     /// Commits a keyed change, and marks the key's previous record as dead. A removal is dead immediately,
     /// because the previous record's dead bit is enough to represent it.
-    fn set(&mut self, change: KeyedChange, place: Location, committed: &mut Vec<CommittedChange>) {
+    fn set(&mut self, change: KeyedChange, location: Location, committed: &mut Vec<CommittedChange>) {
         let KeyedChange { key, value } = change;
-        if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|current| current > place) {
-            self.mark_dead(place);
+        if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|current| current > location)
+        {
+            self.mark_dead(location);
             return;
         }
         let older = match value {
-            Some(_) => self.keys.insert(&key, place),
+            Some(_) => self.keys.insert(&key, location),
             None => {
-                self.mark_dead(place);
+                self.mark_dead(location);
                 self.keys.remove(&key)
             }
         };
         if let Some(older) = older {
             self.mark_dead(older);
         }
-        committed.push(CommittedChange { key, value: value.map(|v| (v, place)) });
+        committed.push(CommittedChange { key, value: value.map(|v| (v, location)) });
     }
 
-    /// Applies a moved record, whose copies are at `places`. A copy is live only if its original was still
+    /// Applies a moved record, whose copies are at `locations`. A copy is live only if its original was still
     /// live, so a record that was deleted in the meantime stays deleted
     /// (store.md#checkpoints-and-compaction).
     pub(crate) fn moved(
         &mut self,
-        place: Location,
+        location: Location,
         copies: &[MovedRecord],
-        places: impl Iterator<Item = Location>,
+        locations: impl Iterator<Item = Location>,
     ) {
-        self.add_dead(place);
-        for (copy, to) in copies.iter().zip(places) {
+        self.add_dead(location);
+        for (copy, to) in copies.iter().zip(locations) {
             let from = copy.from;
             match &copy.kind {
                 MovedKind::Message { id, unit, old_location_in_use } => {
@@ -282,25 +283,25 @@ impl Ledger {
 
     fn move_unit_record(&mut self, unit: UnitId, from: Location, to: Location) {
         self.add(to);
-        let held = self.units.get_mut(&unit).and_then(|unit| {
-            let prepared = unit.prepared.as_mut().filter(|place| **place == from);
-            prepared.or_else(|| unit.keyed.iter_mut().map(|k| &mut k.1).find(|place| **place == from))
+        let tracked = self.units.get_mut(&unit).and_then(|unit| {
+            let prepared = unit.prepared.as_mut().filter(|location| **location == from);
+            prepared.or_else(|| unit.keyed.iter_mut().map(|k| &mut k.1).find(|location| **location == from))
         });
-        let dead = match held {
-            Some(place) => std::mem::replace(place, to),
+        let dead = match tracked {
+            Some(location) => std::mem::replace(location, to),
             None => to,
         };
         self.mark_dead(dead);
     }
 
-    /// Returns whether the record at `place` is live.
-    pub(crate) fn is_live(&self, place: Location) -> bool {
-        self.segments.get(&place.segment).is_some_and(|segment| segment.is_live(place.record))
+    /// Returns whether the record at `location` is live.
+    pub(crate) fn is_live(&self, location: Location) -> bool {
+        self.segments.get(&location.segment).is_some_and(|segment| segment.is_live(location.record))
     }
 
-    /// Returns the current location of a message that the caller last saw at `place`.
-    pub(crate) fn resolve(&self, id: Id, place: Location) -> Location {
-        if self.moved.is_empty() { place } else { self.moved.get(&id).copied().unwrap_or(place) }
+    /// Returns the current location of a message that the caller last saw at `location`.
+    pub(crate) fn resolve(&self, id: Id, location: Location) -> Location {
+        if self.moved.is_empty() { location } else { self.moved.get(&id).copied().unwrap_or(location) }
     }
 
     /// Returns the keyed changes of an undecided unit, in order, with their locations.
@@ -367,10 +368,10 @@ impl Ledger {
 
     /// Undoes [`Self::restore_indexed`] for one record, so that it can be restored individually with its
     /// actual kind.
-    pub(crate) fn undo_restore_indexed(&mut self, place: Location, message_bytes: Option<u64>) {
-        self.delete_message_at(place);
+    pub(crate) fn undo_restore_indexed(&mut self, location: Location, message_bytes: Option<u64>) {
+        self.delete_message_at(location);
         if let Some(bytes) = message_bytes {
-            self.segment(place.segment).uncount_message(bytes);
+            self.segment(location.segment).uncount_message(bytes);
         }
     }
 
@@ -389,24 +390,24 @@ impl Ledger {
     pub(crate) fn restore_message(
         &mut self,
         unit: Option<UnitId>,
-        place: Location,
+        location: Location,
         bytes: u64,
         file: Option<&BodyFile>,
     ) {
-        self.segment(place.segment).clear_dead_bit(place.record);
-        self.add_message(unit, place, bytes, file);
+        self.segment(location.segment).clear_dead_bit(location.record);
+        self.add_message(unit, location, bytes, file);
     }
 
     /// Restores a keyed record that is live in the checkpoint.
-    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Location) {
-        self.segment(place.segment).clear_dead_bit(place.record);
-        self.add_keyed(unit, change, place, &mut Vec::new());
+    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, location: Location) {
+        self.segment(location.segment).clear_dead_bit(location.record);
+        self.add_keyed(unit, change, location, &mut Vec::new());
     }
 
     /// Restores a prepare record that is live in the checkpoint.
-    pub(crate) fn restore_prepare(&mut self, unit: UnitId, place: Location) {
-        self.segment(place.segment).clear_dead_bit(place.record);
-        self.prepare(unit, place);
+    pub(crate) fn restore_prepare(&mut self, unit: UnitId, location: Location) {
+        self.segment(location.segment).clear_dead_bit(location.record);
+        self.prepare(unit, location);
     }
 
     /// Returns the checkpoint entries for the segments that have live records, and for all segments from
@@ -452,8 +453,8 @@ impl Ledger {
 
     /// Releases the body files of the messages that the last batch deleted. Call this before the next batch,
     /// and when the store is idle.
-    pub(crate) fn release_last_bodies(&mut self) {
-        self.bodies.next_batch();
+    pub(crate) fn release_recent_bodies(&mut self) {
+        self.bodies.clear_recently_released();
     }
 
     /// Returns whether a checkpoint would remove a body file.
@@ -466,9 +467,9 @@ impl Ledger {
         self.bodies.take_dead()
     }
 
-    /// Returns the body file of the message at `place`, if it has one.
-    pub(crate) fn body_at(&self, place: Location) -> Option<BodyFile> {
-        self.bodies.at(place)
+    /// Returns the body file of the message at `location`, if it has one.
+    pub(crate) fn body_at(&self, location: Location) -> Option<BodyFile> {
+        self.bodies.at(location)
     }
 
     /// Returns the body file with this number, if a live message uses it.
@@ -552,11 +553,11 @@ mod tests {
         let entries = ledger.entries(3);
         assert_eq!(entries.iter().map(|e| e.number).collect::<Vec<_>>(), [1, 3]);
         assert!(entries[0].is_dead(9) && !entries[0].is_dead(8));
-        let mut again = Ledger::default();
-        again.restore(&entries[0], 0);
+        let mut restored = Ledger::default();
+        restored.restore(&entries[0], 0);
         for record in 0..9 {
-            again.restore_message(None, at(1, record), 100, None);
+            restored.restore_message(None, at(1, record), 100, None);
         }
-        assert_eq!(again.entries(1)[0], entries[0]);
+        assert_eq!(restored.entries(1)[0], entries[0]);
     }
 }

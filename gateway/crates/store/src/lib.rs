@@ -62,7 +62,7 @@ pub trait Store: Send + Debug {
 
     /// Returns a handle to a stored message. The handle stays readable while it is held, even if the message
     /// is deleted.
-    fn body(&self, id: Id, place: Location) -> BodyRef;
+    fn body(&self, id: Id, location: Location) -> BodyRef;
 
     /// Returns the latest durable position.
     fn durable(&self) -> Position;
@@ -228,13 +228,13 @@ pub struct RecoveredMessage {
 pub struct BodyRef {
     id: Id,
     source: std::sync::Arc<dyn ReadRecord>,
-    place: Location,
+    location: Location,
 }
 
 impl BodyRef {
-    /// Creates a handle to the record at `place` in `source`.
-    pub fn new(id: Id, place: Location, source: std::sync::Arc<dyn ReadRecord>) -> Self {
-        Self { id, source, place }
+    /// Creates a handle to the record at `location` in `source`.
+    pub fn new(id: Id, location: Location, source: std::sync::Arc<dyn ReadRecord>) -> Self {
+        Self { id, source, location }
     }
 
     /// Returns the message id.
@@ -244,31 +244,31 @@ impl BodyRef {
 
     /// Reads the record. This may block on disk I/O, unless [`BodyRef::is_cached`] is `true`.
     pub fn read(&self) -> Result<Record, StoreError> {
-        self.source.read(self.id, self.place)
+        self.source.read(self.id, self.location)
     }
 
     /// Returns the record if it is in the store's cache or the page cache. Returns `None` on a cache miss or
     /// any error, in which case use [`BodyRef::read`].
     pub fn try_read(&self) -> Option<Record> {
-        self.source.try_read(self.id, self.place)
+        self.source.try_read(self.id, self.location)
     }
 
     /// Returns whether [`BodyRef::read`] would be served from memory now. The store may evict the record
     /// later.
     pub fn is_cached(&self) -> bool {
-        self.source.is_cached(self.place)
+        self.source.is_cached(self.location)
     }
 }
 
 /// A source of message records, such as a segment file or a batch in memory.
 pub trait ReadRecord: Send + Sync + Debug {
-    /// Reads and verifies the message `id` at `place`.
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError>;
-    /// Returns whether the record at `place` is in memory.
-    fn is_cached(&self, place: Location) -> bool;
+    /// Reads and verifies the message `id` at `location`.
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError>;
+    /// Returns whether the record at `location` is in memory.
+    fn is_cached(&self, location: Location) -> bool;
     /// Reads the message if that is possible without blocking. See [`BodyRef::try_read`].
-    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
-        self.is_cached(place).then(|| self.read(id, place).ok())?
+    fn try_read(&self, id: Id, location: Location) -> Option<Record> {
+        self.is_cached(location).then(|| self.read(id, location).ok())?
     }
 }
 
@@ -339,7 +339,7 @@ pub enum StoreError {
         error: String,
     },
     /// Data that had been synced fails verification.
-    #[error("{path} is damaged at {offset}: {what}; {}", advice(path))]
+    #[error("{path} is damaged at {offset}: {what}; {}", recovery_advice(path))]
     Damaged {
         /// The path of the file.
         path: String,
@@ -370,7 +370,7 @@ pub enum StoreError {
 }
 
 /// Returns the commands that recover the data directory containing the damaged `file`.
-fn advice(file: &str) -> String {
+fn recovery_advice(file: &str) -> String {
     let mut directory = std::path::Path::new(file).parent().unwrap_or(".".as_ref());
     if directory.ends_with("journal") || directory.ends_with(bodies::DIRECTORY) {
         directory = directory.parent().unwrap_or(directory);

@@ -35,7 +35,7 @@ pub struct MemStore {
     shared: Arc<Shared>,
     watch: Option<Arc<dyn Watch>>,
     files: BodyFiles,
-    room: DiskSpace,
+    disk_space: DiskSpace,
     recoveries: u64,
 }
 
@@ -59,8 +59,8 @@ impl Shared {
 }
 
 impl ReadRecord for Shared {
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
-        self.lock().get(&id).cloned().ok_or(StoreError::NotThere { id, place, what: "nothing" })
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
+        self.lock().get(&id).cloned().ok_or(StoreError::NotThere { id, place: location, what: "nothing" })
     }
 
     fn is_cached(&self, _place: Location) -> bool {
@@ -85,15 +85,15 @@ impl MemStore {
             shared: Arc::default(),
             watch,
             files: BodyFiles::new(Arc::<MemFiles>::default(), 1),
-            room: DiskSpace::Enough,
+            disk_space: DiskSpace::Enough,
             recoveries: 0,
         };
         (store, Recovered::default())
     }
 
     /// Sets the value that [`Store::room`] returns.
-    pub fn set_room(&mut self, room: DiskSpace) {
-        self.room = room;
+    pub fn set_room(&mut self, disk_space: DiskSpace) {
+        self.disk_space = disk_space;
     }
 
     /// Returns the state that a restart would recover now.
@@ -177,11 +177,11 @@ impl MemStore {
             }
             Op::Keyed(Some(unit), change) => self.units.entry(unit).or_default().changes.push(change),
             Op::Keyed(None, change) => self.set(change),
-            Op::Commit(Commit { unit, kills, changes }) => {
+            Op::Commit(Commit { unit, kills: deletions, changes }) => {
                 let written = unit.and_then(|u| self.units.remove(&u)).unwrap_or_default();
                 self.messages.extend(written.messages.into_iter().map(|m| (m.id, m)));
-                for kill in kills {
-                    self.messages.remove(&kill.id);
+                for deletion in deletions {
+                    self.messages.remove(&deletion.id);
                 }
                 for change in written.changes.into_iter().chain(changes) {
                     self.set(change);
@@ -189,8 +189,8 @@ impl MemStore {
             }
             Op::BackOut(unit, written) => {
                 self.units.remove(&unit);
-                for kill in written {
-                    self.messages.remove(&kill.id);
+                for deletion in written {
+                    self.messages.remove(&deletion.id);
                 }
             }
             Op::Prepare(prepare) => {
@@ -235,8 +235,8 @@ impl Store for MemStore {
         position
     }
 
-    fn body(&self, id: Id, place: Location) -> BodyRef {
-        BodyRef::new(id, place, Arc::clone(&self.shared) as Arc<dyn ReadRecord>)
+    fn body(&self, id: Id, location: Location) -> BodyRef {
+        BodyRef::new(id, location, Arc::clone(&self.shared) as Arc<dyn ReadRecord>)
     }
 
     fn durable(&self) -> Position {
@@ -252,7 +252,7 @@ impl Store for MemStore {
     fn compact(&mut self, _batch: &mut Batch, _moved: &mut dyn FnMut(&Moved) -> bool) {}
 
     fn room(&self) -> DiskSpace {
-        self.room
+        self.disk_space
     }
 
     fn body_files(&self) -> BodyFiles {
@@ -285,7 +285,7 @@ impl Store for MemStore {
             records: self.records,
             start: self.start,
             keys: self.keyed.len() as u64,
-            room: self.room,
+            room: self.disk_space,
             recoveries: self.recoveries,
             ..Stat::default()
         }

@@ -116,11 +116,11 @@ impl Histogram {
     /// Returns an upper bound for the given percentile. It is accurate to a factor of two, and never exceeds
     /// the maximum.
     pub fn percentile(&self, percent: u8) -> u64 {
-        let wanted = (self.count() * u64::from(percent)).div_ceil(100);
+        let rank = (self.count() * u64::from(percent)).div_ceil(100);
         let mut seen = 0;
         for (bucket, count) in self.buckets.iter().enumerate() {
             seen += count;
-            if seen >= wanted {
+            if seen >= rank {
                 return (1u64 << bucket).min(self.max);
             }
         }

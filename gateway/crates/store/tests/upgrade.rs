@@ -40,20 +40,20 @@ struct Expected {
 #[derive(Debug, Default)]
 struct Unit {
     note: Vec<u8>,
-    kills: Vec<u64>,
+    deletions: Vec<u64>,
     messages: BTreeMap<u64, Vec<String>>,
     changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-fn number(word: &str) -> u64 {
-    word.parse().unwrap()
+fn number(field: &str) -> u64 {
+    field.parse().unwrap()
 }
 
-fn hex(word: &str) -> Vec<u8> {
-    if word == "-" {
+fn hex(field: &str) -> Vec<u8> {
+    if field == "-" {
         return Vec::new();
     }
-    (0..word.len()).step_by(2).map(|at| u8::from_str_radix(&word[at..at + 2], 16).unwrap()).collect()
+    (0..field.len()).step_by(2).map(|at| u8::from_str_radix(&field[at..at + 2], 16).unwrap()).collect()
 }
 
 impl Expected {
@@ -69,7 +69,7 @@ impl Expected {
                 "prepared" => {
                     let unit = expected.prepared.entry(number(fields[1])).or_default();
                     unit.note = hex(fields[2]);
-                    unit.kills = fields[3].split(',').map(number).collect();
+                    unit.deletions = fields[3].split(',').map(number).collect();
                 }
                 "of-prepared" => {
                     let unit = expected.prepared.entry(number(fields[1])).or_default();
@@ -80,7 +80,7 @@ impl Expected {
                     let value = (fields[3] != "removed").then(|| hex(fields[3]));
                     unit.changes.push((hex(fields[2]), value));
                 }
-                word => panic!("{word}"),
+                field => panic!("{field}"),
             }
         }
         expected
@@ -96,7 +96,10 @@ impl Expected {
             let UnitId(id) = unit.unit;
             let expected = &self.prepared[&id.as_u64()];
             assert_eq!(unit.note, expected.note);
-            assert_eq!(unit.kills.iter().map(|kill| kill.id.as_u64()).collect::<Vec<_>>(), expected.kills);
+            assert_eq!(
+                unit.kills.iter().map(|deletion| deletion.id.as_u64()).collect::<Vec<_>>(),
+                expected.deletions
+            );
             assert_eq!(read_all(store, &unit.messages), expected.messages);
             let changes = unit.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
             assert_eq!(changes.collect::<Vec<_>>(), expected.changes);

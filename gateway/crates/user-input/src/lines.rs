@@ -30,7 +30,7 @@ pub struct Lines<R> {
 impl Lines<File> {
     /// Creates a reader for standard input. A script that is redirected from a file is rejected immediately
     /// if it is too large.
-    pub fn of_stdin(kind: Kind) -> Result<Self, ReadError> {
+    pub fn from_stdin(kind: Kind) -> Result<Self, ReadError> {
         let file = stdin()?;
         if !kind.is_message() {
             checked_size(&file, kind)?;
@@ -134,7 +134,7 @@ impl<R: Read> Iterator for Lines<R> {
 
 /// Reads standard input on a dedicated thread, for async callers.
 pub fn stdin_lines(kind: Kind) -> Result<mpsc::Receiver<Result<Vec<u8>, ReadError>>, ReadError> {
-    let (mut lines, (sender, receiver)) = (Lines::of_stdin(kind)?, mpsc::channel(2));
+    let (mut lines, (sender, receiver)) = (Lines::from_stdin(kind)?, mpsc::channel(2));
     std::thread::Builder::new().spawn(move || lines.try_for_each(|line| sender.blocking_send(line).ok()))?;
     Ok(receiver)
 }

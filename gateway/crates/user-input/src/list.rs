@@ -13,7 +13,7 @@ use crate::CappedErrors;
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The number of leading rows that are searched for the header.
-const TITLE_ROWS_MAX: usize = 30;
+const HEADER_SEARCH_ROWS_MAX: usize = 30;
 const DEVICES_MAX: usize = 2_000_000;
 /// The maximum line length, which bounds memory use for a file that is not a list.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -82,7 +82,9 @@ pub fn parse<D: Hash + Eq>(
         header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess_separator(&text));
     let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
     let (mut last_line, mut has_ended) = (0, false);
-    for row in rows(&text, separator).filter(|row| header.as_ref().is_none_or(|of| row.line > of.row.line)) {
+    for row in
+        rows(&text, separator).filter(|row| header.as_ref().is_none_or(|found| row.line > found.row.line))
+    {
         let line = row.line;
         has_ended = row.cells == [SENTINEL];
         if has_ended || header.as_ref().is_some_and(|header| header.row.cells == row.cells) {
@@ -332,7 +334,7 @@ fn find_header(
                 || is_aligned(row);
             is_plausible && !has_digit(&row.cells[0]) && !row.name_columns().is_empty()
         };
-        rows(text, separator).take(TITLE_ROWS_MAX).filter(is_header).map(move |row| (row, separator))
+        rows(text, separator).take(HEADER_SEARCH_ROWS_MAX).filter(is_header).map(move |row| (row, separator))
     });
     let best = candidates.max_by_key(|(row, _)| (row.cells.len(), std::cmp::Reverse(row.line)));
     let Some((row, separator)) = best else { return Ok(None) };
@@ -352,10 +354,10 @@ fn find_header(
             names = likely;
         }
     }
-    for (columns, what) in [(&names, "device name"), (&tokens, "token")] {
+    for (columns, label) in [(&names, "device name"), (&tokens, "token")] {
         if let [one, other, ..] = columns[..] {
             let (one, other) = (one + 1, other + 1);
-            return Err((row.line, ListError::AmbiguousColumns { one, other, what }));
+            return Err((row.line, ListError::AmbiguousColumns { one, other, what: label }));
         }
     }
     let is_data = |title: &Row| {
@@ -446,7 +448,7 @@ fn find_stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, Strin
 /// Returns the line and an error message if the first row of a list without a header looks unlike all the
 /// others. The row could be a real device, so only commands that create devices should check this.
 #[doc(hidden)]
-pub fn unlike_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
+pub fn find_unusual_first_row(entries: &[Entry]) -> Option<(usize, &'static str)> {
     let [first, others @ ..] = entries else { return None };
     let is_unrelated = |start: &str| others.iter().all(|entry| !entry.name.starts_with(start));
     (only_first_name_lacks_digit(entries) && first.name.get(..3).is_some_and(is_unrelated))

@@ -108,7 +108,7 @@ pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<Step, Prob
 fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
     let operate =
         |device: &str, body| Plan::new("/operate", body, &format!("device?name={}", encode(device.trim())));
-    let on = |device: &str| operate(device, json!({ "do": operation, "device": device }));
+    let for_device = |device: &str| operate(device, json!({ "do": operation, "device": device }));
     let with_token = |device: &str| -> Result<Plan, Problem> {
         let token = new_token().map_err(|error| Problem::unavailable(error.to_string()))?;
         let digest =
@@ -121,20 +121,20 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
     Ok(match action {
         Action::PauseDevice { device }
         | Action::ResumeDevice { device }
-        | Action::EnableDevice { device } => on(device),
-        Action::DisableDevice { device } => on(device).with_confirmation(
+        | Action::EnableDevice { device } => for_device(device),
+        Action::DisableDevice { device } => for_device(device).with_confirmation(
             format!("Disable {device}"),
             "The device is disconnected and cannot connect until it is enabled. Its messages are kept.",
         ),
-        Action::ResetDevice { device } => on(device).with_confirmation(
+        Action::ResetDevice { device } => for_device(device).with_confirmation(
             format!("Reset {device}"),
             "Its next login is accepted whatever its stored state. Messages in doubt may be delivered twice.",
         ),
-        Action::RevokeDevice { device } => on(device).with_confirmation(
+        Action::RevokeDevice { device } => for_device(device).with_confirmation(
             format!("Revoke the token of {device}"),
             "The device is locked out until it is issued a new token. Its messages are kept.",
         ),
-        Action::PurgeDevice { device } => on(device).with_confirmation(
+        Action::PurgeDevice { device } => for_device(device).with_confirmation(
             format!("Purge the messages of {device}"),
             "Every waiting message is deleted, except those in doubt. This cannot be undone.",
         ),

@@ -62,8 +62,8 @@ pub(super) async fn page_data(
             })
         }
         "message" => {
-            let holder = if field("parked").is_empty() { "devices" } else { "park" };
-            message(api.get(&[holder, required("device")?, "messages", required("id")?], &[]).await?)?
+            let collection = if field("parked").is_empty() { "devices" } else { "park" };
+            message(api.get(&[collection, required("device")?, "messages", required("id")?], &[]).await?)?
         }
         "dead-letters" => json!({ "letters": section(api.get(&["dead-letters"], &paging).await) }),
         "dead-letter" => json!({ "letter": api.get(&["dead-letters", required("id")?], &[]).await? }),
@@ -111,9 +111,9 @@ fn device_pattern(search: &str) -> String {
     if name.is_empty() || name.contains('*') { name } else { format!("*{name}*") }
 }
 
-/// Returns the generic MQSC name that matches the objects whose names begin with `typed`.
-fn name_prefix(typed: &str) -> Result<String, Problem> {
-    let prefix = typed.trim_end_matches('*');
+/// Returns the generic MQSC name that matches the objects whose names begin with `input`.
+fn name_prefix(input: &str) -> Result<String, Problem> {
+    let prefix = input.trim_end_matches('*');
     if prefix.len() < 48 && prefix.bytes().all(mq_wire::is_name_byte) {
         return Ok(format!("'{prefix}*'"));
     }
@@ -124,12 +124,12 @@ fn message(content: Value) -> Result<Value, Problem> {
     let mut message: MessageContent =
         serde_json::from_value(content).map_err(|error| Problem::unavailable(error.to_string()))?;
     let data = BASE64_STANDARD.decode(std::mem::take(&mut message.payload_base64)).unwrap_or_default();
-    let (shown, ccsid) = (&data[..data.len().min(CONTENT_BYTES_MAX)], Ccsid(message.ccsid));
+    let (excerpt, ccsid) = (&data[..data.len().min(CONTENT_BYTES_MAX)], Ccsid(message.ccsid));
     let format = FormatName::truncated(&message.format);
-    let text = as_text(shown, DataDescription { format, encoding: Encoding(message.encoding), ccsid });
+    let text = as_text(excerpt, DataDescription { format, encoding: Encoding(message.encoding), ccsid });
     let mut hex = Vec::new();
     // Writing to a vector cannot fail.
-    let _ = dump(shown, ccsid, &mut hex);
+    let _ = dump(excerpt, ccsid, &mut hex);
     let hex = String::from_utf8_lossy(&hex);
-    Ok(json!({ "message": message, "text": text, "hex": hex, "length": data.len(), "shown": shown.len() }))
+    Ok(json!({ "message": message, "text": text, "hex": hex, "length": data.len(), "shown": excerpt.len() }))
 }

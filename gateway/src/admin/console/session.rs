@@ -52,10 +52,10 @@ impl Sessions {
         let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
         let mut sessions = lock(&self.by_id);
         sessions.retain(|_, session| session.expires_at > now);
-        let own = || sessions.iter().filter(|(_, session)| session.token == token);
-        if own().count() >= SESSIONS_PER_TOKEN_MAX
+        let token_sessions = || sessions.iter().filter(|(_, session)| session.token == token);
+        if token_sessions().count() >= SESSIONS_PER_TOKEN_MAX
             && let Some(oldest) =
-                own().min_by_key(|(_, session)| session.expires_at).map(|(id, _)| id.clone())
+                token_sessions().min_by_key(|(_, session)| session.expires_at).map(|(id, _)| id.clone())
         {
             sessions.remove(&oldest);
         }

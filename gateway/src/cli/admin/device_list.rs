@@ -16,7 +16,7 @@ use crate::device::token_digest;
 const NEXT_PAGE_KEYS: [&str; 5] = ["nextToken", "nextLink", "nextPageToken", "continuationToken", "hasNext"];
 
 /// A device name, and its token if the file has one.
-pub(super) type Line = (String, Option<String>);
+pub(super) type ListedDevice = (String, Option<String>);
 
 /// The purpose for which a command reads a device list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) enum Purpose {
 }
 
 /// Parses a device list. On failure, the error lists every problem found.
-pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow::Result<Vec<Line>> {
+pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow::Result<Vec<ListedDevice>> {
     let sets_tokens = purpose == Purpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
     let entries = if is_json {
@@ -38,7 +38,7 @@ pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow:
         let list = list::parse(&file, text, |name| Some(DeviceId::new(name).ok()?.name()), check_token)?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
         if let Some((line, problem)) =
-            list::unlike_first_row(&list.entries).filter(|_| sets_tokens && list.note.is_none())
+            list::find_unusual_first_row(&list.entries).filter(|_| sets_tokens && list.note.is_none())
         {
             anyhow::bail!("{file}:{line}: {problem}");
         }
@@ -163,10 +163,12 @@ fn name_and_token(device: &Value) -> anyhow::Result<(&str, Option<&str>)> {
 }
 
 /// Returns the value that all `fields` share, or an error if they differ.
-fn unique_value<'a>(fields: Vec<(&str, &'a str)>, what: &str) -> anyhow::Result<Option<&'a str>> {
+fn unique_value<'a>(fields: Vec<(&str, &'a str)>, description: &str) -> anyhow::Result<Option<&'a str>> {
     let Some((key, value)) = fields.first() else { return Ok(None) };
     match fields.iter().find(|(_, other)| other != value) {
-        Some((other, _)) => anyhow::bail!("`{key}` and `{other}` could both be the {what}; remove one"),
+        Some((other, _)) => {
+            anyhow::bail!("`{key}` and `{other}` could both be the {description}; remove one")
+        }
         None => Ok(Some(value)),
     }
 }

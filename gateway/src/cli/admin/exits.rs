@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::cli::response::{ReportArgs, ResultArgs};
-use crate::cli::table::table_of;
+use crate::cli::table::table_from_items;
 use crate::schema::{ExitReport, Operation};
 
 #[derive(Debug, Args)]
@@ -31,8 +31,12 @@ pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
 }
 
 fn list(exits: &[ExitReport]) -> String {
-    table_of(&["EXIT", "CALLS", "REFUSED", "FAILURES", "TIMEOUTS", "MEAN US", "MAX US"], exits, |exit| {
-        let numbers = [exit.calls, exit.refused, exit.failures, exit.late, exit.mean_us, exit.max_us];
-        std::iter::once(exit.name.clone()).chain(numbers.map(|number| number.to_string())).collect()
-    })
+    table_from_items(
+        &["EXIT", "CALLS", "REFUSED", "FAILURES", "TIMEOUTS", "MEAN US", "MAX US"],
+        exits,
+        |exit| {
+            let numbers = [exit.calls, exit.refused, exit.failures, exit.late, exit.mean_us, exit.max_us];
+            std::iter::once(exit.name.clone()).chain(numbers.map(|number| number.to_string())).collect()
+        },
+    )
 }

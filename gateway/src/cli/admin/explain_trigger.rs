@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::cli::http::percent_encode;
 use crate::cli::response::ReportArgs;
-use crate::cli::table::{date_time, table_of};
+use crate::cli::table::{date_time, table_from_items};
 use crate::schema::TriggerReport;
 
 #[derive(Debug, Args)]
@@ -32,16 +32,16 @@ fn describe(report: &TriggerReport) -> String {
         out += &format!("  C{}: {}\n      Fix: {}\n", unmet.number, unmet.found, unmet.advice);
     }
     out.push('\n');
-    out += &table_of(&["", "CONDITION", "MET", "FOUND"], conditions, |row| {
-        let holds = if row.holds { "yes" } else { "NO" };
-        vec![format!("C{}", row.number), row.condition.clone(), holds.to_owned(), row.found.clone()]
+    out += &table_from_items(&["", "CONDITION", "MET", "FOUND"], conditions, |row| {
+        let met = if row.holds { "yes" } else { "NO" };
+        vec![format!("C{}", row.number), row.condition.clone(), met.to_owned(), row.found.clone()]
     });
     if past.is_empty() {
         out.push_str("\nNo trigger events since the service started, or triggering was off.\n");
         return out;
     }
     out.push('\n');
-    out += &table_of(&["LAST (UTC)", "TIMES", "EVENT", "OUTCOME"], past, |past| {
+    out += &table_from_items(&["LAST (UTC)", "TIMES", "EVENT", "OUTCOME"], past, |past| {
         vec![date_time(past.last_ms), past.times.to_string(), past.cause.clone(), past.outcome.clone()]
     });
     out
@@ -54,10 +54,10 @@ mod tests {
 
     #[test]
     fn unmet_conditions_are_listed_first() {
-        let condition = |number, condition: &str, holds, found: &str, advice: &str| TriggerConditionReport {
+        let condition = |number, condition: &str, met, found: &str, advice: &str| TriggerConditionReport {
             number,
             condition: condition.to_owned(),
-            holds,
+            holds: met,
             found: found.to_owned(),
             advice: advice.to_owned(),
         };

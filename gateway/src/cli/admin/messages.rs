@@ -7,11 +7,11 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use mq_wire::Ccsid;
 
-use super::pages::List;
+use super::pages::PagedList;
 use crate::cli::destructive;
 use crate::cli::http::percent_encode;
 use crate::cli::response::ResultArgs;
-use crate::cli::table::{age, pairs, time, time_and_age};
+use crate::cli::table::{age, format_pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
 use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation};
 
@@ -68,7 +68,7 @@ pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
     }
     let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];
     let ResultArgs { ref service, json } = args.output;
-    let list = List { service, json, limit: args.limit, heading, row };
+    let list = PagedList { service, json, limit: args.limit, heading, row };
     list.print(&path, |after, remaining| MessageQuery {
         queue: args.queue.clone(),
         limit: args.queue.is_none().then_some(remaining),
@@ -122,9 +122,13 @@ fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
         lines.push(("reply to", format!("{} at {}", content.reply_to, content.reply_to_qmgr)));
     }
     lines.extend(content.properties.iter().map(|(name, value)| ("property", format!("{name} = {value}"))));
-    let (all, shown) = (data.len(), data.len().min(SHOWN_BYTES_MAX));
-    let truncation_note = format!("showing {shown} of {all} bytes; --raw and --json print everything");
-    lines.push(("data", if shown < all { truncation_note } else { format!("{all} bytes") }));
-    out.write_all(pairs(&lines).as_bytes())?;
-    Ok(dump(&data[..shown], Ccsid(content.ccsid), &mut out)?)
+    let (total_bytes, shown_bytes) = (data.len(), data.len().min(SHOWN_BYTES_MAX));
+    let truncation_note =
+        format!("showing {shown_bytes} of {total_bytes} bytes; --raw and --json print everything");
+    lines.push((
+        "data",
+        if shown_bytes < total_bytes { truncation_note } else { format!("{total_bytes} bytes") },
+    ));
+    out.write_all(format_pairs(&lines).as_bytes())?;
+    Ok(dump(&data[..shown_bytes], Ccsid(content.ccsid), &mut out)?)
 }

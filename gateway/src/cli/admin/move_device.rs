@@ -54,7 +54,7 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
     }
     args.output.result.service.post_operation(&operation)?;
     let device = &args.device;
-    let done = match (wait_for_move(args)?, args.abandon) {
+    let summary = match (wait_for_move(args)?, args.abandon) {
         (Some(gateway), false) => format!(
             "device {device} was moved to gateway {gateway}; messages that still arrive here are \
              forwarded"
@@ -73,9 +73,9 @@ pub(in crate::cli) fn run(args: &MoveArgs) -> anyhow::Result<()> {
         }
     };
     let text = if args.output.result.json {
-        serde_json::to_string(&OperationReport { done: vec![done] })?
+        serde_json::to_string(&OperationReport { done: vec![summary] })?
     } else {
-        done
+        summary
     };
     Ok(writeln!(io::stdout(), "{}", user_input::escape_lines(&text))?)
 }

@@ -11,7 +11,7 @@ use crate::cli::table::Table;
 use crate::schema::Page;
 
 /// The options for fetching and printing a paginated list.
-pub(in crate::cli) struct List<'a, T> {
+pub(in crate::cli) struct PagedList<'a, T> {
     pub(in crate::cli) service: &'a ServiceArgs,
     pub(in crate::cli) json: bool,
     /// The maximum number of items to print.
@@ -21,7 +21,7 @@ pub(in crate::cli) struct List<'a, T> {
     pub(in crate::cli) row: fn(&T, u64) -> Vec<String>,
 }
 
-impl<T: Serialize + DeserializeOwned> List<'_, T> {
+impl<T: Serialize + DeserializeOwned> PagedList<'_, T> {
     /// Prints the list at `path`. `query` builds each page's query from the cursor and the number of items
     /// still required.
     pub(in crate::cli) fn print<Q: Serialize>(

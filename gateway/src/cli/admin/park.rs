@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::response::{self, ResultArgs};
-use crate::cli::table::{bytes, date_time, table_of};
+use crate::cli::table::{bytes, date_time, table_from_items};
 use crate::schema::{Operation, ParkAct, ParkedReport};
 
 #[derive(Debug, Args)]
@@ -22,7 +22,7 @@ enum ParkCommand {
     #[command(after_help = "Example:\n  mqe-gateway park list --json")]
     List {
         #[command(flatten)]
-        which: DeviceFilter,
+        filter: DeviceFilter,
         #[command(flatten)]
         output: ResultArgs,
     },
@@ -54,7 +54,7 @@ impl DeviceFilter {
 #[derive(Debug, Args)]
 struct ChangeArgs {
     #[command(flatten)]
-    which: DeviceFilter,
+    filter: DeviceFilter,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -62,10 +62,10 @@ struct ChangeArgs {
 }
 
 pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
-    let (ChangeArgs { which, confirm, output }, act) = match &args.command {
-        ParkCommand::List { which, output: ResultArgs { service, json } } => {
+    let (ChangeArgs { filter, confirm, output }, act) = match &args.command {
+        ParkCommand::List { filter, output: ResultArgs { service, json } } => {
             let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
-            let name = which
+            let name = filter
                 .device()
                 .as_deref()
                 .map(mqe::DeviceId::new)
@@ -83,15 +83,15 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
         ParkCommand::Release(change) => (change, ParkAct::Release),
         ParkCommand::Purge(change) => (change, ParkAct::Purge),
     };
-    let operation = Operation::Park { act, device: which.device() };
-    if which.device().is_none() && !output.dry_run {
+    let operation = Operation::Park { act, device: filter.device() };
+    if filter.device().is_none() && !output.dry_run {
         confirm.confirm(&output.result.service, &operation)?;
     }
     output.operate(&operation)
 }
 
 fn list(parked: &[ParkedReport]) -> String {
-    table_of(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], parked, |row| {
+    table_from_items(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], parked, |row| {
         vec![row.device.clone(), row.messages.to_string(), bytes(row.bytes), date_time(row.oldest_ms)]
     })
 }

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use mqe::DeviceId;
 use user_input::CappedErrors;
 
-use super::device_list::{self, Line, Purpose};
+use super::device_list::{self, ListedDevice, Purpose};
 use crate::cli::destructive;
 use crate::cli::http::OperationError;
 use crate::cli::response::ResultArgs;
@@ -150,7 +150,7 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 impl Selection {
     /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
     /// service cannot predict the outcome.
-    fn read_devices(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<Line>>> {
+    fn read_devices(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<ListedDevice>>> {
         let lines = match &self.file {
             Some(file) => {
                 let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
@@ -161,12 +161,12 @@ impl Selection {
         };
         // Check the service first, so that an unreachable one is reported only once and before any token is
         // generated.
-        let reached = self.output.service.get("/healthz");
+        let health_check = self.output.service.get("/healthz");
         if !self.dry_run {
-            return reached.map(|_| Some(lines));
+            return health_check.map(|_| Some(lines));
         }
         let probe = Operation::EnrolDevices { devices: Vec::new() };
-        let can_predict = reached.and_then(|_| destructive::predict(&self.output.service, &probe));
+        let can_predict = health_check.and_then(|_| destructive::predict(&self.output.service, &probe));
         // Print the names for scripts that read standard output, and so that a list can be checked without a
         // service.
         if can_predict.is_err() || !(self.output.json || io::stdout().is_terminal()) {
@@ -196,8 +196,8 @@ impl Selection {
             (lines.len(), OperationReport::default(), CappedErrors::default());
         for (device, _) in lines {
             match self.apply(&operation(device)) {
-                Ok(done) if self.dry_run => self.report_result(done, &mut report, &mut io::stderr())?,
-                Ok(done) => self.report_result(done, &mut report, &mut io::stdout())?,
+                Ok(result) if self.dry_run => self.report_result(result, &mut report, &mut io::stderr())?,
+                Ok(result) => self.report_result(result, &mut report, &mut io::stdout())?,
                 Err(error) if count == 1 => return Err(error),
                 Err(error) => failed.push(format!("{error:#}")),
             }
@@ -214,20 +214,20 @@ impl Selection {
 
     fn report_result(
         &self,
-        done: OperationReport,
-        all: &mut OperationReport,
-        to: &mut impl Write,
+        result: OperationReport,
+        combined: &mut OperationReport,
+        writer: &mut impl Write,
     ) -> io::Result<()> {
         if self.output.json {
-            all.done.extend(done.done);
+            combined.done.extend(result.done);
             return Ok(());
         }
-        done.done.iter().try_for_each(|line| writeln!(to, "{}", user_input::escape(line)))
+        result.done.iter().try_for_each(|line| writeln!(writer, "{}", user_input::escape(line)))
     }
 
-    fn print_json_report(&self, all: &OperationReport) -> anyhow::Result<()> {
+    fn print_json_report(&self, combined: &OperationReport) -> anyhow::Result<()> {
         if self.output.json {
-            writeln!(io::stdout(), "{}", serde_json::to_string(all)?)?;
+            writeln!(io::stdout(), "{}", serde_json::to_string(combined)?)?;
         }
         Ok(())
     }
@@ -240,10 +240,10 @@ impl TokenArgs {
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
         let Some(lines) = self.devices.read_devices(Purpose::SetTokens)? else { return Ok(()) };
-        let prints =
+        let prints_tokens =
             !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
-            !(prints && self.devices.output.json),
+            !(prints_tokens && self.devices.output.json),
             "--json requires --out FILE for the new tokens"
         );
         let (mut secrets, mut devices) = (Vec::new(), Vec::new());
@@ -256,37 +256,37 @@ impl TokenArgs {
             return self.predict(&devices, operation);
         }
         if let Some(file) = &self.out {
-            save(file, secrets.concat().as_bytes())
+            save_tokens(file, secrets.concat().as_bytes())
                 .with_context(|| format!("cannot create {}", file.display()))?;
         }
-        let (mut report, mut set) = (OperationReport::default(), 0);
+        let (mut report, mut applied) = (OperationReport::default(), 0);
         for (chunk, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
-            let done = self.devices.output.service.post_operation(&operation(chunk.to_vec()));
+            let result = self.devices.output.service.post_operation(&operation(chunk.to_vec()));
             let is_refused =
                 |error: &anyhow::Error| error.downcast_ref().is_some_and(OperationError::is_refusal);
-            let is_unused = set == 0 && done.as_ref().is_err_and(is_refused);
+            let is_unused = applied == 0 && result.as_ref().is_err_and(is_refused);
             if let Some(file) = self.out.as_ref().filter(|_| is_unused) {
                 let _ = std::fs::remove_file(file);
             }
-            let done = done.with_context(|| {
+            let result = result.with_context(|| {
                 // If the response was lost, the tokens in the file may already be in effect.
                 let kept = self.out.as_ref().filter(|_| !is_unused).map(|file| {
                     format!(" ({0} was kept; use --file {0} to continue with its tokens)", file.display())
                 });
-                format!("stopped after {set} of {} devices{}", devices.len(), kept.unwrap_or_default())
+                format!("stopped after {applied} of {} devices{}", devices.len(), kept.unwrap_or_default())
             })?;
-            set += chunk.len();
-            if prints {
+            applied += chunk.len();
+            if prints_tokens {
                 io::stdout().write_all(secrets.concat().as_bytes())?;
             }
             // Report to standard error, because standard output is reserved for the tokens.
             if self.devices.output.json || devices.len() <= LISTED_DEVICES_MAX {
-                self.devices.report_result(done, &mut report, &mut io::stderr())?;
+                self.devices.report_result(result, &mut report, &mut io::stderr())?;
             }
         }
-        if !self.devices.output.json && set > LISTED_DEVICES_MAX {
+        if !self.devices.output.json && applied > LISTED_DEVICES_MAX {
             let file = self.out.as_ref().map(|file| format!("; their tokens are in {}", file.display()));
-            eprintln!("{set} devices {outcome_text}{}", file.unwrap_or_default());
+            eprintln!("{applied} devices {outcome_text}{}", file.unwrap_or_default());
             let mut warnings =
                 devices.iter().filter_map(|token| Some((&token.device, long_name_warning(&token.device)?)));
             if let Some((device, warning)) = warnings.next() {
@@ -311,12 +311,12 @@ impl TokenArgs {
                 .with_context(failed)?;
         }
         let mut report = OperationReport::default();
-        for (set, chunk) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
-            let done = self.devices.apply(&operation(chunk.to_vec()));
-            let done = done.with_context(|| {
-                format!("the command would stop after {set} of {} devices", devices.len())
+        for (applied, chunk) in (0..).step_by(REQUEST_DEVICES_MAX).zip(devices.chunks(REQUEST_DEVICES_MAX)) {
+            let result = self.devices.apply(&operation(chunk.to_vec()));
+            let result = result.with_context(|| {
+                format!("the command would stop after {applied} of {} devices", devices.len())
             })?;
-            self.devices.report_result(done, &mut report, &mut io::stderr())?;
+            self.devices.report_result(result, &mut report, &mut io::stderr())?;
         }
         self.devices.print_json_report(&report)
     }
@@ -328,7 +328,7 @@ fn new_token() -> io::Result<String> {
     Ok(hex::encode(bits))
 }
 
-fn save(path: &Path, secrets: &[u8]) -> io::Result<()> {
+fn save_tokens(path: &Path, secrets: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(secrets)?;
     file.sync_all()

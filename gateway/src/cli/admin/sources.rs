@@ -5,7 +5,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::preflight;
 use crate::cli::response::ReportArgs;
-use crate::cli::table::{bytes, table_of, time};
+use crate::cli::table::{bytes, table_from_items, time};
 use crate::schema::{ClearedOutbox, Operation, SourceAct, SourceReport};
 
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ enum SourcesCommand {
     #[command(after_help = "Example:\n  mqe-gateway sources start hq")]
     Start {
         #[command(flatten)]
-        which: SourceSelection,
+        selection: SourceSelection,
         /// Confirm that the queue manager was replaced and that its last batch cannot be redelivered
         #[arg(long)]
         new_queue_manager: bool,
@@ -79,24 +79,24 @@ enum OutboxResolution {
 }
 
 pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
-    let (which, act, new_queue_manager, outbox) = match &args.command {
+    let (selection, act, new_queue_manager, outbox) = match &args.command {
         SourcesCommand::List(output) => return output.print("/sources", |sources: Vec<_>| list(&sources)),
         SourcesCommand::Test(args) => return preflight::run(args),
-        SourcesCommand::Start { which, new_queue_manager, outbox } => {
+        SourcesCommand::Start { selection, new_queue_manager, outbox } => {
             let outbox = outbox.map(|outbox| match outbox {
                 OutboxResolution::Drained => ClearedOutbox::Drained,
                 OutboxResolution::Again => ClearedOutbox::Again,
             });
-            (which, SourceAct::Start, *new_queue_manager, outbox)
+            (selection, SourceAct::Start, *new_queue_manager, outbox)
         }
         SourcesCommand::Drop { name, entry, output } => {
             return output.operate(&Operation::DropEntry { source: name.clone(), entry: entry.clone() });
         }
-        SourcesCommand::Stop(which) => (which, SourceAct::Stop, false, None),
-        SourcesCommand::Pause(which) => (which, SourceAct::Pause, false, None),
-        SourcesCommand::Resume(which) => (which, SourceAct::Resume, false, None),
+        SourcesCommand::Stop(selection) => (selection, SourceAct::Stop, false, None),
+        SourcesCommand::Pause(selection) => (selection, SourceAct::Pause, false, None),
+        SourcesCommand::Resume(selection) => (selection, SourceAct::Resume, false, None),
     };
-    let SourceSelection { name, confirm, output } = which;
+    let SourceSelection { name, confirm, output } = selection;
     let operation = Operation::Source { name: name.clone(), act, new_queue_manager, outbox };
     if name.is_none() && !output.dry_run && matches!(act, SourceAct::Stop | SourceAct::Pause) {
         confirm.confirm(&output.result.service, &operation)?;
@@ -133,7 +133,7 @@ fn list(sources: &[SourceReport]) -> String {
         "NEXT TRY",
         "REASON",
     ];
-    table_of(&head, sources, row)
+    table_from_items(&head, sources, row)
 }
 
 #[cfg(test)]

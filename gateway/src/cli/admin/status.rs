@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::cli::response::ReportArgs;
-use crate::cli::table::{bytes, table_of};
+use crate::cli::table::{bytes, table_from_items};
 use crate::schema::{
     AreaReport, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
     StoreReport, human,
@@ -91,8 +91,8 @@ fn incoming_lines(incoming: &IncomingReport) -> Lines {
 }
 
 fn area_lines(a: &AreaReport) -> Lines {
-    let held = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
-    let mut lines = vec![("for devices", held)];
+    let stored = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
+    let mut lines = vec![("for devices", stored)];
     if a.devices_with_messages > 0 {
         let (devices, oldest) = (a.devices_with_messages, duration(a.oldest_age_s));
         let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
@@ -103,10 +103,10 @@ fn area_lines(a: &AreaReport) -> Lines {
         let text = format!("{} queues in sled, {memory}; {} loaded so far", a.evicted_devices, a.loads);
         lines.push(("device index", text));
     }
-    let ends = a.ends.iter().filter(|(_, count)| **count > 0);
-    let ends: Vec<_> = ends.map(|(kind, count)| format!("{kind} {count}")).collect();
-    if !ends.is_empty() {
-        lines.push(("totals", ends.join(", ")));
+    let totals = a.ends.iter().filter(|(_, count)| **count > 0);
+    let totals: Vec<_> = totals.map(|(kind, count)| format!("{kind} {count}")).collect();
+    if !totals.is_empty() {
+        lines.push(("totals", totals.join(", ")));
     }
     for class in &a.classes {
         let copying = match class.fanning_out {
@@ -158,7 +158,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
     let mut tables = Vec::new();
     if !r.queues.is_empty() {
         let heading = ["QUEUE", "DEPTH", "UNCOMMITTED", "OPEN INPUT", "OPEN OUTPUT"];
-        tables.push(table_of(&heading, &r.queues, |q| {
+        tables.push(table_from_items(&heading, &r.queues, |q| {
             let counts = numbers(&[q.depth, q.uncommitted, q.open_input.into(), q.open_output.into()]);
             [vec![q.name.clone()], counts].concat()
         }));
@@ -166,7 +166,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
     if !r.sources.is_empty() {
         let heading =
             ["SOURCE", "KIND", "QUEUE", "STATE", "MOVED", "PARKED", "DEAD LETTERS", "WAITING", "REASON"];
-        tables.push(table_of(&heading, &r.sources, |s| {
+        tables.push(table_from_items(&heading, &r.sources, |s| {
             let mut row = vec![s.name.clone(), s.kind.clone(), s.queue.clone(), s.state.clone()];
             row.extend(numbers(&[s.moved, s.parked, s.dead_lettered, s.waiting]));
             row.push(s.reason.clone().unwrap_or_default());
@@ -174,7 +174,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
         }));
     }
     if !r.exits.is_empty() {
-        tables.push(table_of(&["EXIT", "CALLS", "FAILURES", "MEAN US"], &r.exits, |e| {
+        tables.push(table_from_items(&["EXIT", "CALLS", "FAILURES", "MEAN US"], &r.exits, |e| {
             [vec![e.name.clone()], numbers(&[e.calls, e.failures, e.mean_us])].concat()
         }));
     }

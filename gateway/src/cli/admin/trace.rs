@@ -7,7 +7,7 @@ use mq_wire::Reason;
 
 use crate::cli::http::percent_encode;
 use crate::cli::response::{self, ReportArgs};
-use crate::cli::table::{table_of, time, time_and_age};
+use crate::cli::table::{table_from_items, time, time_and_age};
 use crate::schema::{TraceEvent, TraceReport};
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
         writeln!(
             out,
             "{}\n{history_note}",
-            table_of(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row)
+            table_from_items(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row)
         )?;
         if events_omitted > 0 {
             let totals = totals.iter().map(|(event, count)| format!("{count} {}", event.replace('_', " ")));

@@ -124,17 +124,17 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
             .to_owned(),
     );
     let in_flight = fleet.wait_for_in_flight().await?;
-    let killed = service.kill()?;
+    let killed_pid = service.kill()?;
     let InFlight { puts, confirms } = in_flight;
-    narrate(format!("Killing the service (process {killed}) with SIGKILL. In flight at that moment:"));
+    narrate(format!("Killing the service (process {killed_pid}) with SIGKILL. In flight at that moment:"));
     narrate(format!(
         "  {puts} messages put and not committed, {confirms} messages stored by devices and not yet confirmed."
     ));
 
-    let began = clock::now().instant;
+    let started_at = clock::now().instant;
     service = service.restart().await?;
-    let took = clock::now().instant.duration_since(began).as_millis();
-    narrate(format!("The service restarted on the same data directory and was ready after {took} ms."));
+    let elapsed_ms = clock::now().instant.duration_since(started_at).as_millis();
+    narrate(format!("The service restarted on the same data directory and was ready after {elapsed_ms} ms."));
     narrate(
         "The application reads its state message to find the last committed unit of work, and resumes \
          from there."
@@ -147,22 +147,23 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
     ));
 
     let report = fleet.task.await.context("the fleet failed")??;
-    let read = offline_device::drain(&service).await?;
+    let entries_read = offline_device::drain(&service).await?;
     narrate(format!(
-        "{} connects at last. The gateway reads its {read} entries from sled and delivers them.",
+        "{} connects at last. The gateway reads its {entries_read} entries from sled and delivers them.",
         offline_device::NAME
     ));
-    let end: StatusReport = service.get("/status".to_owned()).await?;
+    let final_status: StatusReport = service.get("/status".to_owned()).await?;
     service.stop().await?;
-    let left = end.area.messages;
-    let proved = report.exact && left == 0 && in_flight.puts > 0 && in_flight.confirms > 0;
+    let remaining = final_status.area.messages;
+    let verified = report.exact && remaining == 0 && in_flight.puts > 0 && in_flight.confirms > 0;
     if json {
-        let whole = serde_json::json!({ "exact": proved, "in_flight_at_kill": in_flight, "report": report });
-        println!("{}", serde_json::to_string_pretty(&whole)?);
+        let output =
+            serde_json::json!({ "exact": verified, "in_flight_at_kill": in_flight, "report": report });
+        println!("{}", serde_json::to_string_pretty(&output)?);
     } else {
-        println!("\n{report}\n\n{}", verification_summary(&report, left, size));
+        println!("\n{report}\n\n{}", verification_summary(&report, remaining, size));
     }
-    Ok(proved)
+    Ok(verified)
 }
 
 fn fleet_options(
@@ -198,14 +199,14 @@ fn fleet_options(
 }
 
 /// Formats the final verification summary.
-fn verification_summary(report: &Report, left: u64, size: usize) -> String {
+fn verification_summary(report: &Report, remaining: u64, size: usize) -> String {
     let (down, up) = (&report.down.account, &report.up.account);
     let lost = down.lost.count + up.lost.count;
     let duplicated = down.duplicated.count + up.duplicated.count;
     let reordered = down.reordered.count + up.reordered.count;
     format!(
         "Verified {} messages of {size} bytes by sequence number and checksum: {lost} lost, {duplicated} \
-         duplicated, {reordered} out of order; {left} left in the gateway.",
+         duplicated, {reordered} out of order; {remaining} left in the gateway.",
         down.delivered + up.delivered
     )
 }
@@ -239,12 +240,14 @@ impl Fleet {
             let puts = self.progress.in_unit.load(Ordering::Relaxed);
             InFlight { puts, confirms: stored.saturating_sub(confirmed) }
         };
-        let mut seen = sample();
-        let both = || {
-            seen = sample();
-            seen.puts > 0 && seen.confirms > 0
+        let mut last_sample = sample();
+        let both_in_flight = || {
+            last_sample = sample();
+            last_sample.puts > 0 && last_sample.confirms > 0
         };
-        self.wait_until(both).await.context("puts and confirms were never in flight at the same time")?;
-        Ok(seen)
+        self.wait_until(both_in_flight)
+            .await
+            .context("puts and confirms were never in flight at the same time")?;
+        Ok(last_sample)
     }
 }

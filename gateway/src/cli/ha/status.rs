@@ -8,7 +8,7 @@ use serde_json::json;
 use store::mirror::{Head, Mirror, ReplicaError, State};
 
 use crate::cli::AlreadyReported;
-use crate::cli::table::{bytes, table_of};
+use crate::cli::table::{bytes, table_from_items};
 use crate::schema::{NodeReport, NodeRole, node_problems};
 use crate::settings::Config;
 
@@ -30,8 +30,8 @@ pub(super) fn nodes(config: &Config, database: &Database, head: &Head) -> anyhow
         // Correct the role from the mirror's head, which is newer than the nodes' reports just after a
         // takeover.
         if report.epoch < head.epoch || head.holder.is_none() {
-            let holds = head.holder.is_some() && report.node == head.node;
-            report.role = if holds { NodeRole::Active } else { NodeRole::Standby };
+            let holds_lease = head.holder.is_some() && report.node == head.node;
+            report.role = if holds_lease { NodeRole::Active } else { NodeRole::Standby };
         }
         Node { report, age_ms: row.age.as_millis(), is_silent: row.age > config.ha.lease() }
     };
@@ -53,12 +53,13 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
         format!("{status}\n")
     } else {
         let lease = active.map_or("free".to_owned(), |node| format!("held by {}", user_input::escape(node)));
-        let table = table_of(&["NODE", "ROLE", "STEP", "LAG", "VERSION", "REPORTED"], &nodes, |node| {
-            let NodeReport { node: name, role, seq, lag_bytes, version, .. } = &node.report;
-            let role = if node.is_silent { "unknown".to_owned() } else { role.to_string() };
-            let age = format!("{} s ago", node.age_ms / 1_000);
-            vec![name.clone(), role, seq.to_string(), bytes(*lag_bytes), version.clone(), age]
-        });
+        let table =
+            table_from_items(&["NODE", "ROLE", "STEP", "LAG", "VERSION", "REPORTED"], &nodes, |node| {
+                let NodeReport { node: name, role, seq, lag_bytes, version, .. } = &node.report;
+                let role = if node.is_silent { "unknown".to_owned() } else { role.to_string() };
+                let age = format!("{} s ago", node.age_ms / 1_000);
+                vec![name.clone(), role, seq.to_string(), bytes(*lag_bytes), version.clone(), age]
+            });
         let line = |label: &str, text: &String| format!("{label}: {}\n", user_input::escape(text));
         let mut verdict: String = notes(&nodes).iter().map(|note| line("note", note)).collect();
         verdict.extend(problems.iter().map(|problem| line("PROBLEM", problem)));
@@ -91,8 +92,10 @@ fn notes(nodes: &[Node]) -> Vec<String> {
     let mut running = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
     let (Some(first), mut notes) = (running.next(), Vec::new()) else { return Vec::new() };
     for other in running {
-        let differing =
-            other.digests.iter().filter(|(part, it)| first.digests.get(*part).is_some_and(|own| own != *it));
+        let differing = other
+            .digests
+            .iter()
+            .filter(|(part, digest)| first.digests.get(*part).is_some_and(|own| own != *digest));
         notes.extend(
             differing
                 .map(|(part, _)| format!("nodes {} and {} differ in their {part}", first.node, other.node)),

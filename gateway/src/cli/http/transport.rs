@@ -12,7 +12,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
 };
 
-use super::{CONNECT_TIME_MAX, first_reachable};
+use super::{CONNECT_TIMEOUT, first_reachable};
 
 /// The placeholder host for requests over the admin socket. No connection is made to this address.
 const SOCKET_HOST: &str = "127.0.0.1:0";
@@ -51,7 +51,7 @@ impl Link {
         if let Self::Socket(socket) = self {
             return socket.try_clone().map(RawSocket::Unix);
         }
-        std::net::TcpStream::connect_timeout(address, CONNECT_TIME_MAX).map(RawSocket::Tcp)
+        std::net::TcpStream::connect_timeout(address, CONNECT_TIMEOUT).map(RawSocket::Tcp)
     }
 
     /// Registers a connection with the current runtime, and runs the TLS handshake if there is one.
@@ -67,21 +67,19 @@ impl Link {
         socket.set_nonblocking(true)?;
         let socket = tokio::net::TcpStream::from_std(socket)?;
         Ok(match self {
-            Self::Tls(tls) => {
-                Box::new(tls.connector.connect_to(socket, &tls.server, CONNECT_TIME_MAX).await?)
-            }
+            Self::Tls(tls) => Box::new(tls.connector.connect_to(socket, &tls.server, CONNECT_TIMEOUT).await?),
             Self::Socket(_) | Self::Plain => Box::new(socket),
         })
     }
 
     /// Opens a blocking connection for ureq. The calling thread must not be inside a Tokio runtime.
-    fn transport(&self, details: &ConnectionDetails<'_>) -> io::Result<Blocking> {
+    fn transport(&self, details: &ConnectionDetails<'_>) -> io::Result<BlockingTransport> {
         let socket = self.dial(details.addrs.first().ok_or(io::ErrorKind::AddrNotAvailable)?)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let stream = runtime.block_on(self.start(socket))?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
-        Ok(Blocking { stream, runtime, buffers })
+        Ok(BlockingTransport { stream, runtime, buffers })
     }
 }
 
@@ -93,7 +91,7 @@ enum RawSocket {
 /// Reports every failure to connect as [`ureq::Error::Other`], to distinguish it from a failure after the
 /// request was sent.
 impl Connector for Link {
-    type Out = Either<<TcpConnector as Connector>::Out, Blocking>;
+    type Out = Either<<TcpConnector as Connector>::Out, BlockingTransport>;
 
     fn connect(
         &self,
@@ -110,13 +108,13 @@ impl Connector for Link {
 
 /// A blocking adapter over an async stream, used for one request.
 #[derive(Debug)]
-pub(super) struct Blocking {
+pub(super) struct BlockingTransport {
     stream: Stream,
     runtime: Runtime,
     buffers: LazyBuffers,
 }
 
-impl Transport for Blocking {
+impl Transport for BlockingTransport {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }

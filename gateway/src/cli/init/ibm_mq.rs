@@ -48,12 +48,12 @@ impl<'a> Script<'a> {
         let queue = config.transmission_queue_of(source).to_string();
         let names = config.gateway.aliases.iter().chain([&config.gateway.name]);
         let aliases = names.map(ToString::to_string).filter(|name| *name != queue).collect();
-        Self { config, source, queue, aliases, user: user_of(source).replace('\'', "''") }
+        Self { config, source, queue, aliases, user: source_user(source).replace('\'', "''") }
     }
 
     fn preface(&self) -> String {
         let name = self.source.queue_manager.map_or_else(String::new, |name| format!(" {name}"));
-        let user = user_of(self.source);
+        let user = source_user(self.source);
         format!(
             "* Run this with runmqsc as an administrator of the queue manager{name}.\n\
              * First create the user {user} there, with a password and a primary group of its own: where authorities\n\
@@ -177,8 +177,8 @@ impl<'a> Script<'a> {
         out.extend(self.source.sync_queue.map(|sync| grant(&sync.to_string(), "PUT,GET,BROWSE,INQ")));
         out += "* The dead-letter queue. If DISPLAY QMGR DEADQ is blank or does not match, set dead_letter_queue in\n\
                 * the source and print this script again.\n";
-        let dead = self.source.dead_letter_queue.map(|queue| queue.to_string());
-        out += &grant(dead.as_deref().unwrap_or(DEAD_LETTER_QUEUES), "PUT,SETALL");
+        let dead_letter_queue = self.source.dead_letter_queue.map(|queue| queue.to_string());
+        out += &grant(dead_letter_queue.as_deref().unwrap_or(DEAD_LETTER_QUEUES), "PUT,SETALL");
         out += "* The queues that devices put to and that reports go to. A put to any other becomes a dead letter (2035).\n";
         out.extend(application_queues(self.config).iter().map(|profile| grant(profile, &put)));
         out += "* For replies and reports to another queue manager, fill in its transmission queue:\n* ";
@@ -208,7 +208,7 @@ impl<'a> Script<'a> {
              *   sync_queue = \"{sync}\"\n\
              * If the channel has an SSLCIPH, add tls = true and ca_file; with SSLCAUTH(REQUIRED), also cert_file and key_file.\n\
              * Then check every object and authority from the gateway's host: mqe-gateway sources test {name}\n",
-            user_of(self.source),
+            source_user(self.source),
             self.queue,
         )
     }
@@ -218,7 +218,7 @@ pub(in crate::cli) fn define_sync_queue(queue: mq_wire::QName) -> String {
     format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) SHARE MAXDEPTH(5000) NOREPLACE\n")
 }
 
-fn user_of(source: &SourceSection) -> &str {
+fn source_user(source: &SourceSection) -> &str {
     if source.user.is_empty() { USER } else { &source.user }
 }
 

@@ -69,18 +69,20 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
         // Request version 2 to get all fields. With version 1, some would arrive in an extra header (MQMDE)
         // that the sender did not put.
         let md = Mqmd { version: 2, msg_id: args.id.unwrap_or(MsgId::NONE), ..Mqmd::default() };
-        let got = match connection.get_whole(handle, md.clone(), browse_options(args)).await {
+        let received = match connection.get_whole(handle, md.clone(), browse_options(args)).await {
             // Fetch as much of the message as the channel allows, so that the browse continues after it.
             Err(ClientError::TooLongForChannel { .. }) => {
                 let mut gmo = browse_options(args);
                 gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
                 connection.get(handle, md, gmo, connection.max_msg_length()).await
             }
-            got => got,
+            received => received,
         };
-        let Some(got) = got.with_context(|| format!("cannot browse {}", args.queue))? else { break };
+        let Some(received) = received.with_context(|| format!("cannot browse {}", args.queue))? else {
+            break;
+        };
         number += 1;
-        print(args, number, &got, &mut out)?;
+        print(args, number, &received, &mut out)?;
         // Flush each message, so that it is visible while the next browse waits.
         out.flush()?;
     }
@@ -110,8 +112,8 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
     }
 }
 
-fn print(args: &BrowseArgs, number: u64, got: &GetResult, out: &mut impl Write) -> io::Result<()> {
-    let message = Message::browsed(number, got, args.max_bytes);
+fn print(args: &BrowseArgs, number: u64, received: &GetResult, out: &mut impl Write) -> io::Result<()> {
+    let message = Message::browsed(number, received, args.max_bytes);
     if args.json { json::print(&message, out) } else { text::print(&message, out) }
 }
 

@@ -55,26 +55,26 @@ async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
-    let mut left = args.count.unwrap_or(u64::MAX);
-    let (mut uncommitted, mut has_noted) = (0, false);
-    while left > 0 {
+    let mut remaining = args.count.unwrap_or(u64::MAX);
+    let (mut uncommitted, mut has_warned) = (0, false);
+    while remaining > 0 {
         // Do not wait with an open unit of work, which would keep the messages already printed locked.
         let wait = if uncommitted == 0 { args.wait } else { 0 };
-        let got = connection
+        let received = connection
             .get(handle, Mqmd::default(), get_options(wait), connection.max_msg_length())
             .await
             .map_err(|error| with_uncommitted(error, uncommitted))
             .with_context(|| format!("cannot get from {}", args.queue))?;
-        match got {
+        match received {
             Some(message) => {
-                if print(args, &message, &mut out)? && !std::mem::replace(&mut has_noted, true) {
+                if print(args, &message, &mut out)? && !std::mem::replace(&mut has_warned, true) {
                     print_error(format_args!(
                         "{PROGRAM}: message properties are not printed; --json prints them"
                     ));
                 }
-                left -= 1;
+                remaining -= 1;
                 uncommitted += 1;
-                if uncommitted < UNIT_MESSAGES_MAX && left > 0 {
+                if uncommitted < UNIT_MESSAGES_MAX && remaining > 0 {
                     continue;
                 }
             }
@@ -95,9 +95,9 @@ fn with_uncommitted(error: ClientError, uncommitted: u64) -> anyhow::Error {
     if uncommitted == 0 {
         return error.into();
     }
-    let are = if matches!(error, ClientError::OutcomeUnknown { .. }) { "may be" } else { "are" };
+    let verb = if matches!(error, ClientError::OutcomeUnknown { .. }) { "may be" } else { "are" };
     anyhow::Error::new(error)
-        .context(format!("the last {uncommitted} of the printed messages {are} still on the queue"))
+        .context(format!("the last {uncommitted} of the printed messages {verb} still on the queue"))
 }
 
 fn get_options(wait_seconds: u32) -> Mqgmo {
@@ -113,18 +113,18 @@ fn get_options(wait_seconds: u32) -> Mqgmo {
 
 /// Prints a message. Returns `true` if it had properties that were not printed.
 fn print(args: &GetArgs, message: &GetResult, out: &mut impl Write) -> io::Result<bool> {
-    let described = DataDescription::from_md(&message.md);
-    let properties = parse_properties(described, &message.data);
-    let (DataDescription { format, encoding, ccsid }, data) = without_properties(described, &message.data);
+    let description = DataDescription::from_md(&message.md);
+    let properties = parse_properties(description, &message.data);
+    let (DataDescription { format, encoding, ccsid }, data) = without_properties(description, &message.data);
     if args.json {
         let mut line = as_json(&Mqmd { format, encoding, ccsid, ..message.md.clone() }, &data);
         for property in properties.iter() {
-            let shown = DisplayProperty::new(property.full_name(), property.value.clone());
+            let display = DisplayProperty::new(property.full_name(), property.value.clone());
             // A property name may be repeated, in which case its values are collected in an array.
-            match &mut line["properties"][shown.name] {
-                Value::Array(values) => values.push(shown.value),
-                slot @ Value::Null => *slot = shown.value,
-                slot => *slot = Value::Array(vec![slot.take(), shown.value]),
+            match &mut line["properties"][display.name] {
+                Value::Array(values) => values.push(display.value),
+                slot @ Value::Null => *slot = display.value,
+                slot => *slot = Value::Array(vec![slot.take(), display.value]),
             }
         }
         writeln!(out, "{}", user_input::escape(&line.to_string()))?;

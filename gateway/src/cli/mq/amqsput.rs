@@ -64,7 +64,7 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::OUTPUT)
         .await
         .with_context(|| format!("cannot open {}", args.target()))?;
-    let mut putter = Putter { args, properties, connection, handle, done: 0 };
+    let mut putter = Putter { args, properties, connection, handle, put_count: 0 };
     match file {
         Some(data) => putter.put(data.into()).await?,
         None => {
@@ -86,7 +86,7 @@ struct Putter<'a> {
     connection: Connection,
     handle: i32,
     /// The number of messages put so far.
-    done: u64,
+    put_count: u64,
 }
 
 impl Putter<'_> {
@@ -100,19 +100,19 @@ impl Putter<'_> {
             let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
             let pmo = Mqpmo { options, ..Mqpmo::default() };
             let put = self.connection.put(self.handle, md, pmo, data.clone()).await.with_context(|| {
-                let before = self.done;
+                let before = self.put_count;
                 format!(
                     "message {} for {} ({before} earlier messages were put)",
                     before + 1,
                     self.args.target()
                 )
             })?;
-            self.done += 1;
+            self.put_count += 1;
             if put.reason != Reason::NONE {
                 let meaning = put.reason.meaning().unwrap_or_default();
                 crate::telemetry::print_error(format_args!(
                     "{PROGRAM}: message {}: warning {}: {meaning}",
-                    self.done, put.reason
+                    self.put_count, put.reason
                 ));
             }
             if self.args.json {
@@ -126,8 +126,8 @@ impl Putter<'_> {
 
     /// Returns a summary of the puts that the queue manager has confirmed.
     fn summary(&self) -> String {
-        let messages = if self.done == 1 { "message" } else { "messages" };
-        format!("put {} {messages} to {}", self.done, self.args.target())
+        let messages = if self.put_count == 1 { "message" } else { "messages" };
+        format!("put {} {messages} to {}", self.put_count, self.args.target())
     }
 
     async fn finish(mut self) -> anyhow::Result<()> {
@@ -145,9 +145,9 @@ impl Putter<'_> {
 impl PutArgs {
     fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = Properties::default();
-        for given in &self.properties {
-            let invalid = || format!("invalid --property {given:?}: expected NAME=VALUE");
-            let (name, value) = given.split_once('=').with_context(invalid)?;
+        for argument in &self.properties {
+            let invalid = || format!("invalid --property {argument:?}: expected NAME=VALUE");
+            let (name, value) = argument.split_once('=').with_context(invalid)?;
             properties.set(name, PropertyValue::String(value.to_owned())).with_context(invalid)?;
         }
         Ok(properties)

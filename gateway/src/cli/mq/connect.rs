@@ -67,7 +67,7 @@ impl ConnectArgs {
     }
 
     fn has_connect_flag(&self) -> bool {
-        self.connect.as_ref().is_some_and(|given| std::env::var("MQSERVER").as_ref() != Ok(given))
+        self.connect.as_ref().is_some_and(|value| std::env::var("MQSERVER").as_ref() != Ok(value))
     }
 
     /// Returns these options with the channel of a `DEFINE CHANNEL ... CHLTYPE(CLNTCONN)` command.
@@ -138,17 +138,17 @@ impl ConnectArgs {
             (options.appl_name, options.qmgr_name) = (Chars::truncated(appl_name), q_mgr);
             (options.user, options.password) = (user.unwrap_or_default().to_owned(), password.clone());
             let cipher = self.cipher.or(cipher);
-            let mut secure = None;
+            let mut tls_options = None;
             if tls.is_given() || cipher.is_some() || self.peer_name.is_some() || self.sni.is_some() {
-                let secure = secure.insert(TlsOptions::new(Connector::new(tls.files())?));
-                secure.cipher = cipher.unwrap_or(CipherSpec::ANY);
-                secure.peer_name = self.peer_name.clone().or(peer_name);
-                secure.sni = self.sni.unwrap_or_default();
+                let tls_options = tls_options.insert(TlsOptions::new(Connector::new(tls.files())?));
+                tls_options.cipher = cipher.unwrap_or(CipherSpec::ANY);
+                tls_options.peer_name = self.peer_name.clone().or(peer_name);
+                tls_options.sni = self.sni.unwrap_or_default();
             }
-            routes.push((options, secure));
+            routes.push((options, tls_options));
         }
         let first = routes.remove(0);
-        Ok(Destination { first, others: routes, is_from_table: self.ccdt.is_some() })
+        Ok(Destination { first, others: routes, is_from_ccdt: self.ccdt.is_some() })
     }
 }
 
@@ -157,7 +157,7 @@ impl ConnectArgs {
 pub(in crate::cli) struct Destination {
     first: (ConnectOptions, Option<TlsOptions>),
     others: Vec<(ConnectOptions, Option<TlsOptions>)>,
-    is_from_table: bool,
+    is_from_ccdt: bool,
 }
 
 impl Destination {
@@ -175,7 +175,7 @@ impl Destination {
     pub(in crate::cli) fn explain(&self, error: ClientError) -> anyhow::Error {
         match error.reason() {
             Reason::UNKNOWN_CHANNEL_NAME => with_case_hint(error, &self.channel().to_string()),
-            Reason::Q_MGR_NAME_ERROR if self.is_from_table => {
+            Reason::Q_MGR_NAME_ERROR if self.is_from_ccdt => {
                 anyhow::anyhow!(
                     "{error}; for a group of queue managers, pass --ccdt-qmgr '*{}'",
                     self.first.0.qmgr_name
@@ -269,11 +269,12 @@ impl AdminConnectArgs {
         q_mgr: QMgrName,
     ) -> anyhow::Result<Connection> {
         let destination = self.destination(appl_name, default_channel, q_mgr)?;
-        let is_named = self.service.has_explicit_address() || self.service.place.is_on_command_line();
-        if !self.channel.is_given() && (is_named || self.channel.server().is_none()) {
+        let is_service_specified =
+            self.service.has_explicit_address() || self.service.location.is_on_command_line();
+        if !self.channel.is_given() && (is_service_specified || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
                 Ok(stream) => return Ok(Connection::from_transport(stream, &destination.first.0).await?),
-                Err(error) if is_named || error.is::<AccessDenied>() => return Err(error),
+                Err(error) if is_service_specified || error.is::<AccessDenied>() => return Err(error),
                 Err(_) => {}
             }
         }

@@ -23,7 +23,7 @@ const STATUS_COLUMN: usize = 58;
 )]
 pub(in crate::cli) struct DspmqArgs {
     #[command(flatten)]
-    place: LocationArgs,
+    location: LocationArgs,
     /// Show only this queue manager
     #[arg(short = 'm', value_name = "NAME")]
     name: Option<String>,
@@ -118,16 +118,16 @@ impl Status {
 }
 
 pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
-    let root = args.place.directory()?;
+    let root = args.location.directory()?;
     let found = data_directories(&root)?.into_iter().map(QueueManagerInfo::inspect);
     let mut found = found.collect::<anyhow::Result<Vec<_>>>()?;
     if let Some(name) = &args.name {
-        let near = crate::settings::suggestion(
+        let hint = crate::settings::suggestion(
             name,
             found.iter().map(|found| found.endpoints.queue_manager.as_str()),
         );
         found.retain(|found| found.endpoints.queue_manager == *name);
-        anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}{near}", root.display());
+        anyhow::ensure!(!found.is_empty(), "queue manager {name} not found under {}{hint}", root.display());
     }
     let mut out = io::stdout();
     for found in found.iter().filter(|found| !args.active || found.status.is_in_use()) {
@@ -142,16 +142,16 @@ pub(in crate::cli) fn run(args: &DspmqArgs) -> anyhow::Result<()> {
 /// Returns the data directories among `root` and its immediate subdirectories.
 fn data_directories(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let failed = || format!("cannot read {}; use --data DIR to specify another directory", root.display());
-    let mut below = Vec::new();
+    let mut subdirectories = Vec::new();
     for entry in std::fs::read_dir(root).with_context(failed)? {
         let path = entry.with_context(failed)?.path();
         if tools::is_data_directory(&path) {
-            below.push(path);
+            subdirectories.push(path);
         }
     }
-    below.sort();
-    let itself = Some(root.to_owned()).filter(|root| tools::is_data_directory(root));
-    Ok(itself.into_iter().chain(below).collect())
+    subdirectories.sort();
+    let root_directory = Some(root.to_owned()).filter(|root| tools::is_data_directory(root));
+    Ok(root_directory.into_iter().chain(subdirectories).collect())
 }
 
 impl QueueManagerInfo {

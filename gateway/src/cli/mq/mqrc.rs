@@ -82,8 +82,8 @@ fn find(text: &str) -> anyhow::Result<Reason> {
     let name = unprefixed(&name).unwrap_or(&name);
     let short = |reason: &Reason| reason.name().and_then(unprefixed);
     Reason::from_name(text).ok_or_else(|| {
-        let near = suggestion(name, Reason::ALL.iter().filter_map(short));
-        anyhow::anyhow!("unknown reason code name {text:?}{near}")
+        let hint = suggestion(name, Reason::ALL.iter().filter_map(short));
+        anyhow::anyhow!("unknown reason code name {text:?}{hint}")
     })
 }
 

@@ -44,7 +44,7 @@ pub(in crate::cli) struct ReDriveArgs {
 
 pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
     let table = Table::for_re_drive(&args.patterns)
-        .map_err(|why| anyhow::anyhow!("--where {:?}: {why}", args.patterns))?;
+        .map_err(|error| anyhow::anyhow!("--where {:?}: {error}", args.patterns))?;
     let settings =
         Settings { table, dry_run: args.dry_run, is_re_drive: true, only: args.id, rate_max: args.rate };
     block_on(async {

@@ -85,7 +85,7 @@ pub(in crate::cli) enum Target {
 }
 
 pub(in crate::cli) fn run(args: RunmqscArgs) -> ExitCode {
-    match session(args) {
+    match run_session(args) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
             crate::cli::report(&error);
@@ -94,7 +94,7 @@ pub(in crate::cli) fn run(args: RunmqscArgs) -> ExitCode {
     }
 }
 
-fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
+fn run_session(args: RunmqscArgs) -> anyhow::Result<u8> {
     let mut input = Input::open(args.file.as_deref())?;
     let is_client = args.client || args.wait.is_some() || args.via.is_some() || args.connect.is_given();
     let mut target = match args.verify {
@@ -111,7 +111,7 @@ fn session(args: RunmqscArgs) -> anyhow::Result<u8> {
     }
     let mut is_yaml = matches!(input, Input::Terminal(_)).then_some(false);
     while !session.has_ended() {
-        let Some(line) = input.line(session.is_open())? else { break };
+        let Some(line) = input.read_line(session.is_open())? else { break };
         is_yaml = is_yaml.or_else(|| crate::service::objects::scripts::starts_yaml(&line));
         if is_yaml == Some(true) {
             target.close()?;
@@ -247,10 +247,12 @@ impl Target {
         service: &ServiceArgs,
         offline: fn(Config) -> anyhow::Result<Offline>,
     ) -> anyhow::Result<Self> {
-        if service.has_explicit_address() || store::tools::is_in_use(&service.data()?).unwrap_or(false) {
+        if service.has_explicit_address()
+            || store::tools::is_in_use(&service.data_directory()?).unwrap_or(false)
+        {
             return Ok(Self::Running(Box::new(service.clone())));
         }
-        let config = service.place.config()?;
+        let config = service.location.config()?;
         let directory = config.store.directory.clone();
         anyhow::ensure!(
             store::tools::is_data_directory(&directory),

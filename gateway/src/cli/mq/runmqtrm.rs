@@ -104,17 +104,17 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
         if clock::now().instant.duration_since(connected_at) > STABLE_CONNECTION_TIME {
             backoff.reset();
         }
-        let mut why = error;
+        let mut cause = error;
         monitor = loop {
             let wait = backoff.next();
-            tracing::warn!(queue = %args.queue, %why, again_in_ms = wait.as_millis(), "triggering suspended; retrying after a delay");
+            tracing::warn!(queue = %args.queue, why = %cause, again_in_ms = wait.as_millis(), "triggering suspended; retrying after a delay");
             if stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_none() {
                 return Ok(ExitCode::SUCCESS);
             }
             match connect().await {
                 Ok(monitor) => break monitor,
                 Err(error) if check_shutdown(&error) => return Ok(ExitCode::SUCCESS),
-                Err(error) => why = error,
+                Err(error) => cause = error,
             }
         };
     }

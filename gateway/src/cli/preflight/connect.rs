@@ -71,11 +71,11 @@ impl Preflight<'_> {
                     );
                 }
             },
-            Err(why) => {
+            Err(cause) => {
                 self.report(
                     Outcome::Failed,
                     "queue manager",
-                    why.to_string(),
+                    cause.to_string(),
                     &self.script.grant_queue_manager(),
                 );
             }
@@ -100,7 +100,7 @@ impl Preflight<'_> {
         };
         match tls.handshake(socket, &options.host, options.channel, options.connect_timeout).await {
             Ok(stream) => {
-                let cipher = CipherSpec::of_suite(stream.cipher_suite()).unwrap_or(tls.cipher);
+                let cipher = CipherSpec::from_suite(stream.cipher_suite()).unwrap_or(tls.cipher);
                 let peer = stream
                     .peer()
                     .map(|peer| format!(", {}, valid until {}", peer.subject, peer.expiry_date()));

@@ -242,8 +242,8 @@ impl Preflight<'_> {
     async fn probe(&mut self, link: &mut Link, handle: i32) -> CheckResult {
         let connection = &mut link.connection;
         let md = Mqmd { persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
-        let pmo = |more| Mqpmo {
-            options: PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | more,
+        let pmo = |extra_options| Mqpmo {
+            options: PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | extra_options,
             ..Mqpmo::default()
         };
         let gmo = Mqgmo {
@@ -302,17 +302,17 @@ impl Preflight<'_> {
         Ok(false)
     }
 
-    /// Reports a check as passed if `holds` is true. If not, reports it with the outcome `otherwise` and the
+    /// Reports a check as passed if `passed` is true. If not, reports it with the outcome `failure_outcome` and the
     /// fix.
     fn report_check(
         &mut self,
-        holds: bool,
-        otherwise: Outcome,
+        passed: bool,
+        failure_outcome: Outcome,
         check: &str,
         detail: impl std::fmt::Display,
         fix: &str,
     ) {
-        if holds { self.report_ok(check, detail) } else { self.report(otherwise, check, detail, fix) }
+        if passed { self.report_ok(check, detail) } else { self.report(failure_outcome, check, detail, fix) }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::clock;
 
 const SEGMENT_BYTES_MAX: usize = 32_766;
 /// The number of bytes shown of a response that is not MQ, enough to recognize HTTP or TLS.
-const FOREIGN_BYTES_MAX: usize = 16;
+const NON_MQ_BYTES_MAX: usize = 16;
 const LINE_BYTES: usize = 32;
 const WITHHELD: [SegmentType; 3] = [SegmentType::USERID, SegmentType::CONAUTH_INFO, SegmentType::SECURITY];
 
@@ -47,9 +47,9 @@ impl Trace {
 
     /// Wraps `stream` so that all traffic is recorded.
     pub(super) fn record(&self, stream: Box<dyn Transport>) -> impl Transport + use<> {
-        let side =
+        let recorder =
             |direction| DirectionRecorder { trace: self.clone(), direction, pending: Some(Vec::new()) };
-        RecordingStream { stream, sent: side("sent"), received: side("received") }
+        RecordingStream { stream, sent: recorder("sent"), received: recorder("received") }
     }
 
     /// Returns the first write error, if there was one.
@@ -84,33 +84,34 @@ impl DirectionRecorder {
                 Ok(Some((header, length))) if length <= pending.len() => (header, length),
                 Ok(_) => break,
                 Err(_) => {
-                    return self.show(
+                    return self.write_entry(
                         "bytes that are not a segment",
-                        &pending[..pending.len().min(FOREIGN_BYTES_MAX)],
+                        &pending[..pending.len().min(NON_MQ_BYTES_MAX)],
                     );
                 }
             };
             let name = header.segment_type.name().unwrap_or("an unknown segment");
             if WITHHELD.contains(&header.segment_type) {
                 // Withhold the length too, because it would reveal the length of the password.
-                self.show(&format!("{name} (withheld)"), &[]);
+                self.write_entry(&format!("{name} (withheld)"), &[]);
             } else {
-                self.show(name, &pending[..length]);
+                self.write_entry(name, &pending[..length]);
             }
             pending.drain(..length);
         }
         self.pending = Some(pending);
     }
 
-    fn show(&self, what: &str, bytes: &[u8]) {
+    fn write_entry(&self, label: &str, bytes: &[u8]) {
         let seconds = clock::now().instant.duration_since(self.trace.started_at).as_secs_f64();
-        let mut text = format!("{seconds:.3} {} {what}\n", self.direction);
+        let mut text = format!("{seconds:.3} {} {label}\n", self.direction);
         for line in bytes.chunks(LINE_BYTES) {
-            let shown = line.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' });
+            let printable =
+                line.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' });
             text += &format!(
                 "    {:width$}  {}\n",
                 hex::encode(line),
-                String::from_iter(shown),
+                String::from_iter(printable),
                 width = 2 * LINE_BYTES
             );
         }

@@ -41,8 +41,8 @@ pub(super) struct BackupArgs {
 
 pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let StoreOrService { data, admin, tls } = &args.source;
-    let service = ServiceArgs::new(admin.as_deref(), &data.place, tls);
-    let directory = service.data()?;
+    let service = ServiceArgs::new(admin.as_deref(), &data.location, tls);
+    let directory = service.data_directory()?;
     // Use an absolute path, because the service has a different working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
     let request = BackupRequest { to, incremental: args.incremental || args.retention.is_given() };
@@ -66,14 +66,14 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     }
     // Create files as the service's user, so that its next incremental backup can update this one.
     owner::adopt(&directory, &[]);
-    let stopped = || {
+    let back_up_offline = || {
         // A running service makes this check itself.
         if tools::is_in_use(&directory).is_ok_and(|is_in_use| !is_in_use) {
             backup_target::refuse_foreign_target(&directory, &request, || Identity::read_origin(&directory))?;
         }
         tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms)
     };
-    let report = match (!service.has_explicit_address()).then(|| with_progress("backup", stopped)) {
+    let report = match (!service.has_explicit_address()).then(|| with_progress("backup", back_up_offline)) {
         None | Some(Err(StoreError::InUse { .. })) => {
             let request = serde_json::to_string(&request)?;
             parse(&with_progress("backup by the service", || {

@@ -12,13 +12,13 @@ use crate::cli::table::bytes;
 /// indicator.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs `work`, showing its progress under the label `what` if standard error is a terminal.
-pub(super) fn with_progress<T>(what: &str, work: impl FnOnce() -> T) -> T {
-    if stderr().is_terminal() { run_with_progress_line(what, &mut stderr(), work) } else { work() }
+/// Runs `work`, showing its progress under the label `label` if standard error is a terminal.
+pub(super) fn with_progress<T>(label: &str, work: impl FnOnce() -> T) -> T {
+    if stderr().is_terminal() { run_with_progress_line(label, &mut stderr(), work) } else { work() }
 }
 
 /// Runs `work` while another thread writes the progress line to `out`. Erases the line at the end.
-fn run_with_progress_line<T>(what: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T) -> T {
+fn run_with_progress_line<T>(label: &str, out: &mut (impl Write + Send), work: impl FnOnce() -> T) -> T {
     let (done, wait) = channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -26,7 +26,7 @@ fn run_with_progress_line<T>(what: &str, out: &mut (impl Write + Send), work: im
             while wait.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 lines = lines.saturating_add(1);
                 // Progress output is best effort.
-                let _ = write!(out, "\r{}\x1b[K", line(what, &progress(), REFRESH_INTERVAL * lines));
+                let _ = write!(out, "\r{}\x1b[K", line(label, &progress(), REFRESH_INTERVAL * lines));
                 let _ = out.flush();
             }
             if lines > 0 {
@@ -41,8 +41,8 @@ fn run_with_progress_line<T>(what: &str, out: &mut (impl Write + Send), work: im
     })
 }
 
-fn line(what: &str, progress: &Progress, elapsed: Duration) -> String {
-    let mut line = format!("{what}: {} s", elapsed.as_secs());
+fn line(label: &str, progress: &Progress, elapsed: Duration) -> String {
+    let mut line = format!("{label}: {} s", elapsed.as_secs());
     for (verb, count) in [("read", progress.read_bytes), ("written", progress.written_bytes)] {
         if count > 0 {
             line.push_str(&format!(", {} {verb}", bytes(count)));

@@ -17,11 +17,11 @@ const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 /// remains to be done.
 pub(super) fn apply(
     plan: &mut Plan,
-    place: &LocationArgs,
+    location: &LocationArgs,
     tls: &mqe_tls::TlsArgs,
     is_dry_run: bool,
 ) -> anyhow::Result<Vec<String>> {
-    let directory = place.directory_for_writing()?;
+    let directory = location.directory_for_writing()?;
     anyhow::ensure!(
         tools::is_data_directory(&directory),
         "no store found in {}; specify the restored store with --data",
@@ -37,12 +37,12 @@ pub(super) fn apply(
     if is_dry_run {
         return Ok([describe_plan(plan, when), vec!["dry run: nothing was changed".to_owned()]].concat());
     }
-    change_users(plan, place)?;
+    change_users(plan, location)?;
     for name in &plan.removed_operators {
-        crate::cli::operators::remove(place, name)?;
+        crate::cli::operators::remove(location, name)?;
     }
     if is_running {
-        send_operations(plan, &ServiceArgs::new(None, place, tls))?;
+        send_operations(plan, &ServiceArgs::new(None, location, tls))?;
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
@@ -63,8 +63,8 @@ fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()>
             Err(error) if error.downcast_ref().is_some_and(OperationError::is_refusal) => {
                 let lookup = service.get(&format!("/devices/{}", percent_encode(device)))?;
                 if !replay::was_unnecessary(&operation, lookup.status) {
-                    let (act, _) = crate::audit::action_and_details(&operation);
-                    plan.not_applied.push(format!("{act} {device}: {error}"));
+                    let (action, _) = crate::audit::action_and_details(&operation);
+                    plan.not_applied.push(format!("{action} {device}: {error}"));
                 }
             }
             Err(error) => {
@@ -75,11 +75,11 @@ fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()>
     Ok(())
 }
 
-fn change_users(plan: &Plan, place: &LocationArgs) -> anyhow::Result<()> {
+fn change_users(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
     if plan.users.is_empty() {
         return Ok(());
     }
-    crate::cli::users::change(place, |users| {
+    crate::cli::users::change(location, |users| {
         for (name, groups) in &plan.users {
             match (groups, users.get_mut(name)) {
                 (Some(groups), Some(user)) => user.groups.clone_from(groups),
@@ -88,11 +88,11 @@ fn change_users(plan: &Plan, place: &LocationArgs) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    let audit = Audit::new(&place.directory()?, u64::MAX);
+    let audit = Audit::new(&location.directory()?, u64::MAX);
     for (user, groups) in &plan.users {
-        let act = if groups.is_some() { "set-groups" } else { "remove-user" };
+        let action = if groups.is_some() { "set-groups" } else { "remove-user" };
         let details = json!({ "user": user, "groups": groups });
-        audit.record_blocking(&Entry::new(Actor::this_process(), act, details))?;
+        audit.record_blocking(&Entry::new(Actor::this_process(), action, details))?;
     }
     Ok(())
 }
@@ -148,16 +148,16 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
         ("These MQSC commands are undone, and not repeated", plan.definitions.iter().collect()),
     ];
     let listed = lists.iter().filter(|(_, names)| !names.is_empty());
-    let mut sentences: Vec<String> =
-        listed.map(|(what, names)| format!("{what}: {}", abbreviated_list(names))).collect();
-    sentences.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
-    sentences.extend(plan.not_applied.iter().map(|operation| format!("FAILED: {operation}")));
-    if sentences.is_empty() {
-        sentences.push(
+    let mut lines: Vec<String> =
+        listed.map(|(heading, names)| format!("{heading}: {}", abbreviated_list(names))).collect();
+    lines.extend(plan.rights.iter().map(|command| format!("Run this MQSC command again: {command}")));
+    lines.extend(plan.not_applied.iter().map(|operation| format!("FAILED: {operation}")));
+    if lines.is_empty() {
+        lines.push(
             "The audit trail records no changes to this store's credentials or permissions since that time"
                 .to_owned(),
         );
     }
-    sentences.extend(plan.warnings.iter().map(|warning| format!("WARNING: {warning}")));
-    sentences
+    lines.extend(plan.warnings.iter().map(|warning| format!("WARNING: {warning}")));
+    lines
 }

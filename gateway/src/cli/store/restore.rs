@@ -34,10 +34,10 @@ pub(super) struct RestoreArgs {
 }
 
 pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs) -> anyhow::Result<()> {
-    let (old, place) = (old.as_deref(), &data.place);
+    let (old, location) = (old.as_deref(), &data.location);
     // Read the trail first, so that an invalid path does not leave a partial restore.
     let history = old.map(History::read).transpose()?;
-    let directory = place.directory()?;
+    let directory = location.directory()?;
     let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
     let owner = owner::adopt(&directory, &related);
     let restore = if *dry_run { tools::predict_restore } else { tools::restore };
@@ -58,18 +58,21 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     }
     if let Some(history) = &history {
         let mut plan = history.plan_since(since);
-        let mut sentences = match dry_run {
+        let mut lines = match dry_run {
             true => replay::predict(&plan),
             // No TLS options are needed, because no service is running on a new store.
-            false => replay::apply(&mut plan, place, &TlsArgs::default(), false).with_context(unfinished)?,
+            false => {
+                replay::apply(&mut plan, location, &TlsArgs::default(), false).with_context(unfinished)?
+            }
         };
-        sentences.insert(0, history.describe(since));
-        show::append_list(&mut text, "From the audit trail:", &sentences);
+        lines.insert(0, history.describe(since));
+        show::append_list(&mut text, "From the audit trail:", &lines);
         json["replay"] = json!(plan);
         json["trail"] = json!({ "from": history.span.0.to_string(), "to": history.span.1.to_string() });
     }
-    let warnings =
-        with_progress("restore", || stale::restore_warnings(from, since, old.zip(history.as_ref()), place));
+    let warnings = with_progress("restore", || {
+        stale::restore_warnings(from, since, old.zip(history.as_ref()), location)
+    });
     let mut copy = CopyReport::new(from, json, text);
     copy.mark_dry_run(*dry_run);
     copy.text.extend(warnings.iter().map(|warning| format!("\nWARNING: {warning}\n")));

@@ -19,13 +19,13 @@ macro_rules! line {
 
 pub(super) fn check(report: &CheckReport) -> String {
     let mut out = String::new();
-    let what = if report.backup { "backup" } else { "store" };
+    let description = if report.backup { "backup" } else { "store" };
     let CheckReport { directory, segments, bodies, messages, keys, .. } = report;
     let read = format!("{} in {segments} segments and {bodies} body files", bytes(report.bytes));
-    line!(out, "{what} {directory}: read {read}: {messages} messages, {keys} keys");
-    for Finding { severity, path, offset, what, to_do, affected } in &report.findings {
-        let place = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
-        line!(out, "\n{}: {path}{place}: {what}", severity_label(*severity));
+    line!(out, "{description} {directory}: read {read}: {messages} messages, {keys} keys");
+    for Finding { severity, path, offset, what: description, to_do, affected } in &report.findings {
+        let location = offset.map_or_else(String::new, |offset| format!(" at {offset}"));
+        line!(out, "\n{}: {path}{location}: {description}", severity_label(*severity));
         if !affected.meaning.is_empty() {
             line!(out, "  impact {}", affected.meaning);
         }
@@ -147,8 +147,8 @@ pub(super) fn running_stats(report: &StoreReport, index: Option<&IndexReport>) -
     if report.short_of_room {
         line!(out, "\nPROBLEM: the disk is full and new messages are refused; free disk space");
     }
-    for place in &report.damaged {
-        line!(out, "\nPROBLEM: {place}; stop the service and run `store check`");
+    for location in &report.damaged {
+        line!(out, "\nPROBLEM: {location}; stop the service and run `store check`");
     }
     out
 }
@@ -238,12 +238,12 @@ fn format_time(time_ms: u64) -> String {
     time(time_ms).map_or_else(|| format!("{time_ms} ms since 1970"), |time| time.to_string())
 }
 
-pub(super) fn append_list(out: &mut String, heading: &str, sentences: &[String]) {
-    if !sentences.is_empty() {
+pub(super) fn append_list(out: &mut String, heading: &str, items: &[String]) {
+    if !items.is_empty() {
         line!(out, "\n{heading}");
     }
-    for sentence in sentences {
-        line!(out, "- {sentence}");
+    for item in items {
+        line!(out, "- {item}");
     }
 }
 

@@ -19,23 +19,23 @@ const BACKUP_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// more recent than this.
 const TRAIL_AGE_MAX: SignedDuration = SignedDuration::from_hours(2);
 
-/// Returns warnings about the backup in `from`, created at `made`, and about the audit trail that is replayed
+/// Returns warnings about the backup in `from`, created at `created_at`, and about the audit trail that is replayed
 /// onto it.
 pub(super) fn restore_warnings(
     from: &Path,
-    made: Timestamp,
+    created_at: Timestamp,
     trail: Option<(&Path, &History)>,
-    place: &LocationArgs,
+    location: &LocationArgs,
 ) -> Vec<String> {
-    let (mut warnings, made_ms) = (Vec::new(), made.as_millisecond().cast_unsigned());
-    if now().duration_since(made) > BACKUP_AGE_MAX {
+    let (mut warnings, created_ms) = (Vec::new(), created_at.as_millisecond().cast_unsigned());
+    if now().duration_since(created_at) > BACKUP_AGE_MAX {
         warnings.push(format!(
             "the backup is from {}; everything stored since then is lost",
-            human::time_and_age(made_ms, clock::now().wall_ms)
+            human::time_and_age(created_ms, clock::now().wall_ms)
         ));
     }
-    if let Some(file) = place.file()
-        && let Ok(config) = place.config()
+    if let Some(file) = location.file()
+        && let Ok(config) = location.config()
         && let Some(name) = Identity::read_queue_manager_name(from)
         && name != config.queue_manager.name.to_string()
     {
@@ -43,13 +43,13 @@ pub(super) fn restore_warnings(
         warnings.push(format!("the backup belongs to queue manager {name}, but {file} is for {configured}"));
     }
     let Some((old, history)) = trail else { return warnings };
-    if let Some(newer) = history.backups.last().filter(|last| last.time_ms > made_ms) {
+    if let Some(newer) = history.backups.last().filter(|last| last.time_ms > created_ms) {
         let time = human::time_and_age(newer.time_ms, clock::now().wall_ms);
         warnings.push(format!("a newer backup exists: it was made at {time} in {}", newer.to));
     }
-    warnings.extend(trail_warnings(old, history, made));
+    warnings.extend(trail_warnings(old, history, created_at));
     if let Some(newest) = generations::newest_sibling_time(from)
-        .filter(|newest| *newest > made.max(trail_end_time(old, history)))
+        .filter(|newest| *newest > created_at.max(trail_end_time(old, history)))
     {
         warnings.push(format!(
             "the gateway made a backup at {newest:.0}, after the audit trail in {} ends, so later revocations are \
@@ -57,7 +57,7 @@ pub(super) fn restore_warnings(
             old.display()
         ));
     }
-    if !history.backups.iter().any(|backup| backup.time_ms == made_ms) {
+    if !history.backups.iter().any(|backup| backup.time_ms == created_ms) {
         let origins = Identity::read_origin(old).and_then(|old| Some((old, Identity::read_origin(from)?)));
         let old = old.display();
         match origins {
@@ -75,16 +75,20 @@ pub(super) fn restore_warnings(
 /// Returns warnings if the audit trail in `old` may be missing operations after `since`.
 pub(super) fn trail_warnings(old: &Path, history: &History, since: Timestamp) -> Vec<String> {
     const REMEDY: &str = "later revocations are missing if the gateway ran on, so replay its current trail with `store replay`";
-    let (mut warnings, shown) = (Vec::new(), old.display());
-    let end = trail_end_time(old, history);
-    if end < since {
-        warnings.push(format!("the audit trail in {shown} ends at {end:.0}, before the backup; {REMEDY}"));
-    } else if now().duration_since(end) > TRAIL_AGE_MAX {
-        warnings.push(format!("the audit trail in {shown} ends at {end:.0}, over two hours ago; {REMEDY}"));
+    let (mut warnings, old_path) = (Vec::new(), old.display());
+    let end_time = trail_end_time(old, history);
+    if end_time < since {
+        warnings.push(format!(
+            "the audit trail in {old_path} ends at {end_time:.0}, before the backup; {REMEDY}"
+        ));
+    } else if now().duration_since(end_time) > TRAIL_AGE_MAX {
+        warnings.push(format!(
+            "the audit trail in {old_path} ends at {end_time:.0}, over two hours ago; {REMEDY}"
+        ));
     }
     // Look for a nested data directory, because `mv` moves a directory into its target if the target exists.
-    let inside = std::fs::read_dir(old).into_iter().flatten().flatten().map(|entry| entry.path());
-    warnings.extend(inside.filter(|path| tools::is_data_directory(path)).map(|path| {
+    let children = std::fs::read_dir(old).into_iter().flatten().flatten().map(|entry| entry.path());
+    warnings.extend(children.filter(|path| tools::is_data_directory(path)).map(|path| {
         format!(
             "{} is a data directory too, and its audit trail was not read; check which one is current",
             path.display()

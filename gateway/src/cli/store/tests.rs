@@ -51,7 +51,7 @@ fn invalid_usage_is_rejected() {
 fn backup_restore_and_salvage_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
-    let (data, backup, again, saved) = (path("data"), path("backup"), path("again"), path("saved"));
+    let (data, backup, restored, saved) = (path("data"), path("backup"), path("again"), path("saved"));
     let journal = open(Path::new(&data));
     // The store is open but no service is listening, so commands that need a stopped store or a service must
     // fail with a clear error.
@@ -73,22 +73,25 @@ fn backup_restore_and_salvage_round_trip() {
         format!("store backup {backup} --data {data}"),
         format!("store backup {backup} --incremental --json --data {data}"),
         format!("store check --data {backup}"),
-        format!("store restore {backup} --data {again}"),
+        format!("store restore {backup} --data {restored}"),
         format!("store salvage {data} {saved} --json"),
     ] {
         command(&line).unwrap_or_else(|error| panic!("{line}: {error:#}"));
     }
     for refused in [
         format!("store backup {backup} --data {data}"),
-        format!("store restore {backup} --data {again}"),
+        format!("store restore {backup} --data {restored}"),
         format!("store salvage {data} {saved}"),
         format!("store stat --data {}", path("nowhere")),
     ] {
         assert!(command(&refused).is_err(), "{refused}");
     }
-    open(Path::new(&again)).close().unwrap();
+    open(Path::new(&restored)).close().unwrap();
     open(Path::new(&saved)).close().unwrap();
     std::fs::write(folder.path().join("data/checkpoint"), "x").unwrap();
     let error = command(&format!("store check --data {data}")).unwrap_err();
-    assert!(error.downcast_ref::<AlreadyReported>().is_some(), "the damage should already have been reported: {error:#}");
+    assert!(
+        error.downcast_ref::<AlreadyReported>().is_some(),
+        "the damage should already have been reported: {error:#}"
+    );
 }

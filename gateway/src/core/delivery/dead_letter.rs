@@ -47,7 +47,7 @@ pub(crate) fn split_xqh(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
     if md.format.trimmed() != b"MQHMDE" {
         return Some((xqh, data.slice(Mqxqh::LENGTH..)));
     }
-    reader.set_coding(Coding::of_header(md.encoding, md.ccsid, reader.rest()));
+    reader.set_coding(Coding::detect(md.encoding, md.ccsid, reader.rest()));
     let mde = Mqmde::decode(&mut reader).ok()?;
     let payload = data.slice(reader.position()..);
     *md = Mqmd {

@@ -45,12 +45,12 @@ pub(crate) struct Targets(BTreeMap<String, QMgrName>);
 
 impl Targets {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
-        let ours = recovered.keyed.iter().filter_map(|(key, value)| {
+        let entries = recovered.keyed.iter().filter_map(|(key, value)| {
             let source = key.strip_prefix(NAME)?;
             let q_mgr = QMgrName(Chars::truncated(&String::from_utf8_lossy(value)));
             Some((String::from_utf8_lossy(source).into_owned(), q_mgr))
         });
-        Self(ours.collect())
+        Self(entries.collect())
     }
 
     /// Drops sources that are not configured, because no task would drain their outboxes. Adds configured
@@ -94,20 +94,20 @@ pub(crate) enum OutboxCommand {
         source: String,
         q_mgr: QMgrName,
         q_mgr_id: String,
-        answer: oneshot::Sender<Result<(), NameClash>>,
+        responder: oneshot::Sender<Result<(), NameClash>>,
     },
     /// Looks up the source that takes retried dead letters for this queue manager, if any.
-    RedriveSource { q_mgr: QMgrName, answer: oneshot::Sender<Option<String>> },
+    RedriveSource { q_mgr: QMgrName, responder: oneshot::Sender<Option<String>> },
     /// Requests the outbox's stored state.
-    State { source: String, answer: oneshot::Sender<TargetState> },
+    State { source: String, responder: oneshot::Sender<TargetState> },
     /// Requests the reason why the outbox is blocked, if it holds entries from a backup.
-    Restored { source: String, answer: oneshot::Sender<Option<String>> },
+    RestoreNotice { source: String, responder: oneshot::Sender<Option<String>> },
     /// Sets the outbox's queue manager and the batch number to continue from.
-    Begin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
+    Begin { source: String, q_mgr_id: String, number: u64, responder: oneshot::Sender<Position> },
     /// Requests the next batch. Nothing may be put until its position is durable.
-    Next { source: String, messages_max: usize, bytes_max: u64, answer: oneshot::Sender<NextBatch> },
+    Next { source: String, messages_max: usize, bytes_max: u64, responder: oneshot::Sender<NextBatch> },
     /// The remote queue manager has committed the batch with these entries.
-    End { source: String, number: u64, ids: Vec<Id>, answer: oneshot::Sender<Position> },
+    Committed { source: String, number: u64, ids: Vec<Id>, responder: oneshot::Sender<Position> },
     /// The remote queue manager can never accept this entry. It is resolved locally, or stays in the outbox
     /// if that fails.
     Undelivered {
@@ -115,20 +115,20 @@ pub(crate) enum OutboxCommand {
         id: Id,
         reason: Reason,
         entry: Box<OutboxEntry>,
-        answer: oneshot::Sender<Result<LocalOutcome, Reason>>,
+        responder: oneshot::Sender<Result<LocalOutcome, Reason>>,
     },
     /// Holds back the puts of this entry's device.
     Hold { source: String, id: Id },
     /// Applies an operator's decision on the batch that was in flight when the sync message was cleared, or
     /// on the entries from a backup.
-    Cleared { source: String, drained: bool, answer: oneshot::Sender<(usize, Position)> },
+    ResolveInDoubt { source: String, drained: bool, responder: oneshot::Sender<(usize, Position)> },
     /// An operator has confirmed that the queue manager was replaced, so the last batch with the old one
     /// cannot be redelivered.
-    Replaced { source: String, answer: oneshot::Sender<Position> },
+    Replaced { source: String, responder: oneshot::Sender<Position> },
     /// Counts reports that a source or outbox drops in its open unit of work.
-    ReportsDropped { reports: Vec<qmgr::DroppedReport>, answer: oneshot::Sender<Position> },
+    ReportsDropped { reports: Vec<qmgr::DroppedReport>, responder: oneshot::Sender<Position> },
     /// Requests the depth of every outbox.
-    Depths { answer: oneshot::Sender<Vec<(String, Depth)>> },
+    Depths { responder: oneshot::Sender<Vec<(String, Depth)>> },
 }
 
 /// A batch of outbox entries to put.
@@ -157,43 +157,45 @@ impl Core {
         let mut commit = Commit::default();
         let after_durable = turn.batch.position();
         match command {
-            OutboxCommand::RedriveSource { q_mgr, answer } => reply(answer, self.redrive_source(q_mgr)),
-            OutboxCommand::Connected { source, q_mgr, q_mgr_id, answer } => {
+            OutboxCommand::RedriveSource { q_mgr, responder } => reply(responder, self.redrive_source(q_mgr)),
+            OutboxCommand::Connected { source, q_mgr, q_mgr_id, responder } => {
                 if let Some(other) = self.conflicting_source(&source, q_mgr, &q_mgr_id) {
-                    return reply(answer, Err(NameClash::Source { other: other.to_string(), q_mgr }));
+                    return reply(responder, Err(NameClash::Source { other: other.to_string(), q_mgr }));
                 }
-                let clashes = self.wiring.local && q_mgr == self.queue_manager.name();
-                reply(answer, if clashes { Err(NameClash::Embedded(q_mgr)) } else { Ok(()) });
+                let clashes = self.wiring.drains_local_queue && q_mgr == self.queue_manager.name();
+                reply(responder, if clashes { Err(NameClash::Embedded(q_mgr)) } else { Ok(()) });
                 if self.targets.0.get(&source) != Some(&q_mgr) {
                     commit.set([NAME, source.as_bytes()].concat(), q_mgr.0.trimmed().to_vec());
                     self.targets.0.insert(source, q_mgr);
                 }
             }
-            OutboxCommand::State { source, answer } => reply(answer, self.outbox.state(&source)),
-            OutboxCommand::Restored { source, answer } => reply(answer, self.restored_outbox_notice(&source)),
-            OutboxCommand::Begin { source, q_mgr_id, number, answer } => {
-                self.outbox.begin(&source, &q_mgr_id, number, &mut commit);
-                reply(answer, after_durable);
+            OutboxCommand::State { source, responder } => reply(responder, self.outbox.state(&source)),
+            OutboxCommand::RestoreNotice { source, responder } => {
+                reply(responder, self.restored_outbox_notice(&source))
             }
-            OutboxCommand::Next { source, messages_max, bytes_max, answer } => {
+            OutboxCommand::Begin { source, q_mgr_id, number, responder } => {
+                self.outbox.begin(&source, &q_mgr_id, number, &mut commit);
+                reply(responder, after_durable);
+            }
+            OutboxCommand::Next { source, messages_max, bytes_max, responder } => {
                 let now = turn.mqe_now();
                 let (number, entries) =
                     self.outbox.next_batch(now, &source, messages_max, bytes_max, &mut commit);
                 let due = self.outbox.next_due(&source);
                 turn.batch.commit(commit);
                 // Entries written in the open batch are readable only after it is submitted.
-                let entries = entries.into_iter().map(|(id, place)| {
+                let entries = entries.into_iter().map(|(id, location)| {
                     let lane = self.outbox.lane(&source, id).unwrap_or_default();
-                    (id, place, lane, self.area.is_awaited(id))
+                    (id, location, lane, self.area.is_awaited(id))
                 });
-                turn.outbox.push((answer, number, entries.collect(), due));
+                turn.outbox.push((responder, number, entries.collect(), due));
                 return;
             }
-            OutboxCommand::End { source, number, ids, answer } => {
+            OutboxCommand::Committed { source, number, ids, responder } => {
                 self.complete_entries(&source, number, &ids, &mut commit, turn);
-                reply(answer, after_durable);
+                reply(responder, after_durable);
             }
-            OutboxCommand::Cleared { source, drained, answer } => {
+            OutboxCommand::ResolveInDoubt { source, drained, responder } => {
                 let TargetState { q_mgr_id, committed, .. } = self.outbox.state(&source);
                 let in_flight = self.puts_in_doubt(&source);
                 self.outbox.release_restored(&source, &mut commit);
@@ -202,25 +204,25 @@ impl Core {
                 } else {
                     self.outbox.begin(&source, &q_mgr_id, committed, &mut commit);
                 }
-                reply(answer, (in_flight.len(), after_durable));
+                reply(responder, (in_flight.len(), after_durable));
             }
-            OutboxCommand::Replaced { source, answer } => {
+            OutboxCommand::Replaced { source, responder } => {
                 let TargetState { committed, .. } = self.outbox.state(&source);
                 self.outbox.begin(&source, "", committed, &mut commit);
                 self.remote_replaced(&source, turn);
-                reply(answer, after_durable);
+                reply(responder, after_durable);
             }
-            OutboxCommand::ReportsDropped { reports, answer } => {
+            OutboxCommand::ReportsDropped { reports, responder } => {
                 self.dropped_reports.add(reports.len() as u64, reports, &mut turn.batch);
-                reply(answer, after_durable);
+                reply(responder, after_durable);
             }
-            OutboxCommand::Depths { answer } => {
+            OutboxCommand::Depths { responder } => {
                 let depths = self.outbox.targets().map(|name| (name.to_owned(), self.outbox.depth(name)));
-                reply(answer, depths.collect());
+                reply(responder, depths.collect());
             }
-            OutboxCommand::Undelivered { source, id, reason, entry, answer } => {
-                let ended = self.resolve_undelivered_entry(&source, id, reason, *entry, turn);
-                reply(answer, ended);
+            OutboxCommand::Undelivered { source, id, reason, entry, responder } => {
+                let outcome = self.resolve_undelivered_entry(&source, id, reason, *entry, turn);
+                reply(responder, outcome);
             }
             OutboxCommand::Hold { source, id } => {
                 let held = self.outbox.hold(turn.mqe_now(), &source, id);
@@ -268,12 +270,12 @@ impl Core {
         batches: Vec<crate::core::event_loop::PendingOutboxReply>,
         after_durable: Position,
     ) {
-        for (answer, number, entries, due) in batches {
-            let entries = entries.into_iter().map(|(id, place, lane, awaited)| {
-                let body = self.store().body(id, place);
+        for (responder, number, entries, due) in batches {
+            let entries = entries.into_iter().map(|(id, location, lane, awaited)| {
+                let body = self.store().body(id, location);
                 NextEntry { id, body, lane, awaited }
             });
-            reply(answer, NextBatch { number, entries: entries.collect(), after_durable, due });
+            reply(responder, NextBatch { number, entries: entries.collect(), after_durable, due });
         }
     }
 
@@ -298,10 +300,10 @@ impl Core {
     /// that would get the message.
     pub(in crate::core) fn is_ambiguous(&self, q_mgr: &QMgrName, default: Option<&str>) -> bool {
         if self.targets.source_for(q_mgr).is_some() {
-            return self.wiring.local && *q_mgr == self.queue_manager.name();
+            return self.wiring.drains_local_queue && *q_mgr == self.queue_manager.name();
         }
         self.wiring.outboxes.iter().any(|(source, shared)| {
-            let is_expected = shared.auto_start || !self.wiring.local;
+            let is_expected = shared.auto_start || !self.wiring.drains_local_queue;
             is_expected && !self.targets.0.contains_key(source) && Some(source.as_str()) != default
         })
     }
@@ -309,7 +311,7 @@ impl Core {
     /// Returns the source whose outbox takes messages for this queue manager. If the embedded queue manager
     /// has the same name, the source wins unless the embedded one is a source itself.
     pub(in crate::core) fn source_for(&self, q_mgr: &QMgrName) -> Option<String> {
-        if q_mgr.is_blank() || self.wiring.local && *q_mgr == self.queue_manager.name() {
+        if q_mgr.is_blank() || self.wiring.drains_local_queue && *q_mgr == self.queue_manager.name() {
             return None;
         }
         self.targets.source_for(q_mgr).map(str::to_owned)
@@ -346,8 +348,8 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Id, Reason> {
-        let entered = self.outbox.put(source, device, entry, unit, &mut turn.batch);
-        entered.map_err(|error| {
+        let result = self.outbox.put(source, device, entry, unit, &mut turn.batch);
+        result.map_err(|error| {
             tracing::warn!(%error, "cannot add a message to the outbox");
             match error {
                 OutboxError::Full { .. } => Reason::Q_FULL,

@@ -44,7 +44,7 @@ impl Core {
         };
         let diverted = passes_context.is_some_and(|od| {
             self.queue_manager.has_all_rights(conn)
-                && self.is_redriven(od.object_name.into(), od.object_q_mgr_name)
+                && self.should_divert(od.object_name.into(), od.object_q_mgr_name)
         });
         let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
         if !diverted {
@@ -67,14 +67,14 @@ impl Core {
         manager.divert(None);
     }
 
-    fn is_redriven(&self, queue: QName, q_mgr: QMgrName) -> bool {
+    fn should_divert(&self, queue: QName, q_mgr: QMgrName) -> bool {
         let is_gateway = self.wiring.names.contains(&q_mgr);
-        if self.source_for(&q_mgr).is_some() || is_gateway && !self.wiring.local {
+        if self.source_for(&q_mgr).is_some() || is_gateway && !self.wiring.drains_local_queue {
             return true;
         }
         let outcome = self.queue_manager.explain_route(queue, q_mgr).outcome;
         outcome == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR)
-            && (is_gateway || self.is_device(q_mgr) || self.wiring.device_puts.is_some())
+            && (is_gateway || self.is_device(q_mgr) || self.wiring.default_source.is_some())
     }
 
     fn is_device(&self, q_mgr: QMgrName) -> bool {
@@ -86,7 +86,7 @@ impl Core {
     /// for a device.
     pub(in crate::core) fn redrive_source(&self, q_mgr: QMgrName) -> Option<String> {
         let is_local = self.wiring.names.contains(&q_mgr) || self.is_device(q_mgr);
-        self.source_for(&q_mgr).or_else(|| self.wiring.device_puts.clone().filter(|_| !is_local))
+        self.source_for(&q_mgr).or_else(|| self.wiring.default_source.clone().filter(|_| !is_local))
     }
 
     /// Adds a retried dead letter to an outbox.

@@ -35,7 +35,7 @@ pub(crate) struct RemoteState {
     /// The number of the last batch that the remote queue manager committed.
     pub(crate) committed: u64,
     /// The highest batch number used so far. Numbers are never reused.
-    pub(crate) used: u64,
+    pub(crate) highest_used: u64,
     /// The batch that is prepared but not yet decided.
     pub(crate) prepared: Option<PreparedBatch>,
     /// The position at which this state is durable.
@@ -84,38 +84,38 @@ impl Remotes {
         for (key, value) in &recovered.keyed {
             let Some(name) = key.strip_prefix(PREFIX) else { continue };
             let name = String::from_utf8_lossy(name).into_owned();
-            let state = read_state(value)
+            let state = decode_state(value)
                 .ok_or_else(|| anyhow::anyhow!("cannot read the stored state of source {name}"))?;
             remotes.0.insert(name, state);
         }
         for prepared in &recovered.prepared {
-            let Some((source, number, expired, msg_ids)) = read_note(&prepared.note) else { continue };
+            let Some((source, number, expired, msg_ids)) = decode_note(&prepared.note) else { continue };
             area.adopt_expired(prepared.unit, expired);
             let state = remotes.0.entry(source).or_default();
-            state.used = state.used.max(number);
+            state.highest_used = state.highest_used.max(number);
             state.prepared = Some(PreparedBatch { number, unit: prepared.unit, msg_ids });
         }
         Ok(remotes)
     }
 
     fn save(&self, source: &str, commit: &mut Commit) {
-        let Some(RemoteState { q_mgr_id, committed, used, .. }) = self.0.get(source) else { return };
+        let Some(RemoteState { q_mgr_id, committed, highest_used, .. }) = self.0.get(source) else { return };
         let mut value = BytesMut::with_capacity(17 + q_mgr_id.len());
         value.put_u8(VERSION);
         value.put_u64(*committed);
-        value.put_u64(*used);
+        value.put_u64(*highest_used);
         value.put_slice(q_mgr_id.as_bytes());
         commit.set([PREFIX, source.as_bytes()].concat(), value.freeze());
     }
 }
 
-fn read_state(mut value: &[u8]) -> Option<RemoteState> {
+fn decode_state(mut value: &[u8]) -> Option<RemoteState> {
     if value.try_get_u8().ok()? != VERSION {
         return None;
     }
-    let (committed, used) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
+    let (committed, highest_used) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
     let q_mgr_id = std::str::from_utf8(value).ok()?.to_owned();
-    Some(RemoteState { q_mgr_id, committed, used, ..RemoteState::default() })
+    Some(RemoteState { q_mgr_id, committed, highest_used, ..RemoteState::default() })
 }
 
 fn encode_note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
@@ -131,7 +131,7 @@ fn encode_note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) ->
     note.freeze()
 }
 
-fn read_note(note: &[u8]) -> Option<(String, u64, Vec<u32>, Vec<MsgId>)> {
+fn decode_note(note: &[u8]) -> Option<(String, u64, Vec<u32>, Vec<MsgId>)> {
     let mut rest = note.strip_prefix(&[NOTE, VERSION])?;
     let number = rest.try_get_u64().ok()?;
     let length = usize::from(rest.try_get_u16().ok()?);
@@ -161,7 +161,7 @@ impl Core {
     ) {
         let state = self.remotes.0.entry(source.clone()).or_default();
         (state.q_mgr_id, state.committed) = (q_mgr_id, number);
-        state.used = state.used.max(number);
+        state.highest_used = state.highest_used.max(number);
         state.after_durable = Some(turn.batch.position());
         let mut commit = Commit::default();
         self.remotes.save(&source, &mut commit);
@@ -171,8 +171,8 @@ impl Core {
     /// Writes a batch as a prepared transaction. If any message is refused, nothing is written.
     pub(in crate::core) fn remote_prepare(&mut self, batch: RemoteBatch, turn: &mut Turn) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
-        let RemoteState { used, refusals: mut earlier, .. } = self.remote_state(&source);
-        let (number, mut refusals, mut reports) = (used + 1, BTreeMap::new(), Vec::new());
+        let RemoteState { highest_used, refusals: mut earlier, .. } = self.remote_state(&source);
+        let (number, mut refusals, mut reports) = (highest_used + 1, BTreeMap::new(), Vec::new());
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         for transfer in &deliveries {
@@ -198,7 +198,7 @@ impl Core {
         let note = encode_note(&source, number, &self.area.unit_expired(unit), &msg_ids);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
-        (state.used, state.after_durable) = (number, Some(turn.batch.position()));
+        (state.highest_used, state.after_durable) = (number, Some(turn.batch.position()));
         state.prepared = Some(PreparedBatch { number, unit, msg_ids });
         PreparedOutcome { number, result, reports }
     }
@@ -220,9 +220,9 @@ impl Core {
             Delivery::Device { device, message } => {
                 (self.area.accept(now, device, message, unit, &mut turn.batch), message)
             }
-            Delivery::Park { device, message, why } => {
-                let accepted = self.park(device, message, why, unit, turn)?;
-                if self.reports_parking(device, &accepted) {
+            Delivery::Park { device, message, detail } => {
+                let accepted = self.park(device, message, detail, unit, turn)?;
+                if self.parking_causes_report(device, &accepted) {
                     report(&accepted, message, turn);
                 }
                 return Ok(Disposition::Parked);
@@ -237,10 +237,10 @@ impl Core {
                 // Only reply tokens are accepted, because a put to the embedded queue manager could not share
                 // a unit of work with the remote one.
                 let Some((device, queue)) = self.tokens.find(&message.queue) else {
-                    let what = "the gateway has no queue for messages of this source";
+                    let context = "the gateway has no queue for messages of this source";
                     return Err(Refusal::from_reason(
                         Reason::UNKNOWN_OBJECT_NAME,
-                        what,
+                        context,
                         RefusedBy::Destination,
                     ));
                 };
@@ -256,8 +256,8 @@ impl Core {
                 )));
             }
             Delivery::Discard(_) => return Ok(Disposition::Discarded),
-            Delivery::Undeliverable { reason, why } => {
-                return Err(Refusal::undeliverable(*reason, why));
+            Delivery::Undeliverable { reason, detail } => {
+                return Err(Refusal::undeliverable(*reason, detail));
             }
         };
         let accepted =
@@ -315,17 +315,21 @@ mod tests {
     fn notes_and_states_round_trip() {
         let ids = [MsgId([1; 24]), MsgId([2; 24])];
         let written = encode_note("hq", 7, &[3, 4], &ids);
-        assert_eq!(read_note(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
-        assert_eq!(read_note(&written[..written.len() - 1]), None);
-        assert_eq!(read_note(b"another kind of note"), None);
-        let state =
-            RemoteState { q_mgr_id: "HQ_2026".to_owned(), committed: 5, used: 9, ..RemoteState::default() };
+        assert_eq!(decode_note(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
+        assert_eq!(decode_note(&written[..written.len() - 1]), None);
+        assert_eq!(decode_note(b"another kind of note"), None);
+        let state = RemoteState {
+            q_mgr_id: "HQ_2026".to_owned(),
+            committed: 5,
+            highest_used: 9,
+            ..RemoteState::default()
+        };
         let mut remotes = Remotes::default();
         remotes.0.insert("hq".to_owned(), state.clone());
         let mut commit = Commit::default();
         remotes.save("hq", &mut commit);
         let value = commit.changes[0].value.clone().unwrap();
-        assert_eq!(read_state(&value), Some(state));
-        assert_eq!(read_state(&value[..10]), None);
+        assert_eq!(decode_state(&value), Some(state));
+        assert_eq!(decode_state(&value[..10]), None);
     }
 }

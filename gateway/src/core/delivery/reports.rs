@@ -24,7 +24,7 @@ use crate::core::storage::bodies::MemoryPermit;
 pub(crate) struct PendingReportRecord {
     id: Id,
     device: DeviceName,
-    owed: PendingReport,
+    pending: PendingReport,
     record: Result<Record, StoreError>,
     /// The memory permit, held until the core has processed the record.
     _permit: Option<MemoryPermit>,
@@ -35,10 +35,10 @@ impl PendingReportRecord {
     pub(in crate::core) fn new(
         id: Id,
         device: DeviceName,
-        owed: PendingReport,
+        pending: PendingReport,
         record: Result<Record, StoreError>,
     ) -> Self {
-        Self { id, device, owed, record, _permit: None }
+        Self { id, device, pending, record, _permit: None }
     }
 }
 
@@ -52,22 +52,23 @@ impl Core {
         &self,
         id: Id,
         device: DeviceName,
-        owed: PendingReport,
+        pending: PendingReport,
         body: BodyRef,
     ) {
         let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
         self.wiring.tasks.spawn_job("reader for a pending report", async move {
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
             let record = crate::core::read(body).await;
-            let owed = Box::new(PendingReportRecord { id, device, owed, record, _permit: permit });
+            let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
             // If the service is stopping, the report is still pending at the next start.
-            let _ = sender.send(Lane::Complete, Command::Device(DeviceCommand::PendingReport { owed })).await;
+            let _ =
+                sender.send(Lane::Complete, Command::Device(DeviceCommand::PendingReport { pending })).await;
         });
     }
 
     /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
-    pub(in crate::core) fn send_pending_report(&mut self, owed: PendingReportRecord, turn: &mut Turn) {
-        let PendingReportRecord { id, device, owed, record, .. } = owed;
+    pub(in crate::core) fn send_pending_report(&mut self, pending: PendingReportRecord, turn: &mut Turn) {
+        let PendingReportRecord { id, device, pending, record, .. } = pending;
         let message = record.map_err(|error| error.to_string()).and_then(|record| {
             let Record { envelope, body, file, .. } = record;
             DeviceMessage::from_envelope(&envelope, body)
@@ -77,12 +78,13 @@ impl Core {
         let message = match message {
             Ok(message) => message,
             Err(error) => {
-                let what = format!("message {id} of device {device}, with pending {owed:?}: {error}");
-                self.record_damaged(id, what);
+                let description =
+                    format!("message {id} of device {device}, with pending {pending:?}: {error}");
+                self.record_damaged(id, description);
                 return self.area.report_failed(id, turn.now.instant);
             }
         };
-        if owed == PendingReport::Copies {
+        if pending == PendingReport::Copies {
             self.space.needs_measuring |= message.file.is_some();
             return self.area.fan_out(
                 turn.mqe_now(),
@@ -94,13 +96,13 @@ impl Core {
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        if let Err(reason) = self.put_pending_report(&device, message, owed, &mut commit, turn) {
-            tracing::warn!(%device, %id, ?owed, %reason, "cannot put a pending report or dead letter yet");
+        if let Err(reason) = self.put_pending_report(&device, message, pending, &mut commit, turn) {
+            tracing::warn!(%device, %id, owed = ?pending, %reason, "cannot put a pending report or dead letter yet");
             self.drop_unit(unit, turn);
-            self.pending_refused = Some((id, reason));
+            self.last_report_refusal = Some((id, reason));
             return self.area.report_failed(id, turn.now.instant);
         }
-        self.pending_refused.take_if(|(refused, _)| *refused == id);
+        self.last_report_refusal.take_if(|(refused, _)| *refused == id);
         if self.area.report_sent(id, &mut commit) {
             self.commit_unit(commit, turn);
         } else {
@@ -112,33 +114,34 @@ impl Core {
         &mut self,
         device: &DeviceName,
         message: DeviceMessage,
-        owed: PendingReport,
+        pending: PendingReport,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let unexpired = message.to_mq(turn.now.wall_ms);
         let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
         let (md, data) = message.to_mq_with_descriptor(md);
-        let kind = match owed {
+        let kind = match pending {
             PendingReport::Delivered => ReportKind::Delivery,
             PendingReport::Expired => ReportKind::Expiration,
             PendingReport::DeadLetter(reason) => {
                 let (queue, q_mgr) = message.address(device);
                 let DeviceMessage { file, origin_qmgr, .. } = message;
-                let dead = DeadLetter { reason, queue, q_mgr, md, body: data, file };
-                return self.dead_letter_to_origin(device, origin_qmgr, dead, commit, turn);
+                let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file };
+                return self.dead_letter_to_origin(device, origin_qmgr, letter, commit, turn);
             }
             PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
             PendingReport::Copies => return Ok(()),
             PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),
         };
         if let (Some(source), Some(unit)) = (self.source_for(&message.origin_qmgr), commit.unit) {
-            let this = message.origin_qmgr;
-            let Some(report) = report_message(turn.qmgr_now(), this, kind, &md, &data, md.expiry) else {
+            let origin_q_mgr = message.origin_qmgr;
+            let Some(report) = report_message(turn.qmgr_now(), origin_q_mgr, kind, &md, &data, md.expiry)
+            else {
                 return Ok(());
             };
             let ReportMessage { queue, q_mgr, md, body } = report;
-            let message = DeviceMessage::from_mq(queue, this, &md, body, turn.now.wall_ms);
+            let message = DeviceMessage::from_mq(queue, origin_q_mgr, &md, body, turn.now.wall_ms);
             let entry = OutboxEntry { kind: EntryKind::Report, device: Some(*device), q_mgr, message };
             return self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop);
         }
@@ -146,7 +149,7 @@ impl Core {
         match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
         {
             // The report is the only trace of a displaced message, so it must not be dropped.
-            Some(reason) if is_temporary(reason) || owed == PendingReport::Displaced => Err(reason),
+            Some(reason) if is_temporary(reason) || pending == PendingReport::Displaced => Err(reason),
             _ => Ok(()),
         }
     }
@@ -177,8 +180,8 @@ impl Core {
             Ok(_) => Ok(()),
             Err(reason) if is_temporary(reason) => Err(reason),
             Err(reason) => {
-                let dead = DeadLetter { reason, queue, q_mgr, md, body, file: message.file };
-                self.put_dead_letter(dead, commit, turn)
+                let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file };
+                self.put_dead_letter(letter, commit, turn)
             }
         }
     }
@@ -188,14 +191,14 @@ impl Core {
         &mut self,
         device: &DeviceName,
         origin: QMgrName,
-        dead: DeadLetter,
+        letter: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
-            return self.put_dead_letter(dead, commit, turn);
+            return self.put_dead_letter(letter, commit, turn);
         };
-        let DeadLetter { reason, queue, q_mgr, md, body, file } = dead;
+        let DeadLetter { reason, queue, q_mgr, md, body, file } = letter;
         let message = DeviceMessage::from_mq(queue, origin, &md, body, turn.now.wall_ms);
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {

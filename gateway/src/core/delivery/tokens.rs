@@ -30,9 +30,9 @@ pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
         hash = (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013B);
     }
     let mut text = TOKEN_PREFIX.to_owned();
-    for place in 0..26 {
+    for digit in 0..26 {
         const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHIJKLMNOPQRSTUV";
-        text.push(char::from(DIGITS[(hash >> (5 * place)) as usize & 31]));
+        text.push(char::from(DIGITS[(hash >> (5 * digit)) as usize & 31]));
     }
     QName(Chars::truncated(&text))
 }
@@ -44,7 +44,7 @@ pub(crate) struct Tokens(HashMap<QName, (DeviceName, QName)>);
 impl Tokens {
     /// Loads the tokens from the key-value state. Unreadable ones are logged and skipped.
     pub(crate) fn recover(recovered: &Recovered) -> Self {
-        let ours = recovered.keyed.iter().filter_map(|(key, value)| {
+        let entries = recovered.keyed.iter().filter_map(|(key, value)| {
             let token = key.strip_prefix(PREFIX)?;
             let entry = decode_entry(token, value);
             if entry.is_none() {
@@ -52,7 +52,7 @@ impl Tokens {
             }
             entry
         });
-        Self(ours.collect())
+        Self(entries.collect())
     }
 
     /// Returns the device and queue that a token maps to.
@@ -61,7 +61,7 @@ impl Tokens {
     }
 
     /// Adds a token in the unit of the put that uses it, and returns whether it is new. If the unit is
-    /// dropped, undo this with `forget`.
+    /// dropped, undo this with `remove`.
     pub(in crate::core) fn add(
         &mut self,
         token: QName,
@@ -83,7 +83,7 @@ impl Tokens {
         Ok(true)
     }
 
-    pub(in crate::core) fn forget(&mut self, token: &QName) {
+    pub(in crate::core) fn remove(&mut self, token: &QName) {
         self.0.remove(token);
     }
 }

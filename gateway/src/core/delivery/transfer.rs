@@ -27,8 +27,12 @@ pub(in crate::core) enum Disposition {
 
 impl Disposition {
     /// Returns `DeadLettered`, or `Discarded` if the message's report options ask for that.
-    pub(in crate::core) fn for_dead_letter(dead: &DeadLetter) -> Self {
-        if dead.md.report.contains(ReportOptions::DISCARD_MSG) { Self::Discarded } else { Self::DeadLettered }
+    pub(in crate::core) fn for_dead_letter(letter: &DeadLetter) -> Self {
+        if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
+            Self::Discarded
+        } else {
+            Self::DeadLettered
+        }
     }
 }
 
@@ -36,30 +40,30 @@ impl Disposition {
 #[derive(Debug)]
 pub(in crate::core) struct Refusal {
     pub(in crate::core) reason: Reason,
-    why: String,
+    detail: String,
     temporary: bool,
-    by: RefusedBy,
+    refused_by: RefusedBy,
 }
 
 impl Refusal {
-    pub(in crate::core) fn from_undelivered(undelivered: &Undelivered, by: RefusedBy) -> Self {
+    pub(in crate::core) fn from_undelivered(undelivered: &Undelivered, refused_by: RefusedBy) -> Self {
         let (reason, temporary) = (undelivered.reason(), undelivered.is_temporary());
-        Self { reason, why: undelivered.to_string(), temporary, by }
+        Self { reason, detail: undelivered.to_string(), temporary, refused_by }
     }
 
-    pub(in crate::core) fn from_reason(reason: Reason, what: &str, by: RefusedBy) -> Self {
-        let why = format!("{what}: {reason}: {}", reason.meaning().unwrap_or("see the reason code"));
-        Self { reason, why, temporary: crate::core::devices::is_temporary(reason), by }
+    pub(in crate::core) fn from_reason(reason: Reason, context: &str, refused_by: RefusedBy) -> Self {
+        let detail = format!("{context}: {reason}: {}", reason.meaning().unwrap_or("see the reason code"));
+        Self { reason, detail, temporary: crate::core::devices::is_temporary(reason), refused_by }
     }
 
     /// Returns the permanent refusal for a message that has no valid destination.
-    pub(in crate::core) fn undeliverable(reason: Reason, why: &str) -> Self {
-        Self { reason, why: why.to_owned(), temporary: false, by: RefusedBy::Destination }
+    pub(in crate::core) fn undeliverable(reason: Reason, detail: &str) -> Self {
+        Self { reason, detail: detail.to_owned(), temporary: false, refused_by: RefusedBy::Destination }
     }
 
     pub(in crate::core) fn for_message(self, key: MessageKey) -> Refused {
-        let Self { reason, why, temporary, by } = self;
-        Refused { key, reason, why, temporary, by }
+        let Self { reason, detail, temporary, refused_by } = self;
+        Refused { key, reason, detail, temporary, refused_by }
     }
 }
 
@@ -79,7 +83,7 @@ impl Core {
     /// stay locked, because nothing may overtake a message whose outcome is undecided.
     pub(in crate::core) fn transfer(
         &mut self,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         mut deliveries: VecDeque<Transfer>,
         turn: &mut Turn,
     ) -> TransferResult {
@@ -90,12 +94,12 @@ impl Core {
             let id = Id::from_u64(transfer.key.0);
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
-            if self.queue_manager.is_locked(holder, id) {
+            if self.queue_manager.is_locked(lock_owner, id) {
                 match self.deliver(transfer, unit, &mut commit, turn) {
                     Ok(disposition) => {
                         result.count(disposition);
                         self.trace_undelivered(transfer, disposition);
-                        self.queue_manager.take_locked(holder, &[id], &mut commit);
+                        self.queue_manager.take_locked(lock_owner, &[id], &mut commit);
                     }
                     Err(refusal) => {
                         result.refused.push(refusal.for_message(transfer.key));
@@ -112,16 +116,14 @@ impl Core {
     /// Records a dead-lettered or discarded message in the message history.
     fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
         let (Delivery::DeadLetter(reason) | Delivery::Discard(reason)) = transfer.delivery else { return };
-        let happened = match disposition {
+        let event = match disposition {
             Disposition::DeadLettered => {
                 TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason))
             }
             _ => TraceEventKind::Discarded(TraceEventKind::reason(reason)),
         };
-        self.area.note_undelivered(
-            &crate::core::dead_letter(&transfer.original, None, reason).md.msg_id,
-            happened,
-        );
+        self.area
+            .note_undelivered(&crate::core::dead_letter(&transfer.original, None, reason).md.msg_id, event);
     }
 
     fn deliver(
@@ -136,9 +138,9 @@ impl Core {
             Delivery::Device { device, message } => {
                 self.deliver_to_device(device, message, unit, commit, turn)
             }
-            Delivery::Park { device, message, why } => {
-                let accepted = self.park(device, message, why, unit, turn)?;
-                if self.reports_parking(device, &accepted) {
+            Delivery::Park { device, message, detail } => {
+                let accepted = self.park(device, message, detail, unit, turn)?;
+                if self.parking_causes_report(device, &accepted) {
                     self.report_accepted(&accepted, message, commit, turn);
                 }
                 Ok(Disposition::Parked)
@@ -148,40 +150,42 @@ impl Core {
                 .map(|()| Disposition::Moved)
                 .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusedBy::Destination)),
             Delivery::Queue { message } => self.deliver_to_own_queue(message, unit, commit, turn),
-            Delivery::Undeliverable { reason, why } => Err(Refusal::undeliverable(*reason, why)),
+            Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
-                let dead = crate::core::dead_letter(original, file.clone(), *reason);
+                let letter = crate::core::dead_letter(original, file.clone(), *reason);
                 if matches!(delivery, Delivery::Discard(_))
-                    || Disposition::for_dead_letter(&dead) == Disposition::Discarded
+                    || Disposition::for_dead_letter(&letter) == Disposition::Discarded
                 {
                     let refused = |reason| {
                         Refusal::from_reason(reason, "its exception report", RefusedBy::ReportQueues)
                     };
                     return self
-                        .report_discarding(&dead, commit, turn)
+                        .report_before_discard(&letter, commit, turn)
                         .map(|()| Disposition::Discarded)
                         .map_err(refused);
                 }
                 let refused = |reason| {
                     Refusal::from_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue)
                 };
-                self.put_dead_letter(dead, commit, turn).map(|()| Disposition::DeadLettered).map_err(refused)
+                self.put_dead_letter(letter, commit, turn)
+                    .map(|()| Disposition::DeadLettered)
+                    .map_err(refused)
             }
         }
     }
 
-    /// Parks a message, which was not delivered because of `why`.
+    /// Parks a message, which was not delivered because of `detail`.
     pub(in crate::core) fn park(
         &mut self,
         device: &DeviceName,
         message: &DeviceMessage,
-        why: &str,
+        detail: &str,
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Accepted, Refusal> {
         let parked = self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch);
         if parked.is_ok() && self.is_own_name(device) {
-            self.process.last_park_reason = Some(why.to_owned());
+            self.process.last_park_reason = Some(detail.to_owned());
         }
         parked.map_err(|undelivered| {
             let refusal = Refusal::from_undelivered(&undelivered, RefusedBy::Park);
@@ -211,7 +215,11 @@ impl Core {
 
     /// Returns whether parking a message generates a report. A message parked under the gateway's own name
     /// has not arrived yet, so it gets its COA when it is put again.
-    pub(in crate::core) fn reports_parking(&self, parked_for: &DeviceName, accepted: &Accepted) -> bool {
+    pub(in crate::core) fn parking_causes_report(
+        &self,
+        parked_for: &DeviceName,
+        accepted: &Accepted,
+    ) -> bool {
         *accepted == Accepted::Expired || !self.is_own_name(parked_for)
     }
 
@@ -284,15 +292,15 @@ impl Core {
     /// MQRO_DISCARD_MSG, only the report is put.
     pub(in crate::core) fn put_dead_letter(
         &mut self,
-        dead: DeadLetter,
+        letter: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        if dead.md.report.contains(ReportOptions::DISCARD_MSG) {
-            return self.report_discarding(&dead, commit, turn);
+        if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
+            return self.report_before_discard(&letter, commit, turn);
         }
-        let (md, body, feedback) = (dead.md.clone(), dead.body.clone(), Feedback(dead.reason.0));
-        self.put_dead_letter_only(dead, commit, turn)?;
+        let (md, body, feedback) = (letter.md.clone(), letter.body.clone(), Feedback(letter.reason.0));
+        self.put_dead_letter_only(letter, commit, turn)?;
         // Put the report second: if the dead letter is refused, the message stays and there is nothing to
         // report.
         let now = turn.qmgr_now();
@@ -300,17 +308,17 @@ impl Core {
     }
 
     /// Puts the exception report that a message requests, so that this transaction may discard the message.
-    fn report_discarding(
+    fn report_before_discard(
         &mut self,
-        dead: &DeadLetter,
+        letter: &DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (now, feedback) = (turn.qmgr_now(), Feedback(dead.reason.0));
+        let (now, feedback) = (turn.qmgr_now(), Feedback(letter.reason.0));
         self.queue_manager.report_before_discarding(
             now,
-            &dead.md,
-            &dead.body,
+            &letter.md,
+            &letter.body,
             feedback,
             commit,
             &mut turn.batch,
@@ -321,11 +329,11 @@ impl Core {
     /// it.
     pub(in crate::core) fn put_dead_letter_only(
         &mut self,
-        dead: DeadLetter,
+        letter: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let outcome = self.try_dead_letter(dead, commit, turn);
+        let outcome = self.try_dead_letter(letter, commit, turn);
         self.dead_letter_refusal = outcome.err();
         outcome
     }
@@ -334,15 +342,15 @@ impl Core {
     /// format and coding.
     fn try_dead_letter(
         &mut self,
-        dead: DeadLetter,
+        letter: DeadLetter,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let Some(queue) = self.queue_manager.dead_letter_queue() else {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
-        let (md, body) = dead_letter_message(&dead, turn.now.wall_ms);
-        let (put, file) = (UnitPut { queue, q_mgr: QMgrName::BLANK, md, body }, dead.file);
+        let (md, body) = dead_letter_message(&letter, turn.now.wall_ms);
+        let (put, file) = (UnitPut { queue, q_mgr: QMgrName::BLANK, md, body }, letter.file);
         let (now, putter) = (turn.qmgr_now(), gateway_putter(Rights::Admin));
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
@@ -380,13 +388,13 @@ pub(in crate::core) fn gateway_putter(rights: Rights) -> Putter {
 
 /// Returns the descriptor and data of a dead letter: the original message with an MQDLH prepended, and the
 /// format and coding set to match.
-pub(crate) fn dead_letter_message(dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
-    dead_letter_message_as(APPL_NAME, dead, wall_ms)
+pub(crate) fn dead_letter_message(letter: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
+    dead_letter_message_as(APPL_NAME, letter, wall_ms)
 }
 
 /// Like [`dead_letter_message`], with `appl_name` as the putting application.
-pub(crate) fn dead_letter_message_as(appl_name: &str, dead: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
-    let DeadLetter { reason, queue, q_mgr, md, body, .. } = dead;
+pub(crate) fn dead_letter_message_as(appl_name: &str, letter: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
+    let DeadLetter { reason, queue, q_mgr, md, body, .. } = letter;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
     let header = Mqdlh {
         reason: *reason,

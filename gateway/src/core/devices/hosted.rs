@@ -17,15 +17,15 @@ pub(crate) enum HostedCommand {
     /// See [`mqe::area::Area::steps`].
     Steps { conn: ConnId, request: RequestId, steps: Vec<Step> },
     /// Reserves an incarnation for a device that numbers its puts.
-    Reserve { conn: ConnId, answer: oneshot::Sender<(Incarnation, Position)> },
+    Reserve { conn: ConnId, responder: oneshot::Sender<(Incarnation, Position)> },
     /// See [`mqe::area::Area::number_puts`].
-    NumberPuts { conn: ConnId, reserved: Option<Incarnation>, answer: oneshot::Sender<bool> },
+    NumberPuts { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
     /// Records a refusal that happened outside the core, for `devices show`.
-    Refused { device: DeviceName, what: &'static str, why: String },
+    Refused { device: DeviceName, action: &'static str, detail: String },
     /// Requests the wills that are due.
-    DueWills { answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
+    DueWills { responder: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// Requests the wills that must be processed before a device's new connection publishes.
-    PendingWills { device: DeviceName, answer: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
+    PendingWills { device: DeviceName, responder: oneshot::Sender<Vec<(WillId, DeviceName, Put)>> },
     /// A will that has run through the exits. Unless `can_wait` is set, a full queue makes it a dead letter.
     Will { will: WillId, put: Box<DevicePut>, can_wait: bool },
     /// QoS 0 publications that got BUSY, or would get it. They are put or dead-lettered now.
@@ -37,7 +37,7 @@ pub(crate) enum HostedCommand {
     /// See [`mqe::area::Area::suspect`].
     Suspect { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
-    Barrier { answer: oneshot::Sender<()> },
+    Barrier { responder: oneshot::Sender<()> },
 }
 
 impl Core {
@@ -46,21 +46,25 @@ impl Core {
             HostedCommand::Steps { conn, request, steps } => {
                 self.area.steps(turn.mqe_now(), (conn, request), &steps, &mut turn.batch, &mut turn.area);
             }
-            HostedCommand::Reserve { conn, answer } => {
+            HostedCommand::Reserve { conn, responder } => {
                 if let Some(incarnation) = self.area.reserve_incarnation(conn, &mut turn.batch) {
-                    reply(answer, (incarnation, self.position(turn)));
+                    reply(responder, (incarnation, self.position(turn)));
                 }
             }
-            HostedCommand::NumberPuts { conn, reserved, answer } => {
+            HostedCommand::NumberPuts { conn, reserved, responder } => {
                 if let Some(is_valid) = self.area.number_puts(conn, reserved, &mut turn.batch) {
-                    reply(answer, is_valid);
+                    reply(responder, is_valid);
                 }
             }
-            HostedCommand::Refused { device, what, why } => {
-                self.inspector.refusals.record(device, what, &why);
+            HostedCommand::Refused { device, action, detail } => {
+                self.inspector.refusals.record(device, action, &detail);
             }
-            HostedCommand::DueWills { answer } => reply(answer, self.area.take_due_wills(turn.now.wall_ms)),
-            HostedCommand::PendingWills { device, answer } => reply(answer, self.area.pending_wills(&device)),
+            HostedCommand::DueWills { responder } => {
+                reply(responder, self.area.take_due_wills(turn.now.wall_ms))
+            }
+            HostedCommand::PendingWills { device, responder } => {
+                reply(responder, self.area.pending_wills(&device))
+            }
             HostedCommand::Will { will, put, can_wait } => {
                 if self.area.has_will(will) {
                     self.put_unacknowledged(*put, Some(will), can_wait, turn);
@@ -82,7 +86,7 @@ impl Core {
                 self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
             }
             HostedCommand::Suspect { device, uids } => self.area.suspect(&device, &uids),
-            HostedCommand::Barrier { answer } => reply(answer, ()),
+            HostedCommand::Barrier { responder } => reply(responder, ()),
         }
     }
 
@@ -90,11 +94,11 @@ impl Core {
     /// refused, and a will is removed in the same unit. If `can_wait` is set, a temporary refusal leaves it
     /// pending instead.
     fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
-        let DevicePut { device, mut body, mut terms, .. } = put;
+        let DevicePut { device, mut body, mut options, .. } = put;
         if self.store.room() == DiskSpace::Short {
-            (body, terms.dead_letter) = (Err(Reason::MEDIUM_FULL), None);
+            (body, options.dead_letter) = (Err(Reason::MEDIUM_FULL), None);
         }
-        let mut written = self.write_or_dead_letter(device, body, &mut terms, can_wait, turn);
+        let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
         let Err(reason) = written.outcome else {
             will.into_iter().for_each(|will| self.area.end_will(will, &mut written.commit));
             self.area.count_puts(&device, Counter::PutTaken, 1, &mut written.commit);
@@ -104,7 +108,7 @@ impl Core {
         if can_wait && is_temporary(reason) {
             return;
         }
-        self.note_refused_put(
+        self.record_refused_put(
             device,
             if will.is_some() { "its will" } else { "a put" },
             &written.msg_id,

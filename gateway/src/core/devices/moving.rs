@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Instant;
 
 use mq_wire::QMgrName;
-use mqe::peer::{Answer, Request};
+use mqe::peer::{Request, Response};
 use mqe::{ConnId, DeviceName};
 use store::{BodyRef, Id, Location, Position};
 use tokio::sync::oneshot;
@@ -25,19 +25,19 @@ type DurableReply<T> = oneshot::Sender<(T, Position)>;
 #[derive(Debug)]
 pub(crate) enum PeerCommand {
     /// Responds when there are requests to send to the peer.
-    Wait { peer: QMgrName, answer: oneshot::Sender<()> },
+    Wait { peer: QMgrName, responder: oneshot::Sender<()> },
     /// Requests the next round to send to the peer.
-    Next { peer: QMgrName, answer: DurableReply<Round<BodyRef>> },
+    Next { peer: QMgrName, responder: DurableReply<Round<BodyRef>> },
     /// The peer's responses to a round.
-    Answered { peer: QMgrName, answers: Vec<(DeviceName, Answer)> },
+    Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)> },
     /// The link to the peer has closed.
-    Ended { peer: QMgrName, trouble: Option<String> },
+    Closed { peer: QMgrName, error: Option<String> },
     /// A round of requests from the peer. A fenced link gets no response.
     Requests {
         peer: QMgrName,
         link: ConnId,
         requests: Vec<(DeviceName, Request)>,
-        answer: DurableReply<Vec<Answer>>,
+        responder: DurableReply<Vec<Response>>,
     },
 }
 
@@ -51,15 +51,15 @@ pub(in crate::core) struct Links {
 #[derive(Debug)]
 enum PendingReply {
     Round(DurableReply<Round<BodyRef>>, Round<(Id, Location)>),
-    Answers(DurableReply<Vec<Answer>>, Vec<Answer>),
+    Responses(DurableReply<Vec<Response>>, Vec<Response>),
 }
 
 impl Core {
     pub(in crate::core) fn peer_command(&mut self, command: PeerCommand, turn: &mut Turn) {
         let (now, batch, out) = (turn.mqe_now(), &mut turn.batch, &mut turn.area);
         match command {
-            PeerCommand::Wait { peer, answer } => drop(self.links.idle.insert(peer, answer)),
-            PeerCommand::Next { peer, answer } => {
+            PeerCommand::Wait { peer, responder: answer } => drop(self.links.idle.insert(peer, answer)),
+            PeerCommand::Next { peer, responder: answer } => {
                 let round = self.area.next_requests(
                     now,
                     peer,
@@ -69,37 +69,39 @@ impl Core {
                 );
                 self.links.ready.push(PendingReply::Round(answer, round));
             }
-            PeerCommand::Answered { peer, answers } => {
-                for (device, answer) in answers {
-                    if answer == Answer::Ended {
+            PeerCommand::Responses { peer, responses } => {
+                for (device, answer) in responses {
+                    if answer == Response::Ended {
                         tracing::info!(%device, %peer, "the device is now served by the other gateway");
                     }
                     self.area.peer_answered(now, peer, &device, answer, batch);
                 }
             }
-            PeerCommand::Ended { peer, trouble } => self.area.link_ended(now, peer, trouble.as_deref()),
-            PeerCommand::Requests { peer, link, requests, answer } => {
-                let answers = self.area.peer_requests(now, (peer, link), requests, batch, out);
-                self.links.ready.extend(answers.map(|answers| PendingReply::Answers(answer, answers)));
+            PeerCommand::Closed { peer, error } => self.area.link_ended(now, peer, error.as_deref()),
+            PeerCommand::Requests { peer, link, requests, responder: answer } => {
+                let responses = self.area.peer_requests(now, (peer, link), requests, batch, out);
+                self.links
+                    .ready
+                    .extend(responses.map(|responses| PendingReply::Responses(answer, responses)));
             }
         }
     }
 
     /// Wakes links that have work, and sends the pending responses. Called after each submit, so at least
     /// once a second, with the latest position.
-    pub(in crate::core) fn reply_to_links(&mut self, now: Instant, newest: Position) {
+    pub(in crate::core) fn reply_to_links(&mut self, now: Instant, position: Position) {
         let has_work = |peer: &QMgrName, _: &mut _| self.area.peer_due(*peer).is_some_and(|at| at <= now);
         self.links.idle.extract_if(.., has_work).for_each(|(_, answer)| reply(answer, ()));
         for ready in self.links.ready.drain(..) {
             match ready {
-                PendingReply::Answers(answer, answers) => reply(answer, (answers, newest)),
+                PendingReply::Responses(answer, responses) => reply(answer, (responses, position)),
                 PendingReply::Round(answer, round) => {
                     let round = round.into_iter().map(|(device, request)| {
-                        let Ok(request) =
-                            request.try_map(|(id, place)| Ok::<_, Infallible>(self.store.body(id, place)));
+                        let Ok(request) = request
+                            .try_map(|(id, location)| Ok::<_, Infallible>(self.store.body(id, location)));
                         (device, request)
                     });
-                    reply(answer, (round.collect(), newest));
+                    reply(answer, (round.collect(), position));
                 }
             }
         }
@@ -114,14 +116,14 @@ impl Core {
     pub(crate) fn adopt_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_device(device)?;
         let is_known = self.area.adopt(turn.mqe_now(), &device, &mut turn.batch)?;
-        let mut done = vec![format!("device {device} was adopted with the messages that are here")];
+        let mut lines = vec![format!("device {device} was adopted with the messages that are here")];
         if !is_known {
-            done.push(
+            lines.push(
                 "it is disabled, because its token and state did not arrive: check its token, then run `devices enable`"
                     .to_owned(),
             );
         }
-        Ok(done)
+        Ok(lines)
     }
 
     pub(crate) fn abandon_move(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
@@ -133,8 +135,8 @@ impl Core {
     /// Returns the stalled moves as problems for `status`.
     pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
         self.area.stalled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
-            let (state, why) = (view.role.name(), view.trouble.unwrap_or_default());
-            format!("device {device} ({state}) is waiting for gateway {}: {why}", view.peer)
+            let (state, detail) = (view.role.name(), view.trouble.unwrap_or_default());
+            format!("device {device} ({state}) is waiting for gateway {}: {detail}", view.peer)
         })
     }
 }

@@ -36,8 +36,9 @@ impl Core {
             // destination.
             let will =
                 will.filter(|(will, _)| !will.queue.to_string().contains(self.rules(&device).separator));
-            if let Some(Err(why)) = will.map(may_put) {
-                let frame = Frame::error(ErrorCode::DISABLED, 0, format!("the will may not be put to {why}"));
+            if let Some(Err(detail)) = will.map(may_put) {
+                let frame =
+                    Frame::error(ErrorCode::DISABLED, 0, format!("the will may not be put to {detail}"));
                 turn.area.push(AreaEffect::Frame { conn, needs: None, request, frame });
             } else {
                 self.area.introduce(conn, id, join);
@@ -116,14 +117,15 @@ impl Core {
     ) -> Result<UserId, Reason> {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
-        let refuse = |what: &str, why: Forbidden| self.not_authorized(device, format!("{what} {why}"));
+        let refuse =
+            |action: &str, detail: Forbidden| self.not_authorized(device, format!("{action} {detail}"));
         rules
             .may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
-            .map_err(|why| refuse("put to", why))?;
+            .map_err(|detail| refuse("put to", detail))?;
         if body.token.is_none_or(|(token, _)| token != md.reply_to_q) {
-            let may =
+            let allowed =
                 rules.may_reply_to(&device, &md.reply_to_q, self.classify_queue_manager(md.reply_to_q_mgr));
-            may.map_err(|why| refuse("reply to", why))?;
+            allowed.map_err(|detail| refuse("reply to", detail))?;
         }
         Ok(rules.user)
     }
@@ -201,7 +203,7 @@ impl Core {
         for (id, token) in &tokens {
             let device = &id.name();
             self.check_device_name(device)?;
-            match self.area.access_state(device).map(|(_, standing)| standing.credential) {
+            match self.area.access_state(device).map(|(_, state)| state.credential) {
                 Ok(Credential::Token(old)) if old != *token => {
                     return Err(OperationError::HasToken(*device));
                 }
@@ -231,10 +233,10 @@ impl Core {
     pub(crate) fn rotate_tokens(
         &mut self,
         devices: &[DeviceToken],
-        at_once: bool,
+        immediately: bool,
         turn: &mut Turn,
     ) -> OperationResult {
-        self.set_tokens(&self.check_rotation(devices)?, !at_once, "has a new token", turn)
+        self.set_tokens(&self.check_rotation(devices)?, !immediately, "has a new token", turn)
     }
 
     pub(in crate::core) fn check_rotation(
@@ -265,13 +267,13 @@ impl Core {
         disabled: Option<Intake>,
         turn: &mut Turn,
     ) -> OperationResult {
-        let (access, what) = match disabled {
+        let (access, action) = match disabled {
             None => (Access::Enabled, "enabled"),
             Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
             Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
         };
         self.area.set_access(&self.resolve_device(device)?, access, &mut turn.batch, &mut turn.area)?;
-        Ok(vec![format!("device {device} is {what}")])
+        Ok(vec![format!("device {device} is {action}")])
     }
 
     pub(crate) fn pause_device(&mut self, device: &str, paused: bool, turn: &mut Turn) -> OperationResult {
@@ -282,8 +284,8 @@ impl Core {
             &mut turn.batch,
             &mut turn.area,
         )?;
-        let what = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
-        Ok(vec![format!("device {device} is {what}")])
+        let action = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
+        Ok(vec![format!("device {device} is {action}")])
     }
 
     pub(crate) fn remove_device(
@@ -294,14 +296,16 @@ impl Core {
         turn: &mut Turn,
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let (messages, fate) = (self.held_count(&device), mode.describe_outcome());
-        let gone =
+        let (messages, outcome) = (self.held_count(&device), mode.describe_outcome());
+        let is_removed =
             self.area.retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)?;
         self.inspector.refusals.clear_reset_needed(&device);
-        Ok(vec![match (gone, messages) {
+        Ok(vec![match (is_removed, messages) {
             (true, 0) => format!("device {device} is removed"),
-            (true, _) => format!("device {device} is removed; its {messages} messages are {fate}"),
-            (false, _) => format!("device {device} will be removed when its {messages} messages are {fate}"),
+            (true, _) => format!("device {device} is removed; its {messages} messages are {outcome}"),
+            (false, _) => {
+                format!("device {device} will be removed when its {messages} messages are {outcome}")
+            }
         }])
     }
 
@@ -309,18 +313,19 @@ impl Core {
         &mut self,
         tokens: &[(DeviceId, TokenDigest)],
         overlap: bool,
-        what: &str,
+        action: &str,
         turn: &mut Turn,
     ) -> OperationResult {
-        let mut done = Vec::new();
+        let mut lines = Vec::new();
         for (id, token) in tokens {
             let (device, address) = (&id.name(), self.bind(*id, turn)?);
             self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area)?;
             let rotating = self.area.device(device).is_some_and(|view| view.rotating);
-            let former = if rotating { "; the old token is valid until the new one is used" } else { "" };
-            done.push(format!("device {id} {what}{former}{address}"));
+            let old_token_note =
+                if rotating { "; the old token is valid until the new one is used" } else { "" };
+            lines.push(format!("device {id} {action}{old_token_note}{address}"));
         }
-        Ok(done)
+        Ok(lines)
     }
 
     fn read_tokens(&self, devices: &[DeviceToken]) -> Result<TokenDigests, OperationError> {

@@ -147,8 +147,8 @@ impl Rules {
         let (q_mgr, parts) = (q_mgr.to_string(), self.split(queue));
         let (queue, q_mgr) =
             parts.filter(|_| matches!(location, QueueLocation::Gateway(_))).unwrap_or((queue, &q_mgr));
-        let fits = |pattern: &Destinations| {
-            let q_mgr_matches = |wanted: &String| matches(wanted.as_bytes(), q_mgr.as_bytes());
+        let is_match = |pattern: &Destinations| {
+            let q_mgr_matches = |q_mgr_pattern: &String| matches(q_mgr_pattern.as_bytes(), q_mgr.as_bytes());
             matches(pattern.queue.as_bytes(), queue.as_bytes())
                 && pattern.q_mgr.as_ref().map_or(matches!(location, QueueLocation::Home(_)), q_mgr_matches)
         };
@@ -158,7 +158,7 @@ impl Rules {
         } else if is_class(q_mgr) || parts.is_some_and(|(_, device)| is_class(device)) {
             // Refuse this at any queue manager, because an alias or another gateway would make the copies.
             Restriction::Class
-        } else if patterns.iter().any(fits) {
+        } else if patterns.iter().any(is_match) {
             return Ok(());
         } else {
             Restriction::NoPattern(key)

@@ -12,42 +12,43 @@ use crate::schema::StatusReport;
 #[derive(Debug)]
 pub(crate) enum AdminCommand {
     /// Applies a new configuration.
-    Reconfigure { new: Box<Reconfiguration>, answer: oneshot::Sender<(OperationResult, Position)> },
+    Reconfigure { new: Box<Reconfiguration>, responder: oneshot::Sender<(OperationResult, Position)> },
     /// Requests the core's part of the status report.
-    Status { answer: oneshot::Sender<StatusReport> },
+    Status { responder: oneshot::Sender<StatusReport> },
     /// Runs a read-only function on the core's state: see [`CoreHandle::query`].
     Query(Query),
     /// Takes a snapshot of the store. The ticket provides its files outside the core.
-    Snapshot { answer: oneshot::Sender<SnapshotTicket> },
+    Snapshot { responder: oneshot::Sender<SnapshotTicket> },
     /// Records that the service has run since this time, and returns all such periods.
-    RecordUptime { started_ms: u64, answer: oneshot::Sender<Uptime> },
+    RecordUptime { started_ms: u64, responder: oneshot::Sender<Uptime> },
     /// Runs an operator's operation on devices. It is complete once the returned position is durable.
-    Operate { change: Change, answer: oneshot::Sender<(OperationResult, Position)> },
+    Operate { change: Change, responder: oneshot::Sender<(OperationResult, Position)> },
 }
 
 impl Core {
     pub(super) fn admin_command(&mut self, command: AdminCommand, turn: &mut Turn) {
         match command {
-            AdminCommand::Status { answer } => {
-                self.begin_device_scan(DeviceScan::status(answer));
+            AdminCommand::Status { responder } => {
+                self.begin_device_scan(DeviceScan::status(responder));
             }
             AdminCommand::Query(query) => query.0(self),
-            AdminCommand::Snapshot { answer } => {
+            AdminCommand::Snapshot { responder } => {
                 // The snapshot's checkpoint is taken during maintenance, so make maintenance due now.
-                self.maintained = self.maintained.checked_sub(MAINTAIN_EVERY).unwrap_or(self.maintained);
-                reply(answer, self.store.snapshot());
+                self.last_maintenance =
+                    self.last_maintenance.checked_sub(MAINTAIN_EVERY).unwrap_or(self.last_maintenance);
+                reply(responder, self.store.snapshot());
             }
-            AdminCommand::RecordUptime { started_ms, answer } => {
+            AdminCommand::RecordUptime { started_ms, responder } => {
                 if self.store.room() == store::DiskSpace::Enough {
                     self.uptime.record(started_ms, turn.now.wall_ms, &mut turn.batch);
                 }
-                reply(answer, self.uptime.clone());
+                reply(responder, self.uptime.clone());
             }
-            AdminCommand::Operate { change, answer } => {
-                reply(answer, (self.operate(change, turn), self.position(turn)))
+            AdminCommand::Operate { change, responder } => {
+                reply(responder, (self.operate(change, turn), self.position(turn)))
             }
-            AdminCommand::Reconfigure { new, answer } => {
-                reply(answer, (self.reconfigure(*new, turn), self.position(turn)));
+            AdminCommand::Reconfigure { new, responder } => {
+                reply(responder, (self.reconfigure(*new, turn), self.position(turn)));
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) enum DeviceCommand {
     PutsArrived {
         conn: mqe::ConnId,
         puts: Vec<(RequestId, Sequence)>,
-        answer: oneshot::Sender<Vec<Option<DeviceName>>>,
+        responder: oneshot::Sender<Vec<Option<DeviceName>>>,
     },
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
@@ -32,7 +32,7 @@ pub(crate) enum DeviceCommand {
     /// Carries the record of a message that a device rejected permanently.
     Rejected { rejected: Box<RejectedMessage> },
     /// Carries the record of a message that has a pending report.
-    PendingReport { owed: Box<PendingReportRecord> },
+    PendingReport { pending: Box<PendingReportRecord> },
 }
 
 impl Core {
@@ -45,7 +45,7 @@ impl Core {
                 self.device_request(conn, request, frame, turn)
             }
             DeviceCommand::Hello { conn, login } => self.device_hello(conn, *login, turn),
-            DeviceCommand::PutsArrived { conn, puts, answer } => {
+            DeviceCommand::PutsArrived { conn, puts, responder } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence)| {
                     match self.area.put_arrived(conn, request, sequence, &mut turn.area) {
@@ -55,7 +55,7 @@ impl Core {
                     }
                     None
                 };
-                reply(answer, puts.into_iter().map(check).collect());
+                reply(responder, puts.into_iter().map(check).collect());
             }
             DeviceCommand::Closed { conn } => {
                 self.devices.remove(&conn);
@@ -63,7 +63,7 @@ impl Core {
             }
             DeviceCommand::Puts { conn, puts } => self.device_puts(conn, puts, turn),
             DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
-            DeviceCommand::PendingReport { owed } => self.send_pending_report(*owed, turn),
+            DeviceCommand::PendingReport { pending } => self.send_pending_report(*pending, turn),
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum MqCommand {
     /// An MQI call from a client.
     Call { conn: ConnId, call: CallId, verb: Verb },
     /// A retrieved message does not have the requested id.
-    Mismatched { conn: ConnId, call: CallId, found: Box<qmgr::Mismatch> },
+    Mismatched { conn: ConnId, call: CallId, mismatch: Box<qmgr::Mismatch> },
     /// Carries the record that a get needs before it can complete.
     RecordRead { conn: ConnId, call: CallId, read: ReadRecord },
     /// Carries the record of an expired message.
@@ -33,7 +33,7 @@ pub(crate) enum MqCommand {
     /// The MQ client has disconnected, or its socket has closed.
     Closed { conn: ConnId },
     /// Looks up the settings of a server-connection channel.
-    ChannelSettings { channel: ChannelName, answer: oneshot::Sender<Option<ChannelSettings>> },
+    ChannelSettings { channel: ChannelName, responder: oneshot::Sender<Option<ChannelSettings>> },
 }
 
 impl Core {
@@ -46,9 +46,9 @@ impl Core {
             MqCommand::Call { conn, call, verb } => {
                 self.mq_call(conn, call, verb, CallExtras::default(), turn)
             }
-            MqCommand::Mismatched { conn, call, found } => {
+            MqCommand::Mismatched { conn, call, mismatch } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.handle_mismatch(now, conn, call, *found, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.handle_mismatch(now, conn, call, *mismatch, &mut turn.batch, &mut turn.mq);
             }
             MqCommand::Unreadable { conn, ids } => {
                 let now = turn.qmgr_now();
@@ -58,13 +58,13 @@ impl Core {
             // own size limit.
             MqCommand::RecordRead { conn, call, read } => {
                 let now = turn.qmgr_now();
-                self.reads.get_done();
+                self.reads.get_read_done();
                 self.queue_manager.record_read(now, conn, call, read.record, &mut turn.batch, &mut turn.mq);
                 drop(read.permit);
             }
             MqCommand::ExpiredRead { id, read } => {
                 let now = turn.qmgr_now();
-                self.reads.expired_done();
+                self.reads.expired_read_done();
                 self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq);
                 drop(read.permit);
             }
@@ -72,10 +72,10 @@ impl Core {
                 self.mq.remove(&conn);
                 self.queue_manager.closed(turn.qmgr_now(), conn, &mut turn.batch, &mut turn.mq);
             }
-            MqCommand::ChannelSettings { channel, answer } => {
+            MqCommand::ChannelSettings { channel, responder } => {
                 let view = self.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);
                 reply(
-                    answer,
+                    responder,
                     view.map(|view| ChannelSettings {
                         max_msg_length: u32::try_from(view.maxmsgl)
                             .ok()

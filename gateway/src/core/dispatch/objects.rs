@@ -20,26 +20,26 @@ pub(crate) enum ObjectCommand {
     /// Starts the objects that are set to start with the queue manager.
     StartWithQueueManager,
     /// Starts the channel that a trigger message names.
-    StartTriggered { message: Box<Mqtm>, answer: oneshot::Sender<Result<Name, NotTriggered>> },
-    /// Runs a script's commands, and stops after the first outcome for which `ends` returns `true`.
+    StartTriggered { message: Box<Mqtm>, responder: oneshot::Sender<Result<Name, NotTriggered>> },
+    /// Runs a script's commands, and stops after the first outcome for which `should_stop` returns `true`.
     Script {
         commands: Vec<mqsc::Command>,
-        ends: fn(&mqsc::Outcome) -> bool,
-        answer: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
+        should_stop: fn(&mqsc::Outcome) -> bool,
+        responder: oneshot::Sender<(Vec<mqsc::Outcome>, Position)>,
     },
     /// Runs an MQSC command with administrator rights.
-    Mqsc { command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
+    Mqsc { command: Box<mqsc::Command>, responder: oneshot::Sender<MqscResult> },
     /// Runs an MQSC command as `user`, subject to the authority records.
-    MqscAs { user: UserId, command: Box<mqsc::Command>, answer: oneshot::Sender<MqscResult> },
+    MqscAs { user: UserId, command: Box<mqsc::Command>, responder: oneshot::Sender<MqscResult> },
     /// Runs one step of a DISPLAY. If `user` is set, returns only the objects that the user may see.
-    Show {
+    DisplayStep {
         display: Arc<Display>,
         user: Option<UserId>,
         after: Option<DisplayCursor>,
-        answer: oneshot::Sender<DisplayPage>,
+        responder: oneshot::Sender<DisplayPage>,
     },
     /// Explains what the next message on a queue would trigger.
-    ExplainTrigger { queue: QName, answer: oneshot::Sender<Result<TriggerExplanation, Reason>> },
+    ExplainTrigger { queue: QName, responder: oneshot::Sender<Result<TriggerExplanation, Reason>> },
 }
 
 impl Core {
@@ -51,11 +51,11 @@ impl Core {
             ObjectCommand::StartWithQueueManager => {
                 self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq);
             }
-            ObjectCommand::StartTriggered { message, answer } => {
+            ObjectCommand::StartTriggered { message, responder } => {
                 let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
-                reply(answer, queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq));
+                reply(responder, queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq));
             }
-            ObjectCommand::Mqsc { command, answer } => {
+            ObjectCommand::Mqsc { command, responder } => {
                 let outcome =
                     self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
@@ -66,26 +66,26 @@ impl Core {
                 {
                     // The final result depends on the partner's response.
                     let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
-                    let ping = ToChannels::Ping { name, plan, bytes, answer, result };
+                    let ping = ToChannels::Ping { name, plan, bytes, responder, result };
                     drop(self.wiring.channels.send(ping));
                     return;
                 }
-                reply(answer, result);
+                reply(responder, result);
             }
-            ObjectCommand::Script { commands, ends, answer } => {
-                reply(answer, self.run_script(&commands, ends, turn))
+            ObjectCommand::Script { commands, should_stop, responder } => {
+                reply(responder, self.run_script(&commands, should_stop, turn))
             }
-            ObjectCommand::MqscAs { user, command, answer } => {
+            ObjectCommand::MqscAs { user, command, responder } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
                 let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
-                reply(answer, MqscResult { outcome, after_durable });
+                reply(responder, MqscResult { outcome, after_durable });
             }
-            ObjectCommand::Show { display, user, after, answer } => {
-                self.display_step(&display, user, after, answer, turn)
+            ObjectCommand::DisplayStep { display, user, after, responder } => {
+                self.display_step(&display, user, after, responder, turn)
             }
-            ObjectCommand::ExplainTrigger { queue, answer } => {
-                reply(answer, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
+            ObjectCommand::ExplainTrigger { queue, responder } => {
+                reply(responder, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));
             }
         }
     }

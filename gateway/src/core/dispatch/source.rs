@@ -20,81 +20,85 @@ pub(crate) enum SourceCommand {
     Lock {
         queue: QName,
         /// The name patterns of further transmission queues to lock from.
-        further: Arc<[Pattern]>,
-        holder: LockOwner,
+        extra_queues: Arc<[Pattern]>,
+        lock_owner: LockOwner,
         limits: BatchLimits,
-        answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
+        responder: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
-    /// Releases all locks of `holder`.
-    Unlock { holder: LockOwner },
+    /// Releases all locks of `lock_owner`.
+    Unlock { lock_owner: LockOwner },
     /// Transfers locked messages in one unit, in order, up to the first that is refused. The rest stay
     /// locked.
-    Transfer { holder: LockOwner, deliveries: VecDeque<Transfer>, answer: oneshot::Sender<TransferResult> },
+    Transfer {
+        lock_owner: LockOwner,
+        deliveries: VecDeque<Transfer>,
+        responder: oneshot::Sender<TransferResult>,
+    },
     /// Requests the stored state of a remote source.
-    RemoteState { source: String, answer: oneshot::Sender<RemoteState> },
+    RemoteState { source: String, responder: oneshot::Sender<RemoteState> },
     /// Initialises a remote source's state with the batch number in its sync message.
-    RemoteBegin { source: String, q_mgr_id: String, number: u64, answer: oneshot::Sender<Position> },
+    RemoteBegin { source: String, q_mgr_id: String, number: u64, responder: oneshot::Sender<Position> },
     /// Writes a remote source's batch as a prepared transaction: durable, but not yet visible.
-    RemotePrepare { batch: Box<RemoteBatch>, answer: oneshot::Sender<PreparedOutcome> },
+    RemotePrepare { batch: Box<RemoteBatch>, responder: oneshot::Sender<PreparedOutcome> },
     /// Commits or backs out a prepared batch.
-    RemoteDecide { source: String, number: u64, committed: bool, answer: oneshot::Sender<Position> },
+    RemoteDecide { source: String, number: u64, committed: bool, responder: oneshot::Sender<Position> },
     /// Locks the next messages on a queue, without watching it for arrivals. If `queue` is `None`, locks the
     /// next command messages, or nothing while the command server is stopped.
     LockNext {
         queue: Option<QName>,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         limits: BatchLimits,
-        answer: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
+        responder: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
     /// Deletes locked messages and puts others, in one unit.
-    Exchange { exchange: Box<Exchange>, answer: oneshot::Sender<Result<Position, Reason>> },
+    Exchange { exchange: Box<Exchange>, responder: oneshot::Sender<Result<Position, Reason>> },
 }
 
 impl Core {
     pub(super) fn source_command(&mut self, command: SourceCommand, turn: &mut Turn) {
         match command {
-            SourceCommand::Lock { queue, further, holder, limits, answer } => {
+            SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder } => {
                 let BatchLimits { messages_max, bytes_max } = limits;
                 let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
-                let locked = if further.is_empty() {
+                let locked = if extra_queues.is_empty() {
                     // Watch on every call, because the queue may have been defined or redefined since the
                     // last one.
                     queues.watch(&queue);
-                    queues.lock_next(now, &queue, holder, messages_max, bytes_max)
+                    queues.lock_next(now, &queue, lock_owner, messages_max, bytes_max)
                 } else {
-                    queues.drain(queue, &further);
-                    queues.lock_next_of_drained(now, holder, messages_max, bytes_max)
+                    queues.drain(queue, &extra_queues);
+                    queues.lock_next_of_drained(now, lock_owner, messages_max, bytes_max)
                 };
-                self.reply_with_locked(locked, answer, turn);
+                self.reply_with_locked(locked, responder, turn);
             }
-            SourceCommand::Unlock { holder } => {
-                self.queue_manager.unlock_all(turn.qmgr_now(), holder, &mut turn.batch, &mut turn.mq);
+            SourceCommand::Unlock { lock_owner } => {
+                self.queue_manager.unlock_all(turn.qmgr_now(), lock_owner, &mut turn.batch, &mut turn.mq);
             }
-            SourceCommand::Transfer { holder, deliveries, answer } => {
-                let handed_over = self.transfer(holder, deliveries, turn);
-                reply(answer, handed_over);
+            SourceCommand::Transfer { lock_owner, deliveries, responder } => {
+                let result = self.transfer(lock_owner, deliveries, turn);
+                reply(responder, result);
             }
-            SourceCommand::RemoteState { source, answer } => {
-                reply(answer, self.remote_state(&source));
+            SourceCommand::RemoteState { source, responder } => {
+                reply(responder, self.remote_state(&source));
             }
-            SourceCommand::RemoteBegin { source, q_mgr_id, number, answer } => {
+            SourceCommand::RemoteBegin { source, q_mgr_id, number, responder } => {
                 self.remote_begin(source, q_mgr_id, number, turn);
-                reply(answer, turn.batch.position());
+                reply(responder, turn.batch.position());
             }
-            SourceCommand::RemotePrepare { batch, answer } => {
+            SourceCommand::RemotePrepare { batch, responder } => {
                 let outcome = self.remote_prepare(*batch, turn);
-                reply(answer, outcome);
+                reply(responder, outcome);
             }
-            SourceCommand::RemoteDecide { source, number, committed, answer } => {
+            SourceCommand::RemoteDecide { source, number, committed, responder } => {
                 self.remote_decide(&source, number, committed, turn);
-                reply(answer, turn.batch.position());
+                reply(responder, turn.batch.position());
             }
-            SourceCommand::LockNext { queue, holder, limits, answer } => {
-                self.lock_next(queue, holder, limits, answer, turn);
+            SourceCommand::LockNext { queue, lock_owner, limits, responder } => {
+                self.lock_next(queue, lock_owner, limits, responder, turn);
             }
-            SourceCommand::Exchange { exchange, answer } => {
+            SourceCommand::Exchange { exchange, responder } => {
                 let outcome = self.exchange(*exchange, turn);
-                reply(answer, outcome);
+                reply(responder, outcome);
             }
         }
     }

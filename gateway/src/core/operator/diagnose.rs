@@ -24,12 +24,16 @@ pub(in crate::core) struct Refusals {
 }
 
 impl Refusals {
-    pub(in crate::core) fn record_login(&mut self, device: DeviceName, why: &str) {
-        self.record(device, "a connection with this name", why);
+    pub(in crate::core) fn record_login(&mut self, device: DeviceName, explanation: &str) {
+        self.record(device, "a connection with this name", explanation);
     }
 
-    pub(in crate::core) fn record(&mut self, device: DeviceName, what: &'static str, why: &str) {
-        if self.last.insert(device, Some((crate::clock::now().wall_ms, what, why.to_owned()))).is_none() {
+    pub(in crate::core) fn record(&mut self, device: DeviceName, action: &'static str, explanation: &str) {
+        if self
+            .last
+            .insert(device, Some((crate::clock::now().wall_ms, action, explanation.to_owned())))
+            .is_none()
+        {
             self.order.push_back(device);
         }
         if self.order.len() > REFUSALS_MAX
@@ -90,45 +94,51 @@ impl Refusals {
     }
 
     fn describe(&self, device: &DeviceName) -> Option<String> {
-        let (at_ms, what, why) = self.last.get(device)?.as_ref()?;
+        let (at_ms, action, explanation) = self.last.get(device)?.as_ref()?;
         let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
-        Some(format!("{what} was refused at {}: {why}{}", format_time(*at_ms), remedy.unwrap_or_default()))
+        Some(format!(
+            "{action} was refused at {}: {explanation}{}",
+            format_time(*at_ms),
+            remedy.unwrap_or_default()
+        ))
     }
 }
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
         let view = self.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
-        let (standing, policy, mut why) = (view.standing, self.area.classes().policy(name), Vec::new());
+        let (access_state, policy, mut explanation) =
+            (view.standing, self.area.classes().policy(name), Vec::new());
         if let Some(moving) =
             view.moving.as_ref().filter(|moving| !matches!(moving.role, Role::Home | Role::Leaving))
         {
-            why.push(match moving.role {
+            explanation.push(match moving.role {
                 Role::Away => format!("it has moved to gateway {}; query that gateway", moving.peer),
                 _ => format!("delivery resumes when its move to or from gateway {} finishes", moving.peer),
             });
             // The device must log in here to be redirected, so refusals still matter.
-            why.extend(self.inspector.refusals.describe(name));
-            return Ok(DeviceDiagnosis { device: device_report(view), why });
+            explanation.extend(self.inspector.refusals.describe(name));
+            return Ok(DeviceDiagnosis { device: device_report(view), why: explanation });
         }
-        let state = standing.access.name();
-        if !standing.access.may_connect() {
-            why.push(format!("it is {state} and cannot connect; run `devices enable {name}`"));
+        let state = access_state.access.name();
+        if !access_state.access.may_connect() {
+            explanation.push(format!("it is {state} and cannot connect; run `devices enable {name}`"));
         }
-        if !standing.access.takes_messages() {
-            why.push(format!("it is {state}, so it refuses new messages; run `devices enable {name}`"));
+        if !access_state.access.takes_messages() {
+            explanation
+                .push(format!("it is {state}, so it refuses new messages; run `devices enable {name}`"));
         }
-        if standing.paused {
-            why.push(format!("it is paused; run `devices resume {name}`"));
+        if access_state.paused {
+            explanation.push(format!("it is paused; run `devices resume {name}`"));
         }
-        if standing.credential == Credential::Revoked {
-            why.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
+        if access_state.credential == Credential::Revoked {
+            explanation.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
         }
         let refused = self.inspector.refusals.describe(name);
         // A refusal shows that the device has the right name and address.
         let missing_token = self.missing_token_warning(name);
         let is_explained = (refused.is_some() && view.last_seen_ms.is_none()) || missing_token.is_some();
-        why.extend(missing_token.into_iter().chain(refused));
+        explanation.extend(missing_token.into_iter().chain(refused));
         let idle =
             match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
                 Some((Protocol::Mqtt, false)) => {
@@ -141,17 +151,17 @@ impl Core {
                 )),
                 _ => None,
             };
-        why.extend(idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained));
+        explanation.extend(idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained));
         let messages = view.waiting + view.in_doubt;
         if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
-            why.push(format!(
+            explanation.push(format!(
                 "it is at or near its limit of {} messages and {} bytes; further messages are \
                  undelivered or displace older ones",
                 policy.messages_max, policy.bytes_max
             ));
         }
         if messages == 0 {
-            why.push(match view.counters.get(Counter::Accepted) {
+            explanation.push(match view.counters.get(Counter::Accepted) {
                 0 => {
                     "no message has ever arrived for it; check the address with `route QUEUE QMGR`".to_owned()
                 }
@@ -161,7 +171,7 @@ impl Core {
                 ),
             });
         }
-        Ok(DeviceDiagnosis { device: device_report(view), why })
+        Ok(DeviceDiagnosis { device: device_report(view), why: explanation })
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
@@ -181,15 +191,18 @@ impl Core {
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
-            None if let Some(near) = self.device_in_other_case(name) => format!("did you mean {near}?"),
+            None if let Some(similar) = self.device_in_other_case(name) => format!("did you mean {similar}?"),
             None if self.area.may_enrol(name) => {
                 "it will be created by its first message or connection".to_owned()
             }
             None if self.area.requires_token() => format!("create it with `devices enrol {name}`"),
             None => format!("create it with `devices add {name}` or `devices enrol`"),
         };
-        let refused =
-            self.inspector.refusals.describe(name).map_or_else(String::new, |why| format!("; {why}"));
+        let refused = self
+            .inspector
+            .refusals
+            .describe(name)
+            .map_or_else(String::new, |explanation| format!("; {explanation}"));
         Problem::not_found(format!("unknown device {name}; {remedy}{refused}"))
     }
 
@@ -201,7 +214,7 @@ impl Core {
         let folded = folded.iter().filter_map(|text| self.area.device(&text.parse().ok()?));
         let mut names =
             folded.chain(self.area.devices(None).take(SCANNED_MAX)).map(|device| device.name.to_string());
-        names.find(|near| near.eq_ignore_ascii_case(&typed))
+        names.find(|similar| similar.eq_ignore_ascii_case(&typed))
     }
 }
 

@@ -27,26 +27,26 @@ type ResultSender<T> = oneshot::Sender<Result<T, Problem>>;
 #[derive(Debug)]
 pub(crate) enum Inspection {
     /// Builds one page of the device list.
-    Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
+    Devices { list: Box<Listing>, responder: oneshot::Sender<Box<Listing>> },
     /// Lists or removes a device's messages. Waits until its queue is loaded.
-    Entries { device: MessageOwner, work: MessageOperation },
+    Messages { device: MessageOwner, operation: MessageOperation },
     /// Runs a search over the stored history.
-    History { search: HistorySearch, answer: oneshot::Sender<HistorySearch> },
+    History { search: HistorySearch, responder: oneshot::Sender<HistorySearch> },
     /// Finishes a search, and returns its events and the time range that the history covers.
-    Trace { search: HistorySearch, answer: oneshot::Sender<TraceResult> },
+    Trace { search: HistorySearch, responder: oneshot::Sender<TraceResult> },
     /// Starts a search of the queue index for a message.
-    SearchIndex { sought: TraceKey, answer: oneshot::Sender<Option<Lookup>> },
+    SearchIndex { key: TraceKey, responder: oneshot::Sender<Option<Lookup>> },
     /// Returns the device of the live message among the results of an index search.
-    IndexedOwner { candidates: Candidates, answer: oneshot::Sender<Option<DeviceName>> },
+    IndexedOwner { candidates: Candidates, responder: oneshot::Sender<Option<DeviceName>> },
     /// Runs one step of the search for a message. Returns the last device checked, and whether it has the
     /// message.
-    MessageOwner {
-        sought: TraceKey,
+    FindOwner {
+        key: TraceKey,
         after: Option<DeviceName>,
-        answer: oneshot::Sender<Option<(DeviceName, bool)>>,
+        responder: oneshot::Sender<Option<(DeviceName, bool)>>,
     },
     /// Requests the position that the responses so far depend on.
-    Position { answer: oneshot::Sender<Position> },
+    Position { responder: oneshot::Sender<Position> },
 }
 
 /// The result of a search of the message history.
@@ -72,11 +72,11 @@ pub(crate) enum MessageOwner {
 #[derive(Debug)]
 pub(crate) enum MessageOperation {
     /// Lists the `count` messages with the lowest ids, starting at `from`.
-    List { from: Id, count: usize, answer: ResultSender<Vec<InspectedMessage>> },
+    List { from: Id, count: usize, responder: ResultSender<Vec<InspectedMessage>> },
     /// Looks up one message by its id or uid.
-    One { name: String, answer: ResultSender<Vec<InspectedMessage>> },
+    Find { name: String, responder: ResultSender<Vec<InspectedMessage>> },
     /// Removes one message, by its id or uid.
-    Remove { name: String, force: bool, dry_run: bool, answer: ResultSender<String> },
+    Remove { name: String, force: bool, dry_run: bool, responder: ResultSender<String> },
 }
 
 /// A message's details, with a reference to its body.
@@ -99,36 +99,44 @@ pub(in crate::core) struct Inspector {
 impl Core {
     pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
         match inspection {
-            Inspection::Devices { list, answer } => self.begin_device_scan(DeviceScan::devices(list, answer)),
-            Inspection::Entries { device, work } => {
-                self.inspector.loading.push((device, work, turn.now.instant + LOAD_TIME_MAX));
+            Inspection::Devices { list, responder } => {
+                self.begin_device_scan(DeviceScan::devices(list, responder))
+            }
+            Inspection::Messages { device, operation } => {
+                self.inspector.loading.push((device, operation, turn.now.instant + LOAD_TIME_MAX));
                 self.inspect_loaded(turn);
             }
-            Inspection::History { search, answer } => self.search_history(search, answer),
-            Inspection::Trace { search, answer } => {
+            Inspection::History { search, responder } => self.search_history(search, responder),
+            Inspection::Trace { search, responder } => {
                 let (since_ms, events_max) = self.area.history_coverage();
                 let stored_since_ms =
                     self.process.history.as_ref().and_then(|history| history.stats().0.since_ms);
                 let (events, totals) = self.area.finish_search_with_totals(search);
                 reply(
-                    answer,
+                    responder,
                     TraceResult { events, totals, since_ms: stored_since_ms.unwrap_or(since_ms), events_max },
                 );
             }
-            Inspection::SearchIndex { sought, answer } => {
-                let id = self.area.resolve_trace_key(sought);
-                reply(answer, self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)));
+            Inspection::SearchIndex { key, responder } => {
+                let id = self.area.resolve_trace_key(key);
+                reply(
+                    responder,
+                    self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)),
+                );
             }
-            Inspection::IndexedOwner { candidates, answer } => {
+            Inspection::IndexedOwner { candidates, responder } => {
                 let message = self.store.queue_index().and_then(|index| index.resolve(candidates).pop());
-                reply(answer, message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)));
+                reply(
+                    responder,
+                    message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)),
+                );
             }
-            Inspection::MessageOwner { sought, after, answer } => {
-                let Some(id) = self.area.resolve_trace_key(sought) else { return reply(answer, None) };
+            Inspection::FindOwner { key, after, responder } => {
+                let Some(id) = self.area.resolve_trace_key(key) else { return reply(responder, None) };
                 let step = self.area.holders(id, after.as_ref()).take(STEP_DEVICES_MAX);
-                reply(answer, step.reduce(|found, next| if found.1 { found } else { next }));
+                reply(responder, step.reduce(|found, next| if found.1 { found } else { next }));
             }
-            Inspection::Position { answer } => reply(answer, self.position(turn)),
+            Inspection::Position { responder } => reply(responder, self.position(turn)),
         }
     }
 
@@ -138,27 +146,27 @@ impl Core {
         message: Option<TraceKey>,
         device: Option<DeviceName>,
     ) -> Option<HistorySearch> {
-        message.map(|sought| self.area.search_message(sought)).or_else(|| self.area.search_device(&device?))
+        message.map(|key| self.area.search_message(key)).or_else(|| self.area.search_device(&device?))
     }
 
     /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be
     /// offloaded again.
     pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
-        for (holder, work, until) in std::mem::take(&mut self.inspector.loading) {
-            let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = holder;
-            let loaded = match holder {
+        for (owner, operation, deadline) in std::mem::take(&mut self.inspector.loading) {
+            let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = owner;
+            let loaded = match owner {
                 MessageOwner::Device(_) => {
                     self.area.warm(&device).map_err(|_| self.unknown_device_error(&device))
                 }
                 MessageOwner::Parked(_) => {
-                    let none = || Problem::not_found(format!("no messages are parked for {device}"));
-                    self.area.warm_parked(&device).ok_or_else(none)
+                    let not_found = || Problem::not_found(format!("no messages are parked for {device}"));
+                    self.area.warm_parked(&device).ok_or_else(not_found)
                 }
             };
             let ready = match loaded {
                 Ok(true) => Ok(()),
-                Ok(false) if turn.now.instant < until => {
-                    self.inspector.loading.push((holder, work, until));
+                Ok(false) if turn.now.instant < deadline => {
+                    self.inspector.loading.push((owner, operation, deadline));
                     continue;
                 }
                 Ok(false) => {
@@ -166,73 +174,73 @@ impl Core {
                 }
                 Err(problem) => Err(problem),
             };
-            let (answer, views) = match work {
-                MessageOperation::List { from, count, answer } => {
-                    (answer, ready.map(|()| self.messages_from(&device, from, count)))
+            let (responder, views) = match operation {
+                MessageOperation::List { from, count, responder } => {
+                    (responder, ready.map(|()| self.messages_from(&device, from, count)))
                 }
-                MessageOperation::One { name, answer } => {
-                    (answer, ready.and_then(|()| Ok(vec![self.find_message(&device, &name)?])))
+                MessageOperation::Find { name, responder } => {
+                    (responder, ready.and_then(|()| Ok(vec![self.find_message(&device, &name)?])))
                 }
-                MessageOperation::Remove { name, force, dry_run: true, answer } => {
+                MessageOperation::Remove { name, force, dry_run: true, responder } => {
                     let checked = ready.and_then(|()| self.check_message_removal(&device, &name, force));
                     let predicted = checked.map(|(view, remark)| {
                         format!("message {} of device {device} would be removed{remark}", view.id)
                     });
-                    reply(answer, predicted);
+                    reply(responder, predicted);
                     continue;
                 }
-                MessageOperation::Remove { name, force, answer, .. } => {
-                    reply(answer, ready.and_then(|()| self.remove_message(&device, &name, force, turn)));
+                MessageOperation::Remove { name, force, responder, .. } => {
+                    reply(responder, ready.and_then(|()| self.remove_message(&device, &name, force, turn)));
                     continue;
                 }
             };
             match views {
-                Ok(views) => self.inspector.found.push((answer, views)),
-                Err(problem) => reply(answer, Err(problem)),
+                Ok(views) => self.inspector.found.push((responder, views)),
+                Err(problem) => reply(responder, Err(problem)),
             }
         }
     }
 
     /// Sends the results of inspections. The batch must have been submitted.
     pub(in crate::core) fn reply_to_inspections(&mut self) {
-        for (answer, views) in self.inspector.found.drain(..) {
+        for (responder, views) in self.inspector.found.drain(..) {
             let found = |view: MessageView| InspectedMessage {
                 view,
                 arrived_ms: self.area.arrived_ms(view.id),
                 body: self.store.body(view.id, view.place),
             };
-            reply(answer, Ok(views.into_iter().map(found).collect()));
+            reply(responder, Ok(views.into_iter().map(found).collect()));
         }
     }
 
     pub(crate) fn purge_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
         let device = self.resolve_device(device)?;
         let cleared = self.area.clear(&device, &mut turn.batch)?;
-        let mut done = vec![format!(
+        let mut lines = vec![format!(
             "{} messages ({} bytes) of device {device} were purged",
             cleared.messages, cleared.bytes
         )];
         if cleared.kept > 0 {
-            done.push(format!(
+            lines.push(format!(
                 "{} were kept because they are in doubt or still arriving: see `messages {device}`",
                 cleared.kept
             ));
         }
-        Ok(done)
+        Ok(lines)
     }
 
     fn messages_from(&self, device: &DeviceName, from: Id, count: usize) -> Vec<MessageView> {
         let mut taken = [0; 10];
         // Waiting messages are ordered by priority and then id, so only the first `count` of each priority
         // can qualify.
-        let may_be_among = |view: &MessageView| {
+        let is_candidate = |view: &MessageView| {
             let waits = matches!(view.state, MessageState::Waiting | MessageState::Deferred);
             let taken = &mut taken[usize::from(view.priority.min(9))];
             *taken += usize::from(waits);
             *taken <= count
         };
         let all = self.area.held_messages(device).into_iter().flatten();
-        let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(may_be_among).collect();
+        let mut views: Vec<_> = all.filter(|view| view.id >= from).filter(is_candidate).collect();
         views.sort_unstable_by_key(|view| view.id);
         views.truncate(count);
         views
@@ -263,11 +271,11 @@ impl Core {
                 (self.area.access_state(device).map(drop), " by force; the device may already have it")
             }
             _ => {
-                let why = format!(
+                let detail = format!(
                     "message {} is in doubt and the device may already have it; use --force to remove it anyway",
                     view.id
                 );
-                return Err(Problem::refused(why));
+                return Err(Problem::refused(detail));
             }
         };
         allowed.map_err(Problem::refused)?;
@@ -282,13 +290,13 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<String, Problem> {
         let (MessageView { id, uid, state, .. }, remark) = self.check_message_removal(device, name, force)?;
-        let ended = match state {
+        let removed = match state {
             MessageState::Waiting | MessageState::Deferred => {
                 self.area.clear_one(device, id, &mut turn.batch)
             }
             _ => self.area.force(turn.mqe_now(), device, uid, &mut turn.batch),
         };
-        match ended.map_err(Problem::refused)? {
+        match removed.map_err(Problem::refused)? {
             true => Ok(format!("message {id} of device {device} was removed{remark}")),
             false => Err(Problem::refused(format!(
                 "message {id} cannot be removed now: see `devices show {device}`"

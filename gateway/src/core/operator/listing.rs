@@ -51,8 +51,8 @@ impl Listing {
     /// Returns the latest creation time at which a device that has never connected passes the `unseen_for_s`
     /// filter, if that filter is set.
     pub(in crate::core) fn created_before_ms(&self) -> Option<u64> {
-        let least_s = self.query.unseen_for_s.filter(|seconds| ![0, NEVER_SEEN].contains(seconds))?;
-        Some(self.now_ms.saturating_sub(least_s.saturating_mul(1_000)))
+        let min_s = self.query.unseen_for_s.filter(|seconds| ![0, NEVER_SEEN].contains(seconds))?;
+        Some(self.now_ms.saturating_sub(min_s.saturating_mul(1_000)))
     }
 
     pub(in crate::core) fn offer(&mut self, view: DeviceView) {
@@ -89,12 +89,12 @@ impl Listing {
         let age_s = |at_ms: u64| self.now_ms.saturating_sub(at_ms) / 1_000;
         (!waiting || view.waiting + view.in_doubt > 0)
             && connected.is_none_or(|connected| connected == view.session.is_some())
-            && older_than_s.is_none_or(|least| view.oldest_ms.is_some_and(|at_ms| age_s(at_ms) >= least))
-            && unseen_for_s.is_none_or(|least| {
+            && older_than_s.is_none_or(|min_s| view.oldest_ms.is_some_and(|at_ms| age_s(at_ms) >= min_s))
+            && unseen_for_s.is_none_or(|min_s| {
                 // This filter selects devices for removal, so exclude those that move between gateways, or
                 // whose last-seen time is unknown.
                 view.moving.is_none()
-                    && view.last_seen_ms.map_or(view.incarnation.0 == 0, |at_ms| age_s(at_ms) >= least)
+                    && view.last_seen_ms.map_or(view.incarnation.0 == 0, |at_ms| age_s(at_ms) >= min_s)
             })
             && (class.is_none() || *class == view.class)
             && name.as_ref().is_none_or(|name| matches(name.as_bytes(), view.name.trimmed()))

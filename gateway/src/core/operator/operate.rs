@@ -45,7 +45,7 @@ impl Core {
     /// Releases or purges the messages parked for one device, or for all.
     pub(crate) fn change_parked(
         &mut self,
-        act: ParkAct,
+        action: ParkAct,
         device: Option<&str>,
         turn: &mut Turn,
     ) -> OperationResult {
@@ -55,7 +55,7 @@ impl Core {
         };
         let mut done = Vec::new();
         for device in devices {
-            done.push(self.apply_park_action(act, &device, turn)?);
+            done.push(self.apply_park_action(action, &device, turn)?);
             done.extend(self.missing_token_warning(&device));
         }
         Ok(done)
@@ -77,14 +77,14 @@ impl Core {
     /// Deletes an unreadable outbox entry, so that the entries after it can be put.
     pub(crate) fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> OperationResult {
         let id = self.damaged_entry(source, entry)?;
-        let why = self.process.damaged.remove(&id);
+        let damage = self.process.damaged.remove(&id);
         let device = self.area.awaiting(id);
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
         self.wake_outboxes([source.to_owned()].into());
         let notified =
             device.map_or_else(String::new, |device| format!("; device {device} will be notified"));
         // Keep a record of the loss in the log.
-        tracing::warn!(source, %id, ?device, why, "outbox entry dropped; its message is lost");
+        tracing::warn!(source, %id, ?device, why = damage, "outbox entry dropped; its message is lost");
         Ok(vec![format!(
             "entry {id} of the outbox for {source} was dropped and its message is lost{notified}"
         )])
@@ -92,35 +92,35 @@ impl Core {
 
     fn apply_park_action(
         &mut self,
-        act: ParkAct,
+        action: ParkAct,
         device: &DeviceName,
         turn: &mut Turn,
     ) -> Result<String, OperationError> {
-        let nothing = |_| OperationError::NothingParked(*device);
-        let again = act == ParkAct::Release && self.is_own_name(device);
-        if act == ParkAct::Release && !again {
-            let messages = self.area.park_release(device, &mut turn.batch).map_err(nothing)?;
+        let not_parked = |_| OperationError::NothingParked(*device);
+        let is_redrive = action == ParkAct::Release && self.is_own_name(device);
+        if action == ParkAct::Release && !is_redrive {
+            let messages = self.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
             return Ok(format!("device {device} is registered and has {messages} messages waiting"));
         }
-        let mut ended = 0;
+        let mut count = 0;
         loop {
-            let step = match again {
+            let step = match is_redrive {
                 true => self.area.park_redrive(turn.mqe_now(), device, &mut turn.batch),
                 false => self.area.park_purge(device, &mut turn.batch),
             };
-            let step = step.map_err(nothing)?;
-            ended += step;
-            if ended == 0 {
+            let step = step.map_err(not_parked)?;
+            count += step;
+            if count == 0 {
                 return Err(OperationError::NothingParked(*device));
             }
-            if step == 0 || ended >= PURGE_MAX {
+            if step == 0 || count >= PURGE_MAX {
                 let more = if step == 0 { "" } else { "; more remain, so run the command again" };
-                return Ok(match again {
+                return Ok(match is_redrive {
                     true => format!(
-                        "{ended} messages parked under the gateway's name will be retried at their \
+                        "{count} messages parked under the gateway's name will be retried at their \
                          original destinations{more}"
                     ),
-                    false => format!("{ended} messages for device {device} were purged{more}"),
+                    false => format!("{count} messages for device {device} were purged{more}"),
                 });
             }
         }

@@ -55,13 +55,13 @@ impl Core {
         force: bool,
     ) -> Result<String, OperationError> {
         let access = self.area.may_retire(device, mode.into(), force)?;
-        let (messages, fate) = (self.held_count(device), mode.describe_outcome());
+        let (messages, outcome) = (self.held_count(device), mode.describe_outcome());
         Ok(match access {
             None => format!("device {device} would be removed"),
             Some(Access::Draining) => {
-                format!("device {device} would be removed when its {messages} messages are {fate}")
+                format!("device {device} would be removed when its {messages} messages are {outcome}")
             }
-            Some(_) => format!("device {device} would be removed, and its {messages} messages {fate}"),
+            Some(_) => format!("device {device} would be removed, and its {messages} messages {outcome}"),
         })
     }
 

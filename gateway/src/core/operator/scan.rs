@@ -27,8 +27,8 @@ pub(in crate::core) struct DeviceScan {
 
 #[derive(Debug)]
 enum ScanKind {
-    Status { totals: Box<Totals>, answer: oneshot::Sender<StatusReport> },
-    Devices { list: Box<Listing>, answer: oneshot::Sender<Box<Listing>> },
+    Status { totals: Box<Totals>, responder: oneshot::Sender<StatusReport> },
+    Devices { list: Box<Listing>, responder: oneshot::Sender<Box<Listing>> },
 }
 
 #[derive(Debug, Default)]
@@ -51,18 +51,18 @@ impl Totals {
 }
 
 impl DeviceScan {
-    pub(in crate::core) fn status(answer: oneshot::Sender<StatusReport>) -> Self {
-        Self { after: None, kind: ScanKind::Status { totals: Totals::begin(1), answer } }
+    pub(in crate::core) fn status(responder: oneshot::Sender<StatusReport>) -> Self {
+        Self { after: None, kind: ScanKind::Status { totals: Totals::begin(1), responder } }
     }
 
-    pub(in crate::core) fn devices(list: Box<Listing>, answer: oneshot::Sender<Box<Listing>>) -> Self {
-        Self { after: list.start_after(), kind: ScanKind::Devices { list, answer } }
+    pub(in crate::core) fn devices(list: Box<Listing>, responder: oneshot::Sender<Box<Listing>>) -> Self {
+        Self { after: list.start_after(), kind: ScanKind::Devices { list, responder } }
     }
 
     fn is_awaited(&self) -> bool {
         match &self.kind {
-            ScanKind::Status { answer, .. } => !answer.is_closed(),
-            ScanKind::Devices { answer, .. } => !answer.is_closed(),
+            ScanKind::Status { responder, .. } => !responder.is_closed(),
+            ScanKind::Devices { responder, .. } => !responder.is_closed(),
         }
     }
 }
@@ -116,7 +116,7 @@ impl Core {
                 ScanKind::Devices { list, .. } => {
                     let is_newer = |at_ms| {
                         let number = self.area.device_number(&view.name).unwrap_or(u32::MAX);
-                        u64::from(number) >= self.enrolment_times.existed_below(at_ms)
+                        u64::from(number) >= self.enrolment_times.device_number_at(at_ms)
                     };
                     if view.last_seen_ms.is_some() || !list.created_before_ms().is_some_and(is_newer) {
                         list.offer(view);
@@ -131,21 +131,21 @@ impl Core {
         match scan.kind {
             // Restart, because a counter that drops or briefly counts twice permanently distorts the rates
             // derived from it.
-            ScanKind::Status { totals, answer }
+            ScanKind::Status { totals, responder }
                 if totals.moves != self.area.counter_moves() && totals.attempt < ATTEMPTS_MAX =>
             {
-                let kind = ScanKind::Status { totals: Totals::begin(totals.attempt + 1), answer };
+                let kind = ScanKind::Status { totals: Totals::begin(totals.attempt + 1), responder };
                 return Some(DeviceScan { after: None, kind });
             }
-            ScanKind::Status { mut totals, answer } => {
+            ScanKind::Status { mut totals, responder } => {
                 // Include the outcomes of messages for unknown devices.
                 let unknown = self.area.unknown_counters();
                 for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                     *sum += unknown.get(*counter);
                 }
-                reply(answer, self.status(self.with_area_stats((*totals).into())));
+                reply(responder, self.status(self.with_area_stats((*totals).into())));
             }
-            ScanKind::Devices { list, answer } => reply(answer, list),
+            ScanKind::Devices { list, responder } => reply(responder, list),
         }
         None
     }
@@ -155,9 +155,9 @@ impl From<Totals> for AreaReport {
     fn from(totals: Totals) -> Self {
         let Totals { area, counters, backlog, .. } = totals;
         // With no devices and no counts for parked messages, the counters are omitted.
-        let none = area.devices == 0 && counters.iter().all(|sum| *sum == 0);
+        let is_empty = area.devices == 0 && counters.iter().all(|sum| *sum == 0);
         let counters = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(counters);
-        let counters = if none { Default::default() } else { counters.collect() };
+        let counters = if is_empty { Default::default() } else { counters.collect() };
         Self { ends: counters, backlog: (&backlog).into(), ..area }
     }
 }

@@ -60,22 +60,23 @@ impl Core {
     /// Explains the messages that are parked under the gateway's own name, if there are any.
     pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<String> {
         let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
-        let why = self
+        let detail = self
             .process
             .last_park_reason
             .as_ref()
-            .map_or_else(String::new, |why| format!(" (most recent: {why})"));
+            .map_or_else(String::new, |detail| format!(" (most recent: {detail})"));
         Some(format!(
             "{} messages are parked under the gateway's own name because they could not be \
-             delivered{why}: fix the cause, then run `mqe-gateway park release --device {}`",
+             delivered{detail}: fix the cause, then run `mqe-gateway park release --device {}`",
             parked.messages, parked.device
         ))
     }
 
     /// Builds the status report, given the totals over all devices.
     pub(in crate::core) fn status(&self, area: AreaReport) -> StatusReport {
-        let shown = |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
-        let queues = self.queue_manager.queues().filter(shown).map(|view| QueueReport {
+        let is_active =
+            |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
+        let queues = self.queue_manager.queues().filter(is_active).map(|view| QueueReport {
             name: view.name.to_string(),
             depth: view.depth,
             uncommitted: view.uncommitted,
@@ -91,9 +92,9 @@ impl Core {
             ..StatusReport::default()
         };
         if self.queue_manager.dead_letter_queue().is_none() {
-            let what = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
+            let description = "the queue manager has no dead-letter queue: undeliverable messages are parked, and the \
                  source blocks when the park area is full; set one with ALTER QMGR DEADQ(...)";
-            report.problems.push(what.to_owned());
+            report.problems.push(description.to_owned());
         } else if let Some(reason) = self.dead_letter_refusal {
             report.problems.push(format!(
                 "the dead-letter queue refused the last dead letter ({reason}: {}); the affected message \
@@ -101,7 +102,7 @@ impl Core {
                 reason.meaning().unwrap_or("see the reason code")
             ));
         }
-        report.problems.extend(self.pending_refused.filter(|_| report.area.owed > 0).map(|(_, reason)| {
+        report.problems.extend(self.last_report_refusal.filter(|_| report.area.owed > 0).map(|(_, reason)| {
             format!(
                 "{} reports or dead letters are waiting to be put; the last was refused with {reason}: free space on its \
                  reply-to queue, the dead-letter queue or the outbox",
@@ -134,9 +135,9 @@ impl Core {
                 report.store.recoveries
             ));
         }
-        report.problems.extend(report.store.damaged.iter().map(|what| {
+        report.problems.extend(report.store.damaged.iter().map(|description| {
             format!(
-                "damaged: {what}; its segment cannot be compacted; stop the service and run `mqe-gateway \
+                "damaged: {description}; its segment cannot be compacted; stop the service and run `mqe-gateway \
                  store check`"
             )
         }));
@@ -152,7 +153,9 @@ impl Core {
         report.problems.extend(self.inspector.refusals.problem());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
-        report.problems.extend(self.process.damaged.values().map(|what| format!("damaged: {what}")));
+        report
+            .problems
+            .extend(self.process.damaged.values().map(|description| format!("damaged: {description}")));
         report
     }
 
@@ -179,7 +182,10 @@ impl Core {
         let recoveries = &self.process.recoveries;
         StoreReport {
             recoveries: recoveries.count,
-            recovered: recoveries.last.as_ref().map(|(why, when)| format!("{}: {why}", format_time(*when))),
+            recovered: recoveries
+                .last
+                .as_ref()
+                .map(|(detail, when)| format!("{}: {detail}", format_time(*when))),
             ..self.store().stat().into()
         }
     }

@@ -17,7 +17,7 @@ const UNIT_BYTES: usize = 1024;
 /// The maximum size of a short body. The limit is lower if the budget is small.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// Short bodies get `1 / SHORT_PART` of the budget, and each of them at most `1 / SHORT_PART` of that.
-const SHORT_PART: u32 = 8;
+const SHORT_DIVISOR: u32 = 8;
 
 /// The memory budget for bodies in flight. Clones share one budget.
 ///
@@ -50,9 +50,9 @@ impl Bodies {
     pub(crate) fn new(in_flight_bytes_max: u64) -> Self {
         let units_max = (Semaphore::MAX_PERMITS as u64).min(u64::from(u32::MAX));
         let units = (in_flight_bytes_max / UNIT_BYTES as u64).clamp(1, units_max) as u32;
-        let short = units / SHORT_PART;
+        let short = units / SHORT_DIVISOR;
         let budget = |units: u32| MemoryBudget { semaphore: Arc::new(Semaphore::new(units as usize)), units };
-        let short_bytes = SHORT_BYTES_MAX.min((short / SHORT_PART) as usize * UNIT_BYTES);
+        let short_bytes = SHORT_BYTES_MAX.min((short / SHORT_DIVISOR) as usize * UNIT_BYTES);
         Self { long: budget(units - short), short: budget(short), short_bytes }
     }
 
@@ -113,10 +113,10 @@ impl Records {
         Self { first: find(id, location), rest }
     }
 
-    /// Returns the number of data bytes that [`Records::read_up_to`] reads from a message of `all` bytes.
-    pub(crate) fn bytes_up_to(&self, needed: usize, all: usize) -> usize {
+    /// Returns the number of data bytes that [`Records::read_up_to`] reads from a message of `total` bytes.
+    pub(crate) fn bytes_up_to(&self, needed: usize, total: usize) -> usize {
         let rest: usize = self.rest.iter().map(|(_, bytes)| *bytes as usize).sum();
-        let first = all.saturating_sub(rest);
+        let first = total.saturating_sub(rest);
         first + self.lengths_up_to(needed, first).sum::<usize>()
     }
 
@@ -207,9 +207,9 @@ mod tests {
     #[tokio::test]
     async fn oversized_request_takes_whole_budget() {
         let bodies = Bodies::new(80 * 1024);
-        let all = bodies.acquire(1 << 30).await.unwrap();
+        let total = bodies.acquire(1 << 30).await.unwrap();
         assert!(bodies.try_acquire(1025).is_none());
-        drop(all);
+        drop(total);
         let half = bodies.acquire(35 * 1024).await.unwrap();
         assert!(bodies.try_acquire(36 * 1024).is_none());
         assert!(bodies.try_acquire(35 * 1024).is_some());

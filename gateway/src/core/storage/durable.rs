@@ -16,14 +16,15 @@ use crate::core::watch;
 #[derive(Debug, Clone, Default)]
 struct State {
     /// The final durable position of the previous run.
-    before: Position,
+    previous_run_end: Position,
     durable: Position,
     failed: Option<Arc<StoreError>>,
 }
 
 impl State {
     fn is_durable(&self, position: Position) -> bool {
-        position <= self.before || (position.start > self.before.start && position <= self.durable)
+        position <= self.previous_run_end
+            || (position.start > self.previous_run_end.start && position <= self.durable)
     }
 }
 
@@ -51,11 +52,12 @@ impl DurabilityNotifier {
     /// position of the old run get an error.
     pub(crate) fn next_run(&self) -> Durable {
         let mut current = self.lock();
-        let before = current.get().durable;
+        let previous_run_end = current.get().durable;
         current.update(|state| {
             state.failed.get_or_insert_with(|| Arc::new(StoreError::Stopped));
         });
-        let (sender, receiver) = watch::channel(State { before, durable: before, failed: None });
+        let (sender, receiver) =
+            watch::channel(State { previous_run_end, durable: previous_run_end, failed: None });
         *current = sender;
         Durable { state: receiver }
     }

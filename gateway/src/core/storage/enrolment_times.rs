@@ -30,7 +30,7 @@ impl EnrolmentTimes {
     }
 
     /// Returns a device number such that all lower-numbered devices existed at this time.
-    pub(in crate::core) fn existed_below(&self, at_ms: u64) -> u64 {
+    pub(in crate::core) fn device_number_at(&self, at_ms: u64) -> u64 {
         self.0.iter().take_while(|[_, marked_ms]| *marked_ms <= at_ms).last().map_or(0, |[below, _]| *below)
     }
 
@@ -64,7 +64,7 @@ mod tests {
         (1..=2_000).for_each(|number| times.add(number + 1, u64::from(number) * HOUR_MS));
         assert!(times.0.len() < 300, "{}", times.0.len());
         for hour in 1..=2_000 {
-            let dated = times.existed_below(hour * HOUR_MS) - 1;
+            let dated = times.device_number_at(hour * HOUR_MS) - 1;
             assert!(dated <= hour && hour - dated <= (2_000 - dated) / AGE_PARTS, "{hour}: {dated}");
         }
     }

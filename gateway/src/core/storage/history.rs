@@ -90,9 +90,9 @@ fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
                     }
                 }
             },
-            Ok(Work::Search(mut search, answer)) if !answer.is_closed() => {
+            Ok(Work::Search(mut search, responder)) if !responder.is_closed() => {
                 history.scan(clock::now().wall_ms, |event| search.offer(event));
-                reply(answer, search);
+                reply(responder, search);
             }
             Ok(Work::Search(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -103,8 +103,8 @@ fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
 impl Core {
     /// Starts recording the history on disk, unless the configuration disables that.
     pub(crate) fn start_history(&mut self, config: &Config) -> std::io::Result<()> {
-        let is_wanted = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
-        self.process.history = is_wanted.then(|| Recorder::start(config)).transpose()?;
+        let is_enabled = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
+        self.process.history = is_enabled.then(|| Recorder::start(config)).transpose()?;
         Ok(())
     }
 
@@ -126,12 +126,12 @@ impl Core {
     pub(in crate::core) fn search_history(
         &mut self,
         search: HistorySearch,
-        answer: oneshot::Sender<HistorySearch>,
+        responder: oneshot::Sender<HistorySearch>,
     ) {
         self.record_history(1);
         match &self.process.history {
-            Some(recorder) => drop(recorder.work.try_send(Work::Search(search, answer))),
-            None => reply(answer, search),
+            Some(recorder) => drop(recorder.work.try_send(Work::Search(search, responder))),
+            None => reply(responder, search),
         }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Load {
     number: u32,
     last: store::Id,
     /// The messages that have a final outcome, but whose records are still in the store.
-    ended: Vec<store::Id>,
+    completed: Vec<store::Id>,
 }
 
 /// The result of a job.
@@ -73,9 +73,9 @@ impl QueueLoader {
 
     /// Returns the load failures as problems for `status`.
     pub(in crate::core) fn problems(&self) -> impl Iterator<Item = String> {
-        self.failures.values().map(|what| {
+        self.failures.values().map(|description| {
             format!(
-                "damaged: {what}; delivery to the device is blocked; stop the service and run \
+                "damaged: {description}; delivery to the device is blocked; stop the service and run \
                  `mqe-gateway store check`"
             )
         })
@@ -116,8 +116,8 @@ impl Core {
     /// changes must have been submitted.
     pub(in crate::core) fn load_and_offload(&mut self, now: Moment) {
         while let Some(work) = self.area.poll_cold() {
-            if let ColdWork::Load { number, last, ended, .. } = work {
-                self.loader.to_look_up.push_back(Load { number, last, ended });
+            if let ColdWork::Load { number, last, ended: completed, .. } = work {
+                self.loader.to_look_up.push_back(Load { number, last, completed });
             }
         }
         if !self.loader.is_looking_up && !self.loader.to_look_up.is_empty() {
@@ -152,10 +152,10 @@ impl Core {
     }
 
     /// Applies the result of a job.
-    pub(in crate::core) fn on_load_result(&mut self, done: LoadResult, turn: &mut Turn) {
+    pub(in crate::core) fn on_load_result(&mut self, result: LoadResult, turn: &mut Turn) {
         // The next job starts when this turn is submitted.
         turn.urgent = true;
-        match done {
+        match result {
             LoadResult::LookedUp(outcomes) => {
                 self.loader.is_looking_up = false;
                 for (load, candidates) in outcomes {
@@ -185,21 +185,21 @@ impl Core {
         messages: &[RecoveredMessage],
         turn: &mut Turn,
     ) -> Result<(), mqe::area::ColdError> {
-        let entries = cold_entries(messages, load.last, &load.ended);
+        let entries = cold_entries(messages, load.last, &load.completed);
         self.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area)?;
         self.process.offload_stats.loads += 1;
         self.loader.failures.remove(&load.number);
         Ok(())
     }
 
-    fn on_load_failed(&mut self, number: u32, why: &str, turn: &mut Turn) {
+    fn on_load_failed(&mut self, number: u32, detail: &str, turn: &mut Turn) {
         let device = self.area.name_of(number).map_or_else(|| number.to_string(), |name| name.to_string());
-        let what = format!("cannot load the messages waiting for device {device}: {why}");
-        let lost = &mut self.loader.failures;
+        let description = format!("cannot load the messages waiting for device {device}: {detail}");
+        let failures = &mut self.loader.failures;
         // Logged once, because the device keeps reconnecting.
-        if lost.len() < FAILURES_MAX && !lost.contains_key(&number) {
-            tracing::error!("{what}");
-            lost.insert(number, what);
+        if failures.len() < FAILURES_MAX && !failures.contains_key(&number) {
+            tracing::error!("{description}");
+            failures.insert(number, description);
         }
         self.area.load_failed(number, &mut turn.area);
     }

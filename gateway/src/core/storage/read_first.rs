@@ -54,12 +54,12 @@ impl Reads {
     }
 
     /// Records that a read for a get has finished.
-    pub(in crate::core) fn get_done(&mut self) {
+    pub(in crate::core) fn get_read_done(&mut self) {
         self.gets.done();
     }
 
     /// Records that a read of an expired message has finished.
-    pub(in crate::core) fn expired_done(&mut self) {
+    pub(in crate::core) fn expired_read_done(&mut self) {
         self.expired.done();
     }
 }
@@ -100,7 +100,7 @@ impl Core {
                     });
                 }
                 // The connection has closed, and the message is back on its queue.
-                None => self.reads.get_done(),
+                None => self.reads.get_read_done(),
             }
         }
         while let Some(id) = self.reads.expired.next() {
@@ -110,7 +110,7 @@ impl Core {
                         Command::Mq(MqCommand::ExpiredRead { id, read })
                     });
                 }
-                None => self.reads.expired_done(),
+                None => self.reads.expired_read_done(),
             }
         }
     }
@@ -118,8 +118,8 @@ impl Core {
     /// Returns a message's records at their current locations, and their total data length.
     fn records(&self, ids: &[Id]) -> Option<(Records, usize)> {
         let mut found = ids.iter().map(|id| {
-            let (place, bytes) = self.queue_manager.current_location(*id)?;
-            Some((self.store.body(*id, place), bytes))
+            let (location, bytes) = self.queue_manager.current_location(*id)?;
+            Some((self.store.body(*id, location), bytes))
         });
         let (first, bytes) = found.next()??;
         let rest = found.collect::<Option<Vec<_>>>()?;

@@ -81,18 +81,18 @@ impl StateMachines {
     /// Refusing them would duplicate most of them.
     fn complete_orphaned_puts(&mut self, batch: &mut Batch) {
         let Self { area, outbox, .. } = self;
-        let lost: Vec<Id> = area.awaited_entries().filter(|id| !outbox.has(*id)).collect();
-        if lost.is_empty() {
+        let orphaned: Vec<Id> = area.awaited_entries().filter(|id| !outbox.has(*id)).collect();
+        if orphaned.is_empty() {
             return;
         }
         tracing::error!(
-            puts = lost.len(),
+            puts = orphaned.len(),
             "cannot find the ids of puts that devices are waiting for, as can happen after a salvage; \
              treating them as accepted"
         );
         let mut commit = Commit::default();
         // No device is connected yet, so the effects can be dropped.
-        area.entries_ended(&lost, None, &mut commit, batch, &mut Vec::new());
+        area.entries_ended(&orphaned, None, &mut commit, batch, &mut Vec::new());
         batch.commit(commit);
     }
 }
@@ -145,8 +145,8 @@ impl RecoveredState {
         let first = Some(self.first);
         async move {
             if durable.wait(first).await.is_err() {
-                let why = durable.failure().map_or_else(String::new, |error| error.to_string());
-                anyhow::bail!("cannot write to the store: {why}");
+                let detail = durable.failure().map_or_else(String::new, |error| error.to_string());
+                anyhow::bail!("cannot write to the store: {detail}");
             }
             Ok(())
         }
@@ -177,14 +177,16 @@ pub(in crate::core) struct Recoveries {
     pub(in crate::core) count: u64,
     /// The cause and wall-clock time of the last recovery.
     pub(in crate::core) last: Option<(Arc<StoreError>, u64)>,
-    began: Option<Instant>,
+    last_started: Option<Instant>,
 }
 
 impl Recoveries {
     async fn begin(&mut self) {
-        clock::until(Some(self.began.map_or_else(|| clock::now().instant, |began| began + RECOVERY_EVERY)))
-            .await;
-        self.began = Some(clock::now().instant);
+        clock::sleep_until(Some(
+            self.last_started.map_or_else(|| clock::now().instant, |started| started + RECOVERY_EVERY),
+        ))
+        .await;
+        self.last_started = Some(clock::now().instant);
     }
 }
 
@@ -262,6 +264,6 @@ async fn wait_for_descriptors(segments: u64) {
             Some(Errno::MFILE | Errno::NFILE) => {}
             _ => return,
         }
-        clock::until(Some(clock::now().instant + RECOVERY_EVERY)).await;
+        clock::sleep_until(Some(clock::now().instant + RECOVERY_EVERY)).await;
     }
 }

@@ -36,11 +36,11 @@ impl Core {
     /// Notifies the queue manager, the device store and other tasks when the disk fills up or has space
     /// again.
     pub(in crate::core) fn check_disk_space(&mut self) {
-        let room = self.store.room();
-        if room == self.space.disk_space() {
+        let disk_space = self.store.room();
+        if disk_space == self.space.disk_space() {
             return;
         }
-        match room {
+        match disk_space {
             DiskSpace::Short if self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
                 tracing::error!(
                     "the store has reached [ha] bytes_max; refusing new messages, while delivery continues"
@@ -51,9 +51,9 @@ impl Core {
             ),
             DiskSpace::Enough => tracing::warn!("disk space is available again; accepting new messages"),
         }
-        self.queue_manager.set_disk_space(room);
-        self.area.set_disk_space(room);
-        self.space.disk_space.update(|known| *known = room);
+        self.queue_manager.set_disk_space(disk_space);
+        self.area.set_disk_space(disk_space);
+        self.space.disk_space.update(|known| *known = disk_space);
     }
 
     /// Updates the device store's count of stored bytes, if that is due. No batch may be open.
@@ -79,7 +79,7 @@ impl Core {
         let before = turn.batch.bytes();
         self.store.compact(&mut turn.batch, &mut dispatch);
         let moved = turn.batch.bytes() > before;
-        turn.moved |= moved;
+        turn.has_relocations |= moved;
         turn.urgent |= moved;
     }
 }

@@ -40,7 +40,7 @@ struct State {
     failed: bool,
     recovery_fails: bool,
     hides_entries: bool,
-    room: DiskSpace,
+    disk_space: DiskSpace,
     to_move: Vec<Moved>,
     move_results: Vec<bool>,
     /// The synced data.
@@ -77,7 +77,7 @@ impl Disk {
             failed: false,
             recovery_fails: false,
             hides_entries: false,
-            room: DiskSpace::default(),
+            disk_space: DiskSpace::default(),
             to_move: Vec::new(),
             move_results: Vec::new(),
             synced: MemStore::new(None).0,
@@ -141,13 +141,13 @@ impl Disk {
         self.state().batches
     }
 
-    pub(crate) fn set_disk_space(&self, room: DiskSpace) {
-        self.state().room = room;
+    pub(crate) fn set_disk_space(&self, disk_space: DiskSpace) {
+        self.state().disk_space = disk_space;
         self.notifier().turn_wanted();
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.state().room == DiskSpace::Short
+        self.state().disk_space == DiskSpace::Short
     }
 
     /// Makes compaction report this relocation in the next turn.
@@ -271,8 +271,8 @@ impl Store for FaultyStore {
         self.inner.submit(batch)
     }
 
-    fn body(&self, id: Id, place: Location) -> BodyRef {
-        self.inner.body(id, place)
+    fn body(&self, id: Id, location: Location) -> BodyRef {
+        self.inner.body(id, location)
     }
 
     fn durable(&self) -> Position {
@@ -292,7 +292,7 @@ impl Store for FaultyStore {
     }
 
     fn room(&self) -> DiskSpace {
-        self.disk.state().room
+        self.disk.state().disk_space
     }
 
     fn body_files(&self) -> BodyFiles {

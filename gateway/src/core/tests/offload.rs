@@ -69,7 +69,10 @@ impl OffloadingCore {
     }
 
     async fn status(&self) -> StatusReport {
-        self.root.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await.unwrap()
+        self.root
+            .ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
+            .await
+            .unwrap()
     }
 
     /// Waits until `devices` devices are offloaded and no entries remain in memory.
@@ -112,19 +115,23 @@ impl OffloadingCore {
         let core = self.root.live_connection().await.unwrap();
         let (queue, limits) =
             (QName::new("GATE1").unwrap(), BatchLimits { messages_max: 1000, bytes_max: 1 << 20 });
-        let lock = |answer| {
+        let lock = |responder| {
             Command::Source(SourceCommand::Lock {
                 queue,
-                further: Arc::default(),
-                holder: HOLDER,
+                extra_queues: Arc::default(),
+                lock_owner: LOCK_OWNER,
                 limits,
-                answer,
+                responder,
             })
         };
         let locked = core.ask(Lane::Intake, lock).await.unwrap().unwrap();
         let deliveries = Harness::deliveries(&locked);
-        let transfer = |answer| {
-            Command::Source(SourceCommand::Transfer { holder: HOLDER, deliveries: deliveries.into(), answer })
+        let transfer = |responder| {
+            Command::Source(SourceCommand::Transfer {
+                lock_owner: LOCK_OWNER,
+                deliveries: deliveries.into(),
+                responder,
+            })
         };
         let result = core.ask(Lane::Intake, transfer).await.unwrap();
         assert_eq!(result.moved as usize, locked.len());
@@ -171,7 +178,8 @@ impl TestDevice {
     }
 
     async fn receive(&mut self) -> ToDevice {
-        let answer = *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no response").unwrap();
+        let answer =
+            *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no response").unwrap();
         match &answer {
             ToDevice::Frame { after_durable, .. } => self.core.durable(*after_durable).await.unwrap(),
             ToDevice::Message { after_durable, .. } => self.core.durable(Some(*after_durable)).await.unwrap(),
@@ -182,7 +190,7 @@ impl TestDevice {
 
     /// Gets and confirms all waiting messages, and returns their numbers in delivery order.
     async fn take_all(&mut self) -> Vec<u64> {
-        let mut taken = Vec::new();
+        let mut numbers = Vec::new();
         loop {
             self.send(Frame::Get { messages: 2, bytes: 1 << 20, wait_ms: 0 }).await;
             let mut uids = Vec::new();
@@ -190,7 +198,7 @@ impl TestDevice {
                 match self.receive().await {
                     ToDevice::Message { head, body, .. } => {
                         let record = crate::core::read(body).await.unwrap();
-                        taken.push(std::str::from_utf8(&record.body).unwrap().parse().unwrap());
+                        numbers.push(std::str::from_utf8(&record.body).unwrap().parse().unwrap());
                         uids.push(head.uid);
                     }
                     ToDevice::Frame { frame: Frame::End { .. }, .. } => break,
@@ -198,7 +206,7 @@ impl TestDevice {
                 }
             }
             if uids.is_empty() {
-                return taken;
+                return numbers;
             }
             let count = uids.len() as u32;
             self.send(Frame::Confirm(uids)).await;
@@ -217,9 +225,9 @@ impl TestDevice {
 
 async fn take_all(gateway: &OffloadingCore, device: u32) -> Vec<u64> {
     let mut dev = TestDevice::connect(&gateway.root, device).await.unwrap();
-    let taken = dev.take_all().await;
+    let numbers = dev.take_all().await;
     dev.close().await;
-    taken
+    numbers
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -345,12 +353,12 @@ async fn stale_summary_keeps_message_in_doubt() {
 async fn delivery_count_survives_offloading() {
     let (mut gateway, _) = OffloadingCore::on_faulty().await;
     gateway.send_to([1]).await;
-    for wanted in 1..=2 {
+    for expected in 1..=2 {
         gateway.wait_for_offload(1).await;
         let mut dev = TestDevice::connect(&gateway.root, 1).await.unwrap();
         dev.send(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
         let ToDevice::Message { head, .. } = dev.receive().await else { panic!("no message") };
-        assert_eq!(head.deliveries, wanted);
+        assert_eq!(head.deliveries, expected);
         dev.send(Frame::Release(head.uid)).await;
         dev.close().await;
     }

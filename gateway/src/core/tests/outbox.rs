@@ -39,15 +39,16 @@ impl RemoteQueueManager {
             source: source(),
             q_mgr: name("HQ"),
             q_mgr_id: String::new(),
-            answer: oneshot::channel().0,
+            responder: oneshot::channel().0,
         };
         core.send(Lane::Control, Command::Outbox { command: connected }).await?;
-        let state = |answer| Command::Outbox { command: OutboxCommand::State { source: source(), answer } };
+        let state =
+            |responder| Command::Outbox { command: OutboxCommand::State { source: source(), responder } };
         let state = core.ask(Lane::Control, state).await?;
         if state.q_mgr_id.is_empty() {
             let (source, q_mgr_id, number) = (source(), "HQ_1".to_owned(), state.committed);
-            let begin = |answer| Command::Outbox {
-                command: OutboxCommand::Begin { source, q_mgr_id, number, answer },
+            let begin = |responder| Command::Outbox {
+                command: OutboxCommand::Begin { source, q_mgr_id, number, responder },
             };
             let after_durable = core.ask(Lane::Complete, begin).await?;
             core.durable(Some(after_durable)).await.map_err(|_| Disconnected)?;
@@ -57,8 +58,8 @@ impl RemoteQueueManager {
         }
         loop {
             let (messages_max, bytes_max) = (2, 1 << 20);
-            let next = |answer| Command::Outbox {
-                command: OutboxCommand::Next { source: source(), messages_max, bytes_max, answer },
+            let next = |responder| Command::Outbox {
+                command: OutboxCommand::Next { source: source(), messages_max, bytes_max, responder },
             };
             let batch = core.ask(Lane::Complete, next).await?;
             if batch.entries.is_empty() {
@@ -83,8 +84,9 @@ impl RemoteQueueManager {
 
 async fn complete_batch(core: &CoreHandle, number: u64, ids: Vec<Id>) -> Result<(), Disconnected> {
     let source = SOURCE.to_owned();
-    let end = |answer| Command::Outbox { command: OutboxCommand::End { source, number, ids, answer } };
-    core.ask(Lane::Complete, end).await?;
+    let command =
+        |responder| Command::Outbox { command: OutboxCommand::Committed { source, number, ids, responder } };
+    core.ask(Lane::Complete, command).await?;
     Ok(())
 }
 
@@ -150,7 +152,7 @@ impl Device {
             put(&link, sequence).await?;
         }
         // This command follows the puts in the lane, so its response shows that the core has applied them.
-        let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
+        let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
         link.core.ask(Lane::Intake, depths).await?;
         Ok(link)
     }
@@ -172,12 +174,12 @@ impl Device {
 async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence)];
-    let arrived = |answer| Command::Device(DeviceCommand::PutsArrived { conn, puts, answer });
+    let arrived = |responder| Command::Device(DeviceCommand::PutsArrived { conn, puts, responder });
     let Some(device) = link.core.ask(Lane::Intake, arrived).await?.pop().flatten() else { return Ok(()) };
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
     let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });
-    let puts = vec![DevicePut { request, sequence, device, body, terms: Default::default() }];
+    let puts = vec![DevicePut { request, sequence, device, body, options: Default::default() }];
     Ok(link.core.send(Lane::Intake, Command::Device(DeviceCommand::Puts { conn, puts })).await?)
 }
 
@@ -206,7 +208,10 @@ async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
         }
         for (sequence, outcome) in &device.decided {
             assert_eq!(*outcome, PutOutcome::Taken);
-            assert!(hq.queue.contains(&sequence.to_string()), "{sequence} was acknowledged before it arrived");
+            assert!(
+                hq.queue.contains(&sequence.to_string()),
+                "{sequence} was acknowledged before it arrived"
+            );
         }
         if device.decided.len() == PUTS as usize {
             return (hq, device);
@@ -217,21 +222,21 @@ async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
 
 #[tokio::test]
 async fn awaited_put_arrives_once_despite_journal_failures() {
-    let live = RunningCore::new().await;
-    let begun = live.disk.batches();
-    run_scenario(&live.root).await;
-    let total = live.disk.batches();
-    live.stop().await;
-    assert!(total > begun + 8, "{begun} {total}");
+    let running = RunningCore::new().await;
+    let initial = running.disk.batches();
+    run_scenario(&running.root).await;
+    let total = running.disk.batches();
+    running.stop().await;
+    assert!(total > initial + 8, "{initial} {total}");
     let expected: Vec<String> = (1..=PUTS).map(|number| number.to_string()).collect();
-    for fail_at in begun + 1..=total {
-        let live = RunningCore::new().await;
-        live.disk.fail_at([fail_at]);
-        let (hq, device) = run_scenario(&live.root).await;
+    for fail_at in initial + 1..=total {
+        let running = RunningCore::new().await;
+        running.disk.fail_at([fail_at]);
+        let (hq, device) = run_scenario(&running.root).await;
         assert_eq!(hq.queue, expected, "failure at {fail_at}");
         assert_eq!(device.decided.len(), PUTS as usize, "failure at {fail_at}");
-        assert_eq!(live.disk.messages(), [], "failure at {fail_at}");
-        live.stop().await;
+        assert_eq!(running.disk.messages(), [], "failure at {fail_at}");
+        running.stop().await;
     }
 }
 
@@ -259,7 +264,7 @@ fn put_with_missing_entry_counts_as_accepted() {
 /// Adds an outbox entry for DEV1.
 fn add_entry(harness: &mut Harness, md: Mqmd) -> Id {
     let core = &mut harness.core;
-    let mut turn = core.begin();
+    let mut turn = core.begin_turn();
     let unit = turn.batch.new_unit();
     let device = DeviceName::new("DEV1").unwrap();
     let message = DeviceMessage::from_mq(QName::new("ORDERS").unwrap(), QMgrName::BLANK, &md, "x".into(), 0);
@@ -276,14 +281,14 @@ fn add_entry(harness: &mut Harness, md: Mqmd) -> Id {
 /// Reports to the core that an entry can never be put.
 fn report_undelivered(harness: &mut Harness, id: Id) -> (Result<LocalOutcome, Reason>, Vec<Op>) {
     let core = &mut harness.core;
-    let place = core.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
-    let record = core.store().body(id, place).read().unwrap();
+    let location = core.outbox.next_batch(now(), SOURCE, 1, 1 << 20, &mut Commit::default()).1[0].1;
+    let record = core.store().body(id, location).read().unwrap();
     let entry = Box::new(OutboxEntry::from_record(&record.envelope, record.body).unwrap());
-    let (answer, mut answered) = oneshot::channel();
+    let (responder, mut receiver) = oneshot::channel();
     let (source, reason) = (SOURCE.to_owned(), Reason::MSG_TOO_BIG_FOR_CHANNEL);
-    let command = OutboxCommand::Undelivered { source, id, reason, entry, answer };
+    let command = OutboxCommand::Undelivered { source, id, reason, entry, responder };
     let ops = harness.turn(Command::Outbox { command });
-    (answered.try_recv().unwrap(), ops)
+    (receiver.try_recv().unwrap(), ops)
 }
 
 fn now() -> mqe::Now {
@@ -299,8 +304,9 @@ fn undeliverable_entry_is_dead_lettered_atomically() {
     assert_eq!(outcome, Ok(LocalOutcome::DeadLettered));
     let commits: Vec<&Commit> =
         ops.iter().filter_map(|op| if let Op::Commit(commit) = op { Some(commit) } else { None }).collect();
-    let ends = commits.iter().filter(|commit| commit.kills.iter().any(|kill| kill.id == id)).count();
-    assert_eq!((commits.len(), ends), (1, 1), "one record");
+    let deletions =
+        commits.iter().filter(|commit| commit.kills.iter().any(|deletion| deletion.id == id)).count();
+    assert_eq!((commits.len(), deletions), (1, 1), "one record");
     let header = dead_letter_header(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap());
     assert_eq!(
         (header.reason, header.dest_q_name.to_string()),

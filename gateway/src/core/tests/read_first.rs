@@ -55,7 +55,7 @@ impl Harness {
 
     /// Advances the clock and runs the queue manager's timers.
     fn advance_time(&mut self, time: Duration) {
-        let mut turn = self.core.begin();
+        let mut turn = self.core.begin_turn();
         turn.now.instant += time;
         turn.now.wall_ms += time.as_millis() as u64;
         self.core.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq);
@@ -132,14 +132,14 @@ async fn concurrent_reads_for_gets_are_limited() {
     for _ in 0..MESSAGES {
         harness.send_get(handle, GetOptions::NO_SYNCPOINT, 10);
     }
-    let mut answered = 0;
-    while answered < MESSAGES {
-        let back = finished_reads(&mut lanes).await;
-        assert!(back.len() <= 16, "{} at once", back.len());
-        for command in back {
+    let mut completed = 0;
+    while completed < MESSAGES {
+        let finished = finished_reads(&mut lanes).await;
+        assert!(finished.len() <= 16, "{} at once", finished.len());
+        for command in finished {
             harness.turn(command);
             harness.receive_message();
-            answered += 1;
+            completed += 1;
         }
     }
     assert_eq!(harness.depth("DEV.QUEUE.2"), MESSAGES as u64);
@@ -162,10 +162,10 @@ async fn disconnect_cancels_queued_reads() {
         harness.send_get(handle, GetOptions::NO_SYNCPOINT, 10);
     }
     harness.turn(Command::Mq(MqCommand::Closed { conn: APPLICATION }));
-    let mut back = 0;
-    while back < 16 {
+    let mut finished = 0;
+    while finished < 16 {
         for command in finished_reads(&mut lanes).await {
-            back += 1;
+            finished += 1;
             harness.turn(command);
         }
     }

@@ -35,7 +35,10 @@ impl RunningCore {
     }
 
     async fn status(&self) -> crate::schema::StatusReport {
-        self.root.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await.unwrap()
+        self.root
+            .ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
+            .await
+            .unwrap()
     }
 
     pub(super) async fn stop(self) -> Core {
@@ -203,16 +206,16 @@ async fn run_application(root: &CoreHandle, disk: &Disk) -> Acknowledgements {
 
 #[tokio::test]
 async fn journal_failure_causes_no_loss_or_duplicate() {
-    let live = RunningCore::new().await;
-    let begun = live.disk.batches();
-    run_application(&live.root, &live.disk).await;
-    let total = live.disk.batches();
-    live.stop().await;
-    assert!(total > begun + 8, "{begun} {total}");
-    for fail_at in begun + 1..=total {
-        let live = RunningCore::new().await;
-        live.disk.fail_at([fail_at]);
-        let acks = run_application(&live.root, &live.disk).await;
+    let running = RunningCore::new().await;
+    let initial = running.disk.batches();
+    run_application(&running.root, &running.disk).await;
+    let total = running.disk.batches();
+    running.stop().await;
+    assert!(total > initial + 8, "{initial} {total}");
+    for fail_at in initial + 1..=total {
+        let running = RunningCore::new().await;
+        running.disk.fail_at([fail_at]);
+        let acks = run_application(&running.root, &running.disk).await;
         for number in 0..acks.tried {
             let (got, unknown) = acks.got.get(&number).copied().unwrap_or_default();
             assert!(got <= 1, "{number} was delivered {got} times, failure at {fail_at}");
@@ -220,55 +223,57 @@ async fn journal_failure_causes_no_loss_or_duplicate() {
                 assert!(got == 1 || unknown, "{number} is lost, failure at {fail_at}");
             }
         }
-        assert_eq!(live.disk.messages(), [], "failure at {fail_at}");
-        if live.disk.batches() < fail_at {
+        assert_eq!(running.disk.messages(), [], "failure at {fail_at}");
+        if running.disk.batches() < fail_at {
             // Batching depends on timing, and this run had too few batches to reach the failure.
-            live.stop().await;
+            running.stop().await;
             continue;
         }
-        let store = live.status().await.store;
+        let store = running.status().await.store;
         assert_eq!(store.recoveries, 1, "failure at {fail_at}");
-        assert!(store.recovered.is_some_and(|why| why.contains("input/output error")));
-        live.stop().await;
+        assert!(store.recovered.is_some_and(|error| error.contains("input/output error")));
+        running.stop().await;
     }
 }
 
 #[tokio::test]
 async fn old_commands_are_dropped_after_recovery() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
-    let old = live.root.live_connection().await.unwrap();
-    live.disk.hold(true);
-    live.disk.fail_next();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
+    let old = running.root.live_connection().await.unwrap();
+    running.disk.hold(true);
+    running.disk.fail_next();
     // The first put is being written, and the second waits for it.
     app.send(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     app.send(put("DEV.QUEUE.1", 2, PutOptions::NO_SYNCPOINT)).await.unwrap();
-    live.status().await;
-    live.disk.hold(false);
+    running.status().await;
+    running.disk.hold(false);
     assert_eq!(app.receive().await.map(drop), Err(Disconnected));
     // No other task has run yet, so this command is either queued when the lanes close, or finds them closed.
-    let left = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
-    let newest = live.root.live_connection().await.unwrap();
-    assert!(left.is_err() || newest.conn() > old.conn());
+    let late_send = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
+    let latest = running.root.live_connection().await.unwrap();
+    assert!(late_send.is_err() || latest.conn() > old.conn());
     assert_eq!(
-        old.ask(Lane::Control, |answer| Command::Admin(AdminCommand::Status { answer })).await.map(drop),
+        old.ask(Lane::Control, |responder| Command::Admin(AdminCommand::Status { responder }))
+            .await
+            .map(drop),
         Err(Stopped)
     );
-    assert!(live.status().await.queues.is_empty());
-    assert_eq!(live.disk.messages(), []);
-    let mut again = App::connect(&live.root).await.unwrap();
+    assert!(running.status().await.queues.is_empty());
+    assert_eq!(running.disk.messages(), []);
+    let mut again = App::connect(&running.root).await.unwrap();
     again.call(put("DEV.QUEUE.1", 4, PutOptions::NO_SYNCPOINT)).await.unwrap();
-    assert_eq!(live.disk.messages().len(), 1);
-    live.stop().await;
+    assert_eq!(running.disk.messages().len(), 1);
+    running.stop().await;
 }
 
 #[tokio::test]
 async fn non_persistent_calls_skip_disk_wait() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
     let (_, handle) = app.get("DEV.QUEUE.1", None).await.unwrap();
-    live.disk.hold(true);
-    let mut persistent = App::connect(&live.root).await.unwrap();
+    running.disk.hold(true);
+    let mut persistent = App::connect(&running.root).await.unwrap();
     persistent.send(put("DEV.QUEUE.2", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     for number in 2..5 {
         let Verb::Put1(mut put) = put("DEV.QUEUE.1", number, PutOptions::NO_SYNCPOINT) else {
@@ -284,85 +289,85 @@ async fn non_persistent_calls_skip_disk_wait() {
         assert_eq!((answer.after_durable, records.first.is_cached()), (None, true));
         assert_eq!(records.first.read().unwrap().body[..], number.to_be_bytes());
     }
-    assert_eq!(live.disk.messages(), [], "the persistent put is not synced yet");
-    live.disk.hold(false);
+    assert_eq!(running.disk.messages(), [], "the persistent put is not synced yet");
+    running.disk.hold(false);
     persistent.receive().await.unwrap();
-    assert!(live.disk.messages().iter().any(|message| message.persistent));
-    live.stop().await;
+    assert!(running.disk.messages().iter().any(|message| message.persistent));
+    running.stop().await;
 }
 
 #[tokio::test]
 async fn waiting_get_fails_on_recovery() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
     let (_, handle) = app.get("DEV.QUEUE.1", None).await.unwrap();
     let gmo =
         Mqgmo { options: GetOptions::NO_SYNCPOINT | GetOptions::WAIT, wait_interval: -1, ..Mqgmo::default() };
     let (msg_id, correl_id) = Default::default();
     let get = qmgr::GetRequest { msg_id, correl_id, ..qmgr::GetRequest::new(handle, gmo, 10) };
     app.send(Verb::Get(Box::new(get))).await.unwrap();
-    let mut other = App::connect(&live.root).await.unwrap();
-    live.disk.fail_next();
+    let mut other = App::connect(&running.root).await.unwrap();
+    running.disk.fail_next();
     let put = put("DEV.QUEUE.2", 1, PutOptions::NO_SYNCPOINT);
     let (waited, put) = tokio::join!(app.receive(), other.call(put));
     assert!(waited.is_err() && put.is_err());
-    live.stop().await;
+    running.stop().await;
 }
 
 #[tokio::test]
 async fn unrecoverable_failures_stop_core() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
-    live.serving.store(false, Ordering::Release);
-    live.disk.fail_next();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
+    running.serving.store(false, Ordering::Release);
+    running.disk.fail_next();
     assert!(app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.is_err());
-    let why = live.failed().await;
-    assert!(why.starts_with("cannot write the journal; only durable data"), "{why}");
+    let error = running.failed().await;
+    assert!(error.starts_with("cannot write the journal; only durable data"), "{error}");
 
-    let live = RunningCore::new().await;
+    let running = RunningCore::new().await;
     let directory = "mqe-data".to_owned();
-    live.disk.fail_with(StoreError::Replaced { directory });
-    let why = live.failed().await;
-    assert!(why.contains("the data directory mqe-data was removed or replaced"), "{why}");
+    running.disk.fail_with(StoreError::Replaced { directory });
+    let error = running.failed().await;
+    assert!(error.contains("the data directory mqe-data was removed or replaced"), "{error}");
 
-    let live = RunningCore::new().await;
-    live.disk.fail_recovery();
-    live.disk.fail_with(StoreError::Stopped);
-    let root = live.root.connection();
-    let why = live.failed().await;
-    assert!(why.contains("store recovery failed") && why.contains("input/output error"), "{why}");
+    let running = RunningCore::new().await;
+    running.disk.fail_recovery();
+    running.disk.fail_with(StoreError::Stopped);
+    let root = running.root.connection();
+    let error = running.failed().await;
+    assert!(error.contains("store recovery failed") && error.contains("input/output error"), "{error}");
     assert!(root.live_connection().await.is_err(), "connecting to a stopped core fails");
 }
 
 #[tokio::test]
 async fn full_disk_refuses_puts_until_freed() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
     let reason = |reply: Reply| match reply {
         Reply::Put(done) => done.reason,
         Reply::Plain { reason, .. } => reason,
         reply => panic!("{reply:?}"),
     };
-    live.disk.set_disk_space(DiskSpace::Short);
-    let report = live.status().await;
+    running.disk.set_disk_space(DiskSpace::Short);
+    let report = running.status().await;
     assert_eq!(app.core.disk_space(), DiskSpace::Short);
     assert!(report.problems.iter().any(|problem| problem.contains("the disk is full")), "{report:?}");
     let refused = app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     assert_eq!(reason(refused), Reason::MEDIUM_FULL);
-    live.disk.set_disk_space(DiskSpace::Enough);
+    running.disk.set_disk_space(DiskSpace::Enough);
     app.core.wait_for_disk_space().await.unwrap();
-    let taken = app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
-    assert_eq!(reason(taken), Reason::NONE);
-    assert_eq!(live.status().await.problems, Vec::<String>::new());
-    live.stop().await;
+    let accepted = app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
+    assert_eq!(reason(accepted), Reason::NONE);
+    assert_eq!(running.status().await.problems, Vec::<String>::new());
+    running.stop().await;
 }
 
 #[tokio::test]
 async fn compaction_notifies_message_owner() {
-    let live = RunningCore::new().await;
-    let mut app = App::connect(&live.root).await.unwrap();
+    let running = RunningCore::new().await;
+    let mut app = App::connect(&running.root).await.unwrap();
     app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
-    let message = live.disk.messages()[0];
+    let message = running.disk.messages()[0];
     let to = store::Location { segment: 9, offset: 4096, record: 0 };
     let moved = store::Moved {
         id: message.id,
@@ -372,10 +377,10 @@ async fn compaction_notifies_message_owner() {
         from: message.place,
         to,
     };
-    live.disk.move_message(moved);
-    live.status().await;
-    let disk = Arc::clone(&live.disk);
-    let core = live.stop().await;
+    running.disk.move_message(moved);
+    running.status().await;
+    let disk = Arc::clone(&running.disk);
+    let core = running.stop().await;
     let queue = core.queue_manager.queues().find(|view| view.depth == 1).map(|view| view.name.to_string());
     assert_eq!((queue.as_deref(), disk.move_results()), (Some("DEV.QUEUE.1"), vec![true]));
 }

@@ -143,7 +143,7 @@ struct Device {
     token: Vec<u8>,
     caller: Caller,
     /// The uid or the queue in the path.
-    object: String,
+    uid_or_queue: String,
 }
 
 impl FromRequestParts<Arc<Sessions>> for Device {
@@ -168,7 +168,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
         };
         let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
         let caller = connection.origin.caller(&sessions.server, id)?;
-        let device = Self { sessions: Arc::clone(sessions), id, token, caller, object: target.uid };
+        let device = Self { sessions: Arc::clone(sessions), id, token, caller, uid_or_queue: target.uid };
         // Authenticate before any of the body is read.
         device.call(Call::LogIn).await?;
         connection.logged_in.cancel();
@@ -186,7 +186,7 @@ impl Device {
         packet: Option<u16>,
         refusal: Option<frame::Refusal>,
     ) -> Result<StatusCode, Problem> {
-        let uid = Uid::from_text(&self.object)
+        let uid = Uid::from_text(&self.uid_or_queue)
             .ok_or_else(|| Problem::malformed("expected the Mq-Uid of a message"))?;
         self.call(Call::Settle { uid, packet, refusal }).await?;
         Ok(StatusCode::NO_CONTENT)
@@ -208,7 +208,10 @@ async fn next(
     let wait_ms = query?.wait.saturating_mul(1_000).min(device.sessions.server.limits.wait_ms_max);
     // A new request on a connection proves that the client has read the previous response.
     let name = device.id.name();
-    let unsettled = connection.replace_redelivered(None).filter(|(of, _)| *of == name).map(|(_, uid)| uid);
+    let unsettled = connection
+        .replace_redelivered(None)
+        .filter(|(device_name, _)| *device_name == name)
+        .map(|(_, uid)| uid);
     Ok(match device.call(Call::Next(Duration::from_millis(wait_ms.into()), unsettled)).await? {
         Reply::Message(delivery) => {
             // Do not count the first delivery, because that would cost a write for every message.
@@ -221,10 +224,7 @@ async fn next(
 
 fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -> Response {
     /// A payload that holds its memory permits until it has been written.
-    struct PayloadWithPermits(
-        Bytes,
-        #[expect(dead_code, reason = "released on drop")] Vec<MemoryPermit>,
-    );
+    struct PayloadWithPermits(Bytes, #[expect(dead_code, reason = "released on drop")] Vec<MemoryPermit>);
     impl AsRef<[u8]> for PayloadWithPermits {
         fn as_ref(&self) -> &[u8] {
             &self.0
@@ -232,10 +232,11 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
     }
 
     let (metadata, payload) = Metadata::from_message(&message, &head);
-    let plain = if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+    let default_type =
+        if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
     let properties = serde_urlencoded::to_string(&metadata.properties).ok();
-    let own = [
-        ("content-type", Some(metadata.content_type.unwrap_or_else(|| plain.to_owned()))),
+    let standard_headers = [
+        ("content-type", Some(metadata.content_type.unwrap_or_else(|| default_type.to_owned()))),
         ("etag", Some(format!("\"{packet}\""))),
         ("mq-queue", Some(message.queue.to_string())),
         ("mq-expiry", metadata.expiry_s.map(|seconds| seconds.to_string())),
@@ -243,10 +244,11 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
         ("mq-correlation-id", metadata.correl_id.map(|id| hex::encode(id.0))),
         ("mq-properties", properties.filter(|text| !text.is_empty())),
     ];
-    let own = own.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let standard_headers =
+        standard_headers.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     // Skip names and values that are invalid in a header, because an application can write anything into a
     // descriptor.
-    let headers = own
+    let headers = standard_headers
         .chain(metadata.fields)
         .filter_map(|(name, value)| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()));
     (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(PayloadWithPermits(payload, permits))))
@@ -319,8 +321,11 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
         Ok(read) => read,
         Err(problem) => {
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
-            let refused =
-                HostedCommand::Refused { device: device.id.name(), what: "a put", why: problem.text.clone() };
+            let refused = HostedCommand::Refused {
+                device: device.id.name(),
+                action: "a put",
+                detail: problem.text.clone(),
+            };
             // Ignore the error: if the core has stopped, the refusal cannot be recorded.
             let _ =
                 device.sessions.server.core.connection().send(Lane::Control, Command::Hosted(refused)).await;
@@ -350,7 +355,7 @@ async fn read_put(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<(Call, Option<Charge>), Problem> {
-    let to: QueueAddress = device.object.parse().map_err(Problem::malformed)?;
+    let to: QueueAddress = device.uid_or_queue.parse().map_err(Problem::malformed)?;
     let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
     for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
         let (name, value) =
@@ -435,8 +440,8 @@ fn parse_header<T: FromStr<Err: std::fmt::Display>>(header: &str, value: &str) -
     value.parse().map_err(|error| invalid_header(header, error))
 }
 
-fn invalid_header(header: &str, why: impl std::fmt::Display) -> Problem {
-    Problem::malformed(format!("invalid header {header}: {why}"))
+fn invalid_header(header: &str, detail: impl std::fmt::Display) -> Problem {
+    Problem::malformed(format!("invalid header {header}: {detail}"))
 }
 
 async fn upgrade(

@@ -108,7 +108,7 @@ impl Sessions {
         caller: Caller,
         calls: mpsc::Receiver<(Call, Responder)>,
     ) {
-        let _counted = self.server.count.enter();
+        let _count_guard = self.server.count.enter();
         let mut session =
             Session { sessions: &self, key, calls, is_registered: true, requests: Requests::default() };
         let outcome = async {
@@ -206,7 +206,7 @@ impl Session<'_> {
             self.start_put(core_conn, &mut next_put).await?;
             tokio::select! {
                 biased;
-                answer = core_conn.next_response() => self.handle_response(core_conn, *answer?, &mut delivery).await?,
+                reply = core_conn.next_response() => self.handle_response(core_conn, *reply?, &mut delivery).await?,
                 Some((call, responder)) = self.calls.recv() => self.handle_call(core_conn, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {
                     // Check while holding the lock, so that no call can arrive between the check and the
@@ -235,7 +235,7 @@ impl Session<'_> {
         let now = clock::now().instant;
         let (conn, pause) = (core_conn.conn, core_conn.flow.count_request(now));
         if !pause.is_zero() {
-            clock::until(Some(now + pause)).await;
+            clock::sleep_until(Some(now + pause)).await;
         }
         let (request, step) = match call {
             Call::LogIn => {
@@ -243,7 +243,7 @@ impl Session<'_> {
                 return Ok(());
             }
             Call::Reserve => {
-                let reserve = |answer| Command::Hosted(HostedCommand::Reserve { conn, answer });
+                let reserve = |reply| Command::Hosted(HostedCommand::Reserve { conn, responder: reply });
                 let (incarnation, after_durable) = core_conn.core.ask(Lane::Control, reserve).await?;
                 core_conn.wait_durable(Some(after_durable)).await?;
                 let _ = responder.send(Ok(Reply::Reserved(incarnation)));
@@ -280,7 +280,8 @@ impl Session<'_> {
         while !self.requests.is_putting
             && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
         {
-            let select = |answer| Command::Hosted(HostedCommand::NumberPuts { conn, reserved, answer });
+            let select =
+                |reply| Command::Hosted(HostedCommand::NumberPuts { conn, reserved, responder: reply });
             if !core.ask(Lane::Intake, select).await? {
                 let text = "the incarnation was not issued to this device, or a newer one is in use";
                 let _ = responder.send(Err(Refusal::new(ErrorCode::INCARNATION, 0, text)));
@@ -302,10 +303,10 @@ impl Session<'_> {
     async fn handle_response(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
-        answer: ToDevice,
+        reply: ToDevice,
         delivery: &mut Option<Box<Delivery>>,
     ) -> Result<(), Failure> {
-        let (after_durable, request, frame) = match answer {
+        let (after_durable, request, frame) = match reply {
             ToDevice::Frame { after_durable, request, frame } => (after_durable, request, frame),
             ToDevice::Message { after_durable, request, head, body, bytes } => {
                 let record = core_conn.read_message(after_durable, head.uid, body).await?;

@@ -139,7 +139,11 @@ mod tests {
         {
             let now = clock::now().instant;
             let mut in_flight = InFlight::new(vec![slot(1)], now);
-            assert_eq!(in_flight.time_to_ack(Duration::from_secs(60)), None, "its resend has not been written yet");
+            assert_eq!(
+                in_flight.time_to_ack(Duration::from_secs(60)),
+                None,
+                "its resend has not been written yet"
+            );
             in_flight.record_sent(1, bytes, deliveries, now);
             assert_eq!(in_flight.time_to_ack(Duration::from_secs(60)).unwrap().as_secs(), seconds);
         }

@@ -153,11 +153,11 @@ impl Inbound {
                 self.next.0 += u64::from(known.is_none());
                 let claim = claimed.map(|id| (id, Claim::new(sequence, digest)));
                 self.claims.extend(claim);
-                let terms = DevicePutOptions {
+                let options = DevicePutOptions {
                     claim,
                     correlation,
                     dead_letter: None,
-                    no_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
+                    no_dead_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
                     refusal_closes: self.refusal_mode.disconnects(qos),
                 };
                 let can_refuse = self.refusal_mode.has_reason_code(qos);
@@ -166,7 +166,7 @@ impl Inbound {
                     Submission {
                         request,
                         put,
-                        terms,
+                        options,
                         can_refuse,
                         refusal,
                         late_refusal: None,
@@ -222,13 +222,14 @@ impl Inbound {
         }
         let is_urgent = is_closing || self.is_full();
         let first = self.entries.iter().find(|entry| matches!(entry.state, State::Pending(..)));
-        let is_cause = first.is_some_and(Entry::is_pending_at_qos_0);
+        let is_blocked_by_qos_0 = first.is_some_and(Entry::is_pending_at_qos_0);
         let (mut diverted, mut held) = (Vec::new(), Vec::new());
         self.entries.retain(|entry| {
             let State::Pending(submission, _) = &entry.state else { return true };
             let destination = (submission.put.queue, submission.put.queue_manager);
             // If a QoS 0 publication caused the block, removing it lets the rest proceed in order.
-            let can_pass = if is_cause { held.is_empty() } else { is_urgent || !held.contains(&destination) };
+            let can_pass =
+                if is_blocked_by_qos_0 { held.is_empty() } else { is_urgent || !held.contains(&destination) };
             let stays = entry.qos != QoS::AtMostOnce || !can_pass;
             if stays {
                 held.push(destination);
@@ -237,7 +238,7 @@ impl Inbound {
             }
             stays
         });
-        self.busy.take_if(|_| is_cause);
+        self.busy.take_if(|_| is_blocked_by_qos_0);
         diverted
     }
 
@@ -281,7 +282,7 @@ impl Inbound {
             _ => None,
         });
         let Some((submission, is_sent)) = submission else { return false };
-        let disconnects = submission.terms.no_letter_if_forbidden && reason == Reason::NOT_AUTHORIZED;
+        let disconnects = submission.options.no_dead_letter_if_forbidden && reason == Reason::NOT_AUTHORIZED;
         if submission.can_refuse
             || submission.refusal.is_some()
             || submission.late_refusal.is_some()
@@ -292,7 +293,7 @@ impl Inbound {
         let new = self.next;
         self.next.0 += 1;
         (submission.put.sequence, submission.late_refusal, *is_sent) = (new, Some(reason), false);
-        if let Some((id, claim)) = &mut submission.terms.claim {
+        if let Some((id, claim)) = &mut submission.options.claim {
             claim.sequence = new;
             self.claims.insert(*id, *claim);
         }
@@ -315,7 +316,7 @@ impl Inbound {
     }
 
     fn is_pending(&self, sequence: Sequence) -> bool {
-        self.pending().any(|(open, ..)| open == sequence)
+        self.pending().any(|(pending, ..)| pending == sequence)
     }
 
     fn pending(&self) -> impl Iterator<Item = (Sequence, &Submission, bool)> {

@@ -68,7 +68,7 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
         properties: pairs,
     };
     let is_digest = |data: &Bytes| data.len() > PACKED_BYTES_MAX && data.len() != size_of::<CorrelId>();
-    let kept = correlation.filter(|data| metadata.reply_to.is_some() && is_digest(data));
+    let stored_correlation = correlation.filter(|data| metadata.reply_to.is_some() && is_digest(data));
     let mut message = metadata.into_message(to, publish.payload, now_ms)?;
     if publish.qos == QoS::AtMostOnce {
         message.descriptor.persistence = Persistence::NOT_PERSISTENT;
@@ -82,7 +82,7 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
             message.properties.set(name, value).map_err(MetadataError::from)?;
         }
     }
-    let correlation = kept.map(|data| Bytes::copy_from_slice(&data));
+    let correlation = stored_correlation.map(|data| Bytes::copy_from_slice(&data));
     Ok(Publication { put: metadata::to_put(to, message)?, correlation, refusal: None })
 }
 
@@ -96,11 +96,11 @@ pub(super) fn to_dead_letter(topic: &str, payload: Bytes, fault: Fault) -> Resul
         _ => Reason::MD_ERROR,
     });
     // Use a placeholder, because an envelope needs a queue name. The dead letter omits it.
-    let nowhere = QueueAddress { queue: QName(Chars::truncated("NONE")), q_mgr: QMgrName::BLANK };
+    let placeholder = QueueAddress { queue: QName(Chars::truncated("NONE")), q_mgr: QMgrName::BLANK };
     let topic = Value::Unicode(topic[..topic.floor_char_boundary(DEAD_LETTER_TOPIC_BYTES_MAX)].to_owned());
-    let put = Metadata::default().into_message(nowhere, payload, 0).and_then(|mut message| {
+    let put = Metadata::default().into_message(placeholder, payload, 0).and_then(|mut message| {
         message.properties.set("_mqtt_topic", topic)?;
-        metadata::to_put(nowhere, message)
+        metadata::to_put(placeholder, message)
     });
     Ok(Publication { put: put.map_err(|_| fault)?, correlation: None, refusal })
 }
@@ -110,7 +110,7 @@ pub(super) fn shorten(publish: &mut Publish) -> bool {
     let Some(properties) = &mut publish.properties else { return false };
     // Remove the two long properties first. The uid is the more useful, so it is kept longer.
     let pairs = &mut properties.user_properties;
-    let find = |wanted: fn(&str) -> bool| pairs.iter().position(|(name, _)| wanted(name));
+    let find = |predicate: fn(&str) -> bool| pairs.iter().position(|(name, _)| predicate(name));
     let optional = find(|name| name == "mq-message-id")
         .or_else(|| find(|name| name == "mq-uid"))
         .or_else(|| find(|name| name.starts_with("mq-")));

@@ -22,7 +22,7 @@ use super::publish::{self, Correlations};
 use super::reason::{self, Fault};
 use super::takeover::{Successor, TakeoverTicket};
 use super::topics::Topics;
-use super::wire::{Wire, ack, ack2};
+use super::wire::{Wire, ack, release_ack};
 use crate::clock;
 use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
 use crate::device::core_connection::{
@@ -55,12 +55,12 @@ pub(super) struct Session<'a> {
     steps: Vec<Step>,
     replies: Vec<Packet>,
     /// The reply packets for each batch of steps sent to the core, oldest first.
-    awaiting: VecDeque<Vec<Packet>>,
+    awaiting_durable: VecDeque<Vec<Packet>>,
     /// The id of the latest request for messages, and whether another is due.
     get: RequestId,
     is_get_due: bool,
     /// The last refusal, until it is reported to the core.
-    refused: Option<(&'static str, String)>,
+    last_refusal: Option<(&'static str, String)>,
     /// The keep-alive timeout: one and a half keep-alive intervals.
     keep_alive_timeout: Option<Duration>,
     had_expiry: bool,
@@ -86,7 +86,7 @@ impl<'a> Session<'a> {
     ) -> Self {
         let received = joined.slots.iter().filter(|(slot, _)| slot.received);
         for packet in received.filter_map(|(slot, _)| NonZeroU16::new(slot.packet)) {
-            wire.send(Packet::PublishRelease(ack2(packet, true)));
+            wire.send(Packet::PublishRelease(release_ack(packet, true)));
         }
         let mut correlations = Correlations::default();
         joined.correlations.into_iter().for_each(|data| correlations.add(data));
@@ -107,10 +107,10 @@ impl<'a> Session<'a> {
             upload: server.incoming.upload(SenderKind::Device),
             steps: Vec::new(),
             replies: Vec::new(),
-            awaiting: VecDeque::new(),
+            awaiting_durable: VecDeque::new(),
             get: AWAITED_REQUEST,
             is_get_due: true,
-            refused: None,
+            last_refusal: None,
             keep_alive_timeout: (connect.keep_alive > 0)
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
             had_expiry: connect.session_expiry_interval_secs > 0,
@@ -173,17 +173,17 @@ impl<'a> Session<'a> {
                 continue;
             }
             let wants_input = self.closing.is_none() && self.paused_until.is_none() && !was_blocked;
-            let reads = self.upload.may_read(wire.partial(), wants_input);
+            let may_read = self.upload.may_read(wire.partial(), wants_input);
             let catch_up_at =
                 self.successors.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
             let catch_up_at = catch_up_at.map(|(_, since)| self.last_input.max(*since) + QUIET_TIME);
-            if !reads {
+            if !may_read {
                 // Do not time out a client while its reads are paused.
                 (self.last_input, self.in_flight.last_progress) =
                     (clock::now().instant, clock::now().instant);
             }
             let retry_at = self.inbound.retry_at().filter(|_| self.put_task.is_none());
-            let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| reads));
+            let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| may_read));
             let timeout =
                 [self.paused_until, retry_at, catch_up_at].into_iter().chain(deadlines).flatten().min();
             tokio::select! {
@@ -198,7 +198,7 @@ impl<'a> Session<'a> {
                     // Boxed to keep an idle connection's task small.
                     Box::pin(self.handle_responses(response?, core_conn, wire)).await?;
                 }
-                read = wire.read(), if reads => match read {
+                read = wire.read(), if may_read => match read {
                     Ok(true) => self.last_input = clock::now().instant,
                     Ok(false) => {}
                     Err(failure) => {
@@ -222,7 +222,7 @@ impl<'a> Session<'a> {
                     successors.extend(ticket.take_successors());
                     self.successors = Some((successors, clock::now().instant));
                 }
-                () = alarm.until(timeout) => {
+                () = alarm.sleep_until(timeout) => {
                     Box::pin(self.handle_timeout(deadlines, catch_up_at, core_conn, wire)).await?;
                 }
             }
@@ -245,9 +245,9 @@ impl<'a> Session<'a> {
         core_conn: &mut CoreConnection<'a>,
         wire: &mut Wire,
     ) -> Result<(), CloseReason> {
-        let begun = clock::now().instant;
+        let started = clock::now().instant;
         core_conn.flush(wire).await?;
-        let elapsed = clock::now().instant - begun;
+        let elapsed = clock::now().instant - started;
         self.last_input += elapsed;
         self.in_flight.last_progress += elapsed;
         Ok(())
@@ -329,9 +329,9 @@ impl<'a> Session<'a> {
 
     /// Sends the accumulated steps to the core as one command.
     pub(super) async fn send_steps(&mut self, core_conn: &mut CoreConnection<'_>) -> Result<(), Stopped> {
-        if let Some((what, why)) = self.refused.take() {
+        if let Some((action, detail)) = self.last_refusal.take() {
             core_conn
-                .send_hosted(HostedCommand::Refused { device: self.topics.id.name(), what, why })
+                .send_hosted(HostedCommand::Refused { device: self.topics.id.name(), action, detail })
                 .await?;
         }
         if std::mem::take(&mut self.is_get_due) && self.closing.is_none() {
@@ -343,7 +343,8 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         let request = if self.replies.is_empty() { RequestId(0) } else { AWAITED_REQUEST };
-        self.awaiting.extend(Some(std::mem::take(&mut self.replies)).filter(|replies| !replies.is_empty()));
+        self.awaiting_durable
+            .extend(Some(std::mem::take(&mut self.replies)).filter(|replies| !replies.is_empty()));
         let now = clock::now().instant;
         let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
@@ -367,7 +368,7 @@ impl<'a> Session<'a> {
                 Packet::PublishRelease(release) => {
                     let is_known = self.inbound.unclaim(release.packet_id)?;
                     self.steps.push(Step::Unclaim(release.packet_id.get()));
-                    self.replies.push(Packet::PublishComplete(ack2(release.packet_id, is_known)));
+                    self.replies.push(Packet::PublishComplete(release_ack(release.packet_id, is_known)));
                 }
                 Packet::Subscribe(subscribe) => self.subscribe(subscribe)?,
                 Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe),
@@ -425,7 +426,7 @@ impl<'a> Session<'a> {
     fn handle_ack(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
         let packet = ack.packet_id.get();
         let Some(slot) = self.in_flight.slot(packet) else {
-            self.replies.extend((qos == 2).then(|| Packet::PublishRelease(ack2(ack.packet_id, true))));
+            self.replies.extend((qos == 2).then(|| Packet::PublishRelease(release_ack(ack.packet_id, true))));
             return Ok(());
         };
         if slot.qos != qos {
@@ -446,7 +447,7 @@ impl<'a> Session<'a> {
             slot.received = true;
             self.in_flight.last_progress = clock::now().instant;
             self.steps.push(Step::Received(packet));
-            self.replies.push(Packet::PublishRelease(ack2(ack.packet_id, true)));
+            self.replies.push(Packet::PublishRelease(release_ack(ack.packet_id, true)));
         }
         Ok(())
     }
@@ -515,9 +516,9 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn record_refusal(&mut self, what: &'static str, fault: &Fault) {
-        tracing::info!(device = %self.topics.id, why = fault.text, "{what} was refused");
-        self.refused = Some((what, fault.text.clone()));
+    fn record_refusal(&mut self, action: &'static str, fault: &Fault) {
+        tracing::info!(device = %self.topics.id, why = fault.text, "{action} was refused");
+        self.last_refusal = Some((action, fault.text.clone()));
     }
 
     /// Handles the core's responses in order, each once it is durable, until enough output is buffered.
@@ -563,7 +564,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), CloseReason> {
         match frame {
             Frame::Confirmed { .. } => {
-                for packet in self.awaiting.pop_front().into_iter().flatten() {
+                for packet in self.awaiting_durable.pop_front().into_iter().flatten() {
                     wire.send(packet);
                 }
             }

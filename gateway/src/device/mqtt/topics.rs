@@ -101,9 +101,10 @@ impl Topics {
                 format!("the filter {} is not available; subscribe to {}/#", quoted(filter), self.inbox());
             return Err(Fault::new(reason::TOPIC_FILTER_INVALID, text));
         };
-        let least = self.rules.qos_min;
-        if qos < least {
-            let text = format!("subscribe at QoS {least} or higher, or lower qos_min for the device's class");
+        let qos_min = self.rules.qos_min;
+        if qos < qos_min {
+            let text =
+                format!("subscribe at QoS {qos_min} or higher, or lower qos_min for the device's class");
             return Err(Fault::new(reason::IMPLEMENTATION_SPECIFIC, text));
         }
         filters[index] = Some(qos);
@@ -134,7 +135,7 @@ impl Topics {
 
 fn parse(topic: &str, address: &str) -> Result<QueueAddress, Fault> {
     let invalid =
-        |why| Fault::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {why}", quoted(topic)));
+        |error| Fault::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {error}", quoted(topic)));
     address.replace(SLASH, "/").parse().map_err(invalid)
 }
 

@@ -59,7 +59,8 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
 /// Puts the wills that are due, and returns whether there were any.
 async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
     let core = server.core.live_connection().await?;
-    let due = core.ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::DueWills { answer })).await?;
+    let due =
+        core.ask(Lane::Intake, |responder| Command::Hosted(HostedCommand::DueWills { responder })).await?;
     if due.is_empty() {
         return Ok(false);
     }
@@ -74,7 +75,7 @@ pub(super) async fn put_pending(
     device: DeviceName,
 ) -> Result<(), Stopped> {
     let pending = core
-        .ask(Lane::Intake, |answer| Command::Hosted(HostedCommand::PendingWills { device, answer }))
+        .ask(Lane::Intake, |responder| Command::Hosted(HostedCommand::PendingWills { device, responder }))
         .await?;
     put(core, server, pending, false).await
 }

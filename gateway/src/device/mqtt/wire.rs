@@ -288,10 +288,10 @@ impl ProtocolOutput for Wire {
             return Ok(());
         }
         let written = self.pipe.write(bytes, self.write_stall).await;
-        let is_gone = |error: &io::Error| {
+        let is_closed_by_peer = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
         };
-        self.is_write_closed = written.as_ref().is_err_and(is_gone);
+        self.is_write_closed = written.as_ref().is_err_and(is_closed_by_peer);
         if self.is_write_closed { Ok(()) } else { written }
     }
 }
@@ -322,8 +322,8 @@ fn has_reserved_bits(body: &[u8]) -> bool {
     false
 }
 
-fn malformed(why: &str) -> Fault {
-    Fault::new(reason::MALFORMED_PACKET, format!("malformed packet: {why}"))
+fn malformed(detail: &str) -> Fault {
+    Fault::new(reason::MALFORMED_PACKET, format!("malformed packet: {detail}"))
 }
 
 fn decode_fault(error: DecodeError) -> Fault {
@@ -391,7 +391,7 @@ pub(super) fn ack(packet_id: NonZeroU16) -> PublishAck {
 }
 
 /// Builds a PUBREL or PUBCOMP.
-pub(super) fn ack2(packet_id: NonZeroU16, is_known: bool) -> PublishAck2 {
+pub(super) fn release_ack(packet_id: NonZeroU16, is_known: bool) -> PublishAck2 {
     let reason_code = if is_known { PublishAck2Reason::Success } else { PublishAck2Reason::PacketIdNotFound };
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
 }
@@ -444,8 +444,8 @@ fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
         v3::Packet::Publish(publish) => Packet::Publish(publish),
         v3::Packet::PublishAck { packet_id } => Packet::PublishAck(ack(packet_id)),
         v3::Packet::PublishReceived { packet_id } => Packet::PublishReceived(ack(packet_id)),
-        v3::Packet::PublishRelease { packet_id } => Packet::PublishRelease(ack2(packet_id, true)),
-        v3::Packet::PublishComplete { packet_id } => Packet::PublishComplete(ack2(packet_id, true)),
+        v3::Packet::PublishRelease { packet_id } => Packet::PublishRelease(release_ack(packet_id, true)),
+        v3::Packet::PublishComplete { packet_id } => Packet::PublishComplete(release_ack(packet_id, true)),
         v3::Packet::Subscribe { packet_id, topic_filters } => {
             let with_options = |(filter, qos)| (filter, SubscriptionOptions { qos, ..Default::default() });
             let topic_filters = topic_filters.into_iter().map(with_options).collect();

@@ -23,7 +23,7 @@ impl Socket<'_> {
             log_refusal(limit);
             return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
         }
-        let tls = self.pipe.session();
+        let tls = self.pipe.tls_session();
         if !self.admin
             && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
         {
@@ -32,59 +32,60 @@ impl Socket<'_> {
         }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
-        let mut view = if self.admin {
+        let mut settings = if self.admin {
             Some(core::ChannelSettings::for_admin())
         } else {
             self.core.channel(name).await?
         };
-        if view.is_none() && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
+        if settings.is_none()
+            && self.server.channels.define_for_client(self.core, &context, self.exposed).await?
         {
-            view = self.core.channel(name).await?;
+            settings = self.core.channel(name).await?;
         }
-        let Some(view) = view else {
+        let Some(settings) = settings else {
             tracing::info!(peer = %self.peer, channel = %name, "refused: no such server-connection channel");
             return Ok(self.machine.channel_refused(StatusCode::NO_CHANNEL)?);
         };
-        if let Err(refusal) = qmgr::check_tls(&view.attributes, tls.as_deref()) {
+        if let Err(refusal) = qmgr::check_tls(&settings.attributes, tls.as_deref()) {
             tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
             return Ok(self.machine.channel_refused(refusal.status())?);
         }
-        if view.stopped {
+        if settings.stopped {
             tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
             return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
         }
-        let (all_max, client_max) = (view.instances_max, view.instances_per_client_max);
-        let instance = match self.server.channels.clients.enter(name, self.peer.ip(), all_max, client_max) {
+        let (total_max, client_max) = (settings.instances_max, settings.instances_per_client_max);
+        let instance = match self.server.channels.clients.enter(name, self.peer.ip(), total_max, client_max) {
             Ok(instance) => instance,
-            Err(full) => {
+            Err(limit_error) => {
                 // The client gets MQRC 2537. MQRC 2025 would refer to the queue manager's connection limit
                 // instead.
-                tracing::warn!(peer = %self.peer, channel = %name, "refused: {full}");
+                tracing::warn!(peer = %self.peer, channel = %name, "refused: {limit_error}");
                 return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
             }
         };
         tracing::debug!(channel = %name, product = %request.product_id, "channel");
-        self.pipe.keep_alive(view.attributes.int(Attribute::KAINT))?;
+        self.pipe.set_keep_alive(settings.attributes.int(Attribute::KAINT))?;
         let exits =
-            self.server.channels.exits.start(context, channels::named_exits(&view.attributes)).await?;
+            self.server.channels.exits.start(context, channels::named_exits(&settings.attributes)).await?;
         self.exits = (!exits.is_empty()).then(|| Box::new(SocketExits::new(exits)));
         self.server.users.refresh();
         // Readable passwords limit the protocol level, so they are requested only if there are users.
         let reads_passwords = !self.admin && !self.server.users.is_empty();
-        let (fail_delay, ccsid) = (view.fail_delay, view.ccsid);
+        let (fail_delay, ccsid) = (settings.fail_delay, settings.ccsid);
         let mut status = ClientSocket::default();
         status.job = u64::from(std::process::id()) << 32 | self.core.conn().0 & u64::from(u32::MAX);
         (status.started_ms, status.product) = (clock::now().wall_ms, request.product_id);
-        status.conversations_max = view.conversations;
+        status.conversations_max = settings.conversations;
         let status = Arc::new(status);
         self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance, tls, status });
         self.machine.channel_accepted(ChannelTerms {
-            max_msg_length: view.max_msg_length,
-            heartbeat_s: view.heartbeat_s,
-            conversations: view.conversations,
-            idle_s: view.idle_s,
+            max_msg_length: settings.max_msg_length,
+            heartbeat_s: settings.heartbeat_s,
+            conversations: settings.conversations,
+            idle_s: settings.idle_s,
             passwords_in_clear: reads_passwords,
-            ccsid: Some(view.ccsid),
+            ccsid: Some(settings.ccsid),
             exit_space: self.exits.as_ref().map(|socket| socket.exits.space()),
         })?;
         Ok(())
@@ -104,13 +105,13 @@ impl Socket<'_> {
             return self.reply(call, Reply::failed(Reason::UNKNOWN_CHANNEL_NAME));
         };
         // Delay the response to a failed login, to slow down password guessing (FAILDLAY).
-        let guessed = matches!(login, Login::Wrong | Login::Unknown);
-        let fail_delay = if guessed { *fail_delay } else { Duration::ZERO };
+        let login_failed = matches!(login, Login::Wrong | Login::Unknown);
+        let fail_delay = if login_failed { *fail_delay } else { Duration::ZERO };
         let exit_user = match &self.exits {
             Some(socket) => socket.exits.security_end().await?,
             None => None,
         };
-        let arrival = ConnectionOrigin {
+        let origin = ConnectionOrigin {
             channel: *name,
             address: self.peer.ip(),
             login,
@@ -129,7 +130,7 @@ impl Socket<'_> {
             entrance: if self.admin {
                 ConnectionKind::Owner(qmgr::Rights::Admin)
             } else {
-                ConnectionKind::Channel(arrival)
+                ConnectionKind::Channel(origin)
             },
         }));
         let state = Conversation::new(self.core.connection());

@@ -50,7 +50,9 @@ impl Socket<'_> {
             let by = state.conn();
             state
                 .core
-                .ask(Lane::Complete, |answer| Command::Jms(JmsCommand::Interrupt { by, target, answer }))
+                .ask(Lane::Complete, |responder| {
+                    Command::Jms(JmsCommand::Interrupt { by, target, responder })
+                })
                 .await?;
         }
         Ok(())

@@ -83,7 +83,8 @@ impl AdminService for Backend {
     }
 
     async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), Problem> {
-        let core = self.core.ask_with_retry(|answer| Command::Admin(AdminCommand::Status { answer })).await?;
+        let core =
+            self.core.ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder })).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
@@ -153,7 +154,7 @@ impl Backend {
         // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket =
-            self.core.ask_with_retry(|answer| Command::Admin(AdminCommand::Snapshot { answer })).await;
+            self.core.ask_with_retry(|responder| Command::Admin(AdminCommand::Snapshot { responder })).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
         let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
         // The copy runs to completion even if the client disconnects.
@@ -188,7 +189,7 @@ impl Backend {
     }
 
     pub(super) async fn source_reports(&self) -> Result<Vec<SourceReport>, Problem> {
-        let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
+        let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
         let depths = self.core.ask_with_retry(depths).await?;
         let mut reports = self.sources.reports();
         for report in reports.iter_mut().filter(|report| report.kind == "outbox") {

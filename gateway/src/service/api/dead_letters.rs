@@ -71,7 +71,7 @@ async fn show(
 
 async fn re_drive(context: Context, request: ReDriveRequest) -> Result<OperationReport, Problem> {
     let table = Table::for_re_drive(&request.patterns)
-        .map_err(|why| Problem::malformed(format!("invalid patterns: {why}")))?;
+        .map_err(|message| Problem::malformed(format!("invalid patterns: {message}")))?;
     let only = request.id.as_deref().map(message_id).transpose()?;
     let settings = Settings { table, dry_run: request.dry_run, is_re_drive: true, only, rate_max: None };
     let run = async {
@@ -81,9 +81,9 @@ async fn re_drive(context: Context, request: ReDriveRequest) -> Result<Operation
             // Dead letters are committed in batches, so a run that has started may already have moved some.
             let is_unknown =
                 !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
-            let why = format!("{error:#}");
+            let message = format!("{error:#}");
             let reason = error.downcast_ref().map(ClientError::reason);
-            return Err(if is_unknown { Problem::unavailable(why) } else { Problem::refused(why) }
+            return Err(if is_unknown { Problem::unavailable(message) } else { Problem::refused(message) }
                 .with_reason(reason));
         }
         Ok(OperationReport { done: report.into_lines() })
@@ -111,9 +111,9 @@ async fn connect(context: &Context, queue: Option<&str>) -> Result<(Connection, 
         Some(queue) => Some(queue),
         None => dead_letter_queue(&mut connection).await.map_err(to_problem)?,
     };
-    let none =
+    let not_configured =
         || Problem::not_found("the queue manager has no dead-letter queue; set one with ALTER QMGR DEADQ");
-    Ok((connection, queue.ok_or_else(none)?))
+    Ok((connection, queue.ok_or_else(not_configured)?))
 }
 
 /// Returns both ends of a loopback connection, and the client's address.

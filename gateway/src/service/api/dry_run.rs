@@ -80,15 +80,15 @@ impl RouteContext {
         let message = ExitMessage::wrap(Origin::dry_run("route", Direction::FromMq), &header, b"");
         let passed = match self.chain.dry_run(message.clone()).await.map_err(Problem::refused)? {
             Verdict::Pass(passed) => passed,
-            Verdict::Undelivered { reason, why, .. } => {
-                steps.push(format!("The exits refuse the message: {why} ({reason})."));
-                let ends = "undelivered: handled by the undelivered rule".to_owned();
-                return Ok(RouteReport { steps, ends });
+            Verdict::Undelivered { reason, why: detail, .. } => {
+                steps.push(format!("The exits refuse the message: {detail} ({reason})."));
+                let destination = "undelivered: handled by the undelivered rule".to_owned();
+                return Ok(RouteReport { steps, ends: destination });
             }
-            Verdict::CloseChannel { why } | Verdict::Stopped { why } => {
-                steps.push(format!("The exits stop: {why}."));
-                let ends = "the message stays on the transmission queue".to_owned();
-                return Ok(RouteReport { steps, ends });
+            Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail } => {
+                steps.push(format!("The exits stop: {detail}."));
+                let destination = "the message stays on the transmission queue".to_owned();
+                return Ok(RouteReport { steps, ends: destination });
             }
         };
         if let Ok(after) = passed.xqh() {
@@ -97,7 +97,7 @@ impl RouteContext {
         }
         let addressing =
             Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
-        let ends = match resolve_delivery(passed, &addressing, &message, 0) {
+        let destination = match resolve_delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
                 let route = self.core.query(move |core| core.device_route(&device)).await?;
                 steps.push(format!("{route}."));
@@ -108,9 +108,9 @@ impl RouteContext {
                 let queue = message.queue;
                 self.core.query(move |core| core.own_queue_route(&queue)).await?
             }
-            Delivery::Undeliverable { reason, why } => format!("undelivered: {why} ({reason})"),
+            Delivery::Undeliverable { reason, detail } => format!("undelivered: {detail} ({reason})"),
             other => format!("{other:?}"),
         };
-        Ok(RouteReport { steps, ends })
+        Ok(RouteReport { steps, ends: destination })
     }
 }

@@ -202,7 +202,7 @@ impl HealthMonitor {
                 "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
                  run `mqe-gateway accept-clock` if it is right",
                 report.clock_jump_s,
-                jump.until.saturating_duration_since(clock::now().instant).as_secs()
+                jump.hold_until.saturating_duration_since(clock::now().instant).as_secs()
             ));
         }
     }
@@ -231,11 +231,11 @@ impl HealthMonitor {
         for mqe_tls::Expiry { file, certificate, .. } in self.certificates.expiries() {
             // Drop the findings for an expired file, because its expiry is reported below.
             findings.retain(|finding| finding.file != file || certificate.not_after >= now_s);
-            let (file, left_s) = (file.display().to_string(), certificate.not_after - now_s);
-            let expiring = left_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
+            let (file, remaining_s) = (file.display().to_string(), certificate.not_after - now_s);
+            let expiring = remaining_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
             if expiring {
                 let (subject, date) = (&certificate.subject, certificate.expiry_date());
-                let verb = if left_s < 0 { "expired" } else { "expires" };
+                let verb = if remaining_s < 0 { "expired" } else { "expires" };
                 problems.push(format!("the certificate {subject} {verb} on {date}: replace {file}"));
             }
             let expires_s = certificate.not_after.try_into().unwrap_or_default();

@@ -32,8 +32,8 @@ pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Pag
     // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
     let list = Box::new(Listing::new(query, clock::now().wall_ms)?);
-    let ask = |answer| Command::Inspect(Inspection::Devices { list: list.clone(), answer });
-    Ok(core.ask_with_retry(ask).await?.page())
+    let command = |responder| Command::Inspect(Inspection::Devices { list: list.clone(), responder });
+    Ok(core.ask_with_retry(command).await?.page())
 }
 
 pub(in crate::service) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
@@ -51,16 +51,19 @@ pub(crate) async fn device_messages(
 
 pub(in crate::service) async fn messages(
     core: &CoreHandle,
-    holder: MessageOwner,
+    owner: MessageOwner,
     query: MessageQuery,
 ) -> Result<Page<MessageReport>, Problem> {
     let after = query.after.as_deref().map(str::parse::<Id>).transpose();
     let after = after.map_err(|error| Problem::malformed(format!("`after`: {error}")))?;
     let from = Id::from_u64(after.map_or(0, |id| id.as_u64().saturating_add(1)));
     let limit = query.limit.unwrap_or(PAGE_MESSAGES_MAX).clamp(1, PAGE_MESSAGES_MAX);
-    let found =
-        inspect_entries(core, holder, |answer| MessageOperation::List { from, count: limit + 1, answer })
-            .await?;
+    let found = inspect_entries(core, owner, |responder| MessageOperation::List {
+        from,
+        count: limit + 1,
+        responder,
+    })
+    .await?;
     let (mut items, mut last, mut bytes) = (Vec::new(), None, 0);
     for (index, found) in found.into_iter().enumerate() {
         if index == limit || bytes >= PAGE_BYTES_MAX {
@@ -78,11 +81,12 @@ pub(in crate::service) async fn messages(
 
 pub(in crate::service) async fn message(
     core: &CoreHandle,
-    holder: MessageOwner,
+    owner: MessageOwner,
     id: &str,
 ) -> Result<MessageContent, Problem> {
     let mut found =
-        inspect_entries(core, holder, |answer| MessageOperation::One { name: id.to_owned(), answer }).await?;
+        inspect_entries(core, owner, |responder| MessageOperation::Find { name: id.to_owned(), responder })
+            .await?;
     let (report, message) = describe(found.pop().ok_or(Stopped)?).await;
     let message =
         message.map_err(|error| Problem::refused(format!("message {id} cannot be read: {error}")))?;
@@ -111,11 +115,11 @@ pub(in crate::service) async fn remove(
     force: bool,
     dry_run: bool,
 ) -> Result<String, Problem> {
-    inspect_entries(core, MessageOwner::Device(device_name(device)?), |answer| MessageOperation::Remove {
+    inspect_entries(core, MessageOwner::Device(device_name(device)?), |responder| MessageOperation::Remove {
         name,
         force,
         dry_run,
-        answer,
+        responder,
     })
     .await
 }
@@ -132,10 +136,10 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
         ))
     })?;
     let core = &core.live_connection().await?;
-    let search = inspect(core, |answer| Inspection::History { search, answer }).await;
+    let search = inspect(core, |responder| Inspection::History { search, responder }).await;
     let search =
         search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
-    let found = inspect_durably(core, |answer| Inspection::Trace { search, answer }).await?;
+    let found = inspect_durably(core, |responder| Inspection::Trace { search, responder }).await?;
     let held_for = match key.filter(|_| found.events.is_empty()) {
         Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
@@ -158,17 +162,19 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
 async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceName>, Stopped> {
     let mut after = None;
-    while let Some((name, has_it)) =
-        inspect(core, |answer| Inspection::MessageOwner { sought: key, after, answer }).await?
+    while let Some((name, has_message)) =
+        inspect(core, |responder| Inspection::FindOwner { key, after, responder }).await?
     {
-        if has_it {
+        if has_message {
             return Ok(Some(name));
         }
         after = Some(name);
     }
-    let lookup = inspect(core, |answer| Inspection::SearchIndex { sought: key, answer }).await?;
+    let lookup = inspect(core, |responder| Inspection::SearchIndex { key, responder }).await?;
     match system::blocking(|| lookup?.read()).await.ok().flatten() {
-        Some(candidates) => inspect(core, |answer| Inspection::IndexedOwner { candidates, answer }).await,
+        Some(candidates) => {
+            inspect(core, |responder| Inspection::IndexedOwner { candidates, responder }).await
+        }
         None => Ok(None),
     }
 }
@@ -210,7 +216,7 @@ async fn inspect_entries<T>(
     device: MessageOwner,
     work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> MessageOperation,
 ) -> Result<T, Problem> {
-    inspect_durably(core, |answer| Inspection::Entries { device, work: work(answer) }).await?
+    inspect_durably(core, |answer| Inspection::Messages { device, operation: work(answer) }).await?
 }
 
 /// Runs an inspection, and returns its result once the state that it reflects is durable.
@@ -220,7 +226,7 @@ async fn inspect_durably<T>(
 ) -> Result<T, Stopped> {
     let core = core.live_connection().await?;
     let answer = inspect(&core, inspection).await?;
-    let position = inspect(&core, |answer| Inspection::Position { answer }).await?;
+    let position = inspect(&core, |answer| Inspection::Position { responder: answer }).await?;
     core.durable(Some(position)).await.map_err(|_| Stopped)?;
     Ok(answer)
 }

@@ -39,7 +39,8 @@ impl Backend {
 }
 
 pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -> Result<Applied, Problem> {
-    let finished = |done: Effects| Ok(Applied { report: OperationReport { done: done? }, pending: None });
+    let finished =
+        |summary: Effects| Ok(Applied { report: OperationReport { done: summary? }, pending: None });
     let change = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
             let recovery = Recovery { new_queue_manager, outbox };
@@ -47,9 +48,9 @@ pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -
         }
         Operation::Reload { remove, dry_run } => return finished(reload(backend, remove, dry_run).await),
         Operation::ReloadExits => {
-            let done = backend.reloader.restart_exits().await;
+            let summary = backend.reloader.restart_exits().await;
             return finished(
-                done.map(|done| vec![done]).map_err(|error| Problem::refused(format!("{error:#}"))),
+                summary.map(|summary| vec![summary]).map_err(|error| Problem::refused(format!("{error:#}"))),
             );
         }
         Operation::ResolveChannel { channel, commit, force, dry_run } => {
@@ -100,9 +101,10 @@ pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -
         Operation::ResetDevice { device } => Change::new(move |core, turn| core.reset_device(&device, turn)),
     };
     let core = backend.core.live_connection().await?;
-    let (done, position) =
-        core.ask(Lane::Control, |answer| Command::Admin(AdminCommand::Operate { change, answer })).await?;
-    Ok(Applied { report: OperationReport { done: done? }, pending: Some((core, position)) })
+    let (summary, position) = core
+        .ask(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
+        .await?;
+    Ok(Applied { report: OperationReport { done: summary? }, pending: Some((core, position)) })
 }
 
 /// Returns the effects that an operation would have, or the reason it would be refused. Changes nothing.
@@ -177,7 +179,7 @@ async fn resolve_channel(
 
 async fn remove_message(backend: &Backend, device: &str, id: String, force: bool, dry_run: bool) -> Effects {
     match messages::remove(&backend.core, device, id, force, dry_run).await {
-        Ok(done) => Ok(vec![done]),
+        Ok(summary) => Ok(vec![summary]),
         Err(problem) if problem.is_unavailable() => Err(problem),
         // Operations report an unknown device or message as a refusal, not as 404.
         Err(problem) => Err(Problem::refused(problem)),
@@ -207,50 +209,50 @@ async fn control_source(
             known.join(", ")
         )));
     }
-    let mut done = Vec::new();
+    let mut summary = Vec::new();
     if new_queue_manager || outbox.is_some() {
         let name = name.ok_or_else(|| Problem::refused("specify a source name"))?;
         // A cleared outbox sync message stops only the outbox, so only the outbox has to be stopped to
         // resolve it.
-        let concerned =
+        let is_affected =
             |kind: SourceKind| kind == SourceKind::Outbox || new_queue_manager && kind == SourceKind::Remote;
-        let runs = |control: &&Arc<SourceControl>| concerned(control.kind()) && !control.is_stopped();
-        if let Some(running) = controls.iter().copied().find(runs) {
+        let is_running = |control: &&Arc<SourceControl>| is_affected(control.kind()) && !control.is_stopped();
+        if let Some(running) = controls.iter().copied().find(is_running) {
             let kind = running.kind().name();
             return Err(Problem::refused(format!(
                 "source {name} ({kind}) is not stopped; --outbox and --new-queue-manager apply only to a \
                  stopped source"
             )));
         }
-        done = if dry_run {
+        summary = if dry_run {
             predict_recovery(backend, name, recovery).await?
         } else {
             apply_recovery(backend, name, recovery).await?
         };
     }
-    let (desired, what) = match act {
+    let (desired, description) = match act {
         SourceAct::Start | SourceAct::Resume => (DesiredState::Run, "started"),
         SourceAct::Stop => (DesiredState::Stop, "stopped"),
         SourceAct::Pause => (DesiredState::Pause, "paused"),
     };
     for control in controls {
         let verb = if dry_run { "would be" } else { "is" };
-        let line = format!("source {} ({}) {verb} {what}", control.name(), control.kind().name());
+        let line = format!("source {} ({}) {verb} {description}", control.name(), control.kind().name());
         if !dry_run {
             control.request(desired);
             tracing::info!(what = line, "operator action");
         }
-        done.push(line);
+        summary.push(line);
     }
-    Ok(done)
+    Ok(summary)
 }
 
 async fn predict_recovery(backend: &Backend, name: &str, recovery: Recovery) -> Effects {
     let source = name.to_owned();
     let puts = backend.core.query(move |core| core.puts_in_doubt(&source).len()).await?;
     let outbox = recovery.outbox.map(|outbox| {
-        let what = if outbox == ClearedOutbox::Drained { "treated as delivered" } else { "put again" };
-        format!("{puts} puts in the outbox for {name} would be {what}")
+        let description = if outbox == ClearedOutbox::Drained { "treated as delivered" } else { "put again" };
+        format!("{puts} puts in the outbox for {name} would be {description}")
     });
     let reset = || format!("source {name} would be reset to accept the next queue manager it connects to");
     Ok(outbox.into_iter().chain(recovery.new_queue_manager.then(reset)).collect())
@@ -263,23 +265,25 @@ async fn apply_recovery(
     Recovery { new_queue_manager, outbox }: Recovery,
 ) -> Effects {
     let core = backend.core.live_connection().await?;
-    let (mut done, source) = (Vec::new(), name.to_owned());
+    let (mut summary, source) = (Vec::new(), name.to_owned());
     let mut after_durable = None;
     if let Some(outbox) = outbox {
         let (drained, source) = (outbox == ClearedOutbox::Drained, source.clone());
-        let cleared =
-            |answer| Command::Outbox { command: OutboxCommand::Cleared { source, drained, answer } };
+        let cleared = |responder| Command::Outbox {
+            command: OutboxCommand::ResolveInDoubt { source, drained, responder },
+        };
         let (puts, position) = core.ask(Lane::Control, cleared).await?;
         after_durable = Some(position);
-        let what = if drained { "are treated as delivered" } else { "will be put again" };
-        done.push(format!("{puts} puts in the outbox for {name} {what}"));
+        let description = if drained { "are treated as delivered" } else { "will be put again" };
+        summary.push(format!("{puts} puts in the outbox for {name} {description}"));
     }
     if new_queue_manager {
-        let replaced = |answer| Command::Outbox { command: OutboxCommand::Replaced { source, answer } };
+        let replaced = |responder| Command::Outbox { command: OutboxCommand::Replaced { source, responder } };
         after_durable = Some(core.ask(Lane::Control, replaced).await?);
-        done.push(format!("source {name} was reset and will accept the next queue manager it connects to"));
+        summary
+            .push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
     core.durable(after_durable).await?;
-    done.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
-    Ok(done)
+    summary.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
+    Ok(summary)
 }

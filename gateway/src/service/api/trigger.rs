@@ -11,8 +11,8 @@ use crate::schema::{Problem, TriggerConditionReport, TriggerPastReport, TriggerR
 /// Explains whether the next message on a queue would fire its trigger.
 pub(in crate::service) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(Problem::malformed)?;
-    let ask = |answer| Command::Object(ObjectCommand::ExplainTrigger { queue: name, answer });
-    let explained = backend.core.ask_with_retry(ask).await?;
+    let command = |responder| Command::Object(ObjectCommand::ExplainTrigger { queue: name, responder });
+    let explained = backend.core.ask_with_retry(command).await?;
     let explained =
         explained.map_err(|reason| Problem::from_reason(reason, format!("queue {name}: {reason}")))?;
     Ok(TriggerReport {

@@ -24,7 +24,7 @@ pub(super) struct Watcher {
     not_before: Instant,
     accounts_read_at: Option<Instant>,
     /// The database problem that would delay a takeover, if any.
-    obstacle: Option<String>,
+    takeover_blocker: Option<String>,
 }
 
 /// The configuration is invalid with the accounts in the database.
@@ -43,7 +43,7 @@ impl Watcher {
             unchanged: None,
             not_before,
             accounts_read_at: None,
-            obstacle: None,
+            takeover_blocker: None,
         };
         watcher.open_directory()?;
         Ok(watcher)
@@ -81,7 +81,7 @@ impl Watcher {
             let pause = match self.poll_once(stop) {
                 Ok(Some(active)) => return Ok(Some(active)),
                 Ok(None) => {
-                    self.state.set_problem(self.obstacle.clone());
+                    self.state.set_problem(self.takeover_blocker.clone());
                     self.state.poll_period()
                 }
                 Err(error) if is_permanent(&error) => return Err(error),
@@ -96,24 +96,24 @@ impl Watcher {
     }
 
     fn poll_once(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<Active>> {
-        let (began, before) = (clock::now().instant, self.unchanged.take());
+        let (started, before) = (clock::now().instant, self.unchanged.take());
         let (head, is_complete) = self.follow(stop)?;
-        let since = before.filter(|(earlier, _)| *earlier == head).map_or(began, |(_, since)| since);
+        let since = before.filter(|(earlier, _)| *earlier == head).map_or(started, |(_, since)| since);
         self.unchanged = Some((head.clone(), since));
         anyhow::ensure!(
-            is_complete || since == began || stop.is_cancelled(),
+            is_complete || since == started || stop.is_cancelled(),
             "a file in the database is incomplete"
         );
         let (config, now) = (self.state.config(), clock::now().instant);
-        let may_succeed = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
+        let may_be_successor = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
         let is_free = head.holder.is_none() || self.open_directory()?.holds_lease(&head);
-        let has_expired = began - since >= self.state.lease_time();
+        let has_expired = started - since >= self.state.lease_time();
         let should_take_over =
-            is_complete && now >= self.not_before && (is_free && may_succeed || has_expired);
+            is_complete && now >= self.not_before && (is_free && may_be_successor || has_expired);
         if should_take_over || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10)
         {
             self.read_accounts(&head)?;
-            self.obstacle = self.database.check_durability().err().map(|error| error.to_string());
+            self.takeover_blocker = self.database.check_durability().err().map(|error| error.to_string());
         }
         if !should_take_over || stop.is_cancelled() {
             return Ok(None);

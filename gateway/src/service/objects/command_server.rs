@@ -43,7 +43,7 @@ const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of responses that are put at once, so that applications are served in between.
 const RESPONSES_MAX: usize = 64;
 /// The delay before retrying an unreadable command queue, unless a notification arrives first.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long to wait for space on a full reply-to queue, which the requester should be draining.
 const QUEUE_FULL_WAIT_MAX: Duration = Duration::from_secs(10);
 const QUEUE_FULL_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -54,7 +54,7 @@ pub(crate) struct CommandServer {
     pub(crate) core: CoreHandle,
     pub(crate) bodies: Bodies,
     /// Notified when a command arrives, and when the command server should start.
-    pub(crate) arrived: Arc<Notify>,
+    pub(crate) command_arrived: Arc<Notify>,
     pub(crate) certificates: Arc<crate::net::Certificates>,
     pub(crate) stop: CancellationToken,
 }
@@ -79,7 +79,7 @@ impl CommandServer {
             // If the core's generation has ended, its locks are gone too, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
                 let _ = core
-                    .send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: LOCK_OWNER }))
+                    .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }))
                     .await;
             }
         }
@@ -88,12 +88,12 @@ impl CommandServer {
     /// Executes commands until the service stops. Stops only between commands.
     async fn serve(&self, core: &CoreHandle) -> Result<(), Stopped> {
         loop {
-            let next = |answer| {
+            let next = |responder| {
                 Command::Source(SourceCommand::LockNext {
                     queue: None,
-                    holder: LOCK_OWNER,
+                    lock_owner: LOCK_OWNER,
                     limits: LIMITS,
-                    answer,
+                    responder,
                 })
             };
             let retry = match core.ask(Lane::Control, next).await? {
@@ -109,14 +109,14 @@ impl CommandServer {
                 Ok(_) => None,
                 Err(reason) => {
                     tracing::warn!(%reason, "cannot read the command queue {}", QueueManager::command_queue());
-                    Some(clock::now().instant + RETRY)
+                    Some(clock::now().instant + RETRY_DELAY)
                 }
             };
             tokio::select! {
                 () = self.stop.cancelled() => return Ok(()),
                 () = core.ended() => return Err(Stopped),
-                () = self.arrived.notified() => {}
-                () = clock::until(retry) => {}
+                () = self.command_arrived.notified() => {}
+                () = clock::sleep_until(retry) => {}
             }
         }
     }
@@ -134,8 +134,8 @@ impl CommandServer {
             Ok(request) => request,
             // Leave the message locked, so that the commands after it can proceed.
             Err(why) => {
-                let what = format!("message {id} on the command queue: {why}");
-                return core.send(Lane::Control, Command::Damaged { id, what }).await;
+                let description = format!("message {id} on the command queue: {why}");
+                return core.send(Lane::Control, Command::Damaged { id, description }).await;
             }
         };
         if request.md.msg_type != MsgType::REQUEST {
@@ -160,7 +160,7 @@ impl CommandServer {
         mut responses: Responses,
     ) -> Result<(), Stopped> {
         let core = responder.core;
-        let remark = execute::not_enforced_note(core, &command);
+        let note = execute::not_enforced_note(core, &command);
         let user = responder.request.md.user_identifier;
         tracing::debug!(%user, %command, "command message received");
         let outcome = if let MqscCommand::Display(display) = command {
@@ -183,7 +183,7 @@ impl CommandServer {
             .await?
         };
         if !matches!(outcome, Outcome::Failed(_)) {
-            responses.remark(&remark);
+            responses.remark(&note);
         }
         responder.send_final(responses.finish(&outcome)).await
     }
@@ -198,11 +198,11 @@ impl CommandServer {
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
             let key = MessageKey(id.as_u64());
             let transfer = Transfer { key, original: original.clone(), file: file.clone(), delivery };
-            let transfer_command = |answer| {
+            let transfer_command = |responder| {
                 Command::Source(SourceCommand::Transfer {
-                    holder: LOCK_OWNER,
+                    lock_owner: LOCK_OWNER,
                     deliveries: [transfer].into(),
-                    answer,
+                    responder,
                 })
             };
             if core.ask(Lane::Complete, transfer_command).await?.remaining.is_empty() {
@@ -217,22 +217,22 @@ impl CommandServer {
 impl Request {
     /// Parses the command. On failure, returns the error responses to send.
     fn parse_command(&self) -> Result<(MqscCommand, Responses), Vec<Message>> {
-        let (described, data) = mq_wire::without_properties(DataDescription::from_md(&self.md), &self.body);
+        let (description, data) = mq_wire::without_properties(DataDescription::from_md(&self.md), &self.body);
         let refused = |reason| {
             let answer = |header| vec![Message { header, parameters: Vec::new() }];
             answer(Header::response(CommandId::NONE, CompCode::FAILED, reason))
         };
-        if described.format != FormatName::ADMIN {
+        if description.format != FormatName::ADMIN {
             return Err(refused(Reason::CCF_MD_FORMAT_ERROR));
         }
         if data.len() > COMMAND_BYTES_MAX {
             return Err(refused(Reason::CCF_MSG_LENGTH_ERROR));
         }
-        match Message::decode_command(Coding::of(described.encoding, described.ccsid), &data) {
+        match Message::decode_command(Coding::new(description.encoding, description.ccsid), &data) {
             Ok(message) => mqsc::pcf::read(&message),
             Err(error) => {
                 tracing::info!(user = %self.md.user_identifier, %error, "malformed command");
-                Err(mqsc::pcf::reject_malformed(&data, described.encoding.byte_order(), &error))
+                Err(mqsc::pcf::reject_malformed(&data, description.encoding.byte_order(), &error))
             }
         }
     }
@@ -241,20 +241,28 @@ impl Request {
     /// documentation).
     fn reply_md(&self) -> Mqmd {
         let md = &self.md;
-        let passes = |option| md.report.contains(option);
-        let (expires, discards) =
-            (passes(ReportOptions::PASS_DISCARD_AND_EXPIRY), passes(ReportOptions::DISCARD_MSG));
+        let has_option = |option| md.report.contains(option);
+        let (passes_expiry, discards) =
+            (has_option(ReportOptions::PASS_DISCARD_AND_EXPIRY), has_option(ReportOptions::DISCARD_MSG));
         Mqmd {
-            report: if expires && discards { ReportOptions::DISCARD_MSG } else { ReportOptions::empty() },
+            report: if passes_expiry && discards {
+                ReportOptions::DISCARD_MSG
+            } else {
+                ReportOptions::empty()
+            },
             msg_type: MsgType::REPLY,
-            expiry: if expires { md.expiry } else { -1 },
+            expiry: if passes_expiry { md.expiry } else { -1 },
             encoding: Encoding::NATIVE,
             ccsid: CODING.ccsid,
             format: FormatName::ADMIN,
             priority: md.priority,
             persistence: md.persistence,
-            msg_id: if passes(ReportOptions::PASS_MSG_ID) { md.msg_id } else { MsgId::NONE },
-            correl_id: if passes(ReportOptions::PASS_CORREL_ID) { md.correl_id } else { md.msg_id.into() },
+            msg_id: if has_option(ReportOptions::PASS_MSG_ID) { md.msg_id } else { MsgId::NONE },
+            correl_id: if has_option(ReportOptions::PASS_CORREL_ID) {
+                md.correl_id
+            } else {
+                md.msg_id.into()
+            },
             user_identifier: md.user_identifier,
             accounting_token: md.accounting_token,
             appl_identity_data: md.appl_identity_data,
@@ -297,21 +305,21 @@ impl Responder<'_> {
             (UnitPut { queue, q_mgr, md, body: answer.encode(CODING) }, None)
         };
         let puts: Vec<_> = responses.iter().map(put).collect();
-        let taken = if is_last { vec![self.request.id] } else { Vec::new() };
+        let to_delete = if is_last { vec![self.request.id] } else { Vec::new() };
         let deadline = clock::now().instant + QUEUE_FULL_WAIT_MAX;
         loop {
-            match self.exchange(taken.clone(), puts.clone(), false).await? {
+            match self.exchange(to_delete.clone(), puts.clone(), false).await? {
                 Ok(_) => return Ok(true),
                 Err(Reason::Q_FULL) if clock::now().instant < deadline && !self.stop.is_cancelled() => {
-                    clock::until(Some(clock::now().instant + QUEUE_FULL_POLL_INTERVAL)).await;
+                    clock::sleep_until(Some(clock::now().instant + QUEUE_FULL_POLL_INTERVAL)).await;
                 }
                 Err(reason) => {
                     tracing::warn!(%reason, %queue, %q_mgr, "the reply-to queue refused a command response");
                     // The dead-letter queue may refuse the response too.
                     let first = puts.into_iter().take(1).collect();
-                    if self.exchange(taken.clone(), first, true).await?.is_err() {
+                    if self.exchange(to_delete.clone(), first, true).await?.is_err() {
                         // An exchange without puts cannot be refused.
-                        let _ = self.exchange(taken, Vec::new(), true).await?;
+                        let _ = self.exchange(to_delete, Vec::new(), true).await?;
                     }
                     return Ok(false);
                 }
@@ -321,9 +329,9 @@ impl Responder<'_> {
 
     async fn exchange(
         &self,
-        taken: Vec<Id>,
+        to_delete: Vec<Id>,
         puts: Vec<(UnitPut, Option<BodyFile>)>,
-        dead_letters: bool,
+        dead_letter_on_refusal: bool,
     ) -> Result<Result<store::Position, Reason>, Stopped> {
         let putter = Putter {
             user: UserId::BLANK,
@@ -332,10 +340,17 @@ impl Responder<'_> {
             rights: Rights::Admin,
             context: PutContext::SetIdentity,
         };
-        let asked_by = Some(self.request.md.user_identifier);
-        let exchange = Box::new(Exchange { holder: LOCK_OWNER, taken, putter, asked_by, puts, dead_letters });
+        let requested_by = Some(self.request.md.user_identifier);
+        let exchange = Box::new(Exchange {
+            lock_owner: LOCK_OWNER,
+            to_delete,
+            putter,
+            requested_by,
+            puts,
+            dead_letter_on_refusal,
+        });
         self.core
-            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::Exchange { exchange, answer }))
+            .ask(Lane::Complete, |responder| Command::Source(SourceCommand::Exchange { exchange, responder }))
             .await
     }
 }

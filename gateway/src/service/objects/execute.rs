@@ -20,9 +20,9 @@ use crate::net::Certificates;
 use crate::schema::{MqscAnswer, MqscRequest, Page, Problem};
 
 /// The size at which a response is cut short. The client then continues from a cursor.
-const TEXT_BYTES: usize = 64 * 1024;
+const RESPONSE_TEXT_BYTES: usize = 64 * 1024;
 /// The number of DISPLAY objects to collect before waiting for durability.
-const GATHERED_OBJECTS: usize = 64;
+const BATCH_OBJECTS: usize = 64;
 /// The number of objects at which a page of [`display`] ends.
 const PAGE_OBJECTS: usize = 128;
 /// The number of objects that are formatted before yielding to other tasks.
@@ -33,7 +33,7 @@ pub(crate) async fn run(
     core: &CoreHandle,
     certificates: &Arc<Certificates>,
     request: &MqscRequest,
-    who: Actor,
+    actor: Actor,
 ) -> Result<MqscAnswer, Problem> {
     let command = mqsc::read_command(&request.command).map_err(|errors| {
         let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
@@ -44,7 +44,7 @@ pub(crate) async fn run(
         return Ok(MqscAnswer { text: format!("{amq}: {error}.\n"), failed: true, after: None });
     }
     let after = request.after.as_deref().map(str::parse).transpose().map_err(Problem::refused)?;
-    let (remark, mut text) = (not_enforced_note(core, &command), String::new());
+    let (note, mut text) = (not_enforced_note(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
         let mut steps = DisplaySteps::new(core, display, after);
         while let Some(objects) = steps.next().await? {
@@ -54,18 +54,18 @@ pub(crate) async fn run(
                 }
                 text.extend(chunk.iter().map(mqsc::print_object));
             }
-            if let Some(after) = steps.after().filter(|_| text.len() >= TEXT_BYTES) {
+            if let Some(after) = steps.after().filter(|_| text.len() >= RESPONSE_TEXT_BYTES) {
                 return Ok(MqscAnswer { text, failed: false, after: Some(after.to_string()) });
             }
         }
         steps.outcome()
     } else {
-        execute(core, certificates, command, None, who).await?
+        execute(core, certificates, command, None, actor).await?
     };
     let failed = matches!(outcome, Outcome::Failed(_));
     text.push_str(&mqsc::print_outcome(&outcome));
     if !failed {
-        text.push_str(&remark);
+        text.push_str(&note);
     }
     let missing = match outcome {
         Outcome::Failed(Refusal::NotFound { kind, name }) => Some((Kinds::of(&[kind]), name)),
@@ -95,10 +95,10 @@ pub(in crate::service) fn validate_exit_data(command: &MqscCommand) -> Option<Sy
     let data = attributes
         .text(Attribute::SCYDATA)
         .filter(|_| attributes.text(Attribute::SCYEXIT) == Some(AllowPartners::KIND))?;
-    let why = "allow-partners needs qmgr=NAMES or from=ADDRESSES that can match, separated by |, as in 'qmgr=SHOP*|HQ from=10.1.*'";
+    let reason = "allow-partners needs qmgr=NAMES or from=ADDRESSES that can match, separated by |, as in 'qmgr=SHOP*|HQ from=10.1.*'";
     AllowPartners::from_data(data)
         .is_err()
-        .then(|| SyntaxErrorKind::Conflict { word: Attribute::SCYDATA.to_string(), why })
+        .then(|| SyntaxErrorKind::Conflict { word: Attribute::SCYDATA.to_string(), why: reason })
 }
 
 /// Runs a DISPLAY, and returns a page of objects as attribute values by name.
@@ -132,9 +132,9 @@ pub(crate) async fn execute(
     certificates: &Arc<Certificates>,
     command: MqscCommand,
     user: Option<UserId>,
-    who: Actor,
+    actor: Actor,
 ) -> Result<Outcome, Stopped> {
-    let entry = Entry::new(who, "mqsc", serde_json::json!({ "command": command.to_string() }));
+    let entry = Entry::new(actor, "mqsc", serde_json::json!({ "command": command.to_string() }));
     let refreshes = command == MqscCommand::RefreshSecurity;
     let mut outcome = match apply(core, command, user).await {
         Ok(outcome) => outcome,
@@ -147,15 +147,17 @@ pub(crate) async fn execute(
         && !matches!(outcome, Outcome::Failed(_))
         && let Err(error) = certificates.reload().await
     {
-        let (name, why) = (mq_wire::QName(mq_wire::Chars::truncated("SECURITY")).into(), error.to_string());
-        outcome = Outcome::Failed(Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why });
+        let (name, reason) =
+            (mq_wire::QName(mq_wire::Chars::truncated("SECURITY")).into(), error.to_string());
+        outcome =
+            Outcome::Failed(Refusal::State { name, message: mqsc::Amq::KEY_REPOSITORY_ERROR, why: reason });
     }
-    let why = || mqsc::print_outcome(&outcome).trim().to_owned();
+    let reason = || mqsc::print_outcome(&outcome).trim().to_owned();
     // The audit entry is not synced, because scripts have thousands of commands and each already waits for
     // the journal.
     match outcome {
-        Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.refused(why())),
-        Outcome::Failed(_) => core.audit().record_unsynced(entry.refused(why())).await,
+        Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.refused(reason())),
+        Outcome::Failed(_) => core.audit().record_unsynced(entry.refused(reason())).await,
         _ => core.audit().record_unsynced(entry).await,
     }
     Ok(outcome)
@@ -169,9 +171,9 @@ pub(in crate::service) async fn apply(
 ) -> Result<Outcome, Stopped> {
     let moves = if let MqscCommand::Move { from, to, .. } = command { Some((from, to)) } else { None };
     let command = Box::new(command);
-    let ask = |answer| match user {
-        Some(user) => Command::Object(ObjectCommand::MqscAs { user, command, answer }),
-        None => Command::Object(ObjectCommand::Mqsc { command, answer }),
+    let ask = |responder| match user {
+        Some(user) => Command::Object(ObjectCommand::MqscAs { user, command, responder }),
+        None => Command::Object(ObjectCommand::Mqsc { command, responder }),
     };
     let MqscResult { outcome, after_durable } = core.ask(Lane::Control, ask).await?;
     core.durable(after_durable).await.map_err(|_| Stopped)?;
@@ -216,16 +218,16 @@ impl<'a> DisplaySteps<'a> {
             return Ok(None);
         }
         let (mut objects, mut after_durable) = (Vec::new(), None);
-        while let Some(after) = self.next.take_if(|_| objects.len() < GATHERED_OBJECTS) {
+        while let Some(after) = self.next.take_if(|_| objects.len() < BATCH_OBJECTS) {
             let (display, user) = (Arc::clone(&self.display), self.user);
-            let shown: DisplayPage = self
+            let page: DisplayPage = self
                 .core
-                .ask(Lane::Control, |answer| {
-                    Command::Object(ObjectCommand::Show { display, user, after, answer })
+                .ask(Lane::Control, |responder| {
+                    Command::Object(ObjectCommand::DisplayStep { display, user, after, responder })
                 })
                 .await?;
-            objects.extend(shown.objects);
-            (self.next, after_durable) = (shown.after.map(Some), after_durable.max(shown.after_durable));
+            objects.extend(page.objects);
+            (self.next, after_durable) = (page.after.map(Some), after_durable.max(page.after_durable));
             if self.next.is_some() {
                 yield_thread_and_task().await;
             }
@@ -260,7 +262,7 @@ pub(crate) async fn definitions(
 ) -> Result<String, Stopped> {
     let mut text = String::new();
     for kind in kinds.iter() {
-        let mut steps = DisplaySteps::new(core, Display::of(Kinds::of(&[kind]), pattern, Show::All), None);
+        let mut steps = DisplaySteps::new(core, Display::new(Kinds::of(&[kind]), pattern, Show::All), None);
         while let Some(objects) = steps.next().await? {
             for object in objects {
                 let attributes: Attributes = object.attributes.into_iter().collect();
@@ -279,7 +281,7 @@ pub(crate) async fn definitions(
 
 /// Returns a note about the parts of the command that are accepted but have no effect.
 pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> String {
-    let why = |effect: Effect| match effect {
+    let reason = |effect: Effect| match effect {
         Effect::Never => Some("this MQ feature is not supported"),
         Effect::Later => Some("this version ignores it"),
         Effect::IfAllowed if !core.starts_services() => {
@@ -291,8 +293,8 @@ pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> Str
         // The command's own response already reports that it has no effect.
         return String::new();
     }
-    if let Some(why) = why(command.effect()) {
-        return format!("Accepted, not enforced: {why}.\n");
+    if let Some(reason) = reason(command.effect()) {
+        return format!("Accepted, not enforced: {reason}.\n");
     }
     let unmatchable =
         Unmatchable::in_command(command).map(|found| format!("Accepted, not enforced: {found}.\n"));
@@ -300,8 +302,8 @@ pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> Str
     for effect in [Effect::Never, Effect::Later, Effect::IfAllowed] {
         let words: Vec<_> =
             command.rows_without_effect().filter(|row| row.effect() == effect).map(mqsc::Row::word).collect();
-        if let Some(why) = why(effect).filter(|_| !words.is_empty()) {
-            text.push_str(&format!("Accepted, not enforced, as {why}: {}.\n", words.join(", ")));
+        if let Some(reason) = reason(effect).filter(|_| !words.is_empty()) {
+            text.push_str(&format!("Accepted, not enforced, as {reason}: {}.\n", words.join(", ")));
         }
     }
     text

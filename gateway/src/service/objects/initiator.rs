@@ -61,11 +61,12 @@ impl Initiator {
     async fn start(&self, message: Mqtm) -> Result<(), Reason> {
         let queue = message.q_name;
         let core = self.core.live_connection().await.map_err(|_| Reason::CONNECTION_BROKEN)?;
-        let ask =
-            |answer| Command::Object(ObjectCommand::StartTriggered { message: Box::new(message), answer });
-        match core.ask(Lane::Control, ask).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
+        let command = |responder| {
+            Command::Object(ObjectCommand::StartTriggered { message: Box::new(message), responder })
+        };
+        match core.ask(Lane::Control, command).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
             Ok(channel) => tracing::info!(%queue, %channel, "triggered"),
-            Err(why) => tracing::error!(%queue, %why, "channel not started"),
+            Err(error) => tracing::error!(%queue, why = %error, "channel not started"),
         }
         Ok(())
     }
@@ -73,6 +74,6 @@ impl Initiator {
 
 fn trigger_message(md: &Mqmd, data: &Bytes) -> anyhow::Result<Mqtm> {
     anyhow::ensure!(md.format == FormatName::TRIGGER, "the format is {:?}, expected MQTRIG", md.format);
-    let mut reader = Reader::new(data, Coding::of_header(md.encoding, md.ccsid, data));
+    let mut reader = Reader::new(data, Coding::detect(md.encoding, md.ccsid, data));
     Ok(Mqtm::decode(&mut reader)?)
 }

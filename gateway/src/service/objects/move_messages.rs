@@ -19,16 +19,21 @@ pub(in crate::service) async fn move_messages(
     core: &CoreHandle,
     from: Name,
     to: Name,
-    done: Outcome,
+    success: Outcome,
 ) -> Result<Outcome, Stopped> {
     let (queue, mut moved) = (Some(from.queue()), 0);
     let refused = |reason| Outcome::Failed(Refusal::Reason { name: to, reason });
     let outcome = loop {
-        let lock = |answer| {
-            Command::Source(SourceCommand::LockNext { queue, holder: LOCK_OWNER, limits: LIMITS, answer })
+        let lock = |responder| {
+            Command::Source(SourceCommand::LockNext {
+                queue,
+                lock_owner: LOCK_OWNER,
+                limits: LIMITS,
+                responder,
+            })
         };
         let locked = match core.ask(Lane::Control, lock).await? {
-            Ok(locked) if locked.is_empty() => break done,
+            Ok(locked) if locked.is_empty() => break success,
             Ok(locked) => locked,
             Err(reason) => break refused(reason),
         };
@@ -41,7 +46,7 @@ pub(in crate::service) async fn move_messages(
             }
         };
         match core
-            .ask(Lane::Complete, |answer| Command::Source(SourceCommand::Exchange { exchange, answer }))
+            .ask(Lane::Complete, |responder| Command::Source(SourceCommand::Exchange { exchange, responder }))
             .await?
         {
             Ok(position) => {
@@ -51,16 +56,16 @@ pub(in crate::service) async fn move_messages(
             Err(reason) => break refused(reason),
         }
     };
-    core.send(Lane::Complete, Command::Source(SourceCommand::Unlock { holder: LOCK_OWNER })).await?;
+    core.send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER })).await?;
     tracing::info!(%from, %to, moved, "messages were moved");
     Ok(outcome)
 }
 
 async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result<Exchange> {
     let mut exchange = Exchange {
-        asked_by: None,
-        holder: LOCK_OWNER,
-        taken: Vec::with_capacity(locked.len()),
+        requested_by: None,
+        lock_owner: LOCK_OWNER,
+        to_delete: Vec::with_capacity(locked.len()),
         putter: Putter {
             user: UserId::BLANK,
             appl_name: ApplName::truncated(APPL_NAME),
@@ -69,16 +74,16 @@ async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result
             context: PutContext::SetAll,
         },
         puts: Vec::with_capacity(locked.len()),
-        dead_letters: false,
+        dead_letter_on_refusal: false,
     };
     for LockedBody { body, expiry_ms, .. } in locked {
-        exchange.taken.push(body.id());
+        exchange.to_delete.push(body.id());
         let record = read(body).await?;
         let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))?;
         if expiry_ms > 0 {
             // The remaining lifetime, in tenths of a second.
-            let left = expiry_ms.saturating_sub(crate::clock::now().wall_ms) / 100;
-            md.expiry = i32::try_from(left.max(1)).unwrap_or(i32::MAX);
+            let remaining = expiry_ms.saturating_sub(crate::clock::now().wall_ms) / 100;
+            md.expiry = i32::try_from(remaining.max(1)).unwrap_or(i32::MAX);
         }
         let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md, body: record.body };
         exchange.puts.push((put, record.file));

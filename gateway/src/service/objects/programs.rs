@@ -84,13 +84,13 @@ impl Programs {
         };
         let stops_with_qmgr = is_server && attributes.is(Attribute::CONTROL, Keyword::QMGR);
         let counted = stops_with_qmgr.then(|| self.count.enter());
-        let ended = self.exited.clone();
+        let exited = self.exited.clone();
         self.tasks.spawn_job("watcher of a service program", async move {
             program.watch(stops_with_qmgr).await;
             drop(counted);
             if is_server {
                 // The receiver is gone if the gateway has shut down.
-                let _ = ended.send(name);
+                let _ = exited.send(name);
             }
         });
         Ok(is_server.then_some((process, stop_requested)))
@@ -114,8 +114,8 @@ impl Program {
     /// Waits until the program exits, or until the queue manager stops and leaves it running.
     async fn watch(mut self, stops_with_qmgr: bool) {
         let (name, process) = (self.name, self.process);
-        let ended = tokio::select! {
-            ended = self.child.wait() => ended,
+        let exited = tokio::select! {
+            exited = self.child.wait() => exited,
             () = self.stop_requested.cancelled() => self.terminate().await,
             () = self.quiesce.cancelled(), if stops_with_qmgr => self.terminate().await,
             () = self.stop.cancelled(), if !stops_with_qmgr => {
@@ -124,7 +124,7 @@ impl Program {
                 return;
             }
         };
-        match ended {
+        match exited {
             Ok(status) if status.success() => {
                 tracing::info!(service = %name, process, "service program exited");
             }
@@ -156,7 +156,7 @@ impl Program {
             }
         }
         tokio::select! {
-            ended = self.child.wait() => return ended,
+            exited = self.child.wait() => return exited,
             () = tokio::time::sleep(STOP_TIMEOUT) => {}
             () = self.stop.cancelled() => {}
         }
@@ -254,11 +254,11 @@ impl ProgramEnvironment {
     }
 
     fn expand_inserts(&self, text: &str, process: Option<u32>) -> String {
-        let installed = self.executable.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
+        let install_path = self.executable.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
         let data = self.data.display().to_string();
         let mut text = text
             .replace("+QMNAME+", &self.q_mgr)
-            .replace("+MQ_INSTALL_PATH+", &installed.display().to_string())
+            .replace("+MQ_INSTALL_PATH+", &install_path.display().to_string())
             .replace("+MQ_DATA_PATH+", &data)
             .replace("+MQ_Q_MGR_DATA_PATH+", &data);
         if let Some(process) = process {
@@ -328,13 +328,13 @@ mod tests {
         );
         attributes.set(Attribute::STARTCMD, Value::Text("/bin/true".to_owned()));
         attributes.set(Attribute::STARTARG, Value::Text("> log".to_owned()));
-        let why =
+        let error =
             environment().command(&attributes, Attribute::STARTCMD, Attribute::STARTARG, None).unwrap_err();
-        assert!(why.to_string().starts_with("STARTARG: '>' is a shell metacharacter"), "{why}");
+        assert!(error.to_string().starts_with("STARTARG: '>' is a shell metacharacter"), "{error}");
         attributes.set(Attribute::STARTARG, Value::Text(String::new()));
         attributes.set(Attribute::STDOUT, Value::Text("/no/such/folder/out".to_owned()));
-        let why =
+        let error =
             environment().command(&attributes, Attribute::STARTCMD, Attribute::STARTARG, None).unwrap_err();
-        assert!(why.to_string().starts_with("STDOUT \"/no/such/folder/out\": "), "{why}");
+        assert!(error.to_string().starts_with("STDOUT \"/no/such/folder/out\": "), "{error}");
     }
 }

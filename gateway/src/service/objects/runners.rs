@@ -33,7 +33,7 @@ pub(crate) struct ObjectRunner {
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) tasks: Supervisor,
     pub(crate) stop: CancellationToken,
-    pub(crate) running: BTreeMap<(ObjectKind, Name), RunningObject>,
+    pub(crate) objects: BTreeMap<(ObjectKind, Name), RunningObject>,
     pub(in crate::service) listening: Arc<OpenListeners>,
     /// Starts the programs of SERVICE objects.
     programs: Programs,
@@ -77,7 +77,7 @@ impl Service {
             connections,
             tasks: self.tasks.clone(),
             stop: self.connections.clone(),
-            running: BTreeMap::new(),
+            objects: BTreeMap::new(),
             listening: Arc::clone(&self.backend.listening),
             programs,
             exited: exited_rx,
@@ -97,7 +97,7 @@ impl ObjectRunner {
             let Ok(core) = core else { return };
             // After a recovery, the queue manager does not know which objects are running, so report them
             // again.
-            for (&(kind, name), running) in &self.running {
+            for (&(kind, name), running) in &self.objects {
                 report_state(&core, kind, name, Some(running.process)).await;
             }
             loop {
@@ -110,7 +110,7 @@ impl ObjectRunner {
                         None => return,
                     },
                     Some(service) = self.exited.recv() => {
-                        self.running.remove(&(ObjectKind::Service, service));
+                        self.objects.remove(&(ObjectKind::Service, service));
                         report_state(&core, ObjectKind::Service, service, None).await;
                     }
                 }
@@ -132,19 +132,19 @@ impl ObjectRunner {
         });
         report_state(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
         if let Some((process, stop)) = running {
-            self.running.insert((kind, name), RunningObject { process, stop });
+            self.objects.insert((kind, name), RunningObject { process, stop });
         }
     }
 
     async fn stop(&mut self, core: &CoreHandle, kind: ObjectKind, name: Name) {
         let key = (kind, name);
-        if let Some(running) = self.running.get(&key) {
+        if let Some(running) = self.objects.get(&key) {
             running.stop.cancel();
             if kind == ObjectKind::Service {
                 // The service is reported as stopped once its program has exited.
                 return;
             }
-            self.running.remove(&key);
+            self.objects.remove(&key);
             if kind == ObjectKind::Listener {
                 self.listening.remove(&format!("LISTENER({name})"));
             }

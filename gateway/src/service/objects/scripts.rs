@@ -51,11 +51,11 @@ pub(crate) fn read(
         user_input::read(file, Kind::SCRIPT).with_context(|| format!("cannot read the script {name}"))?;
     if text.lines().find_map(starts_yaml) == Some(true) {
         let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
-        let begins =
+        let start_hint =
             text.lines().position(opens_block).map(|at| format!("; the script begins on line {}", at + 2));
         anyhow::bail!(
             "{name} is YAML, not MQSC; move the script to its own file{}",
-            begins.unwrap_or_default()
+            start_hint.unwrap_or_default()
         );
     }
     let script: Arc<str> = name.to_string().into();
@@ -64,8 +64,9 @@ pub(crate) fn read(
             located.number <= COMMANDS_MAX,
             "{name} has more than {COMMANDS_MAX} commands, the limit for a script"
         );
-        if let Some(mistake) = located.command.as_ref().ok().and_then(execute::validate_exit_data) {
-            located.command = Err(vec![SyntaxError { file: script.clone(), place: located.place, mistake }]);
+        if let Some(kind) = located.command.as_ref().ok().and_then(execute::validate_exit_data) {
+            located.command =
+                Err(vec![SyntaxError { file: script.clone(), place: located.place, mistake: kind }]);
         }
         each(located);
     }
@@ -80,51 +81,52 @@ pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
 }
 
 async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyhow::Result<()> {
-    let (mut done, mut warned, mut after_durable) = (0, 0, None);
+    let (mut applied, mut warned, mut after_durable) = (0, 0, None);
     let is_fatal = if continue_on_error { |_: &Outcome| false } else { is_error };
     // `apply` has checked that every command in the script parses.
     let read =
         script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
-    let mut left = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
-    while left.peek().is_some() {
-        let (lines, outcomes) =
-            if let Some((line, command)) = left.next_if(|(_, command)| must_run_alone(command)) {
-                (vec![line], vec![execute::apply(core, command, None).await?])
-            } else {
-                let together = std::iter::from_fn(|| left.next_if(|(_, command)| !must_run_alone(command)));
-                let (lines, commands) = together.take(STEP_COMMANDS_MAX).unzip();
-                let (outcomes, position) = core
-                    .ask(Lane::Control, |answer| {
-                        Command::Object(ObjectCommand::Script { commands, ends: is_fatal, answer })
-                    })
-                    .await?;
-                // Wait for durability only once, at the end, so that a long script does not need one sync per
-                // command.
-                after_durable = Some(position);
-                (lines, outcomes)
-            };
+    let mut remaining = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
+    while remaining.peek().is_some() {
+        let (lines, outcomes) = if let Some((line, command)) =
+            remaining.next_if(|(_, command)| must_run_alone(command))
+        {
+            (vec![line], vec![execute::apply(core, command, None).await?])
+        } else {
+            let batchable = std::iter::from_fn(|| remaining.next_if(|(_, command)| !must_run_alone(command)));
+            let (lines, commands) = batchable.take(STEP_COMMANDS_MAX).unzip();
+            let (outcomes, position) = core
+                .ask(Lane::Control, |responder| {
+                    Command::Object(ObjectCommand::Script { commands, should_stop: is_fatal, responder })
+                })
+                .await?;
+            // Wait for durability only once, at the end, so that a long script does not need one sync per
+            // command.
+            after_durable = Some(position);
+            (lines, outcomes)
+        };
         for (line, outcome) in lines.into_iter().zip(outcomes) {
-            let place = || format!("{}:{line}", script.name);
+            let location = || format!("{}:{line}", script.name);
             let Outcome::Failed(refusal) = &outcome else {
-                done += 1;
-                tracing::debug!(place = place(), "{}", mqsc::print_outcome(&outcome).trim_end());
+                applied += 1;
+                tracing::debug!(place = location(), "{}", mqsc::print_outcome(&outcome).trim_end());
                 continue;
             };
             if is_fatal(&outcome) {
                 anyhow::bail!(
                     "{}: {}: {refusal}; the commands before it were applied",
-                    place(),
+                    location(),
                     refusal.amq()
                 );
             }
             warned += 1;
-            tracing::warn!(place = place(), "{}: {refusal}", refusal.amq());
+            tracing::warn!(place = location(), "{}: {refusal}", refusal.amq());
         }
     }
     if core.durable(after_durable).await.is_err() {
         anyhow::bail!("{}: the journal failed", script.name);
     }
-    tracing::info!(script = %script.name, done, warned, "script applied");
+    tracing::info!(script = %script.name, done = applied, warned, "script applied");
     Ok(())
 }
 

@@ -28,12 +28,12 @@ fn terms() -> MessageTerms {
 }
 
 /// Runs an MQSC command directly in the core, without waiting for durability.
-async fn mqsc(running: &TestService, text: &str) -> String {
+async fn mqsc(fixture: &TestService, text: &str) -> String {
     let command = Box::new(mqsc::read_command(text).unwrap());
-    let result = running
+    let result = fixture
         .service
         .core
-        .ask(Lane::Control, |answer| Command::Object(ObjectCommand::Mqsc { command, answer }))
+        .ask(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
         .await;
     mqsc::print_outcome(&result.unwrap().outcome)
 }
@@ -50,15 +50,15 @@ struct Sender {
 
 impl Sender {
     /// Connects, and asks the receiver whether `batch` was committed.
-    async fn connect_and_resolve(running: &TestService, batch: LastBatch) -> Self {
+    async fn connect_and_resolve(fixture: &TestService, batch: LastBatch) -> Self {
         let now = clock::now().instant;
-        let mut pipe = net::dial(running.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
+        let mut pipe = net::dial(fixture.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
         let mut caller = Caller::new(terms(), true, now, TIMEOUT);
         let mut end = loop {
             pipe.write_from(|| caller.poll_output(), TIMEOUT).await.unwrap();
             caller.handle_bytes(now, &read(&mut pipe).await).unwrap();
             match caller.outcome() {
-                HandshakeOutcome::Goes(goes) => caller = goes,
+                HandshakeOutcome::Goes(pending) => caller = pending,
                 HandshakeOutcome::Opened(opened) => break SendingEnd::new(opened).unwrap(),
                 HandshakeOutcome::CallsBack => panic!("no requester"),
             }
@@ -83,15 +83,16 @@ impl Sender {
 
 #[tokio::test]
 async fn batch_resolution_waits_for_durability() {
-    let running = TestService::start().await;
-    mqsc(&running, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
-    let shows =
-        async |text| until(async || mqsc(&running, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
+    let fixture = TestService::start().await;
+    mqsc(&fixture, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
+    let wait_for_status = async |text| {
+        wait_until(async || mqsc(&fixture, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await
+    };
     let batch = LastBatch { luwid: Luwid([7; 8]), sequence: 1 };
-    let mut first = Sender::connect_and_resolve(&running, batch).await;
+    let mut first = Sender::connect_and_resolve(&fixture, batch).await;
     assert_eq!(first.next_event().await, Some(SendingEvent::Resolved { committed: false }));
 
-    running.disk.hold(true);
+    fixture.disk.hold(true);
     let msg_desc = Mqmd { version: 1, persistence: Persistence::PERSISTENT, ..Mqmd::default() };
     let header = Mqxqh { remote_q_name: "DEV.QUEUE.1".parse().unwrap(), msg_desc, ..Mqxqh::default() };
     let mut message = bytes::BytesMut::new();
@@ -99,22 +100,22 @@ async fn batch_resolution_waits_for_durability() {
     first.end.send(clock::now().instant, batch.luwid, 1, message.freeze());
     first.end.confirm(clock::now().instant, None);
     first.pipe.write_from(|| first.end.poll_output(), TIMEOUT).await.unwrap();
-    shows("LSTSEQNO(1)").await;
+    wait_for_status("LSTSEQNO(1)").await;
 
-    let mut second = Sender::connect_and_resolve(&running, batch).await;
-    shows(" STATUS(RUNNING)").await;
+    let mut second = Sender::connect_and_resolve(&fixture, batch).await;
+    wait_for_status(" STATUS(RUNNING)").await;
     // The third connection closes the second, so that everything that was sent to the second can be read.
-    let mut third = Sender::connect_and_resolve(&running, batch).await;
+    let mut third = Sender::connect_and_resolve(&fixture, batch).await;
     assert_eq!((first.next_event().await, second.next_event().await), (None, None));
-    running.disk.hold(false);
+    fixture.disk.hold(false);
     assert_eq!(third.next_event().await, Some(SendingEvent::Resolved { committed: true }));
     drop((first, second, third));
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn stalled_receiver_does_not_hold_memory_budget() {
-    let running = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
+    let fixture = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     for command in [
@@ -126,23 +127,23 @@ async fn stalled_receiver_does_not_hold_memory_budget() {
         ),
         "START CHANNEL(LINK)",
     ] {
-        mqsc(&running, command).await;
+        mqsc(&fixture, command).await;
     }
     let mut pipe = Pipe::new(Stream::Tcp(listener.accept().await.unwrap().0));
     let now = clock::now().instant;
-    let mut called = ChannelResponder::new(now, TIMEOUT);
-    while called.call().is_none() {
-        called.handle_bytes(now, &read(&mut pipe).await).unwrap();
+    let mut responder = ChannelResponder::new(now, TIMEOUT);
+    while responder.call().is_none() {
+        responder.handle_bytes(now, &read(&mut pipe).await).unwrap();
     }
-    called.accept(now, terms()).unwrap();
-    pipe.write_from(|| called.poll_output(), TIMEOUT).await.unwrap();
+    responder.accept(now, terms()).unwrap();
+    pipe.write_from(|| responder.poll_output(), TIMEOUT).await.unwrap();
     // The message is larger than the socket buffers.
     let (od, md, pmo) = put_args("ORDERS", "QM2", PutOptions::NO_SYNCPOINT);
     let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md };
-    let mut app = Connection::connect(&running.mq()).await.unwrap();
+    let mut app = Connection::connect(&fixture.mq()).await.unwrap();
     app.put1(od, md, pmo, Bytes::from(vec![0; 1 << 24])).await.unwrap();
     read(&mut pipe).await;
-    assert!(running.service.devices.bodies.try_acquire(1 << 19).is_some());
+    assert!(fixture.service.devices.bodies.try_acquire(1 << 19).is_some());
     drop((pipe, app));
-    running.shut_down().await;
+    fixture.shut_down().await;
 }

@@ -19,13 +19,13 @@ struct Administrator {
 }
 
 impl Administrator {
-    async fn connect(running: &TestService) -> Self {
-        Self::connect_on(running, "DEV.ADMIN.SVRCONN").await
+    async fn connect(fixture: &TestService) -> Self {
+        Self::connect_on(fixture, "DEV.ADMIN.SVRCONN").await
     }
 
-    async fn connect_on(running: &TestService, channel: &str) -> Self {
+    async fn connect_on(fixture: &TestService, channel: &str) -> Self {
         let channel = channel.parse().unwrap();
-        let options = ConnectOptions { channel, ..running.mq() };
+        let options = ConnectOptions { channel, ..fixture.mq() };
         let mut connection = Connection::connect(&options).await.unwrap();
         let (object_name, dynamic_q_name) = (name("SYSTEM.DEFAULT.MODEL.QUEUE"), name("ANSWERS.*"));
         let od = Mqod { object_name, dynamic_q_name, ..Mqod::default() };
@@ -61,11 +61,12 @@ impl Administrator {
                 match_options: MatchOptions::CORREL_ID,
                 ..Mqgmo::default()
             };
-            let got = self.connection.get_whole(self.responses, md, gmo).await.unwrap().expect("a response");
-            assert_eq!((got.md.msg_type, got.md.format), (MsgType::REPLY, FormatName::ADMIN));
-            let answer = Message::decode(CODING, &got.data).unwrap();
-            let is_last = answer.header.control == Control::Last;
-            responses.push(answer);
+            let message =
+                self.connection.get_whole(self.responses, md, gmo).await.unwrap().expect("a response");
+            assert_eq!((message.md.msg_type, message.md.format), (MsgType::REPLY, FormatName::ADMIN));
+            let response = Message::decode(CODING, &message.data).unwrap();
+            let is_last = response.header.control == Control::Last;
+            responses.push(response);
             if is_last {
                 return responses;
             }
@@ -82,7 +83,7 @@ impl Administrator {
         let parameters =
             vec![Parameter::int(P::IACF_ESCAPE_TYPE, 1), Parameter::text(P::CACF_ESCAPE_TEXT, text)];
         let responses = self.execute(CommandId::ESCAPE, parameters).await;
-        let text = |answer: &Message| match answer.value(P::CACF_ESCAPE_TEXT) {
+        let text = |response: &Message| match response.value(P::CACF_ESCAPE_TEXT) {
             Some(ParameterValue::Text { text, .. }) => format!("{text}\n"),
             other => panic!("{other:?}"),
         };
@@ -101,45 +102,45 @@ fn name(text: &str) -> ObjectName {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn executes_pcf_commands_and_responds() {
-    let running = TestService::start().await;
-    let mut admin = Administrator::connect(&running).await;
+    let fixture = TestService::start().await;
+    let mut admin = Administrator::connect(&fixture).await;
     admin.assert_responsive().await;
 
     // Define more objects than one DISPLAY step scans, and more than one unit of responses holds.
     for number in 0..1_100 {
         let define = mqsc::read_command(&format!("define qlocal(many.{number:04}) maxdepth({number})"));
-        let (command, answer) = (Box::new(define.unwrap()), tokio::sync::oneshot::channel().0);
-        running
+        let (command, response) = (Box::new(define.unwrap()), tokio::sync::oneshot::channel().0);
+        fixture
             .service
             .core
-            .send(Lane::Control, Command::Object(ObjectCommand::Mqsc { command, answer }))
+            .send(Lane::Control, Command::Object(ObjectCommand::Mqsc { command, responder: response }))
             .await
             .unwrap();
     }
     let output = admin.mqsc("define qlocal(many.1100)").await;
     assert!(output.starts_with("AMQ8006I"), "{output}");
     let all = admin.execute(CommandId::INQUIRE_Q, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
-    let numbers: Vec<i32> = all.iter().map(|answer| answer.header.msg_seq_number).collect();
+    let numbers: Vec<i32> = all.iter().map(|response| response.header.msg_seq_number).collect();
     assert_eq!(numbers, (1..=1_101).collect::<Vec<_>>());
     assert_eq!(all[77].value(P(15)), Some(&ParameterValue::Int(77)));
     // Page through the same objects with MQSC. Each response has the cursor for the next.
-    let (mut request, mut shown, mut pieces) = (MqscRequest::from("display qlocal(many.*) all"), 0, 0);
+    let (mut request, mut displayed, mut pages) = (MqscRequest::from("display qlocal(many.*) all"), 0, 0);
     loop {
-        let answer = execute::run(
-            &running.service.core,
-            &running.service.certificates,
+        let response = execute::run(
+            &fixture.service.core,
+            &fixture.service.certificates,
             &request,
             Actor::this_process(),
         )
         .await
         .unwrap();
-        (shown, pieces) = (shown + answer.text.matches("QUEUE(MANY.").count(), pieces + 1);
-        request.after = answer.after;
+        (displayed, pages) = (displayed + response.text.matches("QUEUE(MANY.").count(), pages + 1);
+        request.after = response.after;
         if request.after.is_none() {
             break;
         }
     }
-    assert!(shown == 1_101 && pieces > 1, "{shown} in {pieces}");
+    assert!(displayed == 1_101 && pages > 1, "{displayed} in {pages}");
     let names =
         admin.execute(CommandId::INQUIRE_Q_NAMES, vec![Parameter::text(P::CA_Q_NAME, "MANY.*")]).await;
     assert!(
@@ -161,7 +162,7 @@ async fn executes_pcf_commands_and_responds() {
     assert!(full.contains("2053"), "{full}");
     let moved = admin.mqsc("move qlocal(many.0005) toqlocal(dev.queue.1)").await;
     assert!(moved.starts_with("AMQ8740I"), "{moved}");
-    assert_eq!(browse_all(&running, "DEV.QUEUE.1").await, ["one", "two", "three"]);
+    assert_eq!(browse_all(&fixture, "DEV.QUEUE.1").await, ["one", "two", "three"]);
     let refused = admin.mqsc("move qlocal(many.0006) toqlocal(dev.queue.1)").await;
     assert!(refused.starts_with("AMQ8143E"), "{refused}");
 
@@ -171,8 +172,8 @@ async fn executes_pcf_commands_and_responds() {
     let ping = Message { header: Header::command(CommandId::PING_Q_MGR), parameters: Vec::new() };
     let request_id = admin.put(admin.request_md(), ping.encode(CODING)).await;
     let start = execute::run(
-        &running.service.core,
-        &running.service.certificates,
+        &fixture.service.core,
+        &fixture.service.certificates,
         &"dis qmstatus cmdserv".into(),
         Actor::this_process(),
     )
@@ -181,8 +182,8 @@ async fn executes_pcf_commands_and_responds() {
     assert!(start.text.contains("CMDSERV(STOPPED)"), "{}", start.text);
     assert!(
         !execute::run(
-            &running.service.core,
-            &running.service.certificates,
+            &fixture.service.core,
+            &fixture.service.certificates,
             &"start cmdserv".into(),
             Actor::this_process()
         )
@@ -192,13 +193,13 @@ async fn executes_pcf_commands_and_responds() {
     );
     assert_eq!(admin.responses(request_id).await.len(), 1);
     drop(admin);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_commands_are_rejected_or_dead_lettered() {
-    let running = TestService::start().await;
-    let mut admin = Administrator::connect(&running).await;
+    let fixture = TestService::start().await;
+    let mut admin = Administrator::connect(&fixture).await;
     let refused = |responses: Vec<Message>, reason: Reason| {
         assert_eq!((responses[0].header.comp_code, responses[0].header.reason), (CompCode::FAILED, reason));
     };
@@ -233,15 +234,15 @@ async fn invalid_commands_are_rejected_or_dead_lettered() {
     admin.put(to_itself, ping.clone()).await;
     let to_nowhere = Mqmd { reply_to_q: QName(Chars::truncated("NO.SUCH.QUEUE")), ..admin.request_md() };
     admin.put(to_nowhere, ping).await;
-    until(async || browse_all(&running, "DEV.DEAD.LETTER.QUEUE").await.len() == 3).await;
+    wait_until(async || browse_all(&fixture, "DEV.DEAD.LETTER.QUEUE").await.len() == 3).await;
     admin.assert_responsive().await;
     drop(admin);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_runs_with_sender_authority() {
-    let running = TestService::start().await;
+    let fixture = TestService::start().await;
     for command in [
         "define qlocal(shop.in)",
         "define qlocal(bank.in)",
@@ -251,19 +252,19 @@ async fn command_runs_with_sender_authority() {
         "set authrec profile('SYSTEM.DEFAULT.MODEL.QUEUE') objtype(queue) principal('operator') authadd(get,dsp)",
         "set authrec profile('SHOP.*') objtype(queue) principal('operator') authadd(dsp,chg)",
     ] {
-        let answer = execute::run(
-            &running.service.core,
-            &running.service.certificates,
+        let response = execute::run(
+            &fixture.service.core,
+            &fixture.service.certificates,
             &command.into(),
             Actor::this_process(),
         )
         .await
         .unwrap();
-        assert!(!answer.failed, "{command}: {}", answer.text);
+        assert!(!response.failed, "{command}: {}", response.text);
     }
-    let mut operator = Administrator::connect_on(&running, "OPS").await;
-    let shown = operator.mqsc("display qlocal(*)").await;
-    assert!(shown.contains("QUEUE(SHOP.IN)") && !shown.contains("BANK.IN"), "{shown}");
+    let mut operator = Administrator::connect_on(&fixture, "OPS").await;
+    let displayed = operator.mqsc("display qlocal(*)").await;
+    assert!(displayed.contains("QUEUE(SHOP.IN)") && !displayed.contains("BANK.IN"), "{displayed}");
     let altered = operator.mqsc("alter qlocal(shop.in) maxdepth(9)").await;
     assert!(altered.starts_with("AMQ8008I"), "{altered}");
     for command in ["delete qlocal(shop.in)", "alter qlocal(bank.in) maxdepth(9)", "stop cmdserv"] {
@@ -271,5 +272,5 @@ async fn command_runs_with_sender_authority() {
         assert!(refused.starts_with("AMQ8135E"), "{command}: {refused}");
     }
     drop(operator);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }

@@ -17,52 +17,52 @@ use crate::schema::{MessageQuery, Operation};
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
 
 /// Runs `work` with disk syncs suspended, and asserts that it finishes only after they resume.
-async fn after_sync<T>(running: &TestService, what: &str, work: impl Future<Output = T>) -> T {
-    poll(async || !running.disk.has_pending()).await;
-    running.disk.hold(true);
+async fn after_sync<T>(fixture: &TestService, label: &str, work: impl Future<Output = T>) -> T {
+    poll_until(async || !fixture.disk.has_pending()).await;
+    fixture.disk.hold(true);
     let mut work = std::pin::pin!(work);
     tokio::select! {
         biased;
-        _ = &mut work => panic!("{what} did not wait for the disk"),
-        () = until_blocked(running) => running.disk.hold(false),
+        _ = &mut work => panic!("{label} did not wait for the disk"),
+        () = until_blocked(fixture) => fixture.disk.hold(false),
     }
-    tokio::time::timeout(TIMEOUT, work).await.expect(what)
+    tokio::time::timeout(TIMEOUT, work).await.expect(label)
 }
 
 /// Runs `work`, syncing a batch only when nothing else can proceed. Returns the disk's contents when the work
 /// finishes. Work that writes several batches needs this, because the core submits no batch while an earlier
 /// one is pending.
-async fn on_disk_after(running: &TestService, work: impl Future<Output = ()>) -> Recovered {
-    running.disk.hold(true);
+async fn on_disk_after(fixture: &TestService, work: impl Future<Output = ()>) -> Recovered {
+    fixture.disk.hold(true);
     let steps = async {
         loop {
-            until_blocked(running).await;
-            running.disk.hold(false);
-            running.disk.sync();
-            running.disk.hold(true);
+            until_blocked(fixture).await;
+            fixture.disk.hold(false);
+            fixture.disk.sync();
+            fixture.disk.hold(true);
         }
     };
     tokio::select! {
         biased;
-        () = work => running.disk.hold(false),
+        () = work => fixture.disk.hold(false),
         () = steps => {}
     }
-    running.disk.recovered()
+    fixture.disk.recovered()
 }
 
 /// Waits until a batch is pending, then runs all tasks that do not depend on it. Returning too early can only
 /// hide a bug, not cause a false failure.
-async fn until_blocked(running: &TestService) {
-    poll(async || running.disk.has_pending()).await;
+async fn until_blocked(fixture: &TestService) {
+    poll_until(async || fixture.disk.has_pending()).await;
     // All tasks share this thread, so each round lets every ready task take a step.
     for _ in 0..300 {
-        running.service.core.query(|_| ()).await.unwrap();
+        fixture.service.core.query(|_| ()).await.unwrap();
         tokio::task::spawn_blocking(|| ()).await.unwrap();
     }
 }
 
 /// Waits for a condition without sleeping, so that it is noticed within a round of [`until_blocked`].
-async fn poll(condition: impl AsyncFn() -> bool) {
+async fn poll_until(condition: impl AsyncFn() -> bool) {
     let polling = async {
         while !condition().await {
             tokio::task::yield_now().await;
@@ -86,14 +86,14 @@ async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (TestServ
     (TestService::start_with(|config, _| set(config, address)).await, address)
 }
 
-async fn mqsc(running: &TestService, command: &str) -> String {
-    let answer = running.service.backend.mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
+async fn mqsc(fixture: &TestService, command: &str) -> String {
+    let answer = fixture.service.backend.mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
     assert!(!answer.failed, "{command}: {}", answer.text);
     answer.text
 }
 
-async fn open_device(running: &TestService) -> Device {
-    let address = running.service.backend.listeners.devices.clone();
+async fn open_device(fixture: &TestService) -> Device {
+    let address = fixture.service.backend.listeners.devices.clone();
     let mut device = Device::open(DeviceOptions::new(address, "DEV1".parse().unwrap())).await.unwrap();
     assert!(device.settle(TIMEOUT).await.unwrap());
     device
@@ -108,18 +108,18 @@ async fn start_put(device: &Device) {
 }
 
 /// Puts a message for DEV1, and waits until it is durable in the device's queue.
-async fn put_for_device(running: &TestService) {
-    let before = running.status().await.area.messages;
-    put(running, "ORDERS%DEV1", "GATE1", &mut 0).await;
-    poll(async || running.status().await.area.messages > before).await;
+async fn put_for_device(fixture: &TestService) {
+    let before = fixture.status().await.area.messages;
+    put(fixture, "ORDERS%DEV1", "GATE1", &mut 0).await;
+    poll_until(async || fixture.status().await.area.messages > before).await;
     // Batches are synced in order, so once this put is acknowledged, the transfer is durable too.
-    put(running, "DEV.QUEUE.3", "", &mut 0).await;
+    put(fixture, "DEV.QUEUE.3", "", &mut 0).await;
 }
 
 /// Puts a message as soon as [`after_sync`] has suspended disk syncs.
-async fn put_once_held(running: &TestService, queue: &str, q_mgr: &str) {
-    poll(async || running.disk.is_held()).await;
-    put(running, queue, q_mgr, &mut 0).await;
+async fn put_once_held(fixture: &TestService, queue: &str, q_mgr: &str) {
+    poll_until(async || fixture.disk.is_held()).await;
+    put(fixture, queue, q_mgr, &mut 0).await;
 }
 
 /// Sends an MQTT packet, and returns the first byte and the body of the next packet, which must be short.
@@ -133,11 +133,11 @@ async fn exchange(client: &mut TcpStream, packet: &[u8]) -> (u8, Vec<u8>) {
 
 #[tokio::test]
 async fn mqtt_responses_wait_for_the_disk() {
-    let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
+    let (fixture, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
     let client = &mut TcpStream::connect(address).await.unwrap();
-    let mut check = async |what, packet: &[u8], expected| {
-        let (first, body) = after_sync(&running, what, exchange(client, packet)).await;
-        assert_eq!(first & 0xF0, expected, "{what}");
+    let mut check = async |label, packet: &[u8], expected| {
+        let (first, body) = after_sync(&fixture, label, exchange(client, packet)).await;
+        assert_eq!(first & 0xF0, expected, "{label}");
         body
     };
     let publish = |qos: u8| {
@@ -149,51 +149,51 @@ async fn mqtt_responses_wait_for_the_disk() {
     check("PUBREC", &publish(2), 0x50).await;
     check("PUBCOMP", b"\x62\x02\0\x02", 0x70).await;
 
-    put_for_device(&running).await;
+    put_for_device(&fixture).await;
     check("SUBACK", b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02", 0x90).await;
     let (_, body) = exchange(client, b"").await;
     let id = &body[2 + usize::from(body[1])..][..2];
-    let (first, _) = after_sync(&running, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
+    let (first, _) = after_sync(&fixture, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
     assert_eq!(first, 0x62);
 
     let stored =
         |messages: &[RecoveredMessage]| messages.iter().filter(|message| message.owner.0 >> 63 == 1).count();
-    let before = stored(&running.disk.messages());
-    let published = on_disk_after(&running, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
-    let (on_disk, ()) = tokio::join!(biased; published, put_once_held(&running, "ORDERS%DEV1", "GATE1"));
+    let before = stored(&fixture.disk.messages());
+    let published = on_disk_after(&fixture, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
+    let (on_disk, ()) = tokio::join!(biased; published, put_once_held(&fixture, "ORDERS%DEV1", "GATE1"));
     assert_eq!(stored(&on_disk.messages), before + 1, "PUBLISH did not wait for the disk");
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 /// Uses a large message, because a small one is written together with the response that follows it, whose own
 /// wait would hide a bug.
 #[tokio::test]
 async fn large_publish_waits_for_delivery_record() {
-    let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
-    let (admin, client) = (&running.service.backend, &mut TcpStream::connect(address).await.unwrap());
+    let (fixture, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
+    let (admin, client) = (&fixture.service.backend, &mut TcpStream::connect(address).await.unwrap());
     exchange(client, CONNECT).await;
     exchange(client, b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02").await;
     admin.operate(Operation::PauseDevice { device: "DEV1".to_owned() }).await.unwrap();
     let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
-    let mut connection = Connection::connect(&running.mq()).await.unwrap();
+    let mut connection = Connection::connect(&fixture.mq()).await.unwrap();
     connection.put1(od, md, pmo, Bytes::from(vec![0; 500_000])).await.unwrap();
-    poll(async || running.status().await.area.messages > 0).await;
+    poll_until(async || fixture.status().await.area.messages > 0).await;
 
     let resume = async {
-        poll(async || running.disk.is_held()).await;
+        poll_until(async || fixture.disk.is_held()).await;
         admin.operate(Operation::ResumeDevice { device: "DEV1".to_owned() }).await.unwrap();
     };
-    let (first, ()) = tokio::join!(biased; after_sync(&running, "PUBLISH", client.read_u8()), resume);
+    let (first, ()) = tokio::join!(biased; after_sync(&fixture, "PUBLISH", client.read_u8()), resume);
     assert_eq!(first.unwrap(), 0x34);
     client.shutdown().await.unwrap();
     client.read_to_end(&mut Vec::new()).await.unwrap();
     drop(connection);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn http_responses_wait_for_the_disk() {
-    let (running, address) = start_listening(|config, address| config.http.listen = Some(address)).await;
+    let (fixture, address) = start_listening(|config, address| config.http.listen = Some(address)).await;
     let request = async |method: &str, path: &str| {
         let mut client = TcpStream::connect(address).await.unwrap();
         let head = format!(
@@ -207,7 +207,7 @@ async fn http_responses_wait_for_the_disk() {
         String::from_utf8(response).unwrap()
     };
     let check = async |method: &str, path: &str, status: &str| {
-        let response = after_sync(&running, path, request(method, path)).await;
+        let response = after_sync(&fixture, path, request(method, path)).await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
         response
     };
@@ -217,25 +217,25 @@ async fn http_responses_wait_for_the_disk() {
     check("POST", "queues/DEV.QUEUE.1", "201").await;
     check("POST", "queues/UNKNOWN", "422").await;
     for (method, action) in [("DELETE", ""), ("POST", "/reject"), ("POST", "/release")] {
-        put_for_device(&running).await;
+        put_for_device(&fixture).await;
         let response = check("GET", "messages/next", "200").await;
         let uid = response.lines().find_map(|line| line.strip_prefix("mq-uid: ")).unwrap();
         check(method, &format!("messages/{uid}{action}"), "204").await;
     }
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn operations_wait_for_the_disk() {
-    let running = TestService::start().await;
-    let admin = &running.service.backend;
+    let fixture = TestService::start().await;
+    let admin = &fixture.service.backend;
     let operate = async |operation: Operation| {
-        after_sync(&running, &format!("{operation:?}"), admin.operate(operation)).await.unwrap();
+        after_sync(&fixture, &format!("{operation:?}"), admin.operate(operation)).await.unwrap();
     };
     let device = || "DEV1".to_owned();
     operate(Operation::AddDevice { device: device() }).await;
 
-    put_for_device(&running).await;
+    put_for_device(&fixture).await;
     let id = api::messages::device_messages(&admin.core, &device(), MessageQuery::default())
         .await
         .unwrap()
@@ -244,88 +244,89 @@ async fn operations_wait_for_the_disk() {
         .id;
     operate(Operation::RemoveMessage { device: device(), id, force: false }).await;
 
-    std::fs::write(running.folder.path().join(reload::FILE), "[devices]\nlisted = ['DEV2']\n").unwrap();
+    std::fs::write(fixture.folder.path().join(reload::FILE), "[devices]\nlisted = ['DEV2']\n").unwrap();
     operate(Operation::Reload { remove: None, dry_run: false }).await;
 
-    after_sync(&running, "DEFINE", mqsc(&running, "DEFINE QLOCAL(NEW)")).await;
-    let before = running.disk.messages();
+    after_sync(&fixture, "DEFINE", mqsc(&fixture, "DEFINE QLOCAL(NEW)")).await;
+    let before = fixture.disk.messages();
     let moved =
-        on_disk_after(&running, async { _ = mqsc(&running, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await });
+        on_disk_after(&fixture, async { _ = mqsc(&fixture, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await });
     assert_ne!(moved.await.messages, before, "MOVE did not wait for the disk");
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn display_shows_only_durable_changes() {
-    let running = TestService::start().await;
-    let shown = after_sync(&running, "DISPLAY", async {
+    let fixture = TestService::start().await;
+    let output = after_sync(&fixture, "DISPLAY", async {
         let command = Box::new(mqsc::read_command("DEFINE QLOCAL(NEW)").unwrap());
-        running
+        fixture
             .service
             .core
-            .ask(Lane::Control, |answer| Command::Object(ObjectCommand::Mqsc { command, answer }))
+            .ask(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
             .await
             .unwrap();
-        mqsc(&running, "DISPLAY QLOCAL(NEW)").await
+        mqsc(&fixture, "DISPLAY QLOCAL(NEW)").await
     });
-    assert!(shown.await.contains("QUEUE(NEW)"));
-    running.shut_down().await;
+    assert!(output.await.contains("QUEUE(NEW)"));
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn puts_and_gets_wait_for_the_disk() {
-    let running = TestService::start().await;
-    let mut device = open_device(&running).await;
-    let flushed = after_sync(&running, "a native put", async {
+    let fixture = TestService::start().await;
+    let mut device = open_device(&fixture).await;
+    let flushed = after_sync(&fixture, "a native put", async {
         start_put(&device).await;
         device.flush(TIMEOUT).await.unwrap()
     });
     assert_eq!(flushed.await.open, 0);
 
-    let mut connection = Connection::connect(&running.mq()).await.unwrap();
+    let mut connection = Connection::connect(&fixture.mq()).await.unwrap();
     let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT);
-    after_sync(&running, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
+    after_sync(&fixture, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
     let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT | PutOptions::ASYNC_RESPONSE);
-    let checked = after_sync(&running, "MQSTAT", async {
+    let checked = after_sync(&fixture, "MQSTAT", async {
         connection.put1(od, md, pmo, Bytes::new()).await?;
         connection.stat().await
     });
     checked.await.unwrap();
 
-    let mut own = Application::connect(&running.service.core, &Bodies::new(1 << 20), "test").await.unwrap();
-    let handle = own.open(QName::new("DEV.QUEUE.1").unwrap(), Mqoo::INPUT_SHARED).await.unwrap();
-    after_sync(&running, "the service's own MQGET", own.get(handle, 100)).await.unwrap();
-    drop((own, connection, device));
-    running.shut_down().await;
+    let mut application =
+        Application::connect(&fixture.service.core, &Bodies::new(1 << 20), "test").await.unwrap();
+    let handle = application.open(QName::new("DEV.QUEUE.1").unwrap(), Mqoo::INPUT_SHARED).await.unwrap();
+    after_sync(&fixture, "the service's own MQGET", application.get(handle, 100)).await.unwrap();
+    drop((application, connection, device));
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn startup_scripts_and_replay_wait_for_disk() {
-    let running = TestService::start().await;
-    let (core, folder) = (&running.service.core, running.folder.path());
+    let fixture = TestService::start().await;
+    let (core, folder) = (&fixture.service.core, fixture.folder.path());
     let mut config = Config::default().queue_manager;
     config.mqsc = vec![folder.join("start.mqsc")];
     std::fs::write(&config.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
-    after_sync(&running, "a script", objects::scripts::apply(core, &config)).await.unwrap();
+    after_sync(&fixture, "a script", objects::scripts::apply(core, &config)).await.unwrap();
 
-    put_for_device(&running).await;
+    put_for_device(&fixture).await;
     crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();
-    after_sync(&running, "a replay", startup::before_serving(&running.service.backend, folder))
+    after_sync(&fixture, "a replay", startup::before_serving(&fixture.service.backend, folder))
         .await
         .unwrap();
-    running.shut_down().await;
+    fixture.shut_down().await;
 }
 
 #[tokio::test]
 async fn login_refusal_waits_for_durable_disable() {
-    let (running, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
-    put_for_device(&running).await;
-    let (_, body) = after_sync(&running, "a refusal", async {
+    let (fixture, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
+    put_for_device(&fixture).await;
+    let (_, body) = after_sync(&fixture, "a refusal", async {
         let operation = Operation::DisableDevice { device: "DEV1".to_owned(), intake: Default::default() };
-        api::operations::apply(&running.service.backend, operation).await.unwrap();
+        api::operations::apply(&fixture.service.backend, operation).await.unwrap();
         exchange(&mut TcpStream::connect(address).await.unwrap(), CONNECT).await
     })
     .await;
     assert_ne!(body[1], 0);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }

@@ -51,30 +51,30 @@ impl RawDevice {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_body_delays_later_responses() {
-    let running = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
-    let mut tried = 0;
-    put(&running, "ORDERS%DEV1", "GATE1", &mut tried).await;
-    let report = async || running.service.backend.device("DEV1").await.ok().map(|found| found.device);
-    until(async || report().await.is_some_and(|device| device.waiting == 1)).await;
-    let mut frames = RawDevice::connect(&running, "DEV1").await;
+    let fixture = TestService::start_with(|config, _| config.limits.in_flight_bytes_max = 1 << 20).await;
+    let mut attempts = 0;
+    put(&fixture, "ORDERS%DEV1", "GATE1", &mut attempts).await;
+    let report = async || fixture.service.backend.device("DEV1").await.ok().map(|found| found.device);
+    wait_until(async || report().await.is_some_and(|device| device.waiting == 1)).await;
+    let mut frames = RawDevice::connect(&fixture, "DEV1").await;
     // Exhaust the memory budget, so that reading a body has to wait.
-    let bodies = &running.service.devices.bodies;
-    let all: Vec<_> = std::iter::from_fn(|| bodies.try_acquire(1)).collect();
-    assert!(!all.is_empty());
+    let bodies = &fixture.service.devices.bodies;
+    let permits: Vec<_> = std::iter::from_fn(|| bodies.try_acquire(1)).collect();
+    assert!(!permits.is_empty());
     // Send both requests in one write, because the connection reads nothing more while the first is in
     // progress.
     let get = Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 };
     frames.write(&[&get, &get]).await;
-    until(async || report().await.is_some_and(|device| device.in_doubt == 1)).await;
+    wait_until(async || report().await.is_some_and(|device| device.in_doubt == 1)).await;
     // After this round trip, the core has also responded to the second request, which needs no body.
-    let depths = |answer| Command::Outbox { command: OutboxCommand::Depths { answer } };
-    running.service.core.live_connection().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
-    drop(all);
+    let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
+    fixture.service.core.live_connection().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
+    drop(permits);
     let order = [frames.next().await, frames.next().await, frames.next().await];
     assert!(
         matches!(order, [Frame::Message(..), Frame::End { given: 1, .. }, Frame::End { given: 0, .. }]),
         "{order:?}"
     );
     drop(frames);
-    running.shut_down().await;
+    fixture.shut_down().await;
 }

@@ -34,7 +34,7 @@ pub(super) fn add_source(hq: &TestService) -> impl FnOnce(&mut Config, &Path) {
 }
 
 pub(super) async fn until_running(gateway: &TestService) {
-    until(async || {
+    wait_until(async || {
         let status = gateway.status().await;
         let mut sources = status.sources.iter().filter(|source| source.name == "hq");
         sources.all(|source| source.state == "RUNNING")
@@ -86,19 +86,19 @@ pub(super) async fn depth(hq: &TestService, queue: &str) -> u64 {
 }
 
 /// Asserts that all messages and replies arrive exactly once and in order.
-async fn assert_delivered_once(hq: &TestService, gateway: &TestService, what: &str) {
-    assert_eq!(receive_and_reply(gateway).await, TEXTS, "{what}");
-    until(async || depth(hq, "DEV.QUEUE.1").await >= TEXTS.len() as u64).await;
-    until(async || {
+async fn assert_delivered_once(hq: &TestService, gateway: &TestService, label: &str) {
+    assert_eq!(receive_and_reply(gateway).await, TEXTS, "{label}");
+    wait_until(async || depth(hq, "DEV.QUEUE.1").await >= TEXTS.len() as u64).await;
+    wait_until(async || {
         let report = gateway.status().await;
         report.area.messages == 0 && report.sources.iter().all(|source| source.waiting == 0)
     })
     .await;
-    let answers = TEXTS.map(|text| format!("answer to {text}"));
-    assert_eq!(browse_all(hq, "DEV.QUEUE.1").await, answers, "{what}");
+    let replies = TEXTS.map(|text| format!("answer to {text}"));
+    assert_eq!(browse_all(hq, "DEV.QUEUE.1").await, replies, "{label}");
     let letters = browse_all(hq, "DEV.DEAD.LETTER.QUEUE").await;
-    assert!(letters.len() == 1 && letters[0].ends_with("dead"), "{what}: {letters:?}");
-    assert_eq!(depth(hq, "GATE1").await, 0, "{what}");
+    assert!(letters.len() == 1 && letters[0].ends_with("dead"), "{label}: {letters:?}");
+    assert_eq!(depth(hq, "GATE1").await, 0, "{label}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,15 +106,15 @@ async fn remote_batch_arrives_once_despite_failures() {
     let hq = queue_manager().await;
     let gateway = TestService::start_with(add_source(&hq)).await;
     until_running(&gateway).await;
-    let begun = gateway.disk.batches();
+    let batches_before = gateway.disk.batches();
     put_batch(&hq).await;
     assert_delivered_once(&hq, &gateway, "no failure").await;
     let total = gateway.disk.batches();
     gateway.shut_down().await;
     hq.shut_down().await;
-    assert!(total > begun + 8, "{begun} {total}");
+    assert!(total > batches_before + 8, "{batches_before} {total}");
     let mut recovered = 0;
-    for fail_at in begun + 1..=total {
+    for fail_at in batches_before + 1..=total {
         let hq = queue_manager().await;
         let gateway = TestService::start_with(add_source(&hq)).await;
         until_running(&gateway).await;
@@ -126,7 +126,7 @@ async fn remote_batch_arrives_once_despite_failures() {
         hq.shut_down().await;
     }
     // The number of batches depends on how writes are grouped, so the last failure points may not be reached.
-    assert!(recovered >= (total - begun) * 2 / 3, "{recovered} of {}", total - begun);
+    assert!(recovered >= (total - batches_before) * 2 / 3, "{recovered} of {}", total - batches_before);
 }
 
 /// Without a back-out, MQDISC would commit gets that are not in the journal.
@@ -140,23 +140,23 @@ async fn stop_backs_out_unsynced_batch() {
         put_batch(&hq).await;
         // Wait until only MQCMIT remains: the unit holds four gets, a dead letter, and the replacement of the
         // sync message.
-        until(async || {
+        wait_until(async || {
             let status = hq.status().await;
-            let of = |queue: &str| status.queues.iter().find(|report| report.name == queue);
+            let report_for = |queue: &str| status.queues.iter().find(|report| report.name == queue);
             let uncommitted = ["GATE1", "DEV.DEAD.LETTER.QUEUE", "MQE.SYNCQ"]
-                .map(|queue| of(queue).map(|of| of.uncommitted));
+                .map(|queue| report_for(queue).map(|report_for| report_for.uncommitted));
             uncommitted == [Some(4), Some(1), Some(2)]
         })
         .await;
         let TestService { service, core_task, disk, folder } = gateway;
-        let ends = tokio::spawn(service.shut_down(Duration::ZERO));
-        until(async || depth(&hq, "GATE1").await == 4).await;
+        let shutdown = tokio::spawn(service.shut_down(Duration::ZERO));
+        wait_until(async || depth(&hq, "GATE1").await == 4).await;
         if !written {
             disk.fail_next();
         }
         disk.hold(false);
-        ends.await.unwrap();
-        assert_eq!(close(core_task).await.is_ok(), written);
+        shutdown.await.unwrap();
+        assert_eq!(close_store(core_task).await.is_ok(), written);
         drop(folder);
         assert_eq!(backout_counts(&hq).await, [1; 4]);
         let gateway = TestService::restart(disk, add_source(&hq)).await;
@@ -173,8 +173,10 @@ async fn backout_counts(hq: &TestService) -> Vec<i32> {
     let opened = connection.open(od, Mqoo::BROWSE).await.unwrap();
     let gmo = Mqgmo { options: GetOptions::BROWSE_NEXT, ..Mqgmo::default() };
     let mut found = Vec::new();
-    while let Some(got) = connection.get(opened.handle, Mqmd::default(), gmo.clone(), 10_000).await.unwrap() {
-        found.push(got.md.backout_count);
+    while let Some(message) =
+        connection.get(opened.handle, Mqmd::default(), gmo.clone(), 10_000).await.unwrap()
+    {
+        found.push(message.md.backout_count);
     }
     connection.disconnect().await.unwrap();
     found

@@ -28,7 +28,7 @@ impl RemoteQueue {
     ) -> Result<Option<SyncQueue>, Interruption> {
         let source = self.settings.name.clone();
         let state = core
-            .ask(Lane::Control, |answer| Command::Source(SourceCommand::RemoteState { source, answer }))
+            .ask(Lane::Control, |responder| Command::Source(SourceCommand::RemoteState { source, responder }))
             .await?;
         // Act only on state that is durable, so that it still holds after a crash.
         core.durable(state.after_durable).await.map_err(|_| Interruption::Recovery)?;
@@ -56,11 +56,11 @@ impl RemoteQueue {
         };
         let mut sync = match SyncQueue::open(link, sync_queue, key).await {
             Ok(sync) => sync,
-            Err(failed) => return Err(self.disconnect_and_retry(failed)),
+            Err(failure) => return Err(self.disconnect_and_retry(failure)),
         };
         let found = match sync.find(link).await {
             Ok(found) => found,
-            Err(failed) => return Err(self.disconnect_and_retry(failed)),
+            Err(failure) => return Err(self.disconnect_and_retry(failure)),
         };
         match found {
             SyncLookup::Message { number, .. } => {
@@ -74,9 +74,9 @@ impl RemoteQueue {
                 )));
             }
             SyncLookup::Unsettled => {
-                let why =
+                let detail =
                     format!("recovery is waiting for an earlier unit of work on {sync_queue} to finish");
-                return Err(Interruption::Retry { why, after: self.backoff.next() });
+                return Err(Interruption::Retry { detail, after: self.backoff.next() });
             }
             SyncLookup::None => {
                 // This is the first connection, or the sync queue was cleared and the message ids must
@@ -89,8 +89,8 @@ impl RemoteQueue {
                     );
                 }
                 let committed = self.resolve_by_message_ids(core, link, queue, &state).await?;
-                if let Err(failed) = write_sync_message(&mut sync, link, committed).await {
-                    return Err(self.disconnect_and_retry(failed));
+                if let Err(failure) = write_sync_message(&mut sync, link, committed).await {
+                    return Err(self.disconnect_and_retry(failure));
                 }
                 self.begin(core, link, committed).await?;
             }
@@ -153,7 +153,7 @@ impl RemoteQueue {
                     self.decide(core, batch.number, false).await?;
                     return Ok(state.committed);
                 }
-                Err(failed) => return Err(self.disconnect_and_retry(failed)),
+                Err(failure) => return Err(self.disconnect_and_retry(failure)),
             }
         }
         self.decide(core, batch.number, true).await?;
@@ -163,7 +163,8 @@ impl RemoteQueue {
     /// Durably records the source's queue manager and the batch number to continue from.
     async fn begin(&self, core: &CoreHandle, link: &Link, number: u64) -> Result<(), Interruption> {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
-        let begin = |answer| Command::Source(SourceCommand::RemoteBegin { source, q_mgr_id, number, answer });
+        let begin =
+            |responder| Command::Source(SourceCommand::RemoteBegin { source, q_mgr_id, number, responder });
         let after_durable = core.ask(Lane::Complete, begin).await?;
         core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }

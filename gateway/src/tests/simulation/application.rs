@@ -29,7 +29,7 @@ use super::workload::{Message, Route, find_tag};
 pub(super) const PROPERTY: &str = "number";
 
 const RECONNECT_MS_MAX: u64 = 2_000;
-const READ_EVERY_MS_MAX: u64 = 2_000;
+const READ_INTERVAL_MS_MAX: u64 = 2_000;
 const UNIT_MESSAGES_MAX: u64 = 12;
 const BUFFER_BYTES: u32 = 2 << 20;
 
@@ -107,17 +107,18 @@ impl Application {
             for handle in &handles {
                 for _ in 0..2 * UNIT_MESSAGES_MAX {
                     let md = Mqmd { version: 2, ..Mqmd::default() };
-                    let Some(got) = session.connection.get(*handle, md, gmo.clone(), BUFFER_BYTES).await?
+                    let Some(message) =
+                        session.connection.get(*handle, md, gmo.clone(), BUFFER_BYTES).await?
                     else {
                         break;
                     };
-                    events.push(self.interpret(got));
+                    events.push(self.interpret(message));
                 }
             }
             if !events.is_empty() {
                 self.finish_unit(&mut session, events).await?;
             }
-            tokio::time::sleep(random_duration(READ_EVERY_MS_MAX)).await;
+            tokio::time::sleep(random_duration(READ_INTERVAL_MS_MAX)).await;
         }
     }
 
@@ -168,8 +169,7 @@ impl Application {
     /// Identifies a retrieved message, and checks its content.
     fn interpret(&self, GetResult { md, mut data, .. }: GetResult) -> (usize, Event) {
         let header = (md.format == FormatName::DEAD_LETTER_HEADER).then(|| {
-            let header =
-                Mqdlh::decode(&mut Reader::new(&data, Coding::of_header(md.encoding, md.ccsid, &data)));
+            let header = Mqdlh::decode(&mut Reader::new(&data, Coding::detect(md.encoding, md.ccsid, &data)));
             data = data.slice(Mqdlh::length(1)..);
             header.unwrap()
         });
@@ -180,7 +180,7 @@ impl Application {
         let message = &self.run.scenario.messages[number];
         let Some(header) = header else {
             self.run.require(message, data == message.changed_data(), "the application got other data");
-            return (number, Event::Got);
+            return (number, Event::Retrieved);
         };
         self.run.require(message, is_complete_data(message, data), "the dead letter has other data");
         let destination = format!("{} {}", header.dest_q_name, header.dest_q_mgr_name);
@@ -258,9 +258,9 @@ fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     if message.has_property {
         let mut properties = Properties::default();
         properties.set(PROPERTY, PropertyValue::Int32(message.number as i32)).unwrap();
-        let of = DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
+        let description = DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
         (DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid }, data) =
-            mq_wire::prepend_properties(&properties, of, &data);
+            mq_wire::prepend_properties(&properties, description, &data);
     }
     (od, md, data)
 }

@@ -112,9 +112,9 @@ fn with_context<T>(f: impl FnOnce(&mut Context) -> T) -> Option<T> {
     CONTEXT.with(|current| current.borrow_mut().as_mut().map(f))
 }
 
-/// Returns a random number below `sides`.
-pub(crate) fn random_below(sides: u64) -> u64 {
-    with_context(|context| context.rng.random_range(0..sides)).unwrap_or_default()
+/// Returns a random number below `bound`.
+pub(crate) fn random_below(bound: u64) -> u64 {
+    with_context(|context| context.rng.random_range(0..bound)).unwrap_or_default()
 }
 
 /// Returns `true` with this probability in percent.
@@ -166,11 +166,11 @@ pub(super) fn take_panic() -> bool {
 
 /// Returns a host's sockets, in the order in which they were opened.
 pub(super) fn sockets(host: IpAddr) -> Vec<Arc<Socket>> {
-    let of_host = |context: &mut Context| {
-        let of_host = context.sockets.iter().filter(|(local, _)| *local == host);
-        of_host.filter_map(|(_, socket)| socket.upgrade()).collect()
+    let host_sockets = |context: &mut Context| {
+        let host_sockets = context.sockets.iter().filter(|(local, _)| *local == host);
+        host_sockets.filter_map(|(_, socket)| socket.upgrade()).collect()
     };
-    with_context(of_host).unwrap_or_default()
+    with_context(host_sockets).unwrap_or_default()
 }
 
 /// Records that a link was broken. Its existing connections no longer work, but neither end is notified.
@@ -190,7 +190,8 @@ pub(crate) fn arm_trigger(a: IpAddr, b: IpAddr, target: Target, sends: u64) {
 
 /// Returns `true`, once, when the armed fault is due.
 pub(crate) fn take_due_trigger() -> bool {
-    with_context(|context| context.trigger.take_if(|aim| aim.sends == 0).is_some()).unwrap_or_default()
+    with_context(|context| context.trigger.take_if(|trigger| trigger.sends == 0).is_some())
+        .unwrap_or_default()
 }
 
 fn link(a: IpAddr, b: IpAddr) -> (IpAddr, IpAddr) {
@@ -204,10 +205,11 @@ pub(super) fn record_send(from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
     let sent = SentBytes { at, from, to, length: bytes.len(), checksum };
     with_context(|context| {
         context.trace.push(sent);
-        let on_link =
-            |aim: &&mut FaultTrigger| aim.link == link(from.ip(), to.ip()) && aim.target.matches(bytes);
-        if let Some(aim) = context.trigger.as_mut().filter(on_link) {
-            aim.sends = aim.sends.saturating_sub(1);
+        let on_link = |trigger: &&mut FaultTrigger| {
+            trigger.link == link(from.ip(), to.ip()) && trigger.target.matches(bytes)
+        };
+        if let Some(trigger) = context.trigger.as_mut().filter(on_link) {
+            trigger.sends = trigger.sends.saturating_sub(1);
         }
     });
 }

@@ -169,29 +169,35 @@ fn destination_queue(message: &Message) -> &'static str {
 struct Link {
     stream: Stream,
     input: BytesMut,
-    rate: Option<u64>,
+    bytes_per_second: Option<u64>,
     next_read: Instant,
 }
 
 impl Link {
     async fn connect(device: &Device, port: u16) -> io::Result<Self> {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, Stream::connect("gateway", port)).await??;
-        Ok(Self { stream, input: BytesMut::new(), rate: device.config().link_rate, next_read: now() })
+        Ok(Self {
+            stream,
+            input: BytesMut::new(),
+            bytes_per_second: device.config().link_rate,
+            next_read: now(),
+        })
     }
 
     /// Appends to the input. Cancel safe.
     async fn read(&mut self) -> io::Result<()> {
-        if self.rate.is_some() {
-            clock::until(Some(self.next_read)).await;
+        if self.bytes_per_second.is_some() {
+            clock::sleep_until(Some(self.next_read)).await;
         }
         let mut buffer = [0; 8_192];
-        let bytes_max = self.rate.map_or(buffer.len(), |rate| rate as usize / 4);
+        let bytes_max = self.bytes_per_second.map_or(buffer.len(), |rate| rate as usize / 4);
         let length = self.stream.read(&mut buffer[..bytes_max]).await?;
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.input.extend_from_slice(&buffer[..length]);
-        self.next_read = now() + Duration::from_secs(length as u64) / self.rate.unwrap_or(1) as u32;
+        self.next_read =
+            now() + Duration::from_secs(length as u64) / self.bytes_per_second.unwrap_or(1) as u32;
         Ok(())
     }
 

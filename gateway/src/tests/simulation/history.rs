@@ -36,7 +36,7 @@ pub(super) enum Event {
         device: usize,
     },
     /// The application retrieved a device's put.
-    Got,
+    Retrieved,
     /// The application retrieved a dead letter. `device` is `None` for a device's put and for a whole class.
     DeadLetter {
         device: Option<usize>,
@@ -135,7 +135,7 @@ impl History {
                     _ => continue,
                 };
                 events.extend(written.into_iter().map(|id| (records[&id], Event::Written { host, id })));
-                let deleted = deleted.iter().filter_map(|kill| records.remove_entry(&kill.id));
+                let deleted = deleted.iter().filter_map(|deletion| records.remove_entry(&deletion.id));
                 events.extend(deleted.map(|(id, number)| (number, Event::Deleted { host, id })));
             }
         }

@@ -77,15 +77,15 @@ impl Host {
     async fn run_service(&self) -> turmoil::Result {
         let (file, overrides) = (self.config_file(), Overrides::default());
         let config = Arc::new(Config::load(Some(&file), &overrides)?);
-        let (announcer, durable) = DurabilityNotifier::new();
-        let (store, recovered) = FaultyStore::start(&self.disk, Arc::clone(&announcer));
+        let (notifier, durable) = DurabilityNotifier::new();
+        let (store, recovered) = FaultyStore::start(&self.disk, Arc::clone(&notifier));
         tokio::spawn(sync(Arc::clone(&self.disk)));
         let (core, parts) = start_core_with_store(
             &config,
             qmgr::ExitNames::default(),
             Box::new(store),
             recovered,
-            announcer,
+            notifier,
             durable,
             None,
         )
@@ -109,7 +109,7 @@ impl Host {
         let operator = Operator { host: self, admin };
         tokio::select! {
             biased;
-            ended = core => Err(ended?.err().map_or_else(|| "the core stopped".into(), Into::into)),
+            outcome = core => Err(outcome?.err().map_or_else(|| "the core stopped".into(), Into::into)),
             failure = tasks.failure() => Err(failure.into()),
             never = operator.run() => match never {},
         }

@@ -133,13 +133,13 @@ impl Model<'_> {
         for message in &self.scenario.messages {
             let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { continue };
             let guarantee = if over_http { Guarantee::ExactlyOnce } else { self.guarantee(device) };
-            let letters = self.events[message.number]
+            let dead_letters = self.events[message.number]
                 .iter()
                 .filter(|event| matches!(event, Event::DeadLetter { .. }))
                 .count();
             let (accepted, refused) =
                 (self.count(message, &Event::Accepted), self.count(message, &Event::Refused));
-            let copies = self.count(message, &Event::Got) + letters;
+            let copies = self.count(message, &Event::Retrieved) + dead_letters;
 
             // A QoS 0 publication does not wait for a full queue, or for exits that an earlier put has
             // stopped.
@@ -151,7 +151,11 @@ impl Model<'_> {
                 || self.count(message, &Event::StoppedByExit) > 0
                 || guarantee == Guarantee::AtMostOnce
                     && (was_blocked || may_be_full.iter().any(|feature| self.scenario.has(*feature)));
-            self.require(message, has_cause || refused + letters == 0, "the put was refused without a cause");
+            self.require(
+                message,
+                has_cause || refused + dead_letters == 0,
+                "the put was refused without a cause",
+            );
             self.require(message, accepted == 0 || copies > 0, "the put was acknowledged, but is lost");
             if guarantee != Guarantee::AtLeastOnce {
                 self.require(message, copies <= 1, format!("the put arrived {copies} times"));

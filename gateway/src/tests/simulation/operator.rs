@@ -21,7 +21,7 @@ use crate::service::api::messages;
 
 pub(super) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 const UNBLOCKED: &str = "MAXDEPTH(5000) PUT(ENABLED)";
-const ACTION_EVERY_MS_MAX: u64 = 2_500;
+const ACTION_INTERVAL_MS_MAX: u64 = 2_500;
 
 pub(super) struct Operator<'a> {
     pub(super) host: &'a Host,
@@ -36,7 +36,7 @@ impl Operator<'_> {
             if self.host.is_gateway() {
                 self.act_at_random().await;
             }
-            tokio::time::sleep(random_duration(ACTION_EVERY_MS_MAX)).await;
+            tokio::time::sleep(random_duration(ACTION_INTERVAL_MS_MAX)).await;
         }
         for queue in ["REPORTS", "SALES", DEAD_LETTER_QUEUE] {
             while !self.alter(queue, UNBLOCKED).await {
@@ -82,7 +82,7 @@ impl Operator<'_> {
         if scenario.has(RemovedDevice) && chance(10) {
             let mode = pick(&[RemoveMode::Return, RemoveMode::Purge, RemoveMode::Drain]);
             if mode == RemoveMode::Purge {
-                run.note(Event::Purge { device: Some(REMOVED_DEVICE) });
+                run.record_global(Event::Purge { device: Some(REMOVED_DEVICE) });
             }
             self.remove_device(mode).await;
         }
@@ -99,23 +99,23 @@ impl Operator<'_> {
             2..=4 => Operation::ResumeDevice { device },
             5 => Operation::DisableDevice { device, intake: Intake::Keep },
             6 => {
-                run.note(Event::RefuseIntake { device: index });
+                run.record_global(Event::RefuseIntake { device: index });
                 Operation::DisableDevice { device, intake: Intake::Refuse }
             }
             7..=9 => Operation::EnableDevice { device },
             10 => {
-                run.note(Event::Purge { device: Some(index) });
+                run.record_global(Event::Purge { device: Some(index) });
                 Operation::PurgeDevice { device }
             }
             11 => {
                 let messages =
                     messages::device_messages(&self.admin.core, &device, MessageQuery::default()).await;
                 let Some(message) = messages.ok().and_then(|mut page| page.items.pop()) else { return };
-                run.note(Event::Purge { device: Some(index) });
+                run.record_global(Event::Purge { device: Some(index) });
                 Operation::RemoveMessage { device, id: message.id, force: false }
             }
             12 if chance(30) => {
-                run.note(Event::Purge { device: None });
+                run.record_global(Event::Purge { device: None });
                 Operation::Park { act: ParkAct::Purge, device: None }
             }
             13 => Operation::ReloadExits,
@@ -132,8 +132,8 @@ impl Operator<'_> {
             messages::devices(&self.admin.core, DeviceQuery { waiting: true, ..DeviceQuery::default() })
                 .await;
         for device in waiting.into_iter().flat_map(|page| page.items) {
-            let why = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
-            diagnoses.push(format!("{}: {:?}", device.name, why.unwrap_or_default()));
+            let diagnosis_text = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
+            diagnoses.push(format!("{}: {:?}", device.name, diagnosis_text.unwrap_or_default()));
         }
         Some(Status { at, report, health, diagnoses })
     }
@@ -155,7 +155,7 @@ impl Operator<'_> {
         for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
             if parked.device == status.report.gateway {
                 self.reload(None).await;
-                self.host.run.note(Event::PutAgain);
+                self.host.run.record_global(Event::PutAgain);
             }
             self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
         }
@@ -186,21 +186,21 @@ impl Operator<'_> {
 
     async fn reload(&self, limits: Option<usize>) {
         self.host.write_config(limits);
-        self.host.run.note(Event::Note(format!("the configuration file has the limits {limits:?}")));
+        self.host.run.record_global(Event::Note(format!("the configuration file has the limits {limits:?}")));
         self.operate(Operation::Reload { remove: None, dry_run: false }).await;
     }
 
     async fn operate(&self, operation: Operation) {
-        self.host.run.note(Event::Note(format!("{operation:?}")));
+        self.host.run.record_global(Event::Note(format!("{operation:?}")));
         if let Err(error) = self.admin.operate(operation).await {
-            self.host.run.note(Event::Note(format!("the operation failed: {error}")));
+            self.host.run.record_global(Event::Note(format!("the operation failed: {error}")));
         }
     }
 
     /// Returns whether the queue was altered.
     async fn alter(&self, queue: &str, attributes: &str) -> bool {
         let command = format!("ALTER QLOCAL({queue}) {attributes}");
-        self.host.run.note(Event::Note(format!("{}: {command}", self.host.name)));
+        self.host.run.record_global(Event::Note(format!("{}: {command}", self.host.name)));
         let response = self.admin.mqsc(&command.as_str().into(), Actor::named("token", "operator")).await;
         response.is_ok_and(|response| !response.failed)
     }

@@ -51,7 +51,7 @@ impl Run {
         history.add(Some(message), event);
     }
 
-    pub(super) fn note(&self, event: Event) {
+    pub(super) fn record_global(&self, event: Event) {
         self.history().add(None, event);
     }
 

@@ -30,7 +30,7 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_millis(10);
 const LATENCY_MAX: Duration = Duration::from_millis(20);
 /// The mean number of ticks between two faults.
-const FAULT_EVERY_TICKS: u64 = 80;
+const FAULT_INTERVAL_TICKS: u64 = 80;
 const FAULT_MS_MAX: u64 = 6_000;
 const SITES: usize = 3;
 
@@ -102,7 +102,7 @@ impl World<'_> {
             if context::take_due_trigger() {
                 let (server, client) = self.armed_link;
                 self.inject_fault(server, client);
-            } else if random_below(FAULT_EVERY_TICKS) == 0 {
+            } else if random_below(FAULT_INTERVAL_TICKS) == 0 {
                 let (server, client) = self.random_link();
                 if chance(50) { self.arm_fault(server, client) } else { self.inject_fault(server, client) }
             }
@@ -145,8 +145,8 @@ impl World<'_> {
             async move {
                 let mut tasks = JoinSet::new();
                 spawn(&mut tasks);
-                while let Some(ended) = tasks.join_next().await {
-                    ended?;
+                while let Some(outcome) = tasks.join_next().await {
+                    outcome?;
                 }
                 Ok(())
             }
@@ -177,10 +177,10 @@ impl World<'_> {
 
     fn tick(&mut self) {
         if let Err(error) = self.sim.step() {
-            self.run.note(Event::Violation(format!("a host failed: {error}")));
+            self.run.record_global(Event::Violation(format!("a host failed: {error}")));
         }
         if context::take_panic() {
-            self.run.note(Event::Violation("a connection's task panicked".to_owned()));
+            self.run.record_global(Event::Violation("a connection's task panicked".to_owned()));
         }
         let mut history = self.run.history();
         history.now = self.sim.elapsed();
@@ -203,9 +203,9 @@ impl World<'_> {
 
     /// Delays the next fault until bytes are in transit on a link.
     fn arm_fault(&mut self, server: usize, client: usize) {
-        let speaks_mq = client <= self.services.len();
+        let is_mq_link = client <= self.services.len();
         let (target, sends_max) =
-            if speaks_mq && chance(50) { (Target::Commits, 4) } else { (Target::All, 12) };
+            if is_mq_link && chance(50) { (Target::Commits, 4) } else { (Target::All, 12) };
         context::arm_trigger(self.address(server), self.address(client), target, 1 + random_below(sends_max));
         self.armed_link = (server, client);
     }
@@ -220,7 +220,9 @@ impl World<'_> {
             }
             3..=5 if run.scenario.has(Crashes) => self.crash(if chance(50) { server } else { client }),
             6..=7 if run.scenario.has(FailingDisk) => {
-                run.note(Event::Restart { host: format!("the disk of {}", self.services[service].name) });
+                run.record_global(Event::Restart {
+                    host: format!("the disk of {}", self.services[service].name),
+                });
                 self.services[service].disk.fail_next();
             }
             8 if run.scenario.has(FullDisk) && self.begin_outage(Outage::FullDisk(service)) => {
@@ -238,7 +240,7 @@ impl World<'_> {
         }
         let (length, name) =
             (random_duration(1 + random_below(FAULT_MS_MAX)), |host: usize| self.kernels[host].host());
-        self.run.note(Event::Note(match outage {
+        self.run.record_global(Event::Note(match outage {
             Outage::Link(server, client) => {
                 format!("the link {}-{} breaks for {length:.2?}", name(server), name(client))
             }
@@ -255,7 +257,7 @@ impl World<'_> {
             self.tick();
             self.sim.crash(self.kernels[host].host());
             if let Some(service) = self.services.get(host) {
-                self.run.note(Event::Restart { host: service.name.to_owned() });
+                self.run.record_global(Event::Restart { host: service.name.to_owned() });
                 service.disk.crash(random_below(3) as usize);
             }
         }

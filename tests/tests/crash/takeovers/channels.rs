@@ -42,11 +42,11 @@ fn channels_deliver_exactly_once_across_takeovers() {
         ));
         from.mqsc(&format!("START CHANNEL({name})"));
     }
-    let mut got = Vec::new();
+    let mut received = Vec::new();
     let mut wait_for = |count: usize| {
         wait::until(&format!("{count} messages"), TIMEOUT, || {
-            get_numbers(&three, &mut got, Duration::ZERO);
-            (got.len() >= count).then_some(())
+            get_numbers(&three, &mut received, Duration::ZERO);
+            (received.len() >= count).then_some(())
         });
     };
     let rounds = tools::count(30, 2);
@@ -74,5 +74,5 @@ fn channels_deliver_exactly_once_across_takeovers() {
     // A duplicate would arrive before this last message.
     put_numbers(&one, "QM.THREE", rounds * UNIT_MESSAGES..rounds * UNIT_MESSAGES + 1);
     wait_for(rounds * UNIT_MESSAGES + 1);
-    assert_eq!(got, (0..=rounds * UNIT_MESSAGES).collect::<Vec<_>>());
+    assert_eq!(received, (0..=rounds * UNIT_MESSAGES).collect::<Vec<_>>());
 }

@@ -44,7 +44,7 @@ impl Member {
         command
             .env("PATRONI_SUPERUSER_PASSWORD", SUPERUSER_PASSWORD)
             .env("PATRONI_REPLICATION_PASSWORD", "replication");
-        Self { patroni: Process::start_tied(name, command, folder), directory, database, api }
+        Self { patroni: Process::start_on_parked_thread(name, command, folder), directory, database, api }
     }
 
     /// Returns `true` if Patroni's health check for `role` passes.
@@ -98,7 +98,7 @@ fn fleet_survives_database_failover() {
          --listen-peer-urls http://{peers} --initial-advertise-peer-urls http://{peers} --initial-cluster one=http://{peers}"
     );
     command.args(line.split(' '));
-    let _etcd = Process::start_tied("etcd", command, folder);
+    let _etcd = Process::start_on_parked_thread("etcd", command, folder);
     // The leader would otherwise arm the host's watchdog device, and the test kills the leader.
     let settings =
         std::fs::read_to_string(ha::example("patroni.yml")).unwrap() + "watchdog:\n  mode: 'off'\n";

@@ -97,21 +97,23 @@ fn account_changes_survive_takeover() {
     std::fs::write(&password, "a long password").unwrap();
     run_with_config(&nodes[1], &["users", "add", "ann", "--password-file", password.to_str().unwrap()]);
     let late = run_with_config(&nodes[1], &["operators", "add", "late", "--role", "admin"]);
-    let admits = |node: &Node, token: &str| fetch(node, "/v1/ha", token.trim()).contains(" 200 ");
-    wait::until("the active node admits the operator", TIMEOUT, || admits(&nodes[0], &late).then_some(()));
+    let is_authorized = |node: &Node, token: &str| fetch(node, "/v1/ha", token.trim()).contains(" 200 ");
+    wait::until("the active node admits the operator", TIMEOUT, || {
+        is_authorized(&nodes[0], &late).then_some(())
+    });
     let without_database = command(&nodes[1], &["operators", "remove", "late", "--config", "/dev/null"]);
     assert!(
         String::from_utf8_lossy(&without_database.stderr).contains("is mirrored"),
         "{without_database:?}"
     );
     run_with_config(&nodes[0], &["operators", "remove", "late"]);
-    assert!(!admits(&nodes[0], &late));
+    assert!(!is_authorized(&nodes[0], &late));
     nodes.0.iter_mut().for_each(Node::destroy);
 
     let mut empty = node(&cluster, "c", "");
     empty.start();
     empty.wait_until(Role::Active);
-    assert!(admits(&empty, &early) && !admits(&empty, &late));
+    assert!(is_authorized(&empty, &early) && !is_authorized(&empty, &late));
     let mut options = empty.connect_options("DEV.APP.SVRCONN");
     for (password, is_admitted) in [("a long password", true), ("another", false)] {
         (options.user, options.password) =
@@ -185,18 +187,18 @@ fn opens_schema_version_1() {
 /// Runs a command and kills it at its `step`th update of the `head` row. That update commits if `step` is
 /// even, and is rolled back otherwise. Returns `false` if the command finished before that update.
 fn kill_at_step(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
-    let hold = Breakpoint::at(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
+    let breakpoint = Breakpoint::install(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
     let folder = process::folder();
     let mut running = Process::start("ha", node.ha_command(args), folder.path());
-    let is_held = wait::until("the command is blocked or has finished", TIMEOUT, || {
-        hold.is_reached().then_some(true).or((!running.is_running()).then_some(false))
+    let is_blocked = wait::until("the command is blocked or has finished", TIMEOUT, || {
+        breakpoint.is_reached().then_some(true).or((!running.is_running()).then_some(false))
     });
-    if is_held {
+    if is_blocked {
         running.kill();
-        hold.finish(step.is_multiple_of(2));
+        breakpoint.finish(step.is_multiple_of(2));
     }
     remove_breakpoint(cluster);
-    is_held
+    is_blocked
 }
 
 #[test]

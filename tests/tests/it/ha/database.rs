@@ -32,7 +32,7 @@ fn in_doubt_write_applies_once_after_replication() {
     cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "0");
     cluster.stop_server(1);
     let pending = begin_put(&nodes[0], "in doubt");
-    let still_waits = |cluster: &Cluster| {
+    let assert_still_waiting = |cluster: &Cluster| {
         cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "1");
         assert!(!pending.is_finished());
     };
@@ -42,12 +42,12 @@ fn in_doubt_write_applies_once_after_replication() {
         &format!("SELECT pg_cancel_backend(pid) {FROM_SYNC_REP_WAITERS}"),
     );
     nodes[0].wait_until_logged("did not confirm that a replica has the commit");
-    still_waits(&cluster);
+    assert_still_waiting(&cluster);
     cluster.sql(0, &format!("SELECT pg_terminate_backend(pid, 30000) {FROM_SYNC_REP_WAITERS}"));
-    still_waits(&cluster);
+    assert_still_waiting(&cluster);
     cluster.kill_server(0);
     cluster.start_server(0);
-    still_waits(&cluster);
+    assert_still_waiting(&cluster);
     cluster.start_server(1);
     assert!(pending.join().unwrap());
     wait_until_visible(&cluster, "in doubt", "SELECT");

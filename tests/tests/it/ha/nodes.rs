@@ -28,7 +28,7 @@ fn acknowledged_puts_survive_node_loss() {
             let active = nodes.active();
 
             put(&nodes[active], "first");
-            let hold = Breakpoint::at(&cluster, event, condition);
+            let breakpoint = Breakpoint::install(&cluster, event, condition);
             // Put and get messages continuously, so that the store starts new segments and takes checkpoints.
             let (mut churn, filler) = (app(&nodes[active]), padded("", bytes));
             let churn = std::thread::spawn(move || {
@@ -40,9 +40,9 @@ fn acknowledged_puts_survive_node_loss() {
                 {
                 }
             });
-            wait::until("the step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
+            wait::until("the step is blocked", TIMEOUT, || breakpoint.is_reached().then_some(()));
             nodes[active].destroy();
-            hold.finish(commits);
+            breakpoint.finish(commits);
             churn.join().unwrap();
             nodes[active].start();
             let next = nodes.active();
@@ -60,9 +60,9 @@ fn next_standby_takes_over_after_failed_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 4, "");
     put(&nodes[0], "kept");
-    let hold = Breakpoint::at(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
+    let breakpoint = Breakpoint::install(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
     nodes[0].destroy();
-    wait::until("the winner's first step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
+    wait::until("the winner's first step is blocked", TIMEOUT, || breakpoint.is_reached().then_some(()));
     let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
     nodes.0.iter_mut().find(|node| node.name() == winner).unwrap().destroy();
     // The killed node's PostgreSQL backend still locks the `head` row, so the next standby has to terminate
@@ -109,11 +109,12 @@ fn diverged_files_are_repaired_from_database() {
     wait_until_caught_up(&cluster, &nodes[1]);
     let segment = std::fs::OpenOptions::new().write(true).open(nodes[1].data().join("journal/00000001.seg"));
     segment.unwrap().write_all_at(b"damage", 200).unwrap();
-    let hold = Breakpoint::at(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
+    let breakpoint =
+        Breakpoint::install(&cluster, "INSERT ON extent", "position('only local' IN NEW.bytes) > 0");
     let pending = begin_put(&nodes[0], "only local");
-    wait::until("the step is blocked", TIMEOUT, || hold.is_reached().then_some(()));
+    wait::until("the step is blocked", TIMEOUT, || breakpoint.is_reached().then_some(()));
     nodes[0].kill();
-    hold.finish(false);
+    breakpoint.finish(false);
     assert!(!pending.join().unwrap());
     nodes[1].wait_until(Role::Active);
     nodes[1].wait_until_logged("differs from the database");
@@ -186,15 +187,15 @@ fn reconnected_source_waits_for_lease_renewal() {
     // The second connection has nothing to record in the store, so only the lease check can delay it.
     nodes[0].wait_until_source("remote", "RUNNING");
     hq.stop().succeeded();
-    let hold = Breakpoint::at(&cluster, "UPDATE ON head", "true");
+    let breakpoint = Breakpoint::install(&cluster, "UPDATE ON head", "true");
     hq.restart();
     let readers = || hq.mqsc("DISPLAY QLOCAL(GATE1) IPPROCS");
     wait::until("a connection that waits for a step", TIMEOUT, || {
         assert!(readers().contains("IPPROCS(0)"));
-        (nodes[0].source("remote")["state"] == "STARTING" && hold.is_reached()).then_some(())
+        (nodes[0].source("remote")["state"] == "STARTING" && breakpoint.is_reached()).then_some(())
     });
     assert!(readers().contains("IPPROCS(0)"));
-    hold.finish(true);
+    breakpoint.finish(true);
     nodes[0].wait_until_source("remote", "RUNNING");
     assert!(readers().contains("IPPROCS(1)"));
 }

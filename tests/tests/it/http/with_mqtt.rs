@@ -31,8 +31,8 @@ fn mqtt_and_http_sessions_are_independent() {
     let incarnation = reserve_incarnation(&service);
     assert_eq!(numbered_put(&service, "DEV-1", &incarnation, "photo"), 201);
     send(&service, "DEV_1", &["command"]);
-    let mut client = Client::subscribed(&service, "DEV-1", QoS::ExactlyOnce);
-    let pkid = client.message("command").pkid;
+    let mut client = Client::connect_and_subscribe(&service, "DEV-1", QoS::ExactlyOnce);
+    let pkid = client.expect_message("command").pkid;
     publish_until_pubrec(&mut client);
 
     for _ in 0..2 {
@@ -43,7 +43,7 @@ fn mqtt_and_http_sessions_are_independent() {
         kill_and_restart(&mut service);
         assert_eq!(next(&service).status, 409, "the session holds a packet id");
         client = Client::connect(&service, connect("DEV-1", false), true);
-        assert_eq!(client.message("command").pkid, pkid);
+        assert_eq!(client.expect_message("command").pkid, pkid);
         publish_until_pubrec(&mut client);
     }
     assert_eq!(["DEV.QUEUE.1", "DEV.QUEUE.2", "DEV.QUEUE.3"].map(|queue| service.depth(queue)), [1, 1, 2]);
@@ -60,7 +60,7 @@ fn in_flight_message_stays_with_http() {
     wait_until_shown(&service, "DEV-1", "sent over HTTP");
     assert_eq!(next(&service).body, "one");
     assert_eq!(call(&service, &format!("DELETE messages/{}", first.header("mq-uid")), &[], "").status, 204);
-    client.message("two");
+    client.expect_message("two");
     assert_eq!(next(&service).status, 409);
 }
 
@@ -92,7 +92,7 @@ fn loads_stored_single_protocol_sessions() {
     );
     service.restart();
     let mut client = Client::connect(&service, connect("DEV-1", false), true);
-    assert_eq!(client.message("command").pkid, 1);
+    assert_eq!(client.expect_message("command").pkid, 1);
     publish_until_pubrec(&mut client);
 
     assert_eq!(numbered_put(&service, "DEV-2", "2", "photo"), 201);

@@ -18,7 +18,7 @@ use super::{OUT, qos_1, send, start, wait_until_shown};
 fn first_packet_must_be_valid_connect() {
     let service = start("");
     let connect_v3 = |level, flags, rest: &[u8]| v3(0x10, &[&string("MQTT"), &[level, flags, 0, 0], rest]);
-    for (what, bytes, expected) in [
+    for (case, bytes, expected) in [
         ("PUBLISH", v3(0x30, &[&string(OUT), b"x"]), &[][..]),
         ("HTTP", b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
         ("a length of five bytes", vec![0x10, 0xFF, 0xFF, 0xFF, 0xFF, 1], &[]),
@@ -33,7 +33,7 @@ fn first_packet_must_be_valid_connect() {
     ] {
         let mut client = Client::open(&service);
         client.send_bytes(&bytes);
-        assert_eq!(client.read_to_end(), expected, "{what}");
+        assert_eq!(client.read_to_end(), expected, "{case}");
     }
     assert_eq!((service.device("DEV1"), service.depth("DEV.QUEUE.1")), (None, 0));
     assert!(!service.log().contains("secret"));
@@ -58,11 +58,11 @@ fn malformed_packet_disconnects_after_earlier_puts() {
         ("PINGRESP", vec![0xD0, 0], ProtocolError),
         ("256 MiB", vec![0x30, 0xFF, 0xFF, 0xFF, 0x7F], PacketTooLarge),
     ];
-    for (what, bytes, code) in &cases {
+    for (case, bytes, code) in &cases {
         let mut client = Client::connect(&service, connect("DEV1", true), false);
         client.send_bytes(&[&publish_v5(0x32, OUT, &[0, 9, 0])[..], bytes].concat());
         expect!(client, Packet::PubAck(PubAck { pkid: 9, .. }));
-        assert_eq!(client.disconnected(), *code, "{what}");
+        assert_eq!(client.expect_disconnect(), *code, "{case}");
     }
     assert_eq!(service.depth("DEV.QUEUE.1"), cases.len() as u64);
     wait_until_shown(&service, "DEV1", "exceeds the limit");
@@ -119,17 +119,17 @@ fn reused_packet_ids_keep_exactly_once() {
 
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) PUT(DISABLED)");
     (1..=65).for_each(|pkid| client.send(Packet::Publish(publish(OUT, QoS::AtLeastOnce, pkid, "held"))));
-    assert_eq!(client.disconnected(), ReceiveMaximumExceeded);
+    assert_eq!(client.expect_disconnect(), ReceiveMaximumExceeded);
 }
 
 #[test]
 fn client_that_never_acknowledges_is_disconnected() {
     let service = start("[devices]\nwindow_messages_max = 2\n[mqtt]\nack_seconds_max = 1\n");
     send(&service, "DEV1", &["one", "two", "three"]);
-    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
-    client.message("one");
-    client.message("two");
-    assert_eq!(client.disconnected(), UnspecifiedError);
+    let mut client = Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce);
+    client.expect_message("one");
+    client.expect_message("two");
+    assert_eq!(client.expect_disconnect(), UnspecifiedError);
     wait_until_shown(&service, "DEV1", "ack_seconds_max");
     let device = service.device("DEV1").unwrap();
     assert_eq!([&device["in_doubt"], &device["waiting"]], [2, 1]);
@@ -153,13 +153,13 @@ fn survives_idle_sockets_and_mutated_packets() {
     ];
     for _ in 0..200 {
         let mut bytes = valid.concat();
-        let at = random.random_range(0..bytes.len());
-        bytes[at] = random.random();
+        let index = random.random_range(0..bytes.len());
+        bytes[index] = random.random();
         Client::connect(&service, connect("DEV2", true), false).send_bytes(&bytes);
     }
-    Client::subscribed(&service, "DEV1", QoS::AtLeastOnce).message("kept");
-    let grown = service.resident_kib().saturating_sub(before);
-    assert!(grown < 64 * 1024, "{grown} KiB");
+    Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce).expect_message("kept");
+    let growth_kib = service.resident_kib().saturating_sub(before);
+    assert!(growth_kib < 64 * 1024, "{growth_kib} KiB");
     assert!(!service.log().contains("panicked"), "{}", service.log());
 }
 
@@ -176,8 +176,8 @@ fn will_is_validated_only_after_authentication() {
     let mut enhanced = connect("DEV1", true);
     enhanced.properties.as_mut().unwrap().authentication_method = Some("SCRAM-SHA-1".to_owned());
     Client::try_connect(&service, enhanced, None, "").0.read_to_end();
-    let shown = crate::run_tool(&service, &["devices", "show", "DEV1"]);
-    assert!(shown.contains("it sent no token") && !shown.contains("planted"), "{shown}");
+    let output = crate::run_tool(&service, &["devices", "show", "DEV1"]);
+    assert!(output.contains("it sent no token") && !output.contains("planted"), "{output}");
     assert!(attempt("planted/text", &token).1.unwrap().contains("invalid will"));
     wait_until_shown(&service, "DEV1", "invalid will");
 }

@@ -15,24 +15,26 @@ use super::{TIMEOUT, send, start};
 const PYTHON: &str = "/usr/bin/python3";
 
 /// Starts a process from the space-separated arguments in `line`, followed by `extra_args`.
-fn spawn(service: &Service, line: &str, more: &[&str]) -> Process {
-    let mut words = line.split_whitespace();
-    let program = words.next().unwrap();
+fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
+    let mut args = line.split_whitespace();
+    let program = args.next().unwrap();
     let mut command = Command::new(program);
     // Make Debian's modules available to a Node.js that was installed from another source.
     command.env("NODE_PATH", "/usr/share/nodejs");
-    command.args(words).args(more).current_dir(service.folder());
+    command.args(args).args(extra_args).current_dir(service.folder());
     Process::start(program.rsplit('/').next().unwrap(), command, service.folder())
 }
 
 #[track_caller]
-fn run(service: &Service, line: &str, more: &[&str]) -> String {
-    spawn(service, line, more).wait(TIMEOUT).succeeded().stdout
+fn run(service: &Service, line: &str, extra_args: &[&str]) -> String {
+    spawn(service, line, extra_args).wait(TIMEOUT).succeeded().stdout
 }
 
 fn has_paho() -> bool {
-    let found =
-        Command::new(PYTHON).args(["-c", "import paho.mqtt"]).output().is_ok_and(|ran| ran.status.success());
+    let found = Command::new(PYTHON)
+        .args(["-c", "import paho.mqtt"])
+        .output()
+        .is_ok_and(|output| output.status.success());
     if !found {
         tools::skip_or_fail("python3-paho-mqtt is not installed");
     }

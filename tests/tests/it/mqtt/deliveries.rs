@@ -24,8 +24,8 @@ fn wait_until_offline(service: &Service) {
 fn rate_limited_delivery_does_not_block_mqtt() {
     let service = start(SLOW);
     send(&service, "DEV1", &["small", &"x".repeat(200_000)]);
-    let mut client = Client::subscribed(&service, "DEV1", QoS::ExactlyOnce);
-    let pkid = client.message("small").pkid;
+    let mut client = Client::connect_and_subscribe(&service, "DEV1", QoS::ExactlyOnce);
+    let pkid = client.expect_message("small").pkid;
     ping(&mut client);
     client.send(Packet::PubRec(PubRec::new(pkid, None)));
     expect!(client, Packet::PubRel(_));
@@ -51,11 +51,11 @@ fn slow_download_may_exceed_ack_timeout() {
     let large = "x".repeat(200_000);
     send(&service, "DEV1", &[&large]);
     send(&service, "DEV2", &["small"]);
-    let mut slow = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
-    let mut timer = Client::subscribed(&service, "DEV2", QoS::AtLeastOnce);
-    timer.message("small");
-    timer.disconnected();
-    let pkid = slow.message(&large).pkid;
+    let mut slow = Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce);
+    let mut timer = Client::connect_and_subscribe(&service, "DEV2", QoS::AtLeastOnce);
+    timer.expect_message("small");
+    timer.expect_disconnect();
+    let pkid = slow.expect_message(&large).pkid;
     slow.send(Packet::PubAck(PubAck::new(pkid, None)));
     slow.sync();
 }
@@ -69,7 +69,7 @@ fn gateway_properties_are_dropped_to_fit_packet() {
     small.properties.as_mut().unwrap().max_packet_size = Some(256);
     let mut client = Client::connect(&service, small, false);
     client.subscribe("devices/DEV1/in/#", QoS::AtLeastOnce);
-    client.message(&fits);
+    client.expect_message(&fits);
     assert_eq!(dead_letters(&service, 1), [(Reason::MSG_TOO_BIG_FOR_Q, too_large.into())]);
 }
 
@@ -80,7 +80,7 @@ fn message_that_crashes_client_is_isolated() {
         send(&service, "DEV1", &["poison", "innocent"]);
         let first_message = |attempt: &u32| {
             let mut client = match is_clean || *attempt == 0 {
-                true => Client::subscribed(&service, "DEV1", QoS::AtLeastOnce),
+                true => Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce),
                 false => Client::connect(&service, connect("DEV1", false), true),
             };
             expect!(client, Packet::Publish(publish) => publish.payload)
@@ -99,26 +99,26 @@ fn disconnects_and_restarts_are_not_failed_deliveries() {
     let mut service = start("[devices]\ndeliveries_max = 1\n");
     let large = "x".repeat(50_000);
     send(&service, "DEV1", &[&large]);
-    let subscribe = |service: &Service| Client::subscribed(service, "DEV1", QoS::AtLeastOnce);
+    let subscribe = |service: &Service| Client::connect_and_subscribe(service, "DEV1", QoS::AtLeastOnce);
     // Three deliveries that must not count: an aborted one, one unacknowledged until the next connection, and
     // one interrupted by a crash.
     subscribe(&service).receive_bytes(100);
     let mut silent = subscribe(&service);
-    silent.message(&large);
+    silent.expect_message(&large);
     let mut last = subscribe(&service);
-    last.message(&large);
+    last.expect_message(&large);
     service.kill();
     service.restart();
-    subscribe(&service).message(&large);
+    subscribe(&service).expect_message(&large);
 }
 
 #[test]
 fn unacknowledged_message_is_isolated() {
     let service = start("[devices]\ndeliveries_max = 1\n[mqtt]\nack_seconds_max = 1\n");
     send(&service, "DEV1", &["ignored", "innocent"]);
-    let mut client = Client::subscribed(&service, "DEV1", QoS::AtLeastOnce);
-    client.message("ignored");
-    let pkid = client.message("innocent").pkid;
+    let mut client = Client::connect_and_subscribe(&service, "DEV1", QoS::AtLeastOnce);
+    client.expect_message("ignored");
+    let pkid = client.expect_message("innocent").pkid;
     client.send(Packet::PubAck(PubAck::new(pkid, None)));
     wait::until("the disconnect", TIMEOUT, || {
         client.send(Packet::PingReq(PingReq));

@@ -75,16 +75,16 @@ fn sender_and_receiver_verify_each_other() {
     });
     Pair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
     let pair = Pair { one, two };
-    let right = "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384) SSLPEER('CN=localhost')";
+    let matching = "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384) SSLPEER('CN=localhost')";
     for (sender, receiver, expected) in [
-        ("SSLCIPH(' ')", right, "AMQ9641"),
-        ("SSLCIPH(ANY) SSLPEER('CN=other')", right, "does not match CN=other"),
-        (right, "SSLPEER('CN=other')", "AMQ9643"),
+        ("SSLCIPH(' ')", matching, "AMQ9641"),
+        ("SSLCIPH(ANY) SSLPEER('CN=other')", matching, "does not match CN=other"),
+        (matching, "SSLPEER('CN=other')", "AMQ9643"),
     ] {
         Pair::CHANNEL.alter(&pair.one, sender, &pair.two, receiver);
         assert_contains(&pair.one.try_mqsc("PING CHANNEL(ONE.TWO)").0, expected);
     }
-    pair.restart_channel_with(right, right);
+    pair.restart_channel_with(matching, matching);
     pair.send("DEV.QUEUE.1", "an order");
     pair.expect("DEV.QUEUE.1", &["an order"]);
     for service in [&pair.one, &pair.two] {

@@ -146,18 +146,19 @@ fn device_moves_between_mutual_tls_gateways() {
     let pki = Pki::default();
     std::fs::write(pki.file("secret"), "0123456789abcdef".repeat(2)).unwrap();
     let (one, two) = (Service::prepare(GATEWAY), Service::prepare(GATEWAY));
-    let (at_one, at_two) = (one.devices(), two.devices());
-    let [one, two] =
-        [(one, "GATE1", "GATE2", at_two), (two, "GATE2", "GATE1", at_one)].map(|(service, own, peer, at)| {
+    let (address_one, address_two) = (one.devices(), two.devices());
+    let [one, two] = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(
+        |(service, own, peer, peer_address)| {
             let mut service = service.named("QM1", own).with_config(&format!(
                 "{}[gateway]\nname = '{own}'\n[devices]\ntls = true\nrequire_certificate = true\n\
-             [[peer]]\nname = '{peer}'\naddress = '{at}'\ntls = true\nsecret_file = '{}'",
+             [[peer]]\nname = '{peer}'\naddress = '{peer_address}'\ntls = true\nsecret_file = '{}'",
                 pki.config_section(),
                 pki.file("secret").display()
             ));
             service.restart();
             service
-        });
+        },
+    );
     let long = vec![7; 3 << 20];
     app(&one).put_one("ORDERS%DEV1", "GATE1", long.clone()).unwrap();
     one.wait_until_transferred();

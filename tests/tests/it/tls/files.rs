@@ -11,15 +11,15 @@ use crate::{expect_refusal, run_tool};
 fn check(pki: &Pki, service: &Service) -> (bool, String) {
     let args =
         format!("check --config {} --data {}", service.config_file().display(), service.data().display());
-    let ended = pki.run(GATEWAY, &args);
-    (ended.status.success(), ended.stdout + &ended.stderr)
+    let exited = pki.run(GATEWAY, &args);
+    (exited.status.success(), exited.stdout + &exited.stderr)
 }
 
 /// Puts a message over TLS. Returns stderr if the put fails, and an empty string otherwise.
 fn put(pki: &Pki, service: &Service, options: &str) -> String {
     let server = service.server("DEV.APP.SVRCONN");
-    let ended = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.1 --file ca.pem --connect {server} {options}"));
-    if ended.status.success() { String::new() } else { ended.stderr }
+    let exited = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.1 --file ca.pem --connect {server} {options}"));
+    if exited.status.success() { String::new() } else { exited.stderr }
 }
 
 /// Writes a self-signed `NAME.pem` and `NAME.key`, and adds the certificate to `ca.pem`.
@@ -113,11 +113,14 @@ fn sender_presents_only_client_certificates() {
         pki.file("sender.pem").display(),
         pki.file("sender.key").display()
     );
-    for (tls, receiver, has_none) in
+    for (tls, receiver, lacks_certificate) in
         [(&public, "SSLCAUTH(OPTIONAL)", true), (&outgoing, "SSLPEER('CN=sender')", false)]
     {
         let one = start("QM.ONE", tls);
-        assert_eq!(check(&pki, &one).1.contains("outgoing connections present no certificate"), has_none);
+        assert_eq!(
+            check(&pki, &one).1.contains("outgoing connections present no certificate"),
+            lacks_certificate
+        );
         one.mqsc("DEFINE QLOCAL(XMITQ) USAGE(XMITQ)");
         let address = format!("CONNAME('127.0.0.1({})')", two.mq().port());
         one.mqsc(&format!("DEFINE CHANNEL(ONE.TWO) CHLTYPE(SDR) {address} XMITQ(XMITQ) SSLCIPH(ANY)"));

@@ -30,10 +30,10 @@ fn ibm_java_supports_server_and_mutual_tls() {
         ("SSLCAUTH(REQUIRED)", tls13, Some("java"), None),
     ] {
         alter_app_channel(&service, attributes);
-        let ended = java
+        let exited = java
             .start_with(&pki.java_options(suite, identity), "Fleet", &args, service.folder())
             .wait(TIMEOUT);
-        assert_eq!(ended.status.success(), refusal.is_none(), "{attributes}: {}", ended.stderr);
+        assert_eq!(exited.status.success(), refusal.is_none(), "{attributes}: {}", exited.stderr);
         refusal.into_iter().for_each(|message| service.wait_until_logged(message));
     }
     wait::until("40 messages", TIMEOUT, || (service.status()["area"]["messages"] == 40).then_some(()));
@@ -47,8 +47,8 @@ fn openssl_supports_server_and_mutual_tls() {
     let service = start_with_tls(&pki, "require_certificate = true\n[limits]\nhandshake_seconds_max = 2");
     let client = |address: std::net::SocketAddr, options: &str| {
         let verify = "-CAfile ca.pem -verify_return_error -verify_hostname localhost";
-        let ended = pki.run("openssl", &format!("s_client -connect {address} {verify} {options}"));
-        (ended.status.success(), ended.stdout + &ended.stderr)
+        let exited = pki.run("openssl", &format!("s_client -connect {address} {verify} {options}"));
+        (exited.status.success(), exited.stdout + &exited.stderr)
     };
     std::fs::write(pki.file("long.pem"), std::fs::read(pki.file("ca.pem")).unwrap().repeat(200)).unwrap();
     let mutual = "-cert DEV1.pem -key DEV1.key";
@@ -80,8 +80,8 @@ fn openssl_supports_server_and_mutual_tls() {
 fn tools_channels_and_devices_connect_to_stunnel() {
     let (Some(stunnel), Some(_)) = (tools::program("stunnel4"), tools::program("openssl")) else { return };
     let pki = Pki::default();
-    let mut far = linked::queue_manager(GATEWAY, "QM.TWO");
-    far.restart();
+    let mut backend = linked::queue_manager(GATEWAY, "QM.TWO");
+    backend.restart();
     pki.ca.client("app").unwrap();
     pki.run("openssl", "req -x509 -newkey rsa:2048 -nodes -subj /CN=qm2 -keyout qm2.key -out qm2.pem")
         .succeeded();
@@ -98,12 +98,12 @@ fn tools_channels_and_devices_connect_to_stunnel() {
         "foreground = yes\nsyslog = no\npid =\ncert = qm2.pem\nkey = qm2.key\nCAfile = ca.pem\nverifyChain = yes\n\
          [front]\naccept = {front}\nconnect = {nowhere}\n"
     );
-    for (name, target, more) in [
-        ("dev2e-app2e-svrconn.chl.mq.ibm.com", far.mq(), ""),
-        ("one2e-two.chl.mq.ibm.com", far.mq(), ""),
-        ("localhost", far.devices(), "cert = server.pem\nkey = server.key"),
+    for (name, target, extra_config) in [
+        ("dev2e-app2e-svrconn.chl.mq.ibm.com", backend.mq(), ""),
+        ("one2e-two.chl.mq.ibm.com", backend.mq(), ""),
+        ("localhost", backend.devices(), "cert = server.pem\nkey = server.key"),
     ] {
-        writeln!(config, "[{name}]\nsni = front:{name}\nconnect = {target}\n{more}").unwrap();
+        writeln!(config, "[{name}]\nsni = front:{name}\nconnect = {target}\n{extra_config}").unwrap();
     }
     std::fs::write(pki.file("stunnel.conf"), config).unwrap();
     let mut command = Command::new(stunnel);
@@ -131,14 +131,14 @@ fn tools_channels_and_devices_connect_to_stunnel() {
         (format!("{direct} --ca qm2.pem {pem} --peer-name CN=qm2 --sni host"), "reconnect"),
         ("--ccdt ccdt.json --ca qm2.pem --cert app.p12".to_owned(), "password is wrong or missing"),
     ] {
-        let ended = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.2 --file ccdt.json {options}"));
+        let exited = pki.run(GATEWAY, &format!("amqsput DEV.QUEUE.2 --file ccdt.json {options}"));
         assert!(
-            ended.status.success() == error.is_empty() && ended.stderr.contains(error),
+            exited.status.success() == error.is_empty() && exited.stderr.contains(error),
             "{options}: {}",
-            ended.stderr
+            exited.stderr
         );
     }
-    assert_eq!(far.depth("DEV.QUEUE.2"), 2);
+    assert_eq!(backend.depth("DEV.QUEUE.2"), 2);
 
     swarm::runtime().block_on(async {
         let files = TlsFiles::default()
@@ -150,11 +150,11 @@ fn tools_channels_and_devices_connect_to_stunnel() {
     });
 
     let section = pki.config_section().replace("/ca.pem'\ncrl", "/qm2.pem'\ncrl");
-    let mut near = Service::prepare(GATEWAY).with_config(&section);
-    near.restart();
-    Pair::CHANNEL.define(&near, near.mq(), &far, front, "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");
-    Pair::CHANNEL.start(&near, &far);
-    let pair = Pair { one: near, two: far };
+    let mut sender = Service::prepare(GATEWAY).with_config(&section);
+    sender.restart();
+    Pair::CHANNEL.define(&sender, sender.mq(), &backend, front, "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");
+    Pair::CHANNEL.start(&sender, &backend);
+    let pair = Pair { one: sender, two: backend };
     pair.send("DEV.QUEUE.1", "through the tunnel");
     pair.expect("DEV.QUEUE.1", &["through the tunnel"]);
 }

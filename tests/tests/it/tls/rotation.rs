@@ -96,15 +96,15 @@ fn delivery_is_exactly_once_during_rotation() {
     mqsc(&hq, remote::DEFINITIONS);
     alter_app_channel(&hq, "SSLCIPH(ANY_TLS13) SSLPEER('CN=java')");
     hq.mqsc("ALTER CHANNEL(DEV.ADMIN.SVRCONN) CHLTYPE(SVRCONN) SSLCIPH(ANY_TLS13) SSLPEER('CN=localhost')");
-    let more =
+    let gateway_config =
         format!("{section}[gateway]\nlocal = false\n[devices]\ntls = true\nrequire_certificate = true\n");
-    let mut gateway = remote::gateway(GATEWAY, &hq, "tls = true", &more);
+    let mut gateway = remote::gateway(GATEWAY, &hq, "tls = true", &gateway_config);
     gateway.restart();
     let fleet = |pki: &Pki, args: String| {
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
         java.start_with(&pki.java_options(SUITE, Some("java")), "Fleet", &args, hq.folder())
     };
-    let (port, before) = (hq.mq().port(), pki.connector("DEV99999"));
+    let (port, old_connector) = (hq.mq().port(), pki.connector("DEV99999"));
     let putter = fleet(&pki, format!("put {port} {DEVICES} {MESSAGES} 20 500"));
 
     let (replied, (rotation_done, rotated)) = (Arc::new(AtomicUsize::new(0)), watch::channel(false));
@@ -118,10 +118,10 @@ fn delivery_is_exactly_once_during_rotation() {
     };
     let (devices, progress) = (Vec::from_iter((0..DEVICES).map(device)), Arc::clone(&replied));
     let new = std::thread::scope(|scope| {
-        let play = move |(number, options, tls)| {
+        let run = move |(number, options, tls)| {
             run_device(number, options, tls, Arc::clone(&progress), rotated.clone())
         };
-        scope.spawn(|| swarm::runtime().block_on(swarm::map_concurrent(devices, DEVICES, play)));
+        scope.spawn(|| swarm::runtime().block_on(swarm::map_concurrent(devices, DEVICES, run)));
         wait::until("the first replies", TIMEOUT, || {
             (replied.load(Ordering::Relaxed) > MESSAGES / 10).then_some(())
         });
@@ -149,7 +149,7 @@ fn delivery_is_exactly_once_during_rotation() {
     );
     swarm::runtime().block_on(async {
         let options = DeviceOptions::new(&address, "DEV99999".parse().unwrap());
-        let mut stale = Device::open_with(options, Some(before)).await.unwrap();
+        let mut stale = Device::open_with(options, Some(old_connector)).await.unwrap();
         stale.until(TIMEOUT, |status| status.trouble.is_some()).await.unwrap();
         assert_contains(&stale.status().trouble.unwrap(), "does not trust the CA");
     });

@@ -133,8 +133,12 @@ impl Caller {
                     return Ok(State::Agreed(Box::new(terms)));
                 }
                 if rounds == ROUNDS_MAX {
-                    let (ours, theirs) = (i64::from(rounds), i64::from(response.err_flags_1.bits()));
-                    return Err(MessageError::Negotiation { what: "the initial data", ours, theirs });
+                    let (local, remote) = (i64::from(rounds), i64::from(response.err_flags_1.bits()));
+                    return Err(MessageError::Negotiation {
+                        what: "the initial data",
+                        ours: local,
+                        theirs: remote,
+                    });
                 }
                 self.wire.queue_initial_data(now, HANDSHAKE_FLAGS, adopted.clone());
                 Ok(State::Proposed { proposal: Box::new(adopted), rounds: rounds + 1, deadline })

@@ -285,7 +285,7 @@ impl ReceivingEnd {
             return Err(MessageError::Segments { sequence: msh.seq_number });
         }
         let encoding = last.header.encoding;
-        let mut reader = Reader::new(&data, Coding::of_header(encoding, coding.ccsid, &data));
+        let mut reader = Reader::new(&data, Coding::detect(encoding, coding.ccsid, &data));
         let header = Mqxqh::decode(&mut reader)
             .map_err(|error| PeerError::Decode { segment: SegmentType::MESSAGE, error })?;
         let persistent = header.msg_desc.persistence == Persistence::PERSISTENT;

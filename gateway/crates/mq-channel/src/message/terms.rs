@@ -236,8 +236,8 @@ fn is_gateway(remote: &InitialData, terms: &MessageTerms) -> bool {
 
 /// Checks the values that cannot be negotiated by taking the lower one.
 fn check_compatible(remote: &InitialData, terms: &MessageTerms) -> Result<(), MessageError> {
-    let refuse = |what, local: u32, remote: u32| {
-        Err(MessageError::Negotiation { what, ours: local.into(), theirs: remote.into() })
+    let refuse = |attribute, local: u32, remote: u32| {
+        Err(MessageError::Negotiation { what: attribute, ours: local.into(), theirs: remote.into() })
     };
     if remote.fap_level < FAP_LEVEL_MIN {
         return refuse("the FAP level", FAP_LEVEL_MIN.into(), remote.fap_level.into());

@@ -27,15 +27,15 @@ impl AsyncPutBatch {
         self.bytes + bytes <= UNANSWERED_BYTES_MAX
     }
 
-    pub(super) fn add(&mut self, call: CallId, form: ReplyFormat, bytes: usize) {
-        self.puts.push((call, form, None));
+    pub(super) fn add(&mut self, call: CallId, format: ReplyFormat, bytes: usize) {
+        self.puts.push((call, format, None));
         self.bytes += bytes;
     }
 
     /// Records the outcome of a put, and returns `true` if the batch is complete. Replies may arrive in any
     /// order.
     pub(super) fn reply(&mut self, call: CallId, outcome: Outcome) -> Result<bool, UsageError> {
-        let found = self.puts.binary_search_by_key(&call.number, |(open, ..)| open.number);
+        let found = self.puts.binary_search_by_key(&call.number, |(put_call, ..)| put_call.number);
         let Ok((.., slot @ None)) = found.map(|at| &mut self.puts[at]) else {
             return Err(UsageError::NoSuchCall);
         };
@@ -46,6 +46,6 @@ impl AsyncPutBatch {
 
     /// Returns the outcomes in call order, because MQSTAT reports the first failure.
     pub(super) fn outcomes(&self) -> impl Iterator<Item = (&ReplyFormat, Outcome)> {
-        self.puts.iter().filter_map(|(_, form, outcome)| Some((form, (*outcome)?)))
+        self.puts.iter().filter_map(|(_, format, outcome)| Some((format, (*outcome)?)))
     }
 }

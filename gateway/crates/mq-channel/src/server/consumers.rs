@@ -62,7 +62,7 @@ struct Listeners {
     /// The listener that was served most recently, and is therefore last in the next round.
     last_served: i32,
     /// The pending reply to a notification, such as a stop. It must be sent after all messages in flight.
-    confirm: Option<(Address, Notification)>,
+    pending_reply: Option<(Address, Notification)>,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ struct Demand {
     /// one.
     is_read_ahead: bool,
     /// The address to which CHECK_MSG is sent when the request is complete.
-    confirm: Option<Address>,
+    confirm_to: Option<Address>,
 }
 
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl Consumers {
     pub(super) fn handle_request(
         &mut self,
         request: RequestMessages,
-        confirm: Option<Address>,
+        confirm_to: Option<Address>,
         cx: &mut ConnectionContext<'_>,
     ) {
         let RequestMessages { handle, requested_bytes, mut options, flags, global_index, .. } = request;
@@ -198,7 +198,7 @@ impl Consumers {
             credit: requested_bytes.min(CREDIT_BYTES_MAX).saturating_sub(in_flight),
             is_listener,
             is_read_ahead: requested_bytes > 1 && !is_waiting && !options.intersects(BROWSE),
-            confirm,
+            confirm_to,
         });
         self.listeners.busy.take_if(|busy| *busy == handle && in_flight == 0);
         self.advance(cx);
@@ -237,7 +237,7 @@ impl Consumers {
         };
         if let Some(to) = confirm
             && let Some((to, earlier)) =
-                self.listeners.confirm.replace((to, Notification { code, ..notification }))
+                self.listeners.pending_reply.replace((to, Notification { code, ..notification }))
         {
             notify(to, earlier, cx.shared);
         }
@@ -302,7 +302,7 @@ impl Consumers {
         let is_listening = self.gets().any(|get| get.demand.is_listener);
         let is_cancelling = self.gets().any(|get| get.is_cancelled && get.demand.is_listener);
         let listeners = &mut self.listeners;
-        if let Some((to, notification)) = listeners.confirm.take_if(|_| !is_cancelling) {
+        if let Some((to, notification)) = listeners.pending_reply.take_if(|_| !is_cancelling) {
             notify(to, notification, cx.shared);
         }
         if listeners.round_is_ending && !is_listening {
@@ -333,7 +333,7 @@ impl Consumers {
             } else {
                 notify_complete(
                     *handle,
-                    consumer.demand.as_mut().and_then(|kept| kept.confirm.take()),
+                    consumer.demand.as_mut().and_then(|current| current.confirm_to.take()),
                     cx.shared,
                 );
             }
@@ -384,7 +384,7 @@ impl Consumer {
     }
 
     fn end_demand(&mut self, handle: i32, shared: &mut Shared) {
-        notify_complete(handle, self.demand.take().and_then(|demand| demand.confirm), shared);
+        notify_complete(handle, self.demand.take().and_then(|demand| demand.confirm_to), shared);
     }
 
     /// Charges a message to the current request, which may be newer than its get.
@@ -414,7 +414,7 @@ impl Demand {
             msg_token: selection.token,
             ..Mqgmo::default()
         };
-        if self.confirm.is_some() || self.is_read_ahead {
+        if self.confirm_to.is_some() || self.is_read_ahead {
             gmo.options.remove(GetOptions::WAIT);
         } else if self.is_listener && !selection.match_options.contains(MatchOptions::MSG_TOKEN) {
             (gmo.options, gmo.wait_interval) = (gmo.options | GetOptions::WAIT, -1);

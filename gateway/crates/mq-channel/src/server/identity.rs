@@ -76,7 +76,7 @@ impl Identity {
     fn apply_conn_auth(&mut self, caut: &ConnAuth, coding: Coding) {
         self.has_conn_auth = true;
         self.user = decode_credential(&caut.user_id, coding.ccsid).into_owned();
-        let password = decode_credential(caut.password_in_clear(), password_ccsid(coding.ccsid));
+        let password = decode_credential(caut.cleartext_password(), password_ccsid(coding.ccsid));
         self.password = (!password.is_empty()).then(|| Password::new(password.as_bytes()));
     }
 }

@@ -112,17 +112,17 @@ impl Open {
     fn dispatch(&mut self, frame: Frame, now: Instant, shared: &mut Shared) -> Result<(), ConnectionError> {
         let header = frame.header;
         let id = header.conversation_id;
-        let isolates = shared.jms
+        let isolate_violations = shared.jms
             && header.kind == SegmentKind::Tshm
             && self.conversations.iter().any(|(other, found)| *other != id && found.is_alive());
         let Some(conversation) = self.conversations.get_mut(&id).filter(|_| header.kind != SegmentKind::Tshc)
         else {
             // A listener's thread may still send after its conversation has ended.
-            return if isolates { Ok(()) } else { Err(PeerError::Conversation(id).into()) };
+            return if isolate_violations { Ok(()) } else { Err(PeerError::Conversation(id).into()) };
         };
         let mut cx = ConnectionContext { negotiated: &self.negotiated, now, shared };
         match conversation.handle(frame, &mut self.socket_identity, &mut cx) {
-            Err(error @ ConnectionError::Peer(_)) if isolates => {
+            Err(error @ ConnectionError::Peer(_)) if isolate_violations => {
                 if conversation.is_alive() {
                     shared.events.push_back(ServerEvent::ConversationFailed { conversation: id, error });
                 }

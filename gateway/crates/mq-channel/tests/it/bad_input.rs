@@ -24,16 +24,16 @@ fn servers_in_every_state() -> Vec<(&'static str, Pair)> {
     };
     let identifying = {
         let mut pair = Pair::new();
-        let ids = |pair: &mut Pair| {
+        let send_initial_data = |pair: &mut Pair| {
             let bytes = pair.client.poll_output().unwrap();
             pair.server.handle_bytes(pair.time, &bytes).unwrap();
         };
-        ids(&mut pair);
+        send_initial_data(&mut pair);
         pair.server.poll_event();
         pair.server.channel_accepted(ChannelTerms::default()).unwrap();
         let response = pair.server.poll_output().unwrap();
         pair.client.handle_bytes(pair.time, &response).unwrap();
-        ids(&mut pair);
+        send_initial_data(&mut pair);
         pair
     };
     let calling = {
@@ -95,7 +95,11 @@ fn unexpected_segment_closes_connection() {
             while pair.server.poll_output().is_some() {}
             assert!(pair.server.is_finished(), "{segment_type} in {state}: {error}");
             assert_eq!(pair.server.poll_timeout(), None);
-            assert_eq!(pair.server.handle_bytes(pair.time, b"more"), Ok(()), "input after the close is ignored");
+            assert_eq!(
+                pair.server.handle_bytes(pair.time, b"more"),
+                Ok(()),
+                "input after the close is ignored"
+            );
         }
     }
 }
@@ -171,13 +175,13 @@ fn truncated_call_reports_missing_structure() {
     let mut pair = Pair::connected();
     let request = Request::Get { handle: 1, md: Mqmd::default(), gmo: Mqgmo::default(), buffer_length: 10 };
     pair.client.call(pair.time, request).unwrap();
-    let whole = pair.client.poll_output().unwrap();
+    let complete = pair.client.poll_output().unwrap();
     let (md, gmo) = (28 + 16, 28 + 16 + 324);
-    for length in 28..whole.len() {
-        let mut cut = whole[..length].to_vec();
-        cut[4..8].copy_from_slice(&(length as u32).to_be_bytes());
+    for length in 28..complete.len() {
+        let mut prefix = complete[..length].to_vec();
+        prefix[4..8].copy_from_slice(&(length as u32).to_be_bytes());
         let mut pair = Pair::connected();
-        let outcome = pair.server.handle_bytes(pair.time, &cut);
+        let outcome = pair.server.handle_bytes(pair.time, &prefix);
         if length < md {
             // A segment without a complete API header is not a call.
             let error = outcome.unwrap_err();
@@ -356,14 +360,17 @@ fn truncated_conversation_is_broken_connection() {
     let now = Instant::now();
     // Exclude the final STATUS, because the conversation ends normally once MQDISC is complete.
     let end = segments.iter().map(Vec::len).sum::<usize>() - 28;
-    for cut in (0..2500).chain(end - 500..end) {
+    for prefix in (0..2500).chain(end - 500..end) {
         let mut server = ServerConnection::new(Arc::new(server_config()), now);
-        let mut left = cut;
+        let mut remaining = prefix;
         for segment in &segments {
-            let count = left.min(segment.len());
+            let count = remaining.min(segment.len());
             feed(&mut server, now, &segment[..count]).unwrap();
-            left -= count;
+            remaining -= count;
         }
-        assert!(matches!(server.handle_end_of_stream(), Err(ConnectionError::Closed(_))), "truncated at {cut}");
+        assert!(
+            matches!(server.handle_end_of_stream(), Err(ConnectionError::Closed(_))),
+            "truncated at {prefix}"
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use mq_channel::{ChannelTerms, Event, Request, ServerConfig, ServerConnection};
 
-use crate::recorded::{describe_and_reply, is_whole, lines, recorded_config};
+use crate::recorded::{describe_and_reply, is_unsplit, lines, recorded_config};
 
 const FILES: [&str; 6] = [
     "base-fap12-tsh.jsonl",
@@ -22,7 +22,7 @@ fn client_segments(file: &str) -> Vec<Vec<u8>> {
     let lines = lines(file);
     lines
         .into_iter()
-        .filter(|line| line.from_client && is_whole(&line.bytes))
+        .filter(|line| line.from_client && is_unsplit(&line.bytes))
         .map(|line| line.bytes)
         .collect()
 }
@@ -89,9 +89,9 @@ fn server_survives_truncated_segments() {
         for index in 0..segments.len() {
             let start = segments[..index].iter().take(5);
             for length in (8..segments[index].len()).step_by(5) {
-                let mut cut = segments[index][..length].to_vec();
-                cut[4..8].copy_from_slice(&(length as u32).to_be_bytes());
-                feed(&config, start.clone().map(|b| &b[..]).chain([&cut[..]]));
+                let mut truncated = segments[index][..length].to_vec();
+                truncated[4..8].copy_from_slice(&(length as u32).to_be_bytes());
+                feed(&config, start.clone().map(|b| &b[..]).chain([&truncated[..]]));
             }
         }
     }
@@ -105,9 +105,9 @@ fn server_survives_omitted_duplicated_or_swapped_segments() {
             let all = || segments.iter().map(|bytes| &bytes[..]);
             feed(&config, all().take(index).chain(all().skip(index + 1)));
             feed(&config, all().take(index + 1).chain(all().skip(index)));
-            let mut exchanged: Vec<&[u8]> = all().collect();
-            exchanged.swap(index, (index + 1) % segments.len());
-            feed(&config, exchanged);
+            let mut swapped: Vec<&[u8]> = all().collect();
+            swapped.swap(index, (index + 1) % segments.len());
+            feed(&config, swapped);
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn lines(file: &str) -> Vec<Line> {
 
 /// Returns `true` unless the segment is part of a split call. The recordings omit segments above 3000 bytes,
 /// so split calls are incomplete.
-pub(crate) fn is_whole(bytes: &[u8]) -> bool {
+pub(crate) fn is_unsplit(bytes: &[u8]) -> bool {
     let (header, _) = SegmentHeader::peek(bytes, 40_000).unwrap().unwrap();
     !header.segment_type.is_call()
         || header.control_flags_1.contains(ControlFlags1::FIRST | ControlFlags1::LAST)
@@ -110,7 +110,7 @@ fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::new(recorded_config(file)), now);
     let (mut events, mut replies) = (Vec::new(), Vec::new());
-    for line in lines(file).iter().filter(|line| line.from_client && is_whole(&line.bytes)) {
+    for line in lines(file).iter().filter(|line| line.from_client && is_unsplit(&line.bytes)) {
         // Deliver the segment in chunks, as a socket might.
         for piece in line.bytes.chunks(100) {
             server.handle_bytes(now, piece).unwrap_or_else(|error| panic!("line {}: {error}", line.n));
@@ -201,10 +201,10 @@ fn compare_replies(file: &str) {
         let Some(accepted) = recorded.iter().find(|line| line.n == n + 1 && !line.from_client) else {
             continue;
         };
-        let (actual_header, our_length) = SegmentHeader::peek(&response, 40_000).unwrap().unwrap();
+        let (actual_header, actual_length) = SegmentHeader::peek(&response, 40_000).unwrap().unwrap();
         let (recorded_header, length) = SegmentHeader::peek(&accepted.bytes, 40_000).unwrap().unwrap();
         assert_eq!(actual_header.segment_type, recorded_header.segment_type, "{file} line {n}");
-        if !is_whole(&accepted.bytes) {
+        if !is_unsplit(&accepted.bytes) {
             continue;
         }
         let addressing = |header: &SegmentHeader| {
@@ -215,7 +215,7 @@ fn compare_replies(file: &str) {
         // MQGET replies differ in length. Here they are header-only failures, but the recorded server
         // returned messages or full bodies.
         if recorded_header.segment_type != SegmentType::MQGET_REPLY {
-            assert_eq!(our_length, length, "{file} line {n}: {}", recorded_header.segment_type);
+            assert_eq!(actual_length, length, "{file} line {n}: {}", recorded_header.segment_type);
         }
         let body = actual_header.length();
         if recorded_header.segment_type == SegmentType::SPI_REPLY && length == body + 296 {

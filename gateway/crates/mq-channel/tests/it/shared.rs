@@ -237,8 +237,8 @@ fn split_calls_may_be_interleaved() {
             let data = Bytes::from(vec![conversation as u8; 5000]);
             let put = PutBody { data, ..PutBody::default() };
             let body = Body::Call(ApiHeader::default(), Call::Put(Box::new(put)));
-            let whole = segment_with(header, 0x30, &body);
-            let chunks: Vec<&[u8]> = whole[36..].chunks(2000).collect();
+            let unsplit = segment_with(header, 0x30, &body);
+            let chunks: Vec<&[u8]> = unsplit[36..].chunks(2000).collect();
             let last = chunks.len() - 1;
             let segment = |(index, chunk): (usize, &&[u8])| {
                 let flags = [0x10, 0x00, 0x20][usize::from(index > 0) + usize::from(index == last)];
@@ -258,7 +258,11 @@ fn split_calls_may_be_interleaved() {
         assert_eq!((received, data), (conversation, Bytes::from(vec![conversation as u8; 5000])));
         socket.reply(call, put_ok());
         let (header, _) = socket.next_segment();
-        assert_eq!((header.conversation_id, header.request_id), (conversation, 9), "the reply echoes the request's ids");
+        assert_eq!(
+            (header.conversation_id, header.request_id),
+            (conversation, 9),
+            "the reply echoes the request's ids"
+        );
     }
 }
 
@@ -357,10 +361,10 @@ fn heartbeats_apply_to_whole_socket() {
     assert_eq!((response.kind, response.segment_type), (SegmentKind::Tshc, SegmentType::HEARTBEAT));
     assert_eq!(response.control_flags_1.bits(), 0x30);
     // A socket without conversations also gets heartbeat responses.
-    let mut alone = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
-    alone.send_action(1, SocketActionType::END).unwrap();
-    alone.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
-    assert_eq!(alone.next_segment().0.segment_type, SegmentType::HEARTBEAT);
+    let mut empty_socket = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
+    empty_socket.send_action(1, SocketActionType::END).unwrap();
+    empty_socket.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
+    assert_eq!(empty_socket.next_segment().0.segment_type, SegmentType::HEARTBEAT);
     // The client's heartbeat is due after 20 seconds of silence, and the server's 5 seconds later.
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
     socket.advance_time(25);
@@ -404,7 +408,10 @@ fn disconnect_interval_ends_idle_conversations() {
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(10)));
     socket.advance_time(10);
     assert_eq!(socket.server.handle_timeout(socket.time), Err(ConnectionError::Idle));
-    assert!(socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(), "the socket closes without a STATUS");
+    assert!(
+        socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(),
+        "the socket closes without a STATUS"
+    );
 }
 
 #[test]
@@ -480,9 +487,9 @@ fn mqstat_counts_async_puts() {
         let (_, call, request) = socket.expect_call();
         assert_eq!(request, Request::Stat { kind: 0 });
         socket.reply(call, Reply::DONE);
-        let (_, done, _, Call::Stat(body)) = socket.expect_reply(1) else { panic!() };
+        let (_, stat_cc, _, Call::Stat(body)) = socket.expect_reply(1) else { panic!() };
         let sts = body.sts;
-        assert_eq!((done, sts.comp_code, sts.reason), (CompCode::OK, cc, reason));
+        assert_eq!((stat_cc, sts.comp_code, sts.reason), (CompCode::OK, cc, reason));
         assert_eq!((sts.put_success_count, sts.put_warning_count, sts.put_failure_count), counts);
         let name = if cc == CompCode::FAILED { "DEV.QUEUE.1" } else { "" };
         assert_eq!(
@@ -509,7 +516,11 @@ fn calls_after_async_puts_are_queued() {
         let open: Vec<_> = (0..batch_size).map(|_| socket.expect_call()).collect();
         for (_, call, request) in open {
             assert!(matches!(request, Request::Put { .. }), "{request:?}");
-            assert_eq!(socket.server.poll_event(), None, "no further call starts until the batch is complete");
+            assert_eq!(
+                socket.server.poll_event(),
+                None,
+                "no further call starts until the batch is complete"
+            );
             socket.reply(call, put_ok());
         }
     }

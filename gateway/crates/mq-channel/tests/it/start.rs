@@ -278,8 +278,8 @@ fn negotiates_sharing_and_related_options() {
     let response = second_round(|_| {}).unwrap();
     assert_eq!((response.fap_level, response.conv_per_socket, response.err_flags_1.bits()), (14, 3, 0));
     // A client may still choose lower values, or no sharing at all.
-    let alone = second_round(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
-    assert_eq!((alone.conv_per_socket, alone.cap_flags_3.bits()), (0, 0));
+    let unshared = second_round(|id| (id.conv_per_socket, id.fap_level) = (0, 12)).unwrap();
+    assert_eq!((unshared.conv_per_socket, unshared.cap_flags_3.bits()), (0, 0));
     assert_eq!(second_round(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
     assert!(second_round(|id| id.conv_per_socket = 4).is_err());
     assert!(second_round(|id| id.fap_level = 15).is_err());
@@ -372,29 +372,29 @@ fn client_aborts_failed_negotiation() {
         let response = segment(SegmentType::INITIAL_DATA, 0x02, &Body::InitialData(Box::new(id)));
         (0..10).find_map(|_| pair.client.handle_bytes(pair.time, &response).err())
     };
-    let what = |error| match error {
-        Some(ConnectionError::Negotiation { what, .. }) => what,
+    let attribute = |error| match error {
+        Some(ConnectionError::Negotiation { what: attribute, .. }) => attribute,
         other => panic!("{other:?}"),
     };
-    assert_eq!(what(response(|_| {})), "ConvPerSocket");
-    assert_eq!(what(response(|id| (id.conv_per_socket, id.fap_level) = (0, 3))), "FAP level");
+    assert_eq!(attribute(response(|_| {})), "ConvPerSocket");
+    assert_eq!(attribute(response(|id| (id.conv_per_socket, id.fap_level) = (0, 3))), "FAP level");
     assert_eq!(
-        what(response(|id| (id.conv_per_socket, id.max_transmission_size) = (0, 100))),
+        attribute(response(|id| (id.conv_per_socket, id.max_transmission_size) = (0, 100))),
         "MaxTransmissionSize"
     );
-    assert_eq!(what(response(|id| id.conv_per_socket = 0)), "the number of rounds");
+    assert_eq!(attribute(response(|id| id.conv_per_socket = 0)), "the number of rounds");
 }
 
 #[test]
 fn debug_output_omits_passwords() {
     let client = ClientConfig { password: Some(Password::new("passw0rd")), ..client_config() };
     let mut pair = Pair::with_configs(server_config(), client);
-    let mut shown = String::new();
+    let mut debug_output = String::new();
     for _ in 0..4 {
         while let Some(bytes) = pair.client.poll_output() {
             let (first, second) = bytes.split_at(bytes.len() - 1);
             pair.server.handle_bytes(pair.time, first).unwrap();
-            shown += &format!("{:?} {:?}", pair.client, pair.server);
+            debug_output += &format!("{:?} {:?}", pair.client, pair.server);
             pair.server.handle_bytes(pair.time, second).unwrap();
         }
         if let Some(Event::ChannelRequested(_)) = pair.server.poll_event() {
@@ -403,8 +403,8 @@ fn debug_output_omits_passwords() {
         while let Some(bytes) = pair.server.poll_output() {
             pair.client.handle_bytes(pair.time, &bytes).unwrap();
         }
-        shown += &format!("{:?} {:?}", pair.client, pair.server);
+        debug_output += &format!("{:?} {:?}", pair.client, pair.server);
     }
-    assert!(shown.contains("Calling"), "the handshake reached MQCONN");
-    assert!(!shown.contains("passw0rd"));
+    assert!(debug_output.contains("Calling"), "the handshake reached MQCONN");
+    assert!(!debug_output.contains("passw0rd"));
 }

@@ -314,8 +314,8 @@ fn api_misuse_returns_usage_error() {
     assert_eq!(twice, UsageError::CallNotPossible("while another call is in progress"));
     pair.drive();
     let (call, _) = pair.expect_call();
-    let wrong = Reply::Inquire { cc: OK.0, reason: OK.1, ints: vec![], chars: vec![] };
-    let error = pair.server.reply(pair.time, call, wrong).unwrap_err();
+    let mismatched = Reply::Inquire { cc: OK.0, reason: OK.1, ints: vec![], chars: vec![] };
+    let error = pair.server.reply(pair.time, call, mismatched).unwrap_err();
     assert_eq!(error, UsageError::WrongReply("MQCMIT").into());
     assert!(pair.try_drive().is_err(), "the client finds the connection broken");
     assert_eq!(pair.server.reply(pair.time, call, Reply::DONE), Ok(()), "a late reply is ignored");

@@ -143,13 +143,13 @@ impl Connection {
     /// because the result is already known.
     pub(super) async fn flush_and_shutdown(&mut self) {
         self.usable = false;
-        let end = async {
+        let shutdown = async {
             while let Some(bytes) = self.state_machine.poll_output() {
                 self.stream.write_all(&bytes).await?;
             }
             self.stream.shutdown().await
         };
-        if let Ok(Err(error)) = time::timeout(SHUTDOWN_TIMEOUT, end).await {
+        if let Ok(Err(error)) = time::timeout(SHUTDOWN_TIMEOUT, shutdown).await {
             tracing::trace!(%error, "the socket closed before shutdown completed");
         }
     }

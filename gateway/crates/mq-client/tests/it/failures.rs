@@ -103,7 +103,7 @@ async fn failed_call_leaves_connection_usable() {
 
 #[tokio::test]
 async fn close_during_call_makes_connection_unusable() {
-    let server = Server::start(Behaviour::HangUpAt("MQCMIT")).await;
+    let server = Server::start(Behaviour::CloseAt("MQCMIT")).await;
     let mut connection = Connection::connect(&server.options()).await.unwrap();
     let error = connection.commit().await.unwrap_err();
     assert_eq!((error.reason(), error.is_broken()), (Reason::CONNECTION_BROKEN, true));

@@ -27,7 +27,7 @@ pub(crate) enum Behaviour {
     /// Replies to every call normally.
     Normal,
     /// Closes the socket instead of replying to the named call.
-    HangUpAt(&'static str),
+    CloseAt(&'static str),
     /// Never replies to the named call.
     SilentAt(&'static str),
     /// Sends a heartbeat during each MQGET, and replies only after the client has responded to it.
@@ -107,7 +107,7 @@ impl Session {
                     },
                     Event::Call { call, request, .. } => {
                         match self.behaviour {
-                            Behaviour::HangUpAt(name) if name == request.name() => return Ok(false),
+                            Behaviour::CloseAt(name) if name == request.name() => return Ok(false),
                             Behaviour::SilentAt(name) if name == request.name() => continue,
                             Behaviour::HeartbeatFirst if request.name() == "MQGET" => {
                                 // Simulate the expiry of the heartbeat interval.

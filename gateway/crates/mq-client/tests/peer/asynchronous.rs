@@ -48,8 +48,8 @@ fn check_reserve(call: &Call) {
 
 #[tokio::test]
 async fn async_puts_use_reserved_ids_without_replies() {
-    for setting in [PeerConfig::default().spi(), PeerConfig::default().spi().big_endian().ccsid(500)] {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in [PeerConfig::default().spi(), PeerConfig::default().spi().big_endian().ccsid(500)] {
+        let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         let mut base = [0x41; 24];
         base[21..].copy_from_slice(&[0x77, 0xFF, 0x00]);
@@ -127,7 +127,7 @@ async fn reply_to_stat(peer: &mut Conversation) {
     assert_eq!((call.handle, call.body.len()), (0, 228));
     let mut reader = call.body_reader(peer);
     let (kind, sts) = (reader.number(), reader.sts());
-    reader.end();
+    reader.finish();
     assert_eq!((kind, sts.version), (0, 1));
     let sts = Fields::new(1)
         .set("CompCode", 2)
@@ -160,9 +160,9 @@ fn check_stat(puts: mq_client::AsyncPuts) {
 async fn async_put_awaits_reply_without_spirequest() {
     let not_offered = |options: &mut mq_client::ConnectOptions| options.asynchronous_puts = false;
     for offered in [true, false] {
-        let setting = if offered { PeerConfig::default() } else { PeerConfig::default().spi() };
+        let config = if offered { PeerConfig::default() } else { PeerConfig::default().spi() };
         let (mut connection, mut peer) =
-            if offered { connected(setting).await } else { connected_with(setting, not_offered).await };
+            if offered { connected(config).await } else { connected_with(config, not_offered).await };
         assert!(!connection.terms().unanswered_puts);
         let script = async {
             let call = peer.expect_call(0x86).await;

@@ -10,14 +10,14 @@ use crate::pair::{connected, open, queue};
 #[tokio::test]
 async fn character_attributes_convert_in_every_code_page() {
     for ccsid in [819, 437, 850, 500] {
-        for setting in [PeerConfig::default().ccsid(ccsid), PeerConfig::default().ccsid(ccsid).big_endian()] {
-            let (mut connection, mut peer) = connected(setting).await;
+        for config in [PeerConfig::default().ccsid(ccsid), PeerConfig::default().ccsid(ccsid).big_endian()] {
+            let (mut connection, mut peer) = connected(config).await;
             let handle = open(&mut connection, &mut peer, 2).await;
             let script = async {
                 let call = peer.expect_call(0x89).await;
                 let mut reader = call.body_reader(&peer);
                 let requested = reader.selectors();
-                reader.end();
+                reader.finish();
                 assert_eq!(requested.selectors, [2013, 3, 2016, 15]);
                 assert_eq!((requested.integers, requested.chars), (2, 112));
                 let mut body = requested.echo(peer.coding());
@@ -36,7 +36,7 @@ async fn character_attributes_convert_in_every_code_page() {
                     (&[2023, 9][..], 1, 64)
                 );
                 assert_eq!((reader.number(), reader.text(64)), (1, "donnée {x}".to_owned()));
-                reader.end();
+                reader.finish();
                 // Some queue managers echo the request's body.
                 let body = call.body.clone();
                 peer.reply(&call, 0, 0, 2, &body).await;
@@ -61,14 +61,14 @@ async fn character_attributes_convert_in_every_code_page() {
 async fn warnings_return_values_and_errors_do_not() {
     let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let handle = open(&mut connection, &mut peer, 2).await;
-    for (codes, whole) in [((1, 2068), true), ((1, 2008), true), ((2, 2067), false), ((2, 2038), true)] {
+    for (codes, has_body) in [((1, 2068), true), ((1, 2008), true), ((2, 2067), false), ((2, 2038), true)] {
         let script = async {
             let call = peer.expect_call(0x89).await;
             let requested = call.body_reader(&peer).selectors();
             let mut body = requested.echo(peer.coding());
             body.extend(peer.coding().u32(u32::MAX));
             body.extend(peer.coding().chars("", 48));
-            peer.reply(&call, codes.0, codes.1, 2, if whole { &body } else { &[] }).await;
+            peer.reply(&call, codes.0, codes.1, 2, if has_body { &body } else { &[] }).await;
             let call = peer.expect_call(0x88).await;
             peer.reply(&call, codes.0, codes.1, 2, &[]).await;
         };

@@ -130,7 +130,10 @@ fn feed(segment_type: u8, bytes: &[u8], now: Instant) -> bool {
     // A waiting client must have a deadline. Between calls it needs none.
     match client.poll_timeout() {
         Some(at) => assert!(client.handle_timeout(at.max(now) + Duration::from_secs(1)).is_err()),
-        None => assert!(understood || client.terms().is_some() || client.is_finished(), "the client waits without a deadline"),
+        None => assert!(
+            understood || client.terms().is_some() || client.is_finished(),
+            "the client waits without a deadline"
+        ),
     }
     understood
 }
@@ -161,9 +164,9 @@ fn client_survives_truncated_and_corrupted_segments() {
             feed(segment_type, &bytes[..length], now);
             // Repeat with the segment length adjusted to match.
             if length >= 28 {
-                let mut cut = bytes[..length].to_vec();
-                cut[4..8].copy_from_slice(&(length as u32).to_be_bytes());
-                feed(segment_type, &cut, now);
+                let mut truncated = bytes[..length].to_vec();
+                truncated[4..8].copy_from_slice(&(length as u32).to_be_bytes());
+                feed(segment_type, &truncated, now);
             }
         }
         for _ in 0..100 {

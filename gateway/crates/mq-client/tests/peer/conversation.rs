@@ -14,13 +14,13 @@ use crate::structures::{CAUT, FCNO, ID, UID};
 
 pub(crate) struct Peer {
     listener: TcpListener,
-    pub(crate) setting: PeerConfig,
+    pub(crate) config: PeerConfig,
 }
 
 /// The peer's side of one client connection.
 pub(crate) struct Conversation {
     pub(crate) socket: TcpStream,
-    pub(crate) setting: PeerConfig,
+    pub(crate) config: PeerConfig,
     /// The client's first initial data. `accepted_data` holds its last.
     pub(crate) proposed: Fields,
     pub(crate) accepted_data: Fields,
@@ -57,8 +57,8 @@ pub(crate) fn connect_format(fap: u32) -> (usize, Option<u32>) {
 }
 
 impl Peer {
-    pub(crate) async fn listen(setting: PeerConfig) -> Peer {
-        Peer { listener: TcpListener::bind("127.0.0.1:0").await.unwrap(), setting }
+    pub(crate) async fn listen(config: PeerConfig) -> Peer {
+        Peer { listener: TcpListener::bind("127.0.0.1:0").await.unwrap(), config }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -94,17 +94,17 @@ impl Peer {
         let first = Segment::read(&mut socket).await.expect("the client sends the first segment");
         check_first_proposal(&first);
         let proposed = ID.read_truncated(&first.body, 0, first.coding);
-        let setting = self.setting.clone();
-        let (response, changed) = negotiate(&setting, &proposed);
-        let length = setting.response_bytes.unwrap_or(first.body.len());
+        let config = self.config.clone();
+        let (response, changed) = negotiate(&config, &proposed);
+        let length = config.response_bytes.unwrap_or(first.body.len());
         let mut reply = Segment {
             header: Header::Tsh,
-            coding: setting.coding,
+            coding: config.coding,
             segment_type: segment::INITIAL_DATA,
-            cf1: if changed && !setting.one_round { 0x02 } else { 0x00 },
+            cf1: if changed && !config.one_round { 0x02 } else { 0x00 },
             cf2: 0,
             encoding: first.encoding,
-            body: ID.write_truncated(&response, length, setting.coding),
+            body: ID.write_truncated(&response, length, config.coding),
         };
         reply.write(&mut socket).await;
         let shared = response.number("ConvPerSocket") > 0 && response.number("FapLevel") >= 9;
@@ -112,17 +112,17 @@ impl Peer {
         let mut accepted_data = response.clone();
         if reply.cf1 == 0x02 {
             let second = Segment::read(&mut socket).await.expect("the client sends its initial data again");
-            accepted_data = check_second_proposal(&second, &setting, &response, header);
+            accepted_data = check_second_proposal(&second, &config, &response, header);
             reply.header = header;
             reply.cf1 = 0x00;
             let accepted =
                 response.set("ErrFlags1", 0).set("ECapFlags1", 0).set("ECapFlags2", 0).set("ECapFlags3", 0);
-            reply.body = ID.write_truncated(&accepted, second.body.len(), setting.coding);
+            reply.body = ID.write_truncated(&accepted, second.body.len(), config.coding);
             reply.write(&mut socket).await;
         }
         Conversation {
             socket,
-            setting,
+            config,
             proposed,
             accepted_data,
             user: None,
@@ -138,7 +138,7 @@ impl Peer {
 
 impl Conversation {
     pub(crate) fn coding(&self) -> Coding {
-        self.setting.coding
+        self.config.coding
     }
 
     pub(crate) fn fap(&self) -> u32 {
@@ -146,9 +146,13 @@ impl Conversation {
     }
 
     /// Reads the next segment, and checks the invariants of its header.
-    pub(crate) async fn segment(&mut self) -> Option<Segment> {
+    pub(crate) async fn read_segment(&mut self) -> Option<Segment> {
         let segment = Segment::read(&mut self.socket).await?;
-        assert_eq!(segment.coding, self.coding(), "byte order and CCSID of the queue manager's first response");
+        assert_eq!(
+            segment.coding,
+            self.coding(),
+            "byte order and CCSID of the queue manager's first response"
+        );
         match (segment.header, self.shared) {
             (Header::Tsh, false) | (Header::Tshc, true) => (),
             (Header::Tshm { conversation: 1, .. }, true) => {
@@ -156,7 +160,7 @@ impl Conversation {
             }
             (header, _) => panic!("{header:?} on a socket that is shared: {}", self.shared),
         }
-        let max_bytes = self.setting.transmission_bytes_max as usize;
+        let max_bytes = self.config.transmission_bytes_max as usize;
         let length = segment.header.length() + segment.body.len();
         assert!(length <= max_bytes, "a segment of {length} bytes where {max_bytes} were agreed");
         Some(segment)
@@ -165,7 +169,7 @@ impl Conversation {
     /// Reads USERID and the optional CONAUTH_INFO. Peeks to detect the latter, because MQCONN may follow
     /// immediately.
     pub(crate) async fn read_credentials(&mut self) {
-        let segment = self.segment().await.expect("USERID after the initial data");
+        let segment = self.read_segment().await.expect("USERID after the initial data");
         assert_eq!((segment.segment_type, segment.cf1), (segment::USERID, 0x30));
         let length = if self.fap() < 5 { 28 } else { 132 };
         assert_eq!(segment.body.len(), length, "USERID at FAP {}", self.fap());
@@ -179,7 +183,7 @@ impl Conversation {
         if start[type_at] != segment::CONAUTH_INFO {
             return;
         }
-        let segment = self.segment().await.unwrap();
+        let segment = self.read_segment().await.unwrap();
         assert_eq!(segment.cf1, 0x30);
         let (fields, _) = CAUT.read(&segment.body, self.coding());
         assert_eq!(fields.number("AuthType"), 1);
@@ -188,12 +192,15 @@ impl Conversation {
         let text = |bytes: &[u8]| self.coding().text(bytes);
         self.credentials =
             Some((text(&segment.body[24..24 + user]), text(&segment.body[24 + user..][..password])));
-        self.control(segment::STATUS, 0x00, &[]).await;
+        self.send_control(segment::STATUS, 0x00, &[]).await;
     }
 
     /// Reads the next call, which must be of this type.
     pub(crate) async fn expect_call(&mut self, segment_type: u8) -> Call {
-        let call = self.next_call().await.unwrap_or_else(|| panic!("call {segment_type:02X}, not the end of the stream"));
+        let call = self
+            .next_call()
+            .await
+            .unwrap_or_else(|| panic!("call {segment_type:02X}, not the end of the stream"));
         assert_eq!(call.segment_type, segment_type, "the type of the next call");
         call
     }
@@ -201,7 +208,7 @@ impl Conversation {
     /// Reads and reassembles the next call. Responds to any socket heartbeats before it.
     pub(crate) async fn next_call(&mut self) -> Option<Call> {
         let first = loop {
-            let segment = self.segment().await?;
+            let segment = self.read_segment().await?;
             match segment.segment_type {
                 segment::HEARTBEAT if segment.header == Header::Tshc => {
                     assert_eq!(
@@ -209,7 +216,7 @@ impl Conversation {
                         (1, 0),
                         "a heartbeat that requests a response"
                     );
-                    self.heartbeat(0x30).await;
+                    self.send_heartbeat(0x30).await;
                 }
                 _ => break segment,
             }
@@ -222,12 +229,12 @@ impl Conversation {
         let mut last = first.cf1 & 0x20 != 0;
         let mut filled = header.length() + body.len();
         while !last {
-            let max_segment_bytes = self.setting.transmission_bytes_max as usize;
+            let max_segment_bytes = self.config.transmission_bytes_max as usize;
             assert!(
                 filled + 4 > max_segment_bytes,
                 "{filled} of {max_segment_bytes} bytes: a segment that is not the last is full"
             );
-            let more = self.segment().await.expect("a continuation segment");
+            let more = self.read_segment().await.expect("a continuation segment");
             assert_eq!((more.segment_type, more.header), (first.segment_type, header));
             assert_eq!(more.cf1 & !0x20, 0, "a continuation has LAST at most");
             last = more.cf1 & 0x20 != 0;
@@ -268,13 +275,13 @@ impl Conversation {
         body: &[u8],
     ) -> Vec<Segment> {
         let coding = self.coding();
-        let mut whole = ((28 + 16 + body.len()) as u32).to_be_bytes().to_vec();
-        whole.extend(coding.u32(completion));
-        whole.extend(coding.u32(reason));
-        whole.extend(coding.u32(handle));
-        whole.extend(body);
-        let max_bytes = self.setting.transmission_bytes_max as usize - call.header.length();
-        let parts: Vec<&[u8]> = whole.chunks(max_bytes).collect();
+        let mut payload = ((28 + 16 + body.len()) as u32).to_be_bytes().to_vec();
+        payload.extend(coding.u32(completion));
+        payload.extend(coding.u32(reason));
+        payload.extend(coding.u32(handle));
+        payload.extend(body);
+        let max_bytes = self.config.transmission_bytes_max as usize - call.header.length();
+        let parts: Vec<&[u8]> = payload.chunks(max_bytes).collect();
         self.segments_out = parts.len();
         let last = parts.len() - 1;
         let flags = |at| if at == 0 { 0x10 } else { 0 } | if at == last { 0x20 } else { 0 };
@@ -310,7 +317,7 @@ impl Conversation {
     /// Replies to MQCONN by echoing the request with the queue manager name and connection id filled in.
     pub(crate) async fn reply_to_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
-        body.resize(self.setting.connect_body.unwrap_or(body.len()), 0);
+        body.resize(self.config.connect_body.unwrap_or(body.len()), 0);
         body[..48].copy_from_slice(&self.coding().chars(QUEUE_MANAGER, 48));
         if body.len() >= 120 + 12 + 24 {
             body[132..156].copy_from_slice(&CONNECTION_ID);
@@ -319,19 +326,19 @@ impl Conversation {
     }
 
     /// Sends a control segment with this conversation's header.
-    pub(crate) async fn control(&mut self, segment_type: u8, cf1: u8, body: &[u8]) {
-        self.control_with_header(self.header, segment_type, cf1, body).await;
+    pub(crate) async fn send_control(&mut self, segment_type: u8, cf1: u8, body: &[u8]) {
+        self.send_control_with_header(self.header, segment_type, cf1, body).await;
     }
 
     /// Sends a heartbeat, in TSHC on a shared socket and in TSH otherwise.
-    pub(crate) async fn heartbeat(&mut self, cf1: u8) {
+    pub(crate) async fn send_heartbeat(&mut self, cf1: u8) {
         let header = if self.shared { Header::Tshc } else { Header::Tsh };
-        self.control_with_header(header, segment::HEARTBEAT, cf1, &[]).await;
+        self.send_control_with_header(header, segment::HEARTBEAT, cf1, &[]).await;
     }
 
     /// Waits for the response to a heartbeat, which must not have CONFIRM_REQUEST.
     pub(crate) async fn expect_heartbeat_response(&mut self) {
-        let response = self.segment().await.expect("the client responds to the heartbeat");
+        let response = self.read_segment().await.expect("the client responds to the heartbeat");
         assert_eq!((response.segment_type, response.body.len()), (segment::HEARTBEAT, 0));
         assert_eq!(response.cf1 & 0x01, 0, "a response must not have CONFIRM_REQUEST");
         let expected = if self.shared { Header::Tshc } else { Header::Tsh };
@@ -339,7 +346,7 @@ impl Conversation {
         self.heartbeats_answered += 1;
     }
 
-    async fn control_with_header(&mut self, header: Header, segment_type: u8, cf1: u8, body: &[u8]) {
+    async fn send_control_with_header(&mut self, header: Header, segment_type: u8, cf1: u8, body: &[u8]) {
         let coding = self.coding();
         let encoding = if coding.big_endian { 273 } else { 546 };
         let segment = Segment { header, coding, segment_type, cf1, cf2: 0, encoding, body: body.to_vec() };
@@ -347,9 +354,9 @@ impl Conversation {
     }
 
     /// Sends a STATUS with the given code and flags.
-    pub(crate) async fn status(&mut self, code: u32, cf1: u8) {
+    pub(crate) async fn send_status(&mut self, code: u32, cf1: u8) {
         let body = [self.coding().u32(8), self.coding().u32(code)].concat();
-        self.control(segment::STATUS, cf1, &body).await;
+        self.send_control(segment::STATUS, cf1, &body).await;
     }
 
     /// Handles MQDISC and the closing segment, and waits for the client to close the socket.
@@ -357,7 +364,7 @@ impl Conversation {
         let call = self.expect_call(0x82).await;
         assert!(call.body.is_empty());
         self.reply(&call, 0, 0, 0, &[]).await;
-        let end = self.segment().await.expect("the segment that ends the conversation");
+        let end = self.read_segment().await.expect("the segment that ends the conversation");
         match self.shared {
             false => assert_eq!((end.segment_type, end.cf1, end.body.len()), (segment::STATUS, 0x38, 0)),
             true => {
@@ -378,7 +385,7 @@ impl Conversation {
     }
 
     /// Closes the connection from the peer's side.
-    pub(crate) async fn hang_up(mut self) {
+    pub(crate) async fn close(mut self) {
         self.socket.shutdown().await.unwrap();
     }
 }
@@ -407,14 +414,14 @@ fn check_first_proposal(first: &Segment) {
 }
 
 /// Returns the response to a proposal, and whether it changes any value.
-fn negotiate(setting: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
+fn negotiate(config: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
     let number = |name| proposed.number(name);
-    let fap = number("FapLevel").min(u32::from(setting.fap));
-    let transmission = number("MaxTransmissionSize").min(setting.transmission_bytes_max);
-    let message = number("MaxMsgSize").min(setting.message_bytes_max);
-    let heartbeat = number("HeartbeatInterval").max(setting.heartbeat_seconds);
-    let conversations = number("ConvPerSocket").min(setting.conversations);
-    let cap2 = number("CapFlags2") & if setting.spi { 0x51 } else { 0x11 };
+    let fap = number("FapLevel").min(u32::from(config.fap));
+    let transmission = number("MaxTransmissionSize").min(config.transmission_bytes_max);
+    let message = number("MaxMsgSize").min(config.message_bytes_max);
+    let heartbeat = number("HeartbeatInterval").max(config.heartbeat_seconds);
+    let conversations = number("ConvPerSocket").min(config.conversations);
+    let cap2 = number("CapFlags2") & if config.spi { 0x51 } else { 0x11 };
     let cap3 = number("CapFlags3") & if fap >= 13 { 0x28 } else { 0x20 };
     let flag = |changed, bit| if changed { bit } else { 0 };
     let error = flag(transmission != number("MaxTransmissionSize"), 0x04)
@@ -426,7 +433,7 @@ fn negotiate(setting: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
         || refused2 != 0
         || refused3 != 0
         || conversations != number("ConvPerSocket")
-        || number("CCSID") != u32::from(setting.coding.ccsid);
+        || number("CCSID") != u32::from(config.coding.ccsid);
     let fields = proposed
         .clone()
         .set("FapLevel", fap)
@@ -440,7 +447,7 @@ fn negotiate(setting: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
         .set("ECapFlags2", refused2)
         .set("CapFlags3", cap3)
         .set("ECapFlags3", refused3)
-        .set("CCSID", u32::from(setting.coding.ccsid))
+        .set("CCSID", u32::from(config.coding.ccsid))
         .set("QMgrName", QUEUE_MANAGER)
         .set("ProductId", "MQMM09010200")
         .set("QMId", QM_ID);
@@ -448,16 +455,11 @@ fn negotiate(setting: &PeerConfig, proposed: &Fields) -> (Fields, bool) {
 }
 
 /// Checks that the client's second initial data adopts the values of the response.
-fn check_second_proposal(
-    second: &Segment,
-    setting: &PeerConfig,
-    response: &Fields,
-    header: Header,
-) -> Fields {
+fn check_second_proposal(second: &Segment, config: &PeerConfig, response: &Fields, header: Header) -> Fields {
     assert_eq!(second.header, header, "TSHM from the second initial data on, if shared");
     assert_eq!(second.segment_type, segment::INITIAL_DATA);
     assert!(matches!(second.cf1, 0x01 | 0x31), "ControlFlags1 {:02X}", second.cf1);
-    assert_eq!(second.coding, setting.coding, "byte order and CCSID of the response");
+    assert_eq!(second.coding, config.coding, "byte order and CCSID of the response");
     let fap = response.number("FapLevel");
     let length = match fap {
         0..=8 => 128,
@@ -486,7 +488,7 @@ fn check_second_proposal(
         assert_eq!(id.number("ConvPerSocket"), response.number("ConvPerSocket"));
         assert_eq!(id.number("ECapFlags3"), 0);
     }
-    if length > 160 && setting.response_bytes.is_none_or(|bytes| bytes > 160) {
+    if length > 160 && config.response_bytes.is_none_or(|bytes| bytes > 160) {
         assert_eq!(id.text("QMId"), QM_ID, "the queue manager's identifier is echoed");
     }
     id

@@ -80,7 +80,7 @@ async fn every_fault_breaks_every_call() {
                         let bytes = peer.reply_segments(&request, 0, 0, 2, &[])[0].bytes();
                         peer.socket.write_all(&bytes[..43]).await.unwrap();
                     }
-                    Fault::Status(code) => peer.status(code, 0x0A).await,
+                    Fault::Status(code) => peer.send_status(code, 0x0A).await,
                     Fault::WrongReply => {
                         let mut segment = peer.reply_segments(&request, 0, 0, 2, &[]).remove(0);
                         segment.segment_type = if kind == 0x8A { 0x9B } else { 0x9A };
@@ -92,7 +92,7 @@ async fn every_fault_breaks_every_call() {
                         peer.reply(&request, 0, 0, 2, &body).await;
                     }
                 }
-                peer.hang_up().await;
+                peer.close().await;
             };
             let (outcome, ()) = tokio::join!(call(&mut connection, kind), script);
             let error = outcome.unwrap_err();
@@ -116,10 +116,10 @@ async fn every_fault_breaks_every_call() {
 async fn close_during_long_put_breaks_connection() {
     let (mut connection, mut peer) = connected(PeerConfig::default().max_message_bytes(100 << 20)).await;
     let script = async {
-        let first = peer.segment().await.unwrap();
+        let first = peer.read_segment().await.unwrap();
         assert_eq!((first.segment_type, first.cf1), (0x86, 0x10));
-        peer.status(0x05, 0x0A).await;
-        peer.hang_up().await;
+        peer.send_status(0x05, 0x0A).await;
+        peer.close().await;
     };
     let long = Bytes::from(vec![7; 50 << 20]);
     let put = connection.put(2, Mqmd::default(), Mqpmo::default(), long);
@@ -154,9 +154,9 @@ async fn cancelling_any_call_makes_connection_unusable() {
 #[tokio::test]
 async fn put_times_out_when_peer_stops_reading() {
     for options in [PutOptions::empty(), PutOptions::ASYNC_RESPONSE] {
-        let setting = PeerConfig::default().spi().max_message_bytes(100 << 20);
+        let config = PeerConfig::default().spi().max_message_bytes(100 << 20);
         let short_timeout = |options: &mut ConnectOptions| options.reply_timeout = Duration::from_millis(100);
-        let (mut connection, peer) = connected_with(setting, short_timeout).await;
+        let (mut connection, peer) = connected_with(config, short_timeout).await;
         let md = Mqmd { msg_id: MsgId([1; 24]), ..Mqmd::default() };
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let long = Bytes::from(vec![7; 50 << 20]);

@@ -38,13 +38,13 @@ fn check_reply_gmo(got: &GetResult, version: i32) {
 #[tokio::test]
 async fn get_transfers_all_fields_in_every_version() {
     let plain = PeerConfig::default();
-    for setting in [
+    for config in [
         plain.clone(),
         plain.clone().big_endian(),
         plain.clone().big_endian().ccsid(500),
         plain.fap(9).ccsid(850),
     ] {
-        let (mut connection, mut peer) = connected(setting).await;
+        let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (md_version, gmo_version) in [(1, 1), (2, 1), (1, 2), (2, 2), (2, 3), (2, 4)] {
             let gmo = Mqgmo {
@@ -59,7 +59,7 @@ async fn get_transfers_all_fields_in_every_version() {
                 let call = peer.expect_call(0x85).await;
                 let mut reader = call.body_reader(&peer);
                 let (md, gmo, length) = (reader.md(), reader.gmo(), reader.number());
-                reader.end();
+                reader.finish();
                 check_md(&md, md_version as u32);
                 assert_eq!((gmo.version, gmo.number("Options")), (gmo_version as u32, 0x1FF7_FF76));
                 assert_eq!(gmo.number("WaitInterval"), 123);
@@ -154,8 +154,8 @@ async fn matches_by_group_sequence_and_offset() {
 
 #[tokio::test]
 async fn reports_accepted_and_failed_truncation() {
-    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
+        let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (reason, total) in [(2079, 500_u32), (2080, 500), (2080, 200_000_000)] {
             let script = async {

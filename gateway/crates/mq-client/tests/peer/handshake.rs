@@ -33,14 +33,14 @@ fn expected_reason(code: u32) -> u32 {
 #[tokio::test]
 async fn every_status_maps_to_reason_code() {
     for code in (0x01..=0x30).chain(0xF0..=0xF4).chain([0x1234_5678]) {
-        for (setting, length) in [(PeerConfig::default(), 8), (PeerConfig::default().big_endian(), 12)] {
+        for (config, length) in [(PeerConfig::default(), 8), (PeerConfig::default().big_endian(), 12)] {
             let error = connect_error(
-                setting,
+                config,
                 |_| {},
                 |peer| async move {
                     let mut socket = peer.accept_socket().await;
                     let first = Segment::read(&mut socket).await.unwrap();
-                    let coding = peer.setting.coding;
+                    let coding = peer.config.coding;
                     let mut body = coding.u32(length).to_vec();
                     body.extend(coding.u32(code));
                     body.resize(length as usize, 0);
@@ -67,15 +67,15 @@ async fn refusal_after_negotiation_is_reported() {
         let error = connect_error(PeerConfig::default(), with_password, |peer| async move {
             let mut conversation = peer.accept_negotiated().await;
             if step > 0 {
-                let user = conversation.segment().await.unwrap();
+                let user = conversation.read_segment().await.unwrap();
                 assert_eq!(user.segment_type, segment::USERID);
             }
             if step > 1 {
-                let caut = conversation.segment().await.unwrap();
+                let caut = conversation.read_segment().await.unwrap();
                 assert_eq!(caut.segment_type, segment::CONAUTH_INFO);
             }
-            conversation.status(0x14, 0x0A).await;
-            while conversation.segment().await.is_some() {}
+            conversation.send_status(0x14, 0x0A).await;
+            while conversation.read_segment().await.is_some() {}
         })
         .await;
         assert_eq!((error.reason().0, error.status()), (2035, Some(StatusCode(0x14))), "step {step}");
@@ -86,7 +86,7 @@ async fn refusal_after_negotiation_is_reported() {
 #[tokio::test]
 async fn mqconn_refusal_is_reported_with_any_body() {
     for reason in [2035, 2058, 2059, 2161, 2162, 2025, 2002, 2063, 2577, 2202] {
-        for whole in [true, false] {
+        for has_body in [true, false] {
             let set_qmgr_name =
                 |options: &mut ConnectOptions| options.qmgr_name = "QM.WANTED".parse().unwrap();
             let error = connect_error(PeerConfig::default().big_endian(), set_qmgr_name, |peer| async move {
@@ -95,11 +95,11 @@ async fn mqconn_refusal_is_reported_with_any_body() {
                 conversation.check_connect(&call);
                 assert_eq!(call.coding.text(&call.body[..48]), "QM.WANTED");
                 assert_eq!(call.coding.text(&call.body[48..76]), "demo.Main");
-                match whole {
+                match has_body {
                     true => conversation.reply_to_connect(&call, 2, reason).await,
                     false => conversation.fail(&call, reason).await,
                 }
-                let end = conversation.segment().await.unwrap();
+                let end = conversation.read_segment().await.unwrap();
                 assert_eq!((end.segment_type, end.cf1, end.body.len()), (segment::STATUS, 0x38, 0));
                 conversation.expect_eof().await;
             })
@@ -134,7 +134,7 @@ async fn decodes_z_os_mqconn_reply() {
             segment.body[4..8].copy_from_slice(&actual.u32(comp_code));
             segment.body[8..12].copy_from_slice(&actual.u32(reason));
             segment.write(&mut conversation.socket).await;
-            while conversation.segment().await.is_some() {}
+            while conversation.read_segment().await.is_some() {}
         };
         let client = async {
             match Connection::connect(&options).await {
@@ -157,7 +157,7 @@ const CONNECTION_TAG: [u8; 128] = [0x77; 128];
 #[tokio::test]
 async fn sends_credentials_in_clear_text() {
     let plain = PeerConfig::default();
-    for setting in [
+    for config in [
         plain.clone(),
         plain.clone().big_endian().ccsid(500),
         plain.clone().ccsid(1208),
@@ -167,9 +167,9 @@ async fn sends_credentials_in_clear_text() {
             options.user = "ren\u{e9}e".to_owned();
             options.password = Some(Password::new("Pass w0rd, a longer one than twelve {}"));
         };
-        let (connection, peer) = connected_with(setting, change).await;
+        let (connection, peer) = connected_with(config, change).await;
         let (user, password) = peer.credentials.clone().unwrap();
-        assert_eq!(user, "renée", "CCSID {}", peer.setting.coding.ccsid);
+        assert_eq!(user, "renée", "CCSID {}", peer.config.coding.ccsid);
         assert_eq!(password, "Pass w0rd, a longer one than twelve {}");
         assert_eq!(peer.user.as_ref().unwrap().text("Password"), "", "USERID has no password");
         drop(connection);
@@ -180,24 +180,24 @@ async fn sends_credentials_in_clear_text() {
 /// The client accepts the same acknowledgements as IBM's Java client, and no others.
 #[tokio::test]
 async fn accepts_only_valid_password_acknowledgements() {
-    for (cf1, good) in [(0x00, true), (0x30, true), (0x40, true), (0x02, false), (0x0A, false)] {
+    for (cf1, is_valid) in [(0x00, true), (0x30, true), (0x40, true), (0x02, false), (0x0A, false)] {
         let peer = Peer::listen(PeerConfig::default()).await;
         let options = ConnectOptions { password: Some(Password::new("x")), ..options(&peer) };
         let script = async {
             let mut conversation = peer.accept_negotiated().await;
             for expected in [segment::USERID, segment::CONAUTH_INFO] {
-                assert_eq!(conversation.segment().await.unwrap().segment_type, expected);
+                assert_eq!(conversation.read_segment().await.unwrap().segment_type, expected);
             }
-            conversation.control(segment::STATUS, cf1, &[]).await;
-            if good {
+            conversation.send_control(segment::STATUS, cf1, &[]).await;
+            if is_valid {
                 let call = conversation.expect_call(0x81).await;
                 conversation.reply_to_connect(&call, 0, 0).await;
             } else {
-                while conversation.segment().await.is_some() {}
+                while conversation.read_segment().await.is_some() {}
             }
         };
         let (outcome, ()) = tokio::join!(Connection::connect(&options), script);
-        assert_eq!(outcome.is_ok(), good, "{cf1:02X}: {:?}", outcome.err());
+        assert_eq!(outcome.is_ok(), is_valid, "{cf1:02X}: {:?}", outcome.err());
     }
 }
 
@@ -212,7 +212,7 @@ async fn unacceptable_response_fails_negotiation() {
         ("ConvPerSocket", |id| id.set("ConvPerSocket", 10)),
         ("rounds", |id| id.set("ErrFlags1", 0xFF)),
     ];
-    for (what, fault) in faults {
+    for (expected_text, fault) in faults {
         let error = connect_error(
             PeerConfig::default(),
             |_| {},
@@ -232,7 +232,7 @@ async fn unacceptable_response_fails_negotiation() {
             },
         )
         .await;
-        assert!(error.to_string().contains(what), "{what}: {error}");
+        assert!(error.to_string().contains(expected_text), "{expected_text}: {error}");
         assert_eq!(error.reason(), Reason::CHANNEL_CONFIG_ERROR);
     }
 }

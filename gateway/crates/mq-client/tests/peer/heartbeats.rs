@@ -17,18 +17,18 @@ fn waiting_gmo() -> Mqgmo {
 
 #[tokio::test]
 async fn responds_to_heartbeats_during_waiting_get() {
-    for setting in
+    for config in
         [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500), PeerConfig::default().fap(4)]
     {
-        let (mut connection, mut peer) = connected(setting).await;
+        let (mut connection, mut peer) = connected(config).await;
         let script = async {
             let call = peer.expect_call(0x85).await;
             for _ in 0..3 {
-                peer.heartbeat(0x01).await;
+                peer.send_heartbeat(0x01).await;
                 peer.expect_heartbeat_response().await;
             }
             // A heartbeat without CONFIRM_REQUEST gets no response, so the next segment is the next call.
-            peer.heartbeat(0x30).await;
+            peer.send_heartbeat(0x30).await;
             let mut reader = call.body_reader(&peer);
             let (_, gmo) = (reader.md(), reader.gmo());
             let body = peer.get_reply_body(&full_md(1), &gmo, 2, b"ok");
@@ -54,10 +54,10 @@ async fn tolerates_heartbeats_between_calls() {
     let script = async {
         let call = peer.expect_call(0x8B).await;
         peer.reply(&call, 0, 0, 0, &[]).await;
-        peer.heartbeat(0x01).await;
+        peer.send_heartbeat(0x01).await;
         let mut seen = Vec::new();
         while seen.len() < 2 {
-            let segment = peer.segment().await.unwrap();
+            let segment = peer.read_segment().await.unwrap();
             seen.push(segment.segment_type);
             if segment.segment_type == 0x8B {
                 peer.reply(&call, 0, 0, 0, &[]).await;
@@ -85,7 +85,7 @@ async fn unresponsive_queue_manager_times_out() {
         let script = async {
             peer.expect_call(kind).await;
             // Read until the client closes, with or without a final STATUS.
-            while peer.segment().await.is_some() {}
+            while peer.read_segment().await.is_some() {}
         };
         let client = async {
             let error = match kind {

@@ -24,12 +24,12 @@ fn populated_od(version: i32) -> Mqod {
 
 #[tokio::test]
 async fn every_descriptor_version_round_trips() {
-    for setting in [
+    for config in [
         PeerConfig::default(),
         PeerConfig::default().big_endian().ccsid(500),
         PeerConfig::default().fap(9).big_endian(),
     ] {
-        let (mut connection, mut peer) = connected(setting).await;
+        let (mut connection, mut peer) = connected(config).await;
         for version in 1..=4 {
             let options = OpenOptions::from_bits_retain(0x7F_FFFF);
             let script = async {
@@ -94,14 +94,14 @@ async fn unsupported_descriptor_is_rejected_locally() {
 /// A failed MQOPEN reports its reason, regardless of the reply's body.
 #[tokio::test]
 async fn open_failure_is_reported_with_any_body() {
-    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
+        let (mut connection, mut peer) = connected(config).await;
         for reason in [2085, 2035, 2042, 2045, 2046, 2052, 2057, 2082, 2086, 2087, 2017, 2100, 2189, 9999] {
-            for form in 0..4 {
+            for body_kind in 0..4 {
                 let script = async {
                     let call = peer.expect_call(0x83).await;
                     // The body is complete, absent, truncated or garbage.
-                    let body = match form {
+                    let body = match body_kind {
                         0 => call.body.clone(),
                         1 => Vec::new(),
                         2 => call.body[..50].to_vec(),
@@ -169,7 +169,7 @@ async fn close_sends_options_and_reports_outcome() {
             let call = peer.expect_call(0x84).await;
             let mut reader = call.body_reader(&peer);
             assert_eq!((call.handle, reader.number()), (4, options));
-            reader.end();
+            reader.finish();
             peer.reply(&call, codes.0, codes.1, u32::MAX, &vec![0; body]).await;
         };
         let close = connection.close(handle, CloseOptions::from_bits_retain(options));

@@ -21,15 +21,15 @@ pub(crate) fn options(peer: &Peer) -> ConnectOptions {
 }
 
 /// Connects a client to a peer with the given settings.
-pub(crate) async fn connected(setting: PeerConfig) -> (Connection, Conversation) {
-    connected_with(setting, |_| {}).await
+pub(crate) async fn connected(config: PeerConfig) -> (Connection, Conversation) {
+    connected_with(config, |_| {}).await
 }
 
 pub(crate) async fn connected_with(
-    setting: PeerConfig,
+    config: PeerConfig,
     change: impl FnOnce(&mut ConnectOptions),
 ) -> (Connection, Conversation) {
-    let peer = Peer::listen(setting).await;
+    let peer = Peer::listen(config).await;
     let mut options = options(&peer);
     change(&mut options);
     let (connection, conversation) = tokio::join!(Connection::connect(&options), peer.accept_connected());
@@ -38,11 +38,11 @@ pub(crate) async fn connected_with(
 
 /// Runs `script` as the peer, and returns the error with which the client fails to connect.
 pub(crate) async fn connect_error<F: Future<Output = ()>>(
-    setting: PeerConfig,
+    config: PeerConfig,
     change: impl FnOnce(&mut ConnectOptions),
     script: impl FnOnce(Peer) -> F,
 ) -> ClientError {
-    let peer = Peer::listen(setting).await;
+    let peer = Peer::listen(config).await;
     let mut options = options(&peer);
     change(&mut options);
     let (outcome, ()) = tokio::join!(Connection::connect(&options), script(peer));

@@ -124,7 +124,7 @@ pub(crate) fn check_full_md(md: &Mqmd, version: i32) {
     assert_eq!(*md, expected);
 }
 
-fn settings() -> [PeerConfig; 4] {
+fn peer_configs() -> [PeerConfig; 4] {
     let plain = PeerConfig::default();
     [
         plain.clone(),
@@ -136,8 +136,8 @@ fn settings() -> [PeerConfig; 4] {
 
 #[tokio::test]
 async fn put_transfers_all_fields_in_every_version() {
-    for setting in settings() {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in peer_configs() {
+        let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (md_version, pmo_version) in [(1, 1), (1, 2), (2, 1), (2, 2), (2, 3)] {
             let pmo = Mqpmo {
@@ -177,8 +177,8 @@ async fn put_transfers_all_fields_in_every_version() {
 
 #[tokio::test]
 async fn put1_transfers_all_fields() {
-    for setting in settings() {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in peer_configs() {
+        let (mut connection, mut peer) = connected(config).await;
         for version in 1..=4 {
             let od = Mqod { version, object_name: "ONE.QUEUE".parse().unwrap(), ..Mqod::default() };
             let script = async {
@@ -238,8 +238,8 @@ async fn logical_order_put_returns_group_fields() {
 
 #[tokio::test]
 async fn put_reports_warnings_and_errors() {
-    for setting in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
-        let (mut connection, mut peer) = connected(setting).await;
+    for config in [PeerConfig::default(), PeerConfig::default().big_endian().ccsid(500)] {
+        let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         for (comp_code, reason) in
             [(1, 2049), (1, 2104), (1, 2241), (2, 2053), (2, 2051), (2, 2030), (2, 2192), (2, 2016)]

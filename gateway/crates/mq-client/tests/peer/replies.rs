@@ -67,7 +67,7 @@ impl<'a> BodyReader<'a> {
         (self.rest.len() >= 28).then(|| self.structure(&FOPA))
     }
 
-    pub(crate) fn end(self) {
+    pub(crate) fn finish(self) {
         assert!(self.rest.len() <= self.padding, "{} unread bytes", self.rest.len());
     }
 
@@ -149,7 +149,7 @@ impl Conversation {
         let od = reader.od();
         let options = reader.number();
         let fopa = reader.fopa();
-        reader.end();
+        reader.finish();
         let mut reply = match od.version {
             1 => od.clone(),
             2 => od.clone().set("KnownDestCount", 1),
@@ -227,7 +227,7 @@ impl BodyReader<'_> {
         let (md, pmo) = (self.md(), self.pmo());
         let length = self.number() as usize;
         let data = self.bytes(length).to_vec();
-        self.end();
+        self.finish();
         Put { md, pmo, data }
     }
 }

@@ -28,8 +28,8 @@ sessions! {
     fap_8: peer().fap(8);
     fap_9: peer().fap(9);
     fap_10: peer().fap(10);
-    fap_13_is_cut_to_what_was_offered: peer().fap(13);
-    fap_14_is_cut_to_what_was_offered: peer().fap(14);
+    fap_13_is_limited_to_offered_level: peer().fap(13);
+    fap_14_is_limited_to_offered_level: peer().fap(14);
     fap_4_big_endian: peer().fap(4).big_endian();
     fap_9_big_endian: peer().fap(9).big_endian();
     code_page_437: peer().ccsid(437);
@@ -40,34 +40,34 @@ sessions! {
     ebcdic_little_endian: peer().ccsid(500);
     ebcdic_fap_4: peer().ccsid(500).big_endian().fap(4);
     ebcdic_fap_9: peer().ccsid(500).big_endian().fap(9);
-    a_channel_that_would_share: peer().shared(10);
+    channel_with_sharing: peer().shared(10);
     spi_agreed: peer().spi();
     spi_agreed_big_endian: peer().spi().big_endian();
     short_segments: peer().max_segment_bytes(2048);
     short_messages: peer().max_message_bytes(100);
     frequent_heartbeats: peer().heartbeat(1);
     no_heartbeats: peer().heartbeat(0);
-    an_answer_of_160_bytes: PeerConfig { response_bytes: Some(160), ..peer() };
-    an_answer_of_240_bytes: PeerConfig { response_bytes: Some(240), ..peer() };
-    a_connect_reply_of_112_bytes: PeerConfig { connect_body: Some(112), ..peer() };
-    a_connect_reply_of_120_bytes: PeerConfig { connect_body: Some(120), ..peer() };
-    a_connect_reply_of_260_bytes: PeerConfig { connect_body: Some(260), ..peer() };
-    a_connect_reply_of_460_bytes: PeerConfig { connect_body: Some(460), ..peer() };
-    a_connect_reply_of_472_bytes: PeerConfig { connect_body: Some(472), ..peer() };
-    one_round: PeerConfig { one_round: true, message_bytes_max: u32::MAX, fap: 12, spi: true, ..peer() }.heartbeat(1);
+    response_of_160_bytes: PeerConfig { response_bytes: Some(160), ..peer() };
+    response_of_240_bytes: PeerConfig { response_bytes: Some(240), ..peer() };
+    connect_reply_of_112_bytes: PeerConfig { connect_body: Some(112), ..peer() };
+    connect_reply_of_120_bytes: PeerConfig { connect_body: Some(120), ..peer() };
+    connect_reply_of_260_bytes: PeerConfig { connect_body: Some(260), ..peer() };
+    connect_reply_of_460_bytes: PeerConfig { connect_body: Some(460), ..peer() };
+    connect_reply_of_472_bytes: PeerConfig { connect_body: Some(472), ..peer() };
+    single_negotiation_round: PeerConfig { one_round: true, message_bytes_max: u32::MAX, fap: 12, spi: true, ..peer() }.heartbeat(1);
 }
 
 /// Connects, opens, puts, gets, inquires, sets, commits, closes and disconnects.
-async fn run_session(setting: PeerConfig) {
-    let (mut connection, mut peer) = connected(setting.clone()).await;
+async fn run_session(config: PeerConfig) {
+    let (mut connection, mut peer) = connected(config.clone()).await;
     assert_eq!(connection.qmgr_name().to_string(), QUEUE_MANAGER);
-    let has_connection_id = peer.setting.connect_body.unwrap_or(260) >= 260 && peer.fap() >= 7;
+    let has_connection_id = peer.config.connect_body.unwrap_or(260) >= 260 && peer.fap() >= 7;
     assert_eq!(connection.connection_id(), if has_connection_id { CONNECTION_ID } else { [0; 24] });
     let terms = connection.terms();
     assert_eq!(u32::from(terms.fap_level), peer.accepted_data.number("FapLevel"));
     assert_eq!(terms.max_msg_length, peer.accepted_data.number("MaxMsgSize"));
     assert_eq!(terms.segment_bytes_max, peer.accepted_data.number("MaxTransmissionSize"));
-    assert_eq!(terms.unanswered_puts, setting.spi);
+    assert_eq!(terms.unanswered_puts, config.spi);
     let user = peer.user.clone().unwrap();
     assert_eq!(user.text("UserId"), "ALEXANDRA.LO", "the first twelve, in upper case");
     assert_eq!(user.text("Password"), "");
@@ -87,7 +87,7 @@ async fn run_session(setting: PeerConfig) {
         assert_eq!(call.handle, 2);
         let put = call.body_reader(&peer).put();
         assert_eq!((put.md.version, put.md.text("Format"), put.md.number("Expiry")), (1, "", u32::MAX));
-        let sync = if setting.spi { 0x2_0000 } else { 0 };
+        let sync = if config.spi { 0x2_0000 } else { 0 };
         assert_eq!((put.pmo.version, put.pmo.number("Options")), (1, 0x2 | sync));
         assert_eq!(put.data, b"hello");
         peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
@@ -95,8 +95,8 @@ async fn run_session(setting: PeerConfig) {
         let call = peer.expect_call(0x85).await;
         let mut reader = call.body_reader(&peer);
         let (md, gmo, length) = (reader.md(), reader.gmo(), reader.number());
-        reader.end();
-        assert_eq!((call.handle, length), (2, 1000.min(setting.message_bytes_max)));
+        reader.finish();
+        assert_eq!((call.handle, length), (2, 1000.min(config.message_bytes_max)));
         assert_eq!((md.version, gmo.version), (1, 1));
         assert_eq!((gmo.number("Options"), gmo.number("WaitInterval")), (0x3, 5000));
         let gmo = gmo.set("ResolvedQName", "APP.QUEUE");
@@ -106,7 +106,7 @@ async fn run_session(setting: PeerConfig) {
         let call = peer.expect_call(0x89).await;
         let mut reader = call.body_reader(&peer);
         let requested = reader.selectors();
-        reader.end();
+        reader.finish();
         assert_eq!(
             (requested.selectors.as_slice(), requested.integers, requested.chars),
             (&[3, 2016][..], 1, 48)
@@ -124,7 +124,7 @@ async fn run_session(setting: PeerConfig) {
             (&[10, 2023][..], 1, 64)
         );
         assert_eq!((reader.number(), reader.text(64)), (1, "some data".to_owned()));
-        reader.end();
+        reader.finish();
         peer.reply(&call, 0, 0, 2, &[]).await;
 
         for kind in [0x8A, 0x8B] {
@@ -135,7 +135,7 @@ async fn run_session(setting: PeerConfig) {
         let call = peer.expect_call(0x84).await;
         let mut reader = call.body_reader(&peer);
         assert_eq!((call.handle, reader.number()), (2, 1));
-        reader.end();
+        reader.finish();
         peer.reply(&call, 0, 0, u32::MAX, &[]).await;
         peer.expect_disconnect().await;
     };

@@ -29,7 +29,7 @@ async fn round_trip(connection: &mut Connection, peer: &mut Conversation, length
         let put = call.body_reader(peer).put();
         assert_eq!(put.data, sent);
         peer.reply_to_put(&call, 0, 0, None, &put, &full_md(1)).await;
-        let max_bytes = peer.setting.transmission_bytes_max as usize;
+        let max_bytes = peer.config.transmission_bytes_max as usize;
         let rest = (PUT_OVERHEAD + length).saturating_sub(max_bytes);
         assert_eq!(segments, 1 + rest.div_ceil(max_bytes - 28), "{length} bytes in segments of {max_bytes}");
 
@@ -52,15 +52,15 @@ async fn round_trip(connection: &mut Connection, peer: &mut Conversation, length
 
 #[tokio::test]
 async fn messages_round_trip_at_segment_boundaries() {
-    for setting in [
+    for config in [
         PeerConfig::default().max_segment_bytes(2048),
         PeerConfig::default().max_segment_bytes(4096).big_endian(),
         PeerConfig::default().max_segment_bytes(2049).big_endian().ccsid(500),
         PeerConfig::default().fap(4).max_segment_bytes(3001),
         PeerConfig::default(),
     ] {
-        let max_bytes = setting.transmission_bytes_max as usize;
-        let (mut connection, mut peer) = connected(setting).await;
+        let max_bytes = config.transmission_bytes_max as usize;
+        let (mut connection, mut peer) = connected(config).await;
         for segments in 1..=3 {
             let full = max_bytes + (segments - 1) * (max_bytes - 28);
             for overhead in [PUT_OVERHEAD, GET_OVERHEAD] {
@@ -92,8 +92,8 @@ async fn unsplittable_put_must_fit_one_segment() {
         let first = Segment::read(&mut socket).await.unwrap();
         let id = ID.read_truncated(&first.body, 0, first.coding);
         let refused = id.set("CapFlags1", 0x22).set("ECapFlags1", 0x04);
-        let body = ID.write_truncated(&refused, first.body.len(), peer.setting.coding);
-        let response = Segment { coding: peer.setting.coding, cf1: 0x02, body, ..first };
+        let body = ID.write_truncated(&refused, first.body.len(), peer.config.coding);
+        let response = Segment { coding: peer.config.coding, cf1: 0x02, body, ..first };
         response.write(&mut socket).await;
         let second = Segment::read(&mut socket).await.unwrap();
         assert_eq!(ID.read_truncated(&second.body, 0, second.coding).number("CapFlags1"), 0x22);

@@ -19,15 +19,15 @@ async fn completion_codes_map_to_results() {
         ((1, 2344), Ok(())),
     ];
     for (codes, expected) in cases {
-        for setting in [PeerConfig::default(), PeerConfig::default().big_endian()] {
-            let (mut connection, mut peer) = connected(setting).await;
+        for config in [PeerConfig::default(), PeerConfig::default().big_endian()] {
+            let (mut connection, mut peer) = connected(config).await;
             let script = async {
                 for kind in [0x8A, 0x8B, 0x82] {
                     let call = peer.expect_call(kind).await;
                     peer.reply(&call, codes.0, codes.1, 0, &[]).await;
                 }
                 // Read until the client closes, with or without a final STATUS.
-                while peer.segment().await.is_some() {}
+                while peer.read_segment().await.is_some() {}
             };
             let client = async {
                 let reason =
@@ -64,10 +64,10 @@ async fn interrupted_commit_is_in_doubt() {
                         use tokio::io::AsyncWriteExt;
                         peer.socket.write_all(&bytes[..30]).await.unwrap();
                     }
-                    Loss::Status(code) => peer.status(code, 0x0A).await,
-                    Loss::EmptyStatus => peer.control(crate::segment::STATUS, 0x38, &[]).await,
+                    Loss::Status(code) => peer.send_status(code, 0x0A).await,
+                    Loss::EmptyStatus => peer.send_control(crate::segment::STATUS, 0x38, &[]).await,
                 }
-                peer.hang_up().await;
+                peer.close().await;
             };
             let client = async {
                 if disconnects {
@@ -82,7 +82,7 @@ async fn interrupted_commit_is_in_doubt() {
             let error = outcome.unwrap_err();
             let call = if disconnects { "MQDISC" } else { "MQCMIT" };
             assert!(
-                matches!(error, ClientError::OutcomeUnknown { call: made, .. } if made == call),
+                matches!(error, ClientError::OutcomeUnknown { call: failed_call, .. } if failed_call == call),
                 "{error}"
             );
             assert!(error.is_broken() && error.is_in_doubt());
@@ -100,7 +100,7 @@ async fn interrupted_backout_reports_broken_connection() {
     let (mut connection, mut peer) = connected(PeerConfig::default()).await;
     let script = async {
         peer.expect_call(0x8B).await;
-        peer.hang_up().await;
+        peer.close().await;
     };
     let (outcome, ()) = tokio::join!(connection.back(), script);
     assert!(matches!(outcome.unwrap_err(), ClientError::Broken { call: "MQBACK", .. }));
@@ -137,9 +137,9 @@ async fn commit_after_close(status: Option<u32>) -> ClientError {
         let md = put.md.clone();
         peer.reply_to_put(&call, 0, 0, None, &put, &md).await;
         if let Some(code) = status {
-            peer.status(code, 0x0A).await;
+            peer.send_status(code, 0x0A).await;
         }
-        peer.hang_up().await;
+        peer.close().await;
     };
     let put = connection.put(2, Mqmd::default(), Mqpmo::default(), "data".into());
     let (outcome, ()) = tokio::join!(put, script);

@@ -44,7 +44,7 @@ impl ApiHeader {
 
     /// Returns the `reply_length` for a reply with `body_length` bytes after this header. The segment header
     /// always counts as 28 bytes, whatever its actual form.
-    pub fn reply_length_of(body_length: usize) -> u32 {
+    pub fn reply_length_for(body_length: usize) -> u32 {
         u32::try_from(28 + Self::LENGTH + body_length).unwrap_or(u32::MAX)
     }
 }

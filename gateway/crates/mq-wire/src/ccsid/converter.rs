@@ -121,10 +121,10 @@ impl Converter {
             }
             return Ok(substituted);
         }
-        let done = self.from.decode(bytes, |character| {
+        let result = self.from.decode(bytes, |character| {
             substituted += usize::from(!self.append(character, out));
         });
-        done.map(|()| substituted).map_err(|offset| {
+        result.map(|()| substituted).map_err(|offset| {
             out.truncate(start);
             InvalidText { offset }
         })

@@ -98,7 +98,7 @@ impl Page {
         self.latin_1_map.get_or_init(|| {
             let mut map = Latin1Map { to_latin_1: [0; 256], from_latin_1: [0; 256] };
             let mut taken = [false; 256];
-            let mut left = Vec::new();
+            let mut unmapped = Vec::new();
             for byte in 0..=u8::MAX {
                 match u8::try_from(self.codes[usize::from(byte)]) {
                     Ok(latin_1) => {
@@ -106,11 +106,11 @@ impl Page {
                         map.from_latin_1[usize::from(latin_1)] = byte;
                         taken[usize::from(latin_1)] = true;
                     }
-                    Err(_) => left.push(byte),
+                    Err(_) => unmapped.push(byte),
                 }
             }
             let free = (0..=u8::MAX).filter(|latin_1| !taken[usize::from(*latin_1)]);
-            for (byte, latin_1) in left.into_iter().zip(free) {
+            for (byte, latin_1) in unmapped.into_iter().zip(free) {
                 map.to_latin_1[usize::from(byte)] = latin_1;
                 map.from_latin_1[usize::from(latin_1)] = byte;
             }
@@ -153,8 +153,8 @@ const fn widen(latin_1: &[u8; 256]) -> [u16; 256] {
 /// IBM's number for 1252 with the euro sign.
 static PAGES: [Page; 29] = [
     Page::new(819, Family::Iso, LATIN_1),
-    Page::new(437, Family::Pc, replaced(LATIN_1, 0x80, CP437)),
-    Page::new(850, Family::Pc, replaced(LATIN_1, 0x80, CP850)),
+    Page::new(437, Family::Pc, with_overrides(LATIN_1, 0x80, CP437)),
+    Page::new(850, Family::Pc, with_overrides(LATIN_1, 0x80, CP850)),
     Page::ebcdic(37, &CP37),
     Page::ebcdic(273, &CP273),
     Page::ebcdic(277, &CP277),
@@ -176,11 +176,11 @@ static PAGES: [Page; 29] = [
     Page::ebcdic_with_euro(1147, &CP297),
     Page::ebcdic_with_euro(1148, &CP500),
     Page::ebcdic_with_euro(1149, &CP871),
-    Page::new(858, Family::Pc, replaced(replaced(LATIN_1, 0x80, CP850), 0xD5, "€")),
+    Page::new(858, Family::Pc, with_overrides(with_overrides(LATIN_1, 0x80, CP850), 0xD5, "€")),
     Page::new(923, Family::Iso, LATIN_9),
-    Page::new(1250, Family::Pc, replaced(LATIN_1, 0x80, CP1250)),
-    Page::new(1252, Family::Pc, replaced(LATIN_1, 0x80, CP1252)),
-    Page::new(5348, Family::Pc, replaced(LATIN_1, 0x80, CP1252)),
+    Page::new(1250, Family::Pc, with_overrides(LATIN_1, 0x80, CP1250)),
+    Page::new(1252, Family::Pc, with_overrides(LATIN_1, 0x80, CP1252)),
+    Page::new(5348, Family::Pc, with_overrides(LATIN_1, 0x80, CP1252)),
 ];
 
 /// CCSID 367, 7-bit ASCII. It is kept out of [`PAGES`] because those are all one-to-one.
@@ -217,7 +217,7 @@ const LATIN_9: [u16; 256] = {
 
 /// Returns `codes` with the entries starting at `first` replaced by `characters`. Each character must take at
 /// most three bytes in UTF-8.
-const fn replaced(mut codes: [u16; 256], first: usize, characters: &str) -> [u16; 256] {
+const fn with_overrides(mut codes: [u16; 256], first: usize, characters: &str) -> [u16; 256] {
     let bytes = characters.as_bytes();
     let (mut at, mut byte) = (0, first);
     while at < bytes.len() {

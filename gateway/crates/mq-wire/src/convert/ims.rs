@@ -11,7 +11,7 @@ pub(super) fn convert_ims(bytes: &[u8], transcoder: &Transcoder, out: &mut Vec<u
         let length = rest.get(..2).ok_or(Reason::FORMAT_ERROR)?;
         let length = usize::from(<u16 as Field>::read(length, transcoder.from.coding()));
         ensure(length >= 4, Reason::FORMAT_ERROR)?;
-        let (segment, more) = rest.split_at_checked(length).ok_or(Reason::FORMAT_ERROR)?;
+        let (segment, tail) = rest.split_at_checked(length).ok_or(Reason::FORMAT_ERROR)?;
         let start = out.len();
         out.extend_from_slice(&[0, 0]);
         out.extend_from_slice(&segment[2..4]);
@@ -25,7 +25,7 @@ pub(super) fn convert_ims(bytes: &[u8], transcoder: &Transcoder, out: &mut Vec<u
         };
         transcoder.convert_numbers(&source, 2, &mut number);
         out[start..start + 2].copy_from_slice(&number);
-        rest = more;
+        rest = tail;
     }
     Ok(())
 }

@@ -311,13 +311,13 @@ pub(super) fn convert(
 ) -> Result<(), Reason> {
     let mut rest = bytes;
     for field in fields {
-        let Some((bytes, more)) = rest.split_at_checked(field.length()) else { break };
+        let Some((bytes, tail)) = rest.split_at_checked(field.length()) else { break };
         match field {
             Text(_) => transcoder.convert_fixed_text(bytes, out)?,
             Integers(_) => transcoder.convert_numbers(bytes, 4, out),
             Bytes(_) => out.extend_from_slice(bytes),
         }
-        rest = more;
+        rest = tail;
     }
     Ok(())
 }
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn layouts_match_structure_declarations() {
         let applications = ["put_appl_name", "put_date", "put_time", "format"];
-        let text_fields = |more: &[&'static str]| [&applications[..], more].concat();
+        let text_fields = |tail: &[&'static str]| [&applications[..], tail].concat();
         check("MQDLH", DLH, Mqdlh::FIELDS, 0, &text_fields(&["dest_q_name", "dest_q_mgr_name"]));
         check("MQMDE", MDE, Mqmde::FIELDS, 0, &["format"]);
         check("MQXQH", XQH, Mqxqh::FIELDS, 0, &["remote_q_name", "remote_q_mgr_name"]);

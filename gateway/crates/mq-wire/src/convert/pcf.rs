@@ -9,18 +9,18 @@ use super::variable::{length_to_i32, update_struc_length};
 use crate::{Ccsid, Reason};
 
 /// Length of MQCFH.
-const CFH: usize = 36;
+const CFH_LENGTH: usize = 36;
 /// The offset of ParameterCount in MQCFH.
-const PARAMETER_COUNT: usize = 32;
+const PARAMETER_COUNT_OFFSET: usize = 32;
 
 /// Converts a complete PCF message.
 pub(super) fn convert_pcf(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
     let base = strings.base;
-    let header = bytes.get(..CFH).ok_or(Reason::PCF_ERROR)?;
-    ensure(base.read_integer(bytes, 4) == Some(length_to_i32(CFH)), Reason::PCF_ERROR)?;
+    let header = bytes.get(..CFH_LENGTH).ok_or(Reason::PCF_ERROR)?;
+    ensure(base.read_integer(bytes, 4) == Some(length_to_i32(CFH_LENGTH)), Reason::PCF_ERROR)?;
     base.convert_numbers(header, 4, out);
-    let count = base.read_count(bytes, PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
-    convert_parameters(&bytes[CFH..], count, strings, out)
+    let count = base.read_count(bytes, PARAMETER_COUNT_OFFSET).ok_or(Reason::PCF_ERROR)?;
+    convert_parameters(&bytes[CFH_LENGTH..], count, strings, out)
 }
 
 /// Converts the parameters after the fixed part of an MQEPH, which ends with an MQCFH. `bytes` is the whole
@@ -32,14 +32,14 @@ pub(super) fn convert_eph(
     start: usize,
 ) -> Result<(), Reason> {
     /// Offset of the MQCFH.
-    const HEADER: usize = 32;
+    const CFH_OFFSET: usize = 32;
     /// MQEPH_CCSID_EMBEDDED: each string specifies its own character set.
     const CCSID_EMBEDDED: i32 = 1;
     let is_embedded = base.read_integer(bytes, 28).is_some_and(|flags| flags & CCSID_EMBEDDED != 0);
     let strings = Strings { base, default: (!is_embedded).then_some(base) };
-    ensure(base.read_integer(bytes, HEADER + 4) == Some(length_to_i32(CFH)), Reason::PCF_ERROR)?;
-    let count = base.read_count(bytes, HEADER + PARAMETER_COUNT).ok_or(Reason::PCF_ERROR)?;
-    convert_parameters(&bytes[HEADER + CFH..], count, &strings, out)?;
+    ensure(base.read_integer(bytes, CFH_OFFSET + 4) == Some(length_to_i32(CFH_LENGTH)), Reason::PCF_ERROR)?;
+    let count = base.read_count(bytes, CFH_OFFSET + PARAMETER_COUNT_OFFSET).ok_or(Reason::PCF_ERROR)?;
+    convert_parameters(&bytes[CFH_OFFSET + CFH_LENGTH..], count, &strings, out)?;
     update_struc_length(base, out, start)
 }
 
@@ -60,40 +60,40 @@ fn convert_parameters(
     out: &mut Vec<u8>,
 ) -> Result<(), Reason> {
     let base = strings.base;
-    let (mut rest, mut left, mut cached) = (bytes, count, None);
-    while left > 0 {
+    let (mut rest, mut remaining, mut cached) = (bytes, count, None);
+    while remaining > 0 {
         let length = base.read_count(rest, 4).ok_or(Reason::PCF_ERROR)?;
-        let (parameter, more) = rest.split_at_checked(length).ok_or(Reason::PCF_ERROR)?;
+        let (parameter, tail) = rest.split_at_checked(length).ok_or(Reason::PCF_ERROR)?;
         let kind =
             Kind::from_type(base.read_integer(rest, 0).unwrap_or_default()).ok_or(Reason::PCF_ERROR)?;
         ensure(length >= kind.fixed, Reason::PCF_ERROR)?;
         let start = out.len();
         base.convert_numbers(&parameter[..kind.integers], 4, out);
-        match kind.rest {
-            Rest::Nothing => ensure(length == kind.fixed, Reason::PCF_ERROR)?,
-            Rest::Group => {
+        match kind.payload {
+            Payload::Empty => ensure(length == kind.fixed, Reason::PCF_ERROR)?,
+            Payload::Group => {
                 ensure(length == kind.fixed, Reason::PCF_ERROR)?;
                 let members = base.read_count(parameter, 12).ok_or(Reason::PCF_ERROR)?;
-                left = left.checked_add(members).ok_or(Reason::PCF_ERROR)?;
+                remaining = remaining.checked_add(members).ok_or(Reason::PCF_ERROR)?;
             }
-            Rest::Number(width) => {
+            Payload::Number(width) => {
                 ensure(length == kind.fixed, Reason::PCF_ERROR)?;
                 base.convert_numbers(&parameter[kind.integers..], width, out);
             }
-            Rest::List(width) => {
+            Payload::List(width) => {
                 let members = base.read_count(parameter, 12).and_then(|count| count.checked_mul(width));
                 ensure(members == Some(length - kind.fixed), Reason::PCF_ERROR)?;
                 base.convert_numbers(&parameter[kind.fixed..], width, out);
             }
-            Rest::Bytes => {
+            Payload::Bytes => {
                 checked_length(base.read_count(parameter, kind.fixed - 4), length - kind.fixed)?;
                 out.extend_from_slice(&parameter[kind.fixed..]);
             }
-            Rest::String | Rest::Strings => {
+            Payload::String | Payload::Strings => {
                 convert_strings(parameter, &kind, strings, &mut cached, out, start)?
             }
         }
-        (rest, left) = (more, left - 1);
+        (rest, remaining) = (tail, remaining - 1);
     }
     ensure(rest.is_empty(), Reason::PCF_ERROR)
 }
@@ -110,7 +110,7 @@ fn convert_strings(
     start: usize,
 ) -> Result<(), Reason> {
     let base = strings.base;
-    let is_list = matches!(kind.rest, Rest::Strings);
+    let is_list = matches!(kind.payload, Payload::Strings);
     let ccsid_at = kind.fixed - if is_list { 12 } else { 8 };
     let length_at = kind.fixed - 4;
     let count = if is_list { base.read_count(parameter, kind.fixed - 8) } else { Some(1) };
@@ -132,7 +132,7 @@ fn convert_strings(
             }
         }
     };
-    if transcoder.keeps_text() {
+    if transcoder.is_text_unchanged() {
         out.extend_from_slice(&parameter[kind.fixed..]);
         return Ok(());
     }
@@ -168,13 +168,13 @@ struct Kind {
     fixed: usize,
     /// The number of leading bytes that are 32-bit integers.
     integers: usize,
-    rest: Rest,
+    payload: Payload,
 }
 
 /// The data that follows a parameter's leading integers.
 #[derive(Clone, Copy)]
-enum Rest {
-    Nothing,
+enum Payload {
+    Empty,
     /// One number with this width in bytes.
     Number(usize),
     /// A list of numbers with this width in bytes. The count is at offset 12.
@@ -191,23 +191,23 @@ enum Rest {
 
 impl Kind {
     fn from_type(value: i32) -> Option<Self> {
-        let (fixed, integers, rest) = match value {
+        let (fixed, integers, payload) = match value {
             // MQCFIN, MQCFST, MQCFIL, MQCFSL.
-            3 => (16, 16, Rest::Nothing),
-            4 => (20, 20, Rest::String),
-            5 => (16, 16, Rest::List(4)),
-            6 => (24, 24, Rest::Strings),
+            3 => (16, 16, Payload::Empty),
+            4 => (20, 20, Payload::String),
+            5 => (16, 16, Payload::List(4)),
+            6 => (24, 24, Payload::Strings),
             // MQCFBS; MQCFIF, MQCFSF, MQCFBF, the filters.
-            9 => (16, 16, Rest::Bytes),
-            13 => (20, 20, Rest::Nothing),
-            14 => (24, 24, Rest::String),
-            15 => (20, 20, Rest::Bytes),
+            9 => (16, 16, Payload::Bytes),
+            13 => (20, 20, Payload::Empty),
+            14 => (24, 24, Payload::String),
+            15 => (20, 20, Payload::Bytes),
             // MQCFGR; MQCFIN64 and MQCFIL64.
-            20 => (16, 16, Rest::Group),
-            23 => (24, 16, Rest::Number(8)),
-            25 => (16, 16, Rest::List(8)),
+            20 => (16, 16, Payload::Group),
+            23 => (24, 16, Payload::Number(8)),
+            25 => (16, 16, Payload::List(8)),
             _ => return None,
         };
-        Some(Self { fixed, integers, rest })
+        Some(Self { fixed, integers, payload })
     }
 }

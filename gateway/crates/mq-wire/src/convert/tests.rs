@@ -13,7 +13,7 @@ const LITTLE: Encoding = Encoding::LITTLE;
 const EBCDIC: Ccsid = Ccsid(500);
 const LATIN_1: Ccsid = Ccsid(819);
 
-fn described(format: FormatName, encoding: Encoding, ccsid: Ccsid) -> DataDescription {
+fn description(format: FormatName, encoding: Encoding, ccsid: Ccsid) -> DataDescription {
     DataDescription { format, encoding, ccsid }
 }
 
@@ -30,7 +30,7 @@ fn options(encoding: Encoding, ccsid: Ccsid) -> ConvertOptions {
 
 /// Converts `data` from big-endian EBCDIC to little-endian Latin-1.
 fn converted(format: FormatName, data: &[u8]) -> ConvertedMessage {
-    let source = described(format, BIG, EBCDIC);
+    let source = description(format, BIG, EBCDIC);
     convert_message(source, &Bytes::copy_from_slice(data), &options(LITTLE, LATIN_1))
 }
 
@@ -41,7 +41,7 @@ fn encoded(coding: Coding, write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
 }
 
 fn coding(encoding: Encoding, ccsid: Ccsid) -> Coding {
-    Coding::of(encoding, ccsid)
+    Coding::new(encoding, ccsid)
 }
 
 fn ebcdic(text: &str) -> Vec<u8> {
@@ -83,7 +83,7 @@ fn converts_string_message() {
     assert_eq!(found.data, &b"Hallo, Welt!"[..]);
     assert_eq!(
         (found.described, found.warning),
-        (described(FormatName::STRING, LITTLE, LATIN_1), Reason::NONE)
+        (description(FormatName::STRING, LITTLE, LATIN_1), Reason::NONE)
     );
 }
 
@@ -91,32 +91,32 @@ fn converts_string_message() {
 fn matching_data_is_not_copied() {
     let data = Bytes::from_static(b"\x80\x81 broken whatever it says it is");
     for format in [FormatName::STRING, FormatName::ADMIN, FormatName::NONE, FormatName::RF_HEADER_2] {
-        let source = described(format, LITTLE, Ccsid(943));
+        let source = description(format, LITTLE, Ccsid(943));
         let found = convert_message(source, &data, &options(LITTLE, Ccsid(943)));
         assert_eq!((found.described, found.warning), (source, Reason::NONE), "{format}");
         assert_eq!(found.data.as_ptr(), data.as_ptr(), "{format}");
     }
     // The encoding differs, but text contains no numbers.
-    let source = described(FormatName::STRING, BIG, LATIN_1);
+    let source = description(FormatName::STRING, BIG, LATIN_1);
     let found = convert_message(source, &data, &options(LITTLE, LATIN_1));
     assert_eq!(
         (found.described, found.warning),
-        (described(FormatName::STRING, LITTLE, LATIN_1), Reason::NONE)
+        (description(FormatName::STRING, LITTLE, LATIN_1), Reason::NONE)
     );
     assert_eq!(found.data.as_ptr(), data.as_ptr());
     // An empty message has nothing to convert.
-    let source = described(FormatName::NONE, BIG, EBCDIC);
+    let source = description(FormatName::NONE, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::new(), &options(LITTLE, LATIN_1));
     assert_eq!((found.described, found.warning), (source, Reason::NONE));
 }
 
 #[test]
 fn ccsid_zero_means_queue_manager_ccsid() {
-    let source = described(FormatName::STRING, LITTLE, Ccsid::Q_MGR);
+    let source = description(FormatName::STRING, LITTLE, Ccsid::Q_MGR);
     let data = Bytes::from_static(b"\xE4");
     let found = convert_message(source, &data, &options(LITTLE, Ccsid::UTF_8));
     assert_eq!(found.data, "ä".as_bytes());
-    let source = described(FormatName::STRING, LITTLE, Ccsid::UTF_8);
+    let source = description(FormatName::STRING, LITTLE, Ccsid::UTF_8);
     let found = convert_message(source, &Bytes::from_static("ä".as_bytes()), &options(LITTLE, Ccsid::Q_MGR));
     assert_eq!(found.data, data);
     assert_eq!(found.described.ccsid, LATIN_1);
@@ -124,7 +124,7 @@ fn ccsid_zero_means_queue_manager_ccsid() {
 
 #[test]
 fn utf_16_uses_encoding_byte_order() {
-    let source = described(FormatName::STRING, BIG, Ccsid(1200));
+    let source = description(FormatName::STRING, BIG, Ccsid(1200));
     let data = Bytes::from_static(b"\0A\x20\xAC");
     let found = convert_message(source, &data, &options(LITTLE, Ccsid(1200)));
     assert_eq!(found.data, &b"A\0\xAC\x20"[..]);
@@ -140,33 +140,43 @@ fn utf_16_uses_encoding_byte_order() {
 fn unconvertible_data_is_returned_with_reason() {
     let text = FormatName::STRING;
     for (source, to, data, reason) in [
-        (described(FormatName::NONE, BIG, EBCDIC), (LITTLE, LATIN_1), &b"x"[..], Reason::FORMAT_ERROR),
+        (description(FormatName::NONE, BIG, EBCDIC), (LITTLE, LATIN_1), &b"x"[..], Reason::FORMAT_ERROR),
         (
-            described(FormatName::truncated("MYFORMAT"), BIG, EBCDIC),
+            description(FormatName::truncated("MYFORMAT"), BIG, EBCDIC),
             (LITTLE, LATIN_1),
             b"x",
             Reason::FORMAT_ERROR,
         ),
-        (described(FormatName::COMMAND_1, BIG, EBCDIC), (LITTLE, LATIN_1), b"x", Reason::FORMAT_ERROR),
-        (described(text, BIG, Ccsid(943)), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
-        (described(text, BIG, Ccsid::EMBEDDED), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
-        (described(text, BIG, EBCDIC), (LITTLE, Ccsid(943)), b"x", Reason::TARGET_CCSID_ERROR),
-        (described(text, BIG, EBCDIC), (LITTLE, Ccsid::INHERIT), b"x", Reason::TARGET_CCSID_ERROR),
-        (described(text, Encoding(0x113), EBCDIC), (LITTLE, LATIN_1), b"x", Reason::SOURCE_INTEGER_ENC_ERROR),
-        (described(text, Encoding(0x131), EBCDIC), (LITTLE, LATIN_1), b"x", Reason::SOURCE_DECIMAL_ENC_ERROR),
-        (described(text, Encoding(0x511), EBCDIC), (LITTLE, LATIN_1), b"x", Reason::SOURCE_FLOAT_ENC_ERROR),
-        (described(text, BIG, EBCDIC), (Encoding(0x223), LATIN_1), b"x", Reason::TARGET_INTEGER_ENC_ERROR),
-        (described(text, BIG, EBCDIC), (Encoding(0x232), LATIN_1), b"x", Reason::TARGET_DECIMAL_ENC_ERROR),
-        (described(text, BIG, EBCDIC), (Encoding(0x522), LATIN_1), b"x", Reason::TARGET_FLOAT_ENC_ERROR),
+        (description(FormatName::COMMAND_1, BIG, EBCDIC), (LITTLE, LATIN_1), b"x", Reason::FORMAT_ERROR),
+        (description(text, BIG, Ccsid(943)), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
+        (description(text, BIG, Ccsid::EMBEDDED), (LITTLE, LATIN_1), b"x", Reason::SOURCE_CCSID_ERROR),
+        (description(text, BIG, EBCDIC), (LITTLE, Ccsid(943)), b"x", Reason::TARGET_CCSID_ERROR),
+        (description(text, BIG, EBCDIC), (LITTLE, Ccsid::INHERIT), b"x", Reason::TARGET_CCSID_ERROR),
         (
-            described(text, Encoding(0), Ccsid(1200)),
+            description(text, Encoding(0x113), EBCDIC),
+            (LITTLE, LATIN_1),
+            b"x",
+            Reason::SOURCE_INTEGER_ENC_ERROR,
+        ),
+        (
+            description(text, Encoding(0x131), EBCDIC),
+            (LITTLE, LATIN_1),
+            b"x",
+            Reason::SOURCE_DECIMAL_ENC_ERROR,
+        ),
+        (description(text, Encoding(0x511), EBCDIC), (LITTLE, LATIN_1), b"x", Reason::SOURCE_FLOAT_ENC_ERROR),
+        (description(text, BIG, EBCDIC), (Encoding(0x223), LATIN_1), b"x", Reason::TARGET_INTEGER_ENC_ERROR),
+        (description(text, BIG, EBCDIC), (Encoding(0x232), LATIN_1), b"x", Reason::TARGET_DECIMAL_ENC_ERROR),
+        (description(text, BIG, EBCDIC), (Encoding(0x522), LATIN_1), b"x", Reason::TARGET_FLOAT_ENC_ERROR),
+        (
+            description(text, Encoding(0), Ccsid(1200)),
             (LITTLE, LATIN_1),
             b"\0x",
             Reason::SOURCE_INTEGER_ENC_ERROR,
         ),
-        (described(text, BIG, EBCDIC), (Encoding(0), Ccsid(1200)), b"x", Reason::TARGET_INTEGER_ENC_ERROR),
-        (described(text, BIG, Ccsid::UTF_8), (LITTLE, LATIN_1), b"a\xC3", Reason::DBCS_ERROR),
-        (described(text, BIG, Ccsid(1200)), (LITTLE, LATIN_1), b"\0a\0", Reason::DBCS_ERROR),
+        (description(text, BIG, EBCDIC), (Encoding(0), Ccsid(1200)), b"x", Reason::TARGET_INTEGER_ENC_ERROR),
+        (description(text, BIG, Ccsid::UTF_8), (LITTLE, LATIN_1), b"a\xC3", Reason::DBCS_ERROR),
+        (description(text, BIG, Ccsid(1200)), (LITTLE, LATIN_1), b"\0a\0", Reason::DBCS_ERROR),
     ] {
         let data = Bytes::copy_from_slice(data);
         let found = convert_message(source, &data, &options(to.0, to.1));
@@ -178,7 +188,7 @@ fn unconvertible_data_is_returned_with_reason() {
     }
     // An undefined encoding does not matter for text.
     let found = convert_message(
-        described(text, Encoding(0), EBCDIC),
+        description(text, Encoding(0), EBCDIC),
         &Bytes::from_static(b"\xC1"),
         &options(LITTLE, LATIN_1),
     );
@@ -188,7 +198,7 @@ fn unconvertible_data_is_returned_with_reason() {
 #[test]
 fn message_outgrowing_buffer_is_not_converted() {
     let data = Bytes::from_static(b"\xE4\xE4");
-    let source = described(FormatName::STRING, LITTLE, LATIN_1);
+    let source = description(FormatName::STRING, LITTLE, LATIN_1);
     let mut to = ConvertOptions { buffer_length: 3, ..options(LITTLE, Ccsid::UTF_8) };
     let found = convert_message(source, &data, &to);
     assert_eq!((found.described, &found.data, found.warning), (source, &data, Reason::CONVERTED_MSG_TOO_BIG));

@@ -13,7 +13,7 @@ pub(super) struct Form {
 
 impl Form {
     pub(super) fn coding(self) -> Coding {
-        Coding::of(self.encoding, self.ccsid)
+        Coding::new(self.encoding, self.ccsid)
     }
 }
 
@@ -31,9 +31,14 @@ pub(super) struct Transcoder {
 
 impl Transcoder {
     /// Creates a transcoder, or fails with a reason from 2111 to 2118 if an encoding or character set is
-    /// unsupported. Set `numbers` if the data contains integers.
-    pub(super) fn new(from: Form, to: Form, newline: EbcdicNewline, numbers: bool) -> Result<Self, Reason> {
-        check_encodings(from.encoding, to.encoding, numbers)?;
+    /// unsupported. Set `has_integers` if the data contains integers.
+    pub(super) fn new(
+        from: Form,
+        to: Form,
+        newline: EbcdicNewline,
+        has_integers: bool,
+    ) -> Result<Self, Reason> {
+        check_encodings(from.encoding, to.encoding, has_integers)?;
         let mut transcoder = Self::numbers_only(from, to, newline);
         transcoder.text = transcoder.converter(from.ccsid)?;
         if let Some(charset) = Charset::lookup(to.ccsid, to.encoding) {
@@ -79,7 +84,7 @@ impl Transcoder {
     }
 
     /// Returns `true` if text needs no conversion.
-    pub(super) fn keeps_text(&self) -> bool {
+    pub(super) fn is_text_unchanged(&self) -> bool {
         self.text.is_none()
     }
 
@@ -101,11 +106,11 @@ impl Transcoder {
     /// Overwrites the integer at `offset` in the output. That offset must already have been written.
     pub(super) fn overwrite_integer(&self, value: i32, out: &mut [u8], offset: usize) {
         if let Some(slot) = out.get_mut(offset..offset + 4) {
-            slot.copy_from_slice(&self.bytes(value));
+            slot.copy_from_slice(&self.encode_integer(value));
         }
     }
 
-    fn bytes(&self, value: i32) -> [u8; 4] {
+    fn encode_integer(&self, value: i32) -> [u8; 4] {
         match self.to.encoding.byte_order() {
             ByteOrder::Big => value.to_be_bytes(),
             ByteOrder::Little => value.to_le_bytes(),
@@ -168,13 +173,13 @@ impl Transcoder {
 }
 
 /// Validates both encodings (MQENC_* in the IBM MQ reference). Parts that are equal on both sides are not
-/// checked, except that `numbers` always requires a defined integer encoding.
-fn check_encodings(from: Encoding, to: Encoding, numbers: bool) -> Result<(), Reason> {
+/// checked, except that `has_integers` always requires a defined integer encoding.
+fn check_encodings(from: Encoding, to: Encoding, has_integers: bool) -> Result<(), Reason> {
     const INTEGER: i32 = !0xFF0;
     let part = |mask: i32| (from.0 & mask, to.0 & mask);
     let (source, target) = part(INTEGER);
-    if source != target || numbers {
-        let known = |integer| matches!(integer, 1 | 2) || (integer == 0 && !numbers);
+    if source != target || has_integers {
+        let known = |integer| matches!(integer, 1 | 2) || (integer == 0 && !has_integers);
         ensure(known(source), Reason::SOURCE_INTEGER_ENC_ERROR)?;
         ensure(known(target), Reason::TARGET_INTEGER_ENC_ERROR)?;
     }

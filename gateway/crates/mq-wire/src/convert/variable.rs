@@ -6,7 +6,7 @@
 use super::transcoder::{Transcoder, ensure};
 use crate::{Ccsid, Reason};
 
-const STRUC_LENGTH: usize = 8;
+const STRUC_LENGTH_OFFSET: usize = 8;
 
 /// Converts the name/value string of an MQRFH, which is in the header's character set.
 pub(super) fn rfh(
@@ -51,24 +51,24 @@ pub(super) fn rmh(
     out: &mut Vec<u8>,
     start: usize,
 ) -> Result<(), Reason> {
-    const FIXED: usize = 108;
+    const FIXED_LENGTH: usize = 108;
     /// The offset of SrcEnvLength, which starts the four pairs of length and offset.
-    const PAIRS: usize = 64;
+    const PAIRS_OFFSET: usize = 64;
     let mut strings = Vec::with_capacity(4);
     for pair in 0..4 {
-        let at = PAIRS + 8 * pair;
+        let at = PAIRS_OFFSET + 8 * pair;
         let length = transcoder.read_count(bytes, at).ok_or(Reason::RMH_ERROR)?;
         let offset = transcoder.read_count(bytes, at + 4).ok_or(Reason::RMH_ERROR)?;
         if length == 0 {
             continue;
         }
-        let end = offset.checked_add(length).filter(|_| offset >= FIXED).ok_or(Reason::RMH_ERROR)?;
+        let end = offset.checked_add(length).filter(|_| offset >= FIXED_LENGTH).ok_or(Reason::RMH_ERROR)?;
         let mut text = Vec::new();
         transcoder.text(bytes.get(offset..end).ok_or(Reason::RMH_ERROR)?, &mut text)?;
         strings.push((at, offset, length, text));
     }
     if strings.iter().all(|(_, _, length, text)| text.len() == *length) {
-        out.extend_from_slice(&bytes[FIXED..]);
+        out.extend_from_slice(&bytes[FIXED_LENGTH..]);
         for (_, offset, length, text) in strings {
             out[start + offset..start + offset + length].copy_from_slice(&text);
         }
@@ -92,14 +92,14 @@ pub(super) fn dh(
     out: &mut Vec<u8>,
     start: usize,
 ) -> Result<(), Reason> {
-    const FIXED: usize = 48;
+    const FIXED_LENGTH: usize = 48;
     const FEEDBACK: i32 = 0x8;
-    out.extend_from_slice(&bytes[FIXED..]);
+    out.extend_from_slice(&bytes[FIXED_LENGTH..]);
     let value = |offset| transcoder.read_count(bytes, offset).ok_or(Reason::DH_ERROR);
     let (fields, count) = (transcoder.read_integer(bytes, 32).ok_or(Reason::DH_ERROR)?, value(36)?);
     let range = |offset: usize, record: usize| {
         let end = count.checked_mul(record).and_then(|length| offset.checked_add(length));
-        end.filter(|end| offset >= FIXED && *end <= bytes.len()).ok_or(Reason::DH_ERROR)
+        end.filter(|end| offset >= FIXED_LENGTH && *end <= bytes.len()).ok_or(Reason::DH_ERROR)
     };
     let objects = value(40)?;
     if objects != 0 {
@@ -137,7 +137,7 @@ pub(super) fn update_struc_length(
     start: usize,
 ) -> Result<(), Reason> {
     let length = out.len() - start;
-    transcoder.overwrite_integer(length_to_i32(length), out, start + STRUC_LENGTH);
+    transcoder.overwrite_integer(length_to_i32(length), out, start + STRUC_LENGTH_OFFSET);
     Ok(())
 }
 

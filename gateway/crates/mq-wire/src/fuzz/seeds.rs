@@ -23,14 +23,14 @@ fn messages_for(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
     (xqh.msg_desc.encoding, xqh.msg_desc.ccsid, xqh.msg_desc.format) = (encoding, ccsid, format);
     let folders = vec!["<usr><a dt='i4'>1</a></usr>".to_owned()];
     let text = |out: &mut Writer<'_>| out.field(&Chars::<8>::truncated("some txt"));
-    let followed = |write: &dyn Fn(&mut Writer<'_>)| {
+    let with_text = |write: &dyn Fn(&mut Writer<'_>)| {
         encoded(coding, |out| {
             write(out);
             text(out);
         })
     };
     let common = |id: [u8; 4], version: i32, length: i32, rest: &dyn Fn(&mut Writer<'_>)| {
-        followed(&|out| {
+        with_text(&|out| {
             out.struc_id(id);
             [version, length, encoding.0, ccsid.0].iter().for_each(|value| out.field(value));
             out.field(&format);
@@ -57,23 +57,23 @@ fn messages_for(coding: Coding) -> [(FormatName, Vec<u8>); 15] {
         (FormatName::TRIGGER, encoded(coding, |out| Mqtm::default().encode(out))),
         (
             FormatName::IMS_VAR_STRING,
-            followed(&|out| {
+            with_text(&|out| {
                 out.field(&12_u16);
                 out.field(&0_u16);
             }),
         ),
         (
             FormatName::MD_EXTENSION,
-            followed(&|out| Mqmde { encoding, ccsid, format, ..Mqmde::default() }.encode(out)),
+            with_text(&|out| Mqmde { encoding, ccsid, format, ..Mqmde::default() }.encode(out)),
         ),
         (
             FormatName::DEAD_LETTER_HEADER,
-            followed(&|out| Mqdlh { encoding, ccsid, format, ..Mqdlh::default() }.encode(out)),
+            with_text(&|out| Mqdlh { encoding, ccsid, format, ..Mqdlh::default() }.encode(out)),
         ),
-        (FormatName::XMIT_Q_HEADER, followed(&|out| xqh.encode(out))),
+        (FormatName::XMIT_Q_HEADER, with_text(&|out| xqh.encode(out))),
         (
             FormatName::RF_HEADER_2,
-            followed(&|out| {
+            with_text(&|out| {
                 let (ccsid, folders) = (Ccsid::INHERIT, folders.clone());
                 Mqrfh2 { encoding, ccsid, format, folders, ..Mqrfh2::default() }.encode(out);
             }),

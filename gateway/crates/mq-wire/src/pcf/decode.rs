@@ -40,9 +40,9 @@ impl<'a> Decoder<'a> {
         let is_message = message_type.is_message();
         self.ensure(is_message, Reason::CCF_CFH_TYPE_ERROR, unknown_value(message_type.0))?;
         let length: i32 = self.next("StrucLength")?;
-        let is_length = usize::try_from(length) == Ok(Header::LENGTH);
+        let is_valid_length = usize::try_from(length) == Ok(Header::LENGTH);
         self.ensure(
-            is_length,
+            is_valid_length,
             Reason::CCF_CFH_LENGTH_ERROR,
             out_of_range(length, Header::LENGTH, Header::LENGTH as i64),
         )?;
@@ -52,7 +52,7 @@ impl<'a> Decoder<'a> {
         let command: CommandId = self.next("Command")?;
         let msg_seq_number: i32 = self.next("MsgSeqNumber")?;
         let control: i32 = self.next("Control")?;
-        let control = Control::of(control)
+        let control = Control::from_value(control)
             .ok_or_else(|| self.error(Reason::CCF_CFH_CONTROL_ERROR, unknown_value(control)))?;
         let comp_code: CompCode = self.next("CompCode")?;
         let reason: Reason = self.next("Reason")?;
@@ -96,7 +96,7 @@ impl<'a> Decoder<'a> {
         (self.structure, self.parameter) = ("parameter", None);
         let start = self.reader.position();
         let parameter_type: Type = self.next("Type")?;
-        let kind = Kind::of(parameter_type)
+        let kind = Kind::for_type(parameter_type)
             .ok_or_else(|| self.error(Reason::CCF_STRUCTURE_TYPE_ERROR, unknown_value(parameter_type.0)))?;
         self.structure = kind.title;
         let variable_length = self.struc_length(kind, start)?;
@@ -166,8 +166,8 @@ impl<'a> Decoder<'a> {
         let length: i32 = self.next("StrucLength")?;
         let (found, total) = (length, usize::try_from(length).unwrap_or_default());
         let max = if kind.has_variable_part { i64::from(i32::MAX) } else { kind.fixed as i64 };
-        let is_length = total >= kind.fixed && (kind.has_variable_part || total == kind.fixed);
-        self.ensure(is_length, kind.length_error, out_of_range(found, kind.fixed, max))?;
+        let is_valid_length = total >= kind.fixed && (kind.has_variable_part || total == kind.fixed);
+        self.ensure(is_valid_length, kind.length_error, out_of_range(found, kind.fixed, max))?;
         let multiple = DecodeErrorKind::Multiple { found, of: 4 };
         self.ensure(total.is_multiple_of(4), kind.length_error, multiple)?;
         let left = start + total - self.reader.position();
@@ -212,8 +212,8 @@ impl<'a> Decoder<'a> {
         let (count_field, count_offset) = self.field;
         let reason = Reason::CCF_CFSL_STRING_LENGTH_ERR;
         let length = self.length("StringLength", reason)?;
-        let all = count.checked_mul(length).filter(|all| *all <= variable_length);
-        let all = all.ok_or_else(|| {
+        let total = count.checked_mul(length).filter(|total| *total <= variable_length);
+        let total = total.ok_or_else(|| {
             self.error(reason, count_out_of_range(length, 0, variable_length / count.max(1)))
         })?;
         // Some clients send zero-length strings. They consume no input, so limit their count to the
@@ -227,7 +227,7 @@ impl<'a> Decoder<'a> {
                 count_out_of_range(count, 0, max),
             ));
         }
-        let bytes = &self.bytes("Strings", variable_length)?[..all];
+        let bytes = &self.bytes("Strings", variable_length)?[..total];
         let texts = match length {
             0 => vec![String::new(); count],
             _ => bytes

@@ -44,7 +44,7 @@ impl Encoder {
 
     fn parameter(&mut self, Parameter { id, value }: &Parameter) {
         let (start, kind) = (self.out.len(), kind_of(value));
-        self.put(&kind.of);
+        self.put(&kind.for_type);
         self.length(kind.fixed);
         self.put(id);
         match value {
@@ -97,18 +97,18 @@ impl Encoder {
     }
 
     fn text(&mut self, text: &str, ccsid: Ccsid) {
-        let set = self.choose_charset(ccsid);
-        self.put(&set.declared);
-        self.string(&set.encode(text));
+        let string_charset = self.choose_charset(ccsid);
+        self.put(&string_charset.declared);
+        self.string(&string_charset.encode(text));
     }
 
     fn string_list(&mut self, texts: &[String], ccsid: Ccsid) {
-        let set = self.choose_charset(ccsid);
-        let texts: Vec<_> = texts.iter().map(|text| set.encode(text)).collect();
-        let blank = set.encode(" ");
+        let string_charset = self.choose_charset(ccsid);
+        let texts: Vec<_> = texts.iter().map(|text| string_charset.encode(text)).collect();
+        let blank = string_charset.encode(" ");
         // Use at least one blank for each string, so that the structure's length reflects the count.
         let longest = texts.iter().map(|text| text.len().max(blank.len())).max().unwrap_or_default();
-        self.put(&set.declared);
+        self.put(&string_charset.declared);
         self.length(texts.len());
         self.length(longest);
         for text in texts {

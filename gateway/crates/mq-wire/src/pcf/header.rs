@@ -35,7 +35,7 @@ pub enum Control {
 
 impl Control {
     /// Converts a wire value, or returns `None` if it is invalid.
-    pub const fn of(value: i32) -> Option<Self> {
+    pub const fn from_value(value: i32) -> Option<Self> {
         match value {
             0 => Some(Self::NotLast),
             1 => Some(Self::Last),
@@ -87,20 +87,20 @@ impl Header {
 
     /// Checks that this is the header of a single-message command. See [`super::Message::decode_command`].
     pub(super) fn check_command(&self) -> Result<(), PcfError> {
-        let refused = |reason, field, offset, kind| {
+        let reject = |reason, field, offset, kind| {
             let error = DecodeError { structure: Self::TITLE, field, offset, kind };
             Err(PcfError { reason, parameter: None, error })
         };
         let value = |found| DecodeErrorKind::Value { found };
         if ![Type::COMMAND, Type::COMMAND_XR].contains(&self.message_type) {
-            return refused(Reason::CCF_CFH_TYPE_ERROR, "Type", 0, value(self.message_type.0));
+            return reject(Reason::CCF_CFH_TYPE_ERROR, "Type", 0, value(self.message_type.0));
         }
         if self.msg_seq_number != 1 {
             let reason = Reason::CCF_CFH_MSG_SEQ_NUMBER_ERR;
-            return refused(reason, "MsgSeqNumber", 16, value(self.msg_seq_number));
+            return reject(reason, "MsgSeqNumber", 16, value(self.msg_seq_number));
         }
         if self.control != Control::Last {
-            return refused(Reason::CCF_CFH_CONTROL_ERROR, "Control", 20, value(self.control.value()));
+            return reject(Reason::CCF_CFH_CONTROL_ERROR, "Control", 20, value(self.control.value()));
         }
         Ok(())
     }

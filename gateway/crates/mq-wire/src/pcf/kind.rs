@@ -36,14 +36,14 @@ constants! {
 impl Type {
     /// Returns `true` if this can be a message type. Unknown positive types are accepted.
     pub fn is_message(self) -> bool {
-        self.0 > 0 && Kind::of(self).is_none()
+        self.0 > 0 && Kind::for_type(self).is_none()
     }
 }
 
 /// The layout that all parameters of one type share.
 #[derive(Debug)]
 pub(super) struct Kind {
-    pub(super) of: Type,
+    pub(super) for_type: Type,
     /// The structure's name in the IBM MQ reference.
     pub(super) title: &'static str,
     /// The length of the fixed part.
@@ -91,15 +91,15 @@ impl Kind {
     ];
 
     /// Returns the layout of a parameter type, or `None` for any other type.
-    pub(super) fn of(of: Type) -> Option<&'static Self> {
-        Self::ALL.iter().find(|kind| kind.of == of)
+    pub(super) fn for_type(parameter_type: Type) -> Option<&'static Self> {
+        Self::ALL.iter().find(|kind| kind.for_type == parameter_type)
     }
 
-    const fn fixed(of: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
-        Self { of, title, fixed, has_variable_part: false, length_error }
+    const fn fixed(parameter_type: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
+        Self { for_type: parameter_type, title, fixed, has_variable_part: false, length_error }
     }
 
-    const fn variable(of: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
-        Self { of, title, fixed, has_variable_part: true, length_error }
+    const fn variable(parameter_type: Type, title: &'static str, fixed: usize, length_error: Reason) -> Self {
+        Self { for_type: parameter_type, title, fixed, has_variable_part: true, length_error }
     }
 }

@@ -261,9 +261,16 @@ fn invalid_parameter_reports_location() {
         for length in [0, fixed - 4, fixed + 1, fixed + 2, u32::MAX] {
             check(&words([structure_type, length, 1, 0, 0, 0, 0]), reason, title, "StrucLength", 4, None);
         }
-        let (cut, far) = (Reason::CCF_MSG_LENGTH_ERROR, 0x7FFF_FFFC);
-        check(&words([structure_type, fixed + 16, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
-        check(&words([structure_type, far, 1, 0, 0, 0, 0]), cut, title, "StrucLength", 4, None);
+        let (truncation, huge_length) = (Reason::CCF_MSG_LENGTH_ERROR, 0x7FFF_FFFC);
+        check(&words([structure_type, fixed + 16, 1, 0, 0, 0, 0]), truncation, title, "StrucLength", 4, None);
+        check(
+            &words([structure_type, huge_length, 1, 0, 0, 0, 0]),
+            truncation,
+            title,
+            "StrucLength",
+            4,
+            None,
+        );
     }
     // Invalid lengths and counts within a structure.
     let too_long = Reason::CCF_CFST_STRING_LENGTH_ERR;
@@ -567,9 +574,9 @@ proptest! {
     }
 
     #[test]
-    fn rejects_any_truncation(message in message(), cut in any::<prop::sample::Index>()) {
+    fn rejects_any_truncation(message in message(), truncation in any::<prop::sample::Index>()) {
         let bytes = message.encode(LITTLE);
-        let length = cut.index(bytes.len());
+        let length = truncation.index(bytes.len());
         let error = Message::decode(LITTLE, &bytes[..length]).unwrap_err();
         prop_assert!(error.error.offset <= length, "{}", error);
         prop_assert!(error.reason().name().is_some_and(|name| name.starts_with("MQRCCF_")), "{}", error);

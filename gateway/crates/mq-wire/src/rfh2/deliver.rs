@@ -26,7 +26,7 @@ pub enum PropertyControl {
 
 impl PropertyControl {
     /// Converts an MQIA_PROPERTY_CONTROL value, or returns `None` if it is unknown.
-    pub const fn of(value: i32) -> Option<Self> {
+    pub const fn from_value(value: i32) -> Option<Self> {
         Some(match value {
             0 => Self::Compatibility,
             1 => Self::None,
@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn property_control_values_round_trip() {
         for value in 0..5 {
-            assert_eq!(PropertyControl::of(value).map(PropertyControl::value), Some(value));
+            assert_eq!(PropertyControl::from_value(value).map(PropertyControl::value), Some(value));
         }
-        assert_eq!((PropertyControl::of(-1), PropertyControl::of(5)), (None, None));
+        assert_eq!((PropertyControl::from_value(-1), PropertyControl::from_value(5)), (None, None));
         assert_eq!(PropertyControl::default().value(), 0);
     }
 }

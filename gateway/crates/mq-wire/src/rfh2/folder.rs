@@ -112,7 +112,7 @@ pub(super) struct FolderSummary<'a> {
     pub(super) name: &'a str,
     pub(super) is_properties: bool,
     /// Whether the folder has at least one property.
-    pub(super) has_any: bool,
+    pub(super) has_values: bool,
 }
 
 impl<'a> FolderSummary<'a> {
@@ -137,7 +137,7 @@ fn walk<'a>(
     let mut reader = Reader::from_str(xml);
     reader.config_mut().expand_empty_elements = true;
     let (mut open, mut names_left) = (Vec::<Element<'a>>::new(), NAME_EXPANSION_MAX * text.len());
-    let mut has_any = false;
+    let mut has_values = false;
     loop {
         let offset = start + reader.buffer_position() as usize;
         let error = |problem| FolderError { offset, problem };
@@ -158,7 +158,7 @@ fn walk<'a>(
             }
             (Event::End(_), Some(&mut Element { name, has_properties, .. })) => {
                 if let Some(value) = leaf_value(&open, &mut names_left, offset)? {
-                    has_any = true;
+                    has_values = true;
                     each(&open, value);
                 }
                 open.pop();
@@ -170,7 +170,7 @@ fn walk<'a>(
                     return Ok(FolderSummary {
                         name,
                         is_properties: has_properties || PROPERTY_FOLDERS.contains(&name),
-                        has_any,
+                        has_values,
                     });
                 }
             }

@@ -130,16 +130,16 @@ pub fn properties_length(description: DataDescription, data: &[u8]) -> usize {
 /// Returns the description and offset of the data after the leading MQRFH2 headers that contain only
 /// properties.
 pub fn skip_properties(description: DataDescription, data: &[u8]) -> (DataDescription, usize) {
-    let HeaderChain { links, next, .. } = parse_chain(description, data);
-    let whole = links.iter().take_while(|link| link.has_only_properties());
-    let (count, length) = whole.fold((0, 0), |(count, length), link| (count + 1, length + link.length));
-    (links.get(count).map_or(next, |link| link.described), length)
+    let HeaderChain { headers, next, .. } = parse_chain(description, data);
+    let leading = headers.iter().take_while(|parsed| parsed.has_only_properties());
+    let (count, length) = leading.fold((0, 0), |(count, length), parsed| (count + 1, length + parsed.length));
+    (headers.get(count).map_or(next, |parsed| parsed.description), length)
 }
 
 /// Returns the properties in the leading MQRFH2 headers.
 pub fn parse_properties(description: DataDescription, data: &[u8]) -> Properties {
-    let links = parse_chain(description, data).links;
-    let texts = links.iter().flat_map(|link| link.header.folders.iter().zip(&link.folders));
+    let headers = parse_chain(description, data).headers;
+    let texts = headers.iter().flat_map(|parsed| parsed.header.folders.iter().zip(&parsed.folders));
     let texts = texts.filter(|(_, folder)| folder.is_some()).map(|(text, _)| text);
     Properties { list: texts.flat_map(|text| Folder::parse(text).ok()).flat_map(|f| f.properties).collect() }
 }
@@ -147,31 +147,31 @@ pub fn parse_properties(description: DataDescription, data: &[u8]) -> Properties
 /// Returns `true` if any property is in a folder that older applications expect in an MQRFH2: `mcd`, `jms`,
 /// `usr` or `mqext`.
 pub(super) fn has_compat_property(description: DataDescription, data: &[u8]) -> bool {
-    let mut folders = parse_chain(description, data).links.into_iter().flat_map(|link| link.folders);
+    let mut folders = parse_chain(description, data).headers.into_iter().flat_map(|parsed| parsed.folders);
     folders.any(|folder| folder.is_some_and(|folder| folder.is_compatible))
 }
 
 /// Returns the message without its properties. An MQRFH2 that contains only properties is removed, and the
 /// others keep their remaining folders. A message without properties is not copied.
 pub fn without_properties(description: DataDescription, data: &Bytes) -> (DataDescription, Bytes) {
-    let HeaderChain { links, next, length } = parse_chain(description, data);
-    if links.iter().all(|link| link.folders.iter().all(Option::is_none)) {
+    let HeaderChain { headers, next, length } = parse_chain(description, data);
+    if headers.iter().all(|parsed| parsed.folders.iter().all(Option::is_none)) {
         return (description, data.clone());
     }
-    let mut kept: Vec<_> = links.into_iter().filter(|link| !link.has_only_properties()).collect();
-    let Some(first) = kept.first().map(|link| link.described) else {
+    let mut kept: Vec<_> = headers.into_iter().filter(|parsed| !parsed.has_only_properties()).collect();
+    let Some(first) = kept.first().map(|parsed| parsed.description) else {
         return (next, data.slice(length..));
     };
     // Update each remaining header to describe its new successor.
-    let mut following: Vec<_> = kept.iter().skip(1).map(|link| link.described).collect();
+    let mut following: Vec<_> = kept.iter().skip(1).map(|parsed| parsed.description).collect();
     following.push(next);
     let mut out = BytesMut::with_capacity(data.len());
-    for (link, following) in kept.iter_mut().zip(following) {
-        let mut folders = link.folders.iter();
-        link.header.folders.retain(|_| folders.next().is_none_or(Option::is_none));
-        set_description(&mut link.header, following, link.described.ccsid);
-        let coding = Coding::of(link.described.encoding, link.described.ccsid);
-        link.header.encode(&mut Writer::as_read(&mut out, coding));
+    for (parsed, following) in kept.iter_mut().zip(following) {
+        let mut folders = parsed.folders.iter();
+        parsed.header.folders.retain(|_| folders.next().is_none_or(Option::is_none));
+        set_description(&mut parsed.header, following, parsed.description.ccsid);
+        let coding = Coding::new(parsed.description.encoding, parsed.description.ccsid);
+        parsed.header.encode(&mut Writer::as_read(&mut out, coding));
     }
     out.extend_from_slice(&data[length..]);
     (first, out.freeze())
@@ -197,7 +197,7 @@ pub fn prepend_properties(
     set_description(&mut header, description, ccsid);
     header.ccsid = description.ccsid;
     let mut out = BytesMut::with_capacity(Mqrfh2::LEAST + data.len());
-    header.encode(&mut Writer::new(&mut out, Coding::of(described.encoding, ccsid)));
+    header.encode(&mut Writer::new(&mut out, Coding::new(described.encoding, ccsid)));
     out.extend_from_slice(data);
     (described, out.freeze())
 }
@@ -216,7 +216,7 @@ const HEADERS_MAX: usize = 256;
 
 /// The consecutive MQRFH2 headers at the start of a message.
 struct HeaderChain {
-    links: Vec<ParsedHeader>,
+    headers: Vec<ParsedHeader>,
     /// The description of the data after the headers, which starts at offset `length`.
     next: DataDescription,
     length: usize,
@@ -224,7 +224,7 @@ struct HeaderChain {
 
 struct ParsedHeader {
     /// The format, encoding and character set of this header itself.
-    described: DataDescription,
+    description: DataDescription,
     header: Mqrfh2,
     length: usize,
     /// One entry for each folder, which is `None` unless it is a valid property folder.
@@ -240,8 +240,10 @@ struct PropertyFolder {
 
 impl PropertyFolder {
     fn parse(text: &str) -> Option<Self> {
-        let head = FolderSummary::parse(text).ok().filter(|head| head.is_properties)?;
-        Some(Self { is_compatible: head.has_any && matches!(head.name, "mcd" | "jms" | "usr" | "mqext") })
+        let summary = FolderSummary::parse(text).ok().filter(|summary| summary.is_properties)?;
+        Some(Self {
+            is_compatible: summary.has_values && matches!(summary.name, "mcd" | "jms" | "usr" | "mqext"),
+        })
     }
 }
 
@@ -254,24 +256,24 @@ impl ParsedHeader {
 /// Fails with reason 2421, as MQPUT does, if an `mcd`, `jms`, `usr` or `mqext` folder cannot be parsed.
 pub fn check_folders(description: DataDescription, data: &[u8]) -> Result<(), Reason> {
     const FOLDERS: [&str; 4] = ["mcd", "jms", "usr", "mqext"];
-    let links = parse_chain(description, data).links;
-    let mut texts = links.iter().flat_map(|link| &link.header.folders);
-    let is_bad = |text: &String| {
+    let headers = parse_chain(description, data).headers;
+    let mut texts = headers.iter().flat_map(|parsed| &parsed.header.folders);
+    let is_malformed = |text: &String| {
         let name = text.trim_start().strip_prefix('<').unwrap_or_default();
         let name = name.split(|c: char| c == '>' || c == '/' || c.is_whitespace()).next();
         name.is_some_and(|name| FOLDERS.contains(&name)) && Folder::parse(text).is_err()
     };
-    if texts.any(is_bad) { Err(Reason::RFH_FORMAT_ERROR) } else { Ok(()) }
+    if texts.any(is_malformed) { Err(Reason::RFH_FORMAT_ERROR) } else { Ok(()) }
 }
 
 /// Parses the leading MQRFH2 headers. A header that cannot be decoded ends the chain and is treated as data.
 fn parse_chain(description: DataDescription, data: &[u8]) -> HeaderChain {
-    let mut chain = HeaderChain { links: Vec::new(), next: description, length: 0 };
-    while chain.next.format == FormatName::RF_HEADER_2 && chain.links.len() < HEADERS_MAX {
+    let mut chain = HeaderChain { headers: Vec::new(), next: description, length: 0 };
+    while chain.next.format == FormatName::RF_HEADER_2 && chain.headers.len() < HEADERS_MAX {
         let described = chain.next;
         let rest = &data[chain.length..];
-        let ccsid = Coding::of_header(described.encoding, described.ccsid, rest).ccsid;
-        let mut reader = Reader::new(rest, Coding::of(described.encoding, ccsid));
+        let ccsid = Coding::detect(described.encoding, described.ccsid, rest).ccsid;
+        let mut reader = Reader::new(rest, Coding::new(described.encoding, ccsid));
         let Ok(header) = Mqrfh2::decode(&mut reader) else { break };
         let length = reader.position();
         let folders = header.folders.iter().map(|text| PropertyFolder::parse(text)).collect();
@@ -282,8 +284,8 @@ fn parse_chain(description: DataDescription, data: &[u8]) -> HeaderChain {
             ccsid: if inherits { described.ccsid } else { header.ccsid },
         };
         chain.length += length;
-        chain.links.push(ParsedHeader {
-            described: DataDescription { ccsid, ..described },
+        chain.headers.push(ParsedHeader {
+            description: DataDescription { ccsid, ..described },
             header,
             length,
             folders,

@@ -97,11 +97,11 @@ fn connect(options: Option<Option<(u32, usize)>>) -> ConnectBody {
         options: options.map(|fcno| ConnectOptionsPart {
             options: 7,
             connect_options: ConnectOptions::HANDLE_SHARE_NO_BLOCK,
-            fcno: fcno.map(|(version, more)| Fcno {
+            fcno: fcno.map(|(version, extra_length)| Fcno {
                 version,
                 flags: 1,
                 area: [2; 128],
-                rest: Bytes::from(vec![3; more]),
+                rest: Bytes::from(vec![3; extra_length]),
             }),
         }),
     }

@@ -87,7 +87,7 @@ impl ConnAuth {
 
     /// Returns the password without padding. The result is meaningful only if the password was sent in
     /// cleartext.
-    pub fn password_in_clear(&self) -> &[u8] {
+    pub fn cleartext_password(&self) -> &[u8] {
         &self.password.0[..self.password.0.len().min(self.password_length as usize)]
     }
 }

@@ -81,8 +81,8 @@ impl Status {
         let value = if length >= 12 { Some(reader.field(TITLE, "Value")?) } else { None };
         // The checks above keep this subtraction from underflowing, and `take` checks the result against the
         // input.
-        let more = length as usize - if value.is_some() { 12 } else { 8 };
-        let tail = Bytes::copy_from_slice(reader.take(TITLE, "tail", more)?);
+        let tail_length = length as usize - if value.is_some() { 12 } else { 8 };
+        let tail = Bytes::copy_from_slice(reader.take(TITLE, "tail", tail_length)?);
         Ok(Some(Self { code, value, tail }))
     }
 

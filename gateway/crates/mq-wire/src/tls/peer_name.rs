@@ -55,11 +55,13 @@ impl PeerName {
     pub fn matches(&self, name: &str) -> bool {
         let Ok(name) = attributes(name) else { return false };
         TYPES.iter().all(|kind| {
-            let [wanted, found] = [&self.attributes, &name]
+            let [expected, found] = [&self.attributes, &name]
                 .map(|all| all.iter().filter(|attribute| attribute.kind == *kind).collect::<Vec<_>>());
-            let counts_fit = if is_repeatable(kind) { found.len() >= wanted.len() } else { found.len() == 1 };
-            wanted.is_empty()
-                || counts_fit && wanted.iter().zip(found).all(|(wanted, found)| wanted.matches(&found.value))
+            let counts_fit =
+                if is_repeatable(kind) { found.len() >= expected.len() } else { found.len() == 1 };
+            expected.is_empty()
+                || counts_fit
+                    && expected.iter().zip(found).all(|(expected, found)| expected.matches(&found.value))
         })
     }
 
@@ -142,10 +144,10 @@ impl Attribute {
 
     fn matches(&self, value: &str) -> bool {
         let is_number = self.kind == SERIAL_NUMBER;
-        let [wanted_digits, digits] = [&self.value, value].map(|number| number.trim_start_matches('0'));
+        let [expected_digits, digits] = [&self.value, value].map(|number| number.trim_start_matches('0'));
         match (self.leading_wildcard, self.trailing_wildcard) {
-            (false, false) if is_number => digits == wanted_digits,
-            (false, true) if is_number && !wanted_digits.is_empty() => digits.starts_with(wanted_digits),
+            (false, false) if is_number => digits == expected_digits,
+            (false, true) if is_number && !expected_digits.is_empty() => digits.starts_with(expected_digits),
             (false, false) => value == self.value,
             (false, true) => value.starts_with(&self.value),
             (true, false) => value.ends_with(&self.value),

@@ -78,7 +78,7 @@ async fn writes_survive_reopen() {
     drop(store);
     let store = FileStore::open(directory.path(), device()).unwrap();
     assert_eq!(*store.content(), content(&sample_writes()));
-    let unused: Vec<_> = store.content().unused().map(|kept| (kept.uid, kept.deliveries)).collect();
+    let unused: Vec<_> = store.content().unused().map(|stored| (stored.uid, stored.deliveries)).collect();
     assert_eq!(unused, [(uid(3), 3)]);
 }
 
@@ -95,19 +95,19 @@ async fn truncated_file_keeps_complete_writes() {
     }
     drop(store);
     let path = log_path(directory.path());
-    let whole = fs::read(&path).unwrap();
-    for cut in HEADER_BYTES..=whole.len() {
-        fs::write(&path, &whole[..cut]).unwrap();
-        let writes = ends.iter().filter(|end| **end <= cut).count() - 1;
+    let complete = fs::read(&path).unwrap();
+    for length in HEADER_BYTES..=complete.len() {
+        fs::write(&path, &complete[..length]).unwrap();
+        let writes = ends.iter().filter(|end| **end <= length).count() - 1;
         let mut store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(*store.content(), content(&history[..writes]), "truncated at {cut}");
-        assert_eq!(store.length(), ends[writes], "truncated at {cut}");
+        assert_eq!(*store.content(), content(&history[..writes]), "truncated at {length}");
+        assert_eq!(store.length(), ends[writes], "truncated at {length}");
         // The store accepts further writes after recovery.
         store.write(noted(99, b"later")).await.unwrap();
         let expected = observable(store.content());
         drop(store);
         let store = FileStore::open(directory.path(), device()).unwrap();
-        assert_eq!(observable(store.content()), expected, "truncated at {cut}");
+        assert_eq!(observable(store.content()), expected, "truncated at {length}");
     }
 }
 

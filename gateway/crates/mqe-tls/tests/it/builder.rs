@@ -175,9 +175,9 @@ impl Pki {
     }
 
     /// Returns the files for an endpoint that has the default test certificate and trusts `trusted`.
-    pub(crate) fn trusting(&self, trusted: &[&Cert], lists: &str) -> Files {
+    pub(crate) fn trusting(&self, trusted: &[&Cert], crls: &str) -> Files {
         let mut files = self.server.clone().with_ca(self.write("trusted.pem", bundle(trusted)));
-        files.crl = (!lists.is_empty()).then(|| self.write("lists.pem", lists));
+        files.crl = (!crls.is_empty()).then(|| self.write("lists.pem", crls));
         files
     }
 
@@ -214,9 +214,9 @@ impl Side {
         pki: &Pki,
         chain: &[&Cert],
         trusted: &[&Cert],
-        lists: &str,
+        crls: &str,
     ) -> io::Result<()> {
-        self.connect(&self.pair(pki.presenting(chain), pki.trusting(trusted, lists))).await.map(drop)
+        self.connect(&self.pair(pki.presenting(chain), pki.trusting(trusted, crls))).await.map(drop)
     }
 }
 

@@ -22,17 +22,17 @@ use crate::builder::{Cert, Side, bundle, ca, days, expired, fields, leaf, name, 
 async fn verify_with_both(
     pki: &Pki,
     openssl: &Path,
-    end: Side,
+    side: Side,
     [chain, trusted]: [&[&Cert]; 2],
-    lists: &str,
+    crls: &str,
     options: &str,
 ) -> [io::Result<()>; 2] {
-    let ours = end.verify(pki, chain, trusted, lists).await;
-    let purpose = if end == Side::Client { "sslclient" } else { "sslserver" };
-    let lists = if lists.is_empty() { "" } else { "-CRLfile lists.pem" };
+    let ours = side.verify(pki, chain, trusted, crls).await;
+    let purpose = if side == Side::Client { "sslclient" } else { "sslserver" };
+    let crls = if crls.is_empty() { "" } else { "-CRLfile lists.pem" };
     pki.write("first.pem", bundle(&chain[..1]));
     let sent = if chain.len() > 1 { "-untrusted own.pem" } else { "" };
-    let args = format!("verify -trusted trusted.pem -purpose {purpose} {sent} {lists} {options} first.pem");
+    let args = format!("verify -trusted trusted.pem -purpose {purpose} {sent} {crls} {options} first.pem");
     [ours, pki.openssl(openssl, &args)]
 }
 
@@ -129,22 +129,22 @@ async fn compare(pki: &Pki, openssl: &Path, seed: u64) -> [io::Result<()>; 2] {
     sent.shuffle(rng);
     sent.insert(0, &chain[length - 1]);
 
-    let mut lists = Vec::new();
+    let mut crls = Vec::new();
     if !is_partial && length > 1 && rng.random_bool(0.6) {
         for (index, issuer) in chain[..length - 1].iter().enumerate() {
             let issued = [Some(&chain[index + 1]), (index == 0).then_some(issuer), Some(&unrelated)];
             let revoked: Vec<_> = issued.into_iter().flatten().filter(|_| rng.random_bool(0.15)).collect();
-            lists.push(issuer.crl(&revoked));
+            crls.push(issuer.crl(&revoked));
         }
-        lists.extend(same_name_ca.iter().map(|same_name_ca| same_name_ca.crl(&[&chain[1]])));
-        lists.shuffle(rng);
+        crls.extend(same_name_ca.iter().map(|same_name_ca| same_name_ca.crl(&[&chain[1]])));
+        crls.shuffle(rng);
     }
-    let options = match (is_partial, lists.is_empty()) {
+    let options = match (is_partial, crls.is_empty()) {
         (true, _) => "-partial_chain",
         (false, false) => "-crl_check_all",
         (false, true) => "",
     };
-    verify_with_both(pki, openssl, side, [&sent, &trusted], &lists.concat(), options).await
+    verify_with_both(pki, openssl, side, [&sent, &trusted], &crls.concat(), options).await
 }
 
 #[tokio::test]
@@ -171,15 +171,13 @@ async fn handshakes_agree_with_openssl() {
 async fn known_openssl_differences_still_hold() {
     let Some(openssl) = openssl() else { return };
     let pki = Pki::new();
-    let check =
-        async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], lists: &str, options: &str| {
-            let [ours, reference] =
-                verify_with_both(&pki, &openssl, Side::Client, certs, lists, options).await;
-            assert!(
-                ours.is_ok() == is_accepted_here && reference.is_ok() != is_accepted_here,
-                "{why}: {ours:?} {reference:?}"
-            );
-        };
+    let check = async |why: &str, is_accepted_here: bool, certs: [&[&Cert]; 2], crls: &str, options: &str| {
+        let [ours, reference] = verify_with_both(&pki, &openssl, Side::Client, certs, crls, options).await;
+        assert!(
+            ours.is_ok() == is_accepted_here && reference.is_ok() != is_accepted_here,
+            "{why}: {ours:?} {reference:?}"
+        );
+    };
     let root = Cert::new(ca("root"), None);
     let issuing = root.issue(ca("issuing"));
     let (direct, below) = (root.issue(leaf("end")), issuing.issue(leaf("end")));
@@ -197,9 +195,11 @@ async fn known_openssl_differences_still_hold() {
     .await;
     check("a CA does not need a CRL", true, [&[&below, &issuing], &[&root]], &root.crl(&[]), all).await;
     let outdated = pem("X509 CRL", &root.crl_until(days(-1), &[]));
-    check("an overdue CRL does not reject every certificate", true, [&[&direct], &[&root]], &outdated, all).await;
+    check("an overdue CRL does not reject every certificate", true, [&[&direct], &[&root]], &outdated, all)
+        .await;
     let narrow = root.reissue(with(ca("root"), |params| params.key_usages = vec![Usage::KeyCertSign]), None);
-    check("a CRL applies even if its CA lacks cRLSign", true, [&[&direct], &[&narrow]], &root.crl(&[]), all).await;
+    check("a CRL applies even if its CA lacks cRLSign", true, [&[&direct], &[&narrow]], &root.crl(&[]), all)
+        .await;
     let hosts = constraints(true, GeneralSubtree::DnsName("example.test".to_owned()));
     let constrained = Cert::new(with(ca("root"), |params| params.name_constraints = hosts), None);
     let dotted = constrained.issue(with(leaf("other.test"), |params| params.subject_alt_names.clear()));
@@ -207,8 +207,15 @@ async fn known_openssl_differences_still_hold() {
 
     let two = root.crl(&[]) + &root.crl(&[&direct]);
     check("all CRLs of a CA apply", false, [&[&direct], &[&root]], &two, all).await;
-    let (lists, partial) = (root.crl(&[&issuing]) + &issuing.crl(&[]), "-partial_chain -crl_check");
-    check("a CRL applies even if its CA is not in the CA file", false, [&[&below], &[&issuing]], &lists, partial).await;
+    let (crls, partial) = (root.crl(&[&issuing]) + &issuing.crl(&[]), "-partial_chain -crl_check");
+    check(
+        "a CRL applies even if its CA is not in the CA file",
+        false,
+        [&[&below], &[&issuing]],
+        &crls,
+        partial,
+    )
+    .await;
 
     // The remaining cases are limitations of webpki, which rejects what it cannot check.
     let old = root.issue(leaf("end")).into_version_1(Some(&root));
@@ -216,7 +223,8 @@ async fn known_openssl_differences_still_hold() {
     let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));
     check("a CA certificate used as the end entity", false, [&[&authority], &[&root]], "", "").await;
     let other_spelling = respelled(&issuing, "issuing").issue(leaf("end"));
-    check("a differently encoded name of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "").await;
+    check("a differently encoded name of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "")
+        .await;
     let subjects = constraints(true, GeneralSubtree::DirectoryName(name("Example", None)));
     let sent = issuing.reissue(with(ca("issuing"), |params| params.name_constraints = subjects), Some(&root));
     check("a sent CA that constrains subjects", false, [&[&below, &sent], &[&root]], "", "").await;

@@ -42,10 +42,10 @@ pub(crate) async fn connect(
 #[tokio::test]
 async fn transfers_large_data_and_resumes_session() {
     let pki = Pki::new();
-    let ends = endpoints(&pki.server, &pki.client);
+    let pair = endpoints(&pki.server, &pki.client);
     let data: Vec<u8> = (0..2_000_000_u32).flat_map(u32::to_le_bytes).collect();
     for is_resumed in [false, true] {
-        let [mut server, mut client] = connect(&ends, "localhost").await.map(Result::unwrap);
+        let [mut server, mut client] = connect(&pair, "localhost").await.map(Result::unwrap);
         assert_eq!(server.is_resumed(), is_resumed);
         assert_eq!(server.peer().unwrap().subject, "CN=client,O=mqe-gateway trial");
         let send = async {
@@ -63,21 +63,22 @@ async fn both_sides_report_bad_certificate() {
     let (pki, other) = (Pki::new(), Pki::new());
     let (server, client) = (&pki.server, &pki.client);
     let expired = pki.ca.issue("old", "old", vec!["localhost".to_owned()], -1).unwrap();
-    let stranger = other.server.clone().with_ca(pki.ca.ca_file());
+    let untrusted = other.server.clone().with_ca(pki.ca.ca_file());
     let anonymous = Files::default().with_ca(pki.ca.ca_file());
     let crl = pki.ca.revoke(&[server, client]).unwrap();
     let [strict_server, strict_client] = [server, client].map(|files| files.clone().with_crl(&crl));
     for (server, client, host, expected) in [
         (server, &expired, "localhost", ["expired on", "has expired"]),
         (&expired, client, "localhost", ["has expired", "expired on"]),
-        (server, &stranger, "localhost", ["not signed by a trusted CA", "does not trust the CA"]),
-        (&stranger, client, "localhost", ["does not trust the CA", "not signed by a trusted CA"]),
+        (server, &untrusted, "localhost", ["not signed by a trusted CA", "does not trust the CA"]),
+        (&untrusted, client, "localhost", ["does not trust the CA", "not signed by a trusted CA"]),
         (server, client, "elsewhere.test", ["check its names", "not valid for the host elsewhere.test"]),
         (server, &anonymous, "localhost", ["none was sent", "requires a client certificate"]),
         (&strict_server, client, "localhost", ["is revoked", "is revoked"]),
         (server, &strict_client, "localhost", ["is revoked", "is revoked"]),
     ] {
-        let errors = connect(&endpoints(server, client), host).await.map(|end| end.unwrap_err().to_string());
+        let errors =
+            connect(&endpoints(server, client), host).await.map(|result| result.unwrap_err().to_string());
         assert!(
             errors[0].contains(expected[0]) && errors[1].contains(expected[1]),
             "{expected:?}: {errors:#?}"

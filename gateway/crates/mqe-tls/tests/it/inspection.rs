@@ -38,9 +38,9 @@ fn check(pki: &Pki, files: &Files, name: &str, content: &str, expected: &str, at
 fn reload_rejects_unusable_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let issuing = root.issue(ca("issuing"));
-    let own = issuing.issue(leaf("end"));
-    let files = pki.presenting(&[&own, &issuing]);
-    let renewed = |params| own.reissue(params, Some(&issuing));
+    let end_entity = issuing.issue(leaf("end"));
+    let files = pki.presenting(&[&end_entity, &issuing]);
+    let renewed = |params| end_entity.reissue(params, Some(&issuing));
     let for_clients = |params: &mut rcgen::CertificateParams| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     };
@@ -53,18 +53,18 @@ fn reload_rejects_unusable_certificate() {
         ([&renewed(with(leaf("end"), for_clients)), &issuing], "serverAuth"),
         ([&renewed(leaf("end")).into_version_1(Some(&issuing)), &issuing], "version 1"),
         (
-            [&own, &issuing.reissue(expired(ca("issuing")), Some(&root))],
+            [&end_entity, &issuing.reissue(expired(ca("issuing")), Some(&root))],
             "CN=issuing,O=Example, which expired",
         ),
-        ([&own, &root.issue(ca("issuing"))], "its own intermediates"),
+        ([&end_entity, &root.issue(ca("issuing"))], "its own intermediates"),
     ] {
         check(&pki, &files, "own.pem", &bundle(&chain), expected, Some(Severity::Fault));
     }
-    check(&pki, &files, "own.pem", &bundle(&[&own]), "no longer has the intermediate", None);
+    check(&pki, &files, "own.pem", &bundle(&[&end_entity]), "no longer has the intermediate", None);
     let nameless = renewed(with(leaf("end"), |params| params.subject_alt_names.clear()));
     check(&pki, &files, "own.pem", &bundle(&[&nameless, &issuing]), "subject alternative names", None);
-    let of_next_ca = own.reissue(leaf("end"), Some(&root.issue(ca("next"))));
-    check(&pki, &files, "own.pem", &bundle(&[&of_next_ca]), "certificate of the new issuer", None);
+    let from_next_ca = end_entity.reissue(leaf("end"), Some(&root.issue(ca("next"))));
+    check(&pki, &files, "own.pem", &bundle(&[&from_next_ca]), "certificate of the new issuer", None);
     let foreign = renewed(leaf_for_host("other.example.com"));
     check(&pki, &files, "own.pem", &bundle(&[&foreign, &issuing]), "such as localhost", None);
 }
@@ -78,10 +78,10 @@ fn leaf_for_host(host: &str) -> rcgen::CertificateParams {
 #[test]
 fn renewal_accepts_wildcard_and_leftover_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let (own, old) = (root.issue(leaf_for_host("gate.example.com")), root.issue(expired(leaf("old"))));
-    let running = start(&pki.presenting(&[&own, &root]));
+    let (end_entity, old) = (root.issue(leaf_for_host("gate.example.com")), root.issue(expired(leaf("old"))));
+    let running = start(&pki.presenting(&[&end_entity, &root]));
     for host in ["*.example.com", "other.example.com"] {
-        pki.write("own.pem", bundle(&[&old, &own.reissue(leaf_for_host(host), Some(&root)), &root]));
+        pki.write("own.pem", bundle(&[&old, &end_entity.reissue(leaf_for_host(host), Some(&root)), &root]));
         assert_eq!(running.reload(), Ok(true));
         assert!(running.expiries().iter().all(|one| !one.certificate.subject.contains("old")));
     }
@@ -101,11 +101,12 @@ fn leaf_marked_as_ca_is_reported() {
 #[tokio::test]
 async fn missing_or_older_crl_keeps_revocations() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
-    let own = one.issue(leaf("end"));
+    let end_entity = one.issue(leaf("end"));
     let older = pem("X509 CRL", &one.crl_between(days(-9), days(9), &[]));
-    let pair = Side::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&one, &two], &one.crl(&[&own])));
-    for lists in [two.crl(&[]), older] {
-        pki.write("lists.pem", lists);
+    let pair = Side::Client
+        .pair(pki.presenting(&[&end_entity]), pki.trusting(&[&one, &two], &one.crl(&[&end_entity])));
+    for crls in [two.crl(&[]), older] {
+        pki.write("lists.pem", crls);
         assert_eq!(pair.0.reload(), Ok(true));
         assert!(Side::Client.connect(&pair).await.unwrap_err().to_string().contains("is revoked"));
         assert_eq!(pair.0.findings()[0].severity, Severity::Warning);
@@ -177,15 +178,15 @@ fn reload_rejects_unusable_crl() {
 #[tokio::test]
 async fn crl_applies_while_key_is_invalid() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let own = root.issue(leaf("end"));
+    let end_entity = root.issue(leaf("end"));
     for break_key in
         [|key: &std::path::Path| std::fs::write(key, ""), |key: &std::path::Path| std::fs::remove_file(key)]
     {
         let key = pki.ca.server(&[]).unwrap().key.unwrap();
-        let pair = Side::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&root], &root.crl(&[])));
+        let pair = Side::Client.pair(pki.presenting(&[&end_entity]), pki.trusting(&[&root], &root.crl(&[])));
         break_key(&key).unwrap();
         assert!(pair.0.reload().is_err() && Side::Client.connect(&pair).await.is_ok());
-        pki.write("lists.pem", root.crl(&[&own]));
+        pki.write("lists.pem", root.crl(&[&end_entity]));
         assert!(pair.0.reload().unwrap_err().to_string().contains("server.key"));
         assert!(Side::Client.connect(&pair).await.unwrap_err().to_string().contains("is revoked"));
     }
@@ -194,11 +195,11 @@ async fn crl_applies_while_key_is_invalid() {
 #[test]
 fn existing_fault_does_not_block_reload() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    for (own, expected) in
+    for (end_entity, expected) in
         [(root.issue(expired(leaf("end"))), "expired on"), (root.issue(leaf("end")), "is revoked")]
     {
-        let running = start(&pki.presenting(&[&own]).with_crl(pki.write("lists.pem", root.crl(&[]))));
-        pki.write("lists.pem", root.crl(&[&own]));
+        let running = start(&pki.presenting(&[&end_entity]).with_crl(pki.write("lists.pem", root.crl(&[]))));
+        pki.write("lists.pem", root.crl(&[&end_entity]));
         assert_eq!(running.reload(), Ok(true));
         assert!(running.findings()[0].text.contains(expected), "{:?}", running.findings());
     }

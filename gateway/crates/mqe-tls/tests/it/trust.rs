@@ -8,18 +8,18 @@ use crate::Pki;
 use crate::builder::{Cert, Side, ca, days, expired, leaf, with};
 
 /// Asserts that verification fails with `refusal` in both directions, or succeeds if `refusal` is empty.
-async fn check(chain: &[&Cert], trusted: &[&Cert], lists: &str, refusal: &str) {
+async fn check(chain: &[&Cert], trusted: &[&Cert], crls: &str, refusal: &str) {
     let pki = Pki::new();
-    for end in Side::BOTH {
-        let error = end
-            .verify(&pki, chain, trusted, lists)
+    for side in Side::BOTH {
+        let error = side
+            .verify(&pki, chain, trusted, crls)
             .await
             .err()
             .map(|error| error.to_string())
             .unwrap_or_default();
         assert!(
             error.contains(refusal) && error.is_empty() == refusal.is_empty(),
-            "{end:?}, {refusal}: {error}"
+            "{side:?}, {refusal}: {error}"
         );
     }
 }
@@ -46,7 +46,7 @@ async fn checks_both_sent_and_trusted_issuers() {
     let root = Cert::new(ca("root"), None);
     let middle = root.issue(ca("middle"));
     let issuing = middle.issue(ca("issuing"));
-    let own = issuing.issue(leaf("end"));
+    let end_entity = issuing.issue(leaf("end"));
     let changed = |change: fn(&mut rcgen::CertificateParams)| with(ca("middle"), change);
     for (params, refusal) in [
         (ca("middle"), ""),
@@ -61,19 +61,25 @@ async fn checks_both_sent_and_trusted_issuers() {
         ),
     ] {
         let middle = middle.reissue(params, Some(&root));
-        check(&[&own, &issuing, &middle], &[&root], "", refusal).await;
-        check(&[&own, &issuing], &[&middle], "", refusal).await;
-        check(&[&own], &[&issuing, &middle, &root], "", refusal).await;
+        check(&[&end_entity, &issuing, &middle], &[&root], "", refusal).await;
+        check(&[&end_entity, &issuing], &[&middle], "", refusal).await;
+        check(&[&end_entity], &[&issuing, &middle, &root], "", refusal).await;
     }
 }
 
 #[tokio::test]
 async fn accepts_v1_and_renewed_roots() {
     let root = Cert::new(ca("root"), None);
-    let own = root.issue(leaf("end"));
-    check(&[&own], &[&root.reissue(ca("root"), None).into_version_1(None)], "", "").await;
-    check(&[&own], &[&root.reissue(expired(ca("root")), None), &root], "", "").await;
-    check(&[&own.into_version_1(Some(&root))], &[&root], "", "version 1; reissue it with an extension").await;
+    let end_entity = root.issue(leaf("end"));
+    check(&[&end_entity], &[&root.reissue(ca("root"), None).into_version_1(None)], "", "").await;
+    check(&[&end_entity], &[&root.reissue(expired(ca("root")), None), &root], "", "").await;
+    check(
+        &[&end_entity.into_version_1(Some(&root))],
+        &[&root],
+        "",
+        "version 1; reissue it with an extension",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -81,43 +87,43 @@ async fn crl_applies_only_to_its_signing_key() {
     let root = Cert::new(ca("root"), None);
     for issuer in [None, Some(&root)] {
         let [old, new] = [(); 2].map(|()| Cert::new(ca("fleet"), issuer));
-        let own = new.issue(leaf("end"));
+        let end_entity = new.issue(leaf("end"));
         let trusted = issuer.map_or(vec![&old, &new], |root| vec![root]);
-        check(&[&own, &new], &trusted, &(old.crl(&[&own]) + &new.crl(&[])), "").await;
-        check(&[&own, &new], &trusted, &(old.crl(&[]) + &new.crl(&[&own])), "is revoked").await;
+        check(&[&end_entity, &new], &trusted, &(old.crl(&[&end_entity]) + &new.crl(&[])), "").await;
+        check(&[&end_entity, &new], &trusted, &(old.crl(&[]) + &new.crl(&[&end_entity])), "is revoked").await;
     }
     let name = DnValue::PrintableString("ROOT".try_into().unwrap());
-    let (own, respelled) = (root.issue(leaf("end")), root.reissue(leaf(name), None));
-    check(&[&own], &[&root], &respelled.crl(&[&own]), "is revoked").await;
+    let (end_entity, respelled) = (root.issue(leaf("end")), root.reissue(leaf(name), None));
+    check(&[&end_entity], &[&root], &respelled.crl(&[&end_entity]), "is revoked").await;
 }
 
 #[tokio::test]
 async fn revoking_trusted_certificate_closes_connections() {
     let (pki, root, pinned) = (Pki::new(), Cert::new(ca("root"), None), Cert::new(leaf("one"), None));
-    let (namesake, middle) = (Cert::new(ca("root"), None), root.issue(ca("middle")));
+    let (same_name_ca, middle) = (Cert::new(ca("root"), None), root.issue(ca("middle")));
     let issuing = middle.issue(ca("issuing"));
-    let (own, direct) = (issuing.issue(leaf("end")), middle.issue(leaf("end")));
+    let (end_entity, direct) = (issuing.issue(leaf("end")), middle.issue(leaf("end")));
     for (chain, trusted, (signer, revoked), is_closed) in [
-        (vec![&own], vec![&root, &middle, &issuing], (&root, &middle), true),
-        (vec![&own, &middle], vec![&root, &issuing], (&root, &middle), true),
+        (vec![&end_entity], vec![&root, &middle, &issuing], (&root, &middle), true),
+        (vec![&end_entity, &middle], vec![&root, &issuing], (&root, &middle), true),
         (vec![&direct], vec![&middle], (&root, &middle), true),
         (vec![&direct], vec![&middle], (&middle, &direct), true),
         (vec![&pinned], vec![&pinned], (&pinned, &pinned), true),
-        (vec![&direct], vec![&root, &namesake, &middle], (&namesake, &middle), false),
+        (vec![&direct], vec![&root, &same_name_ca, &middle], (&same_name_ca, &middle), false),
     ] {
-        for end in Side::BOTH {
+        for side in Side::BOTH {
             let pair: (Acceptor, Connector) =
-                end.pair(pki.presenting(&chain), pki.trusting(&trusted, &signer.crl(&[])));
-            let connections = [end.connect(&pair).await.unwrap(), end.connect(&pair).await.unwrap()];
+                side.pair(pki.presenting(&chain), pki.trusting(&trusted, &signer.crl(&[])));
+            let connections = [side.connect(&pair).await.unwrap(), side.connect(&pair).await.unwrap()];
             assert!(connections[1].0.is_resumed());
             pki.write("lists.pem", signer.crl(&[revoked]));
-            assert_eq!(if end == Side::Client { pair.0.reload() } else { pair.1.reload() }, Ok(true));
+            assert_eq!(if side == Side::Client { pair.0.reload() } else { pair.1.reload() }, Ok(true));
             for (mut verifier, mut presenter) in connections {
                 assert_eq!(verifier.write_u8(7).await.is_err(), is_closed);
                 assert_eq!(presenter.read_u8().await.is_err(), is_closed);
             }
             assert_eq!(
-                end.connect(&pair).await.is_err_and(|error| error.to_string().contains("is revoked")),
+                side.connect(&pair).await.is_err_and(|error| error.to_string().contains("is revoked")),
                 is_closed
             );
         }
@@ -133,8 +139,8 @@ async fn names_are_decoded_by_string_type() {
         (DnValue::TeletexString("PUMP_7".try_into().unwrap()), "PUMP_7"),
         (DnValue::Ia5String("PUMP_7".try_into().unwrap()), "PUMP_7"),
     ] {
-        let own = Cert::new(leaf(value), None);
-        let pair = Side::Client.pair(pki.presenting(&[&own]), pki.trusting(&[&own], ""));
+        let end_entity = Cert::new(leaf(value), None);
+        let pair = Side::Client.pair(pki.presenting(&[&end_entity]), pki.trusting(&[&end_entity], ""));
         let peer = Side::Client.connect(&pair).await.unwrap().0.peer().unwrap();
         assert_eq!(peer.common_names, [expected]);
         assert_eq!([peer.subject, peer.issuer], [(); 2].map(|()| format!("CN={expected},O=Example")));
@@ -143,17 +149,17 @@ async fn names_are_decoded_by_string_type() {
 
 #[tokio::test]
 async fn oversized_ca_hints_do_not_break_handshake() {
-    let own = Cert::new(leaf("x".repeat(1000)), None);
-    check(&[&own], &[&own; 70], "", "").await;
+    let end_entity = Cert::new(leaf("x".repeat(1000)), None);
+    check(&[&end_entity], &[&end_entity; 70], "", "").await;
 }
 
 #[tokio::test]
 async fn optional_certificate_needs_client_usage() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let own = root.issue(with(leaf("end"), |params| params.extended_key_usages = usages));
+    let end_entity = root.issue(with(leaf("end"), |params| params.extended_key_usages = usages));
     for (is_optional, expected) in [(true, "none was sent"), (false, "extended key usage clientAuth")] {
-        let mut files = pki.presenting(&[&own]);
+        let mut files = pki.presenting(&[&end_entity]);
         files.is_cert_optional = is_optional;
         let error =
             Side::Client.connect(&Side::Client.pair(files, pki.trusting(&[&root], ""))).await.unwrap_err();

@@ -305,13 +305,13 @@ impl Area {
     }
 
     /// Closes the device's connections, including authenticated ones that are still waiting for WELCOME.
-    pub(super) fn disconnect(&mut self, number: u32, why: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
+    pub(super) fn disconnect(&mut self, number: u32, code: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
         let mut conns = self.offloaded.waiting_conns(number);
         conns.extend(self.devices.get(number).into_iter().flat_map(Device::links).map(|link| link.conn));
         for conn in conns {
-            let frame = Frame::error(why, 0, text);
+            let frame = Frame::error(code, 0, text);
             out.push(AreaEffect::Frame { conn, needs: Some(self.last_change), request: RequestId(0), frame });
-            out.push(AreaEffect::Close { conn, why });
+            out.push(AreaEffect::Close { conn, why: code });
             self.closed(conn);
         }
     }

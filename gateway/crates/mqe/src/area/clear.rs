@@ -77,14 +77,14 @@ impl Clearing {
 
     /// Removes a message that is being completed for another reason.
     pub(super) fn remove(&mut self, id: Id) -> Option<Entry> {
-        let entry = self.remaining.iter_mut().find_map(|rest| rest.remove(id))?;
+        let entry = self.remaining.iter_mut().find_map(|queue| queue.remove(id))?;
         self.bytes -= u64::from(entry.length());
         Some(entry)
     }
 
     fn pop(&mut self) -> Option<Entry> {
-        while let Some(rest) = self.remaining.last_mut() {
-            if let Some(entry) = rest.pop_first() {
+        while let Some(queue) = self.remaining.last_mut() {
+            if let Some(entry) = queue.pop_first() {
                 self.bytes -= u64::from(entry.length());
                 return Some(entry);
             }
@@ -155,10 +155,10 @@ impl Area {
 
     /// Returns a device's messages that are in open units or in doubt.
     fn kept_by_purge(&self, number: u32) -> impl Iterator<Item = &Entry> {
-        let written = self.units.values().flat_map(|unit| &unit.stored);
-        let written = written.filter(move |written| written.number == number).map(|written| &written.entry);
-        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
-        written.chain(live.into_iter().flat_map(|live| live.in_doubt.values()).map(|doubt| &doubt.entry))
+        let stored = self.units.values().flat_map(|unit| &unit.stored);
+        let stored = stored.filter(move |stored| stored.number == number).map(|stored| &stored.entry);
+        let active = self.devices.get(number).and_then(|device| device.active.as_deref());
+        stored.chain(active.into_iter().flat_map(|active| active.in_doubt.values()).map(|doubt| &doubt.entry))
     }
 
     /// Purges one waiting message whose entry is in memory. Returns whether it was found.

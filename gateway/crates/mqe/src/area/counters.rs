@@ -107,8 +107,8 @@ impl Counters {
 
     /// Derives the accepted count from the number of live messages and the final outcomes.
     pub(super) fn with_accepted(mut self, live: u64) -> Self {
-        let ended: u64 = OUTCOMES.iter().map(|counter| self.get(*counter)).sum();
-        self.0[Counter::Accepted as usize] = live + ended;
+        let completed: u64 = OUTCOMES.iter().map(|counter| self.get(*counter)).sum();
+        self.0[Counter::Accepted as usize] = live + completed;
         self
     }
 }
@@ -135,7 +135,7 @@ impl Counts {
         let mut counters = Counters::default();
         counters.0[Counter::Delivered as usize] = u64::from(self.delivered);
         counters.0[Counter::PutTaken as usize] = u64::from(self.put_taken);
-        for (counter, count) in self.sparse.iter().flat_map(|rare| &rare.0) {
+        for (counter, count) in self.sparse.iter().flat_map(|sparse| &sparse.0) {
             counters.0[*counter as usize] += count;
         }
         counters
@@ -151,10 +151,10 @@ impl Counts {
         match (small, sum) {
             (Some(small), Some(sum)) => *small = sum,
             _ => {
-                let SparseCounts(rare) = &mut **self.sparse.get_or_insert_default();
-                match rare.iter_mut().find(|(other, _)| *other == counter) {
+                let SparseCounts(sparse) = &mut **self.sparse.get_or_insert_default();
+                match sparse.iter_mut().find(|(other, _)| *other == counter) {
                     Some((_, sum)) => *sum += count,
-                    None => *rare = [&rare[..], &[(counter, count)]].concat().into(),
+                    None => *sparse = [&sparse[..], &[(counter, count)]].concat().into(),
                 }
             }
         }
@@ -233,11 +233,11 @@ mod tests {
         assert_eq!(size_of::<Counts>(), 16);
         let mut counts = Counts::default();
         let mut expected = Counters::default();
-        let far = u64::from(u32::MAX) - 1;
+        let near_max = u64::from(u32::MAX) - 1;
         for (counter, count) in [
             (Counter::Delivered, 7),
             (Counter::PutTaken, 1),
-            (Counter::Delivered, far),
+            (Counter::Delivered, near_max),
             (Counter::Late, 3),
             (Counter::Delivered, u64::from(u32::MAX) * 8),
             (Counter::PutTaken, 1),
@@ -248,8 +248,8 @@ mod tests {
             assert_eq!(counts.get(), expected);
             assert_eq!(Counts::from_bytes(&counts.to_bytes()).map(|counts| counts.get()), Some(expected));
         }
-        let ended = 7 + far + u64::from(u32::MAX) * 8 + 300;
-        assert_eq!(counts.get().with_accepted(5).get(Counter::Accepted), ended + 5);
+        let completed = 7 + near_max + u64::from(u32::MAX) * 8 + 300;
+        assert_eq!(counts.get().with_accepted(5).get(Counter::Accepted), completed + 5);
     }
 
     #[test]
@@ -258,8 +258,8 @@ mod tests {
         counts.add(Counter::Delivered, 1_000_000);
         counts.add(Counter::PutTaken, 1_000_000);
         assert!(counts.sparse.is_none());
-        let again = Counts::from_bytes(&counts.to_bytes()).unwrap();
-        assert!(again.sparse.is_none());
+        let decoded = Counts::from_bytes(&counts.to_bytes()).unwrap();
+        assert!(decoded.sparse.is_none());
     }
 
     #[test]

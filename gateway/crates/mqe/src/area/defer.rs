@@ -71,9 +71,9 @@ impl Area {
 
     /// Starts the delay of an in-doubt message that is about to be requeued.
     pub(super) fn delay(&mut self, number: u32, uid: Uid, delay_ms: u32) {
-        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
+        let active = self.devices.get(number).and_then(|device| device.active.as_deref());
         let is_in_doubt =
-            uid == self.uid(uid.id) && live.is_some_and(|live| live.in_doubt.contains_key(&uid.id));
+            uid == self.uid(uid.id) && active.is_some_and(|active| active.in_doubt.contains_key(&uid.id));
         if is_in_doubt
             && self.delays.ids_for(number).count() < DELAYS_MAX
             && self.delays.all.insert((number, uid.id))

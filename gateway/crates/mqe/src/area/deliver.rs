@@ -132,9 +132,9 @@ impl Area {
         let messages = window.messages.min(capacity);
         let waiting_bytes = device.queue.bytes();
         let mut commit = Commit::default();
-        let mut given: Vec<Entry> = Vec::new();
+        let mut delivered: Vec<Entry> = Vec::new();
         let (mut bytes, mut expired, mut raised) = (0u64, 0, false);
-        while (given.len() as u32) < messages && expired < EXPIRED_MAX {
+        while (delivered.len() as u32) < messages && expired < EXPIRED_MAX {
             let Some(next) =
                 device.queue.next(self.moves.transferred_ids(number), |id| self.delays.contains(number, id))
             else {
@@ -144,24 +144,24 @@ impl Area {
                 let Some(entry) = device.queue.remove(next.id) else { break };
                 self.bytes -= u64::from(entry.length());
                 let pending_reports = &mut self.pending_reports;
-                let end = device.complete_message(
+                let completion = device.complete_message(
                     &entry,
                     Counter::Expired,
                     now.instant,
                     pending_reports,
                     &mut commit,
                 );
-                self.history.record_completion(end);
+                self.history.record_completion(completion);
                 expired += 1;
                 continue;
             }
             bytes += u64::from(next.length());
-            if !given.is_empty() && bytes > u64::from(window.bytes) {
+            if !delivered.is_empty() && bytes > u64::from(window.bytes) {
                 break;
             }
             let Some(mut entry) = device.queue.remove(next.id) else { break };
             entry.count_delivery();
-            given.push(entry);
+            delivered.push(entry);
             self.history.record(number, entry.id, TraceEventKind::HandedOut);
             let active = device.active();
             raised |= active.mark.raise(entry.priority, entry.id);
@@ -187,21 +187,21 @@ impl Area {
             active.mark.when_ms = now.wall_ms;
             commit.set(keys::mark(number), keys::encode_mark(&active.mark));
         }
-        let mut requests = vec![window.request; given.len()];
+        let mut requests = vec![window.request; delivered.len()];
         if let Some(session) =
-            self.hosted.sessions.get_mut(&number).filter(|_| is_hosted && !given.is_empty())
+            self.hosted.sessions.get_mut(&number).filter(|_| is_hosted && !delivered.is_empty())
         {
-            requests = given.iter().map(|entry| session.add_slot(entry.id)).collect();
+            requests = delivered.iter().map(|entry| session.add_slot(entry.id)).collect();
             session.save(number, &mut commit);
         }
         device.commit(commit, batch, &mut self.last_change);
         let needs = device.last_change();
-        for (entry, request) in given.iter().zip(requests) {
+        for (entry, request) in delivered.iter().zip(requests) {
             let head = message_head(self.uid(entry.id), entry, now);
             let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        GetResult { sent: repeated + given.len() as u32, more: expired == EXPIRED_MAX }
+        GetResult { sent: repeated + delivered.len() as u32, more: expired == EXPIRED_MAX }
     }
 
     /// Returns how many more messages the device's connection may have in doubt.
@@ -267,12 +267,12 @@ impl Area {
         }
     }
 
-    fn push_end(&self, number: u32, request: RequestId, given: u32, out: &mut Vec<AreaEffect>) {
+    fn push_end(&self, number: u32, request: RequestId, delivered: u32, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get(number) else { return };
         let Some(link) = device.link() else { return };
         let waiting = u32::try_from(self.delays.ready_count(device)).unwrap_or(u32::MAX);
         let in_doubt = u32::try_from(device.in_doubt()).unwrap_or(u32::MAX);
-        let frame = Frame::End { given, waiting, in_doubt };
+        let frame = Frame::End { given: delivered, waiting, in_doubt };
         out.push(AreaEffect::Frame { conn: link.conn, needs: Some(device.last_change()), request, frame });
     }
 }

@@ -334,8 +334,9 @@ impl Device {
 
     /// Finds a message that is waiting, or that a purge has yet to delete.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
-        let clearing =
-            || self.active.as_deref()?.clearing.as_deref()?.remaining().iter().find_map(|rest| rest.find(id));
+        let clearing = || {
+            self.active.as_deref()?.clearing.as_deref()?.remaining().iter().find_map(|queue| queue.find(id))
+        };
         self.queue.find(id).or_else(clearing)
     }
 

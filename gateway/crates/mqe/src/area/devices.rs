@@ -44,12 +44,12 @@ impl Devices {
     /// Recomputes the usage totals for a new set of classes. `evicted` returns the number of a device's
     /// offloaded entries.
     pub(super) fn regroup(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
-        let mut sums = UsageTotals::new(classes);
+        let mut totals = UsageTotals::new(classes);
         for device in self.starting_at(0) {
-            sums.add(device);
-            sums.evicted(&device.name, evicted(device.number));
+            totals.add(device);
+            totals.add_offloaded(&device.name, evicted(device.number));
         }
-        (self.totals, self.borrowed) = (sums, None);
+        (self.totals, self.borrowed) = (totals, None);
     }
 
     /// Returns the usage of one class, or of all devices if `class` is `None`.
@@ -124,7 +124,7 @@ impl Devices {
         let (page, at) = match name.map(|name| self.find(name)) {
             None => (0, 0),
             Some(Ok((page, at))) => (page, at + 1),
-            Some(Err(place)) => place,
+            Some(Err(position)) => position,
         };
         let first = self.names.get(page).map_or(&[][..], |page| page.numbers.get(at..).unwrap_or_default());
         let rest = self.names.iter().skip(page + 1).flat_map(|page| page.numbers.iter());

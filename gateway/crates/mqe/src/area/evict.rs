@@ -71,8 +71,8 @@ pub enum ColdWork {
 /// Builds the input for [`Area::loaded`] from all of a device's messages in the store. `last` and `ended` are
 /// those of the [`ColdWork::Load`].
 pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Vec<u8> {
-    let wanted = messages.iter().filter(|message| message.id <= last && !ended.contains(&message.id));
-    let entries: Vec<Entry> = wanted.map(recovered_entry).collect();
+    let selected = messages.iter().filter(|message| message.id <= last && !ended.contains(&message.id));
+    let entries: Vec<Entry> = selected.map(recovered_entry).collect();
     encode_entries(entries.len(), entries.into_iter())
 }
 
@@ -263,7 +263,7 @@ impl OffloadedQueues {
         self.hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
     }
 
-    pub(super) fn closed(&mut self, conn: ConnId) {
+    pub(super) fn on_close(&mut self, conn: ConnId) {
         if let Some(hellos) = self.hello_conns.remove(&conn).and_then(|number| self.hellos.get_mut(&number)) {
             hellos.retain(|(other, ..)| *other != conn);
         }
@@ -338,7 +338,7 @@ impl Area {
         // expires.
         self.index.on_resize(queue.bytes(), &device.queue);
         let name = device.name;
-        self.devices.totals.evicted(&name, queue.len());
+        self.devices.totals.add_offloaded(&name, queue.len());
         let empty = OffloadedQueue {
             parts: 0,
             count: 0,
@@ -407,7 +407,7 @@ impl Area {
                 self.clearing.insert(number);
             }
             let name = device.name;
-            self.devices.totals.loaded(&name, count);
+            self.devices.totals.subtract_offloaded(&name, count);
             self.displace(number, batch);
         }
         for (conn, request, hello) in self.offloaded.take_hellos(number) {

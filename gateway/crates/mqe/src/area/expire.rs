@@ -52,14 +52,14 @@ impl Area {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|(at, _)| *at);
         let sweep = self.index.first_due_ms().map(|at_ms| self.next_sweep(at_ms));
-        let chores = self.has_background_work().then_some(self.now);
+        let background = self.has_background_work().then_some(self.now);
         // While the sweep is paused, parked messages do not time out either.
         let paused_until = self.sweep.paused_until;
         let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_check());
         let parked = parked.map(|at| paused_until.map_or(at, |until| at.max(until)));
         let others =
             [self.next_eviction(), self.pending_reports.next_due(), parked, self.retiring.next_check()];
-        [timer, sweep, chores, self.delays.next_deadline(), self.next_move_check()]
+        [timer, sweep, background, self.delays.next_deadline(), self.next_move_check()]
             .into_iter()
             .chain(others)
             .flatten()
@@ -137,14 +137,14 @@ impl Area {
         self.index.on_resize(before, &device.queue);
         for entry in &entries {
             self.bytes -= u64::from(entry.length());
-            let end = device.complete_message(
+            let completion = device.complete_message(
                 entry,
                 Counter::Expired,
                 now.instant,
                 &mut self.pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(end);
+            self.history.record_completion(completion);
         }
         for entry in &entries {
             self.remove_from_park(number, entry.id, &mut commit);
@@ -164,16 +164,16 @@ impl Area {
             return;
         }
         self.sweep.next = now.instant + self.settings.sweep_every;
-        let (mut ended, mut devices, mut scanned) = (0, 0, 0);
+        let (mut expired, mut devices, mut scanned) = (0, 0, 0);
         while let Some(number) = self.index.first_due(now.wall_ms) {
-            if ended >= STEP_MAX || devices >= STEP_MAX || scanned >= SCANNED_MESSAGES_MAX {
+            if expired >= STEP_MAX || devices >= STEP_MAX || scanned >= SCANNED_MESSAGES_MAX {
                 // More work remains, so continue in the next step.
                 self.sweep.next = now.instant;
                 return;
             }
             devices += 1;
             scanned += self.devices.get(number).map_or(0, |device| device.queue.expiring());
-            ended += self.expire_messages(number, STEP_MAX - ended, now, batch);
+            expired += self.expire_messages(number, STEP_MAX - expired, now, batch);
             #[cfg(test)]
             {
                 self.sweep.examined += 1;
@@ -185,17 +185,17 @@ impl Area {
     /// `at_ms`.
     fn next_sweep(&self, at_ms: u64) -> Instant {
         let Sweep { next, last, paused_until, .. } = &self.sweep;
-        let watch = last.instant + CLOCK_CHECK_INTERVAL;
+        let clock_check = last.instant + CLOCK_CHECK_INTERVAL;
         // An expiry too distant for an `Instant` is checked again at the next clock comparison.
         let first = last.instant.checked_add(Duration::from_millis(at_ms.saturating_sub(last.wall_ms)));
-        let first = first.map_or(watch, |first| first.max(*next));
-        paused_until.map_or(first, |until| until.max(first)).min(watch.max(*next))
+        let first = first.map_or(clock_check, |first| first.max(*next));
+        paused_until.map_or(first, |until| until.max(first)).min(clock_check.max(*next))
     }
 
     fn detect_clock_jump(&mut self, now: Now) {
         let last = std::mem::replace(&mut self.sweep.last, now);
-        let passed = u64::try_from(now.instant.saturating_duration_since(last.instant).as_millis());
-        let expected = last.wall_ms.saturating_add(passed.unwrap_or(u64::MAX));
+        let elapsed = u64::try_from(now.instant.saturating_duration_since(last.instant).as_millis());
+        let expected = last.wall_ms.saturating_add(elapsed.unwrap_or(u64::MAX));
         if now.wall_ms.abs_diff(expected) > JUMP_MS {
             self.sweep.paused_until = Some(now.instant + JUMP_PAUSE);
         }

@@ -241,10 +241,10 @@ impl Area {
             originals.messages += record.messages() as u64;
             originals.bytes += record.bytes;
         }
-        let fits = self.check_message(name, copy);
-        let envelope = fits.clone().unwrap_or_else(|_| copy.envelope());
+        let checked = self.check_message(name, copy);
+        let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
-        let capacity = fits
+        let capacity = checked
             .and_then(|_| self.check_total_capacity(length as u64, originals))
             .and_then(|()| self.ensure_capacity(number, now, length as u64, *name, batch));
         match capacity {
@@ -280,7 +280,7 @@ impl Area {
 /// reach the whole class.
 fn copy_for(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
     let via = message.via_queue.to_string().replace('@', "/");
-    let own =
+    let device_queue =
         via.strip_suffix(&address.to_string()).and_then(|queue| QName::new(&format!("{queue}{device}")).ok());
-    DeviceMessage { via_queue: own.unwrap_or(QName::BLANK), ..message.clone() }
+    DeviceMessage { via_queue: device_queue.unwrap_or(QName::BLANK), ..message.clone() }
 }

@@ -13,7 +13,7 @@ use crate::{DeviceName, Uid, digest};
 
 /// The maximum number of events in one trace, of which the newest are kept. A message to a class has events
 /// for every member.
-const TRACED_MAX: usize = 1_000;
+const TRACE_EVENTS_MAX: usize = 1_000;
 
 /// An event in the life of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,24 +98,24 @@ impl Event {
             TraceEventKind::Ended(outcome, reason) => (5, outcome as u64, reason),
             TraceEventKind::Discarded(reason) => (6, 0, reason),
         };
-        let what =
+        let packed =
             u64::from(self.number) << 32 | u64::from(reason.map_or(0, u16::from)) << 16 | outcome << 8 | kind;
-        [self.at_ms, self.id.as_u64(), self.tag, what]
+        [self.at_ms, self.id.as_u64(), self.tag, packed]
     }
 
-    fn from_stored(&[at_ms, id, tag, what]: &StoredEvent) -> Option<Self> {
-        let reason = NonZeroU16::new((what >> 16) as u16);
-        let kind = match what as u8 {
+    fn from_stored(&[at_ms, id, tag, packed]: &StoredEvent) -> Option<Self> {
+        let reason = NonZeroU16::new((packed >> 16) as u16);
+        let kind = match packed as u8 {
             0 => TraceEventKind::Stored,
             1 => TraceEventKind::Parked,
             2 => TraceEventKind::Withdrawn,
             3 => TraceEventKind::HandedOut,
             4 => TraceEventKind::WaitsAgain,
-            5 => TraceEventKind::Ended(*Counter::ALL.get(usize::from((what >> 8) as u8))?, reason),
+            5 => TraceEventKind::Ended(*Counter::ALL.get(usize::from((packed >> 8) as u8))?, reason),
             6 => TraceEventKind::Discarded(reason),
             _ => return None,
         };
-        Some(Self { at_ms, id: Id::from_u64(id), tag, number: (what >> 32) as u32, kind })
+        Some(Self { at_ms, id: Id::from_u64(id), tag, number: (packed >> 32) as u32, kind })
     }
 }
 
@@ -152,11 +152,11 @@ impl HistorySearch {
             || Some(event.number) == self.device
             || (event.id != NO_ID && self.ids.contains(&event.id))
         {
-            match self.totals.iter_mut().find(|(happened, _)| *happened == event.kind) {
+            match self.totals.iter_mut().find(|(kind, _)| *kind == event.kind) {
                 Some((_, count)) => *count += 1,
                 None => self.totals.push((event.kind, 1)),
             }
-            if self.found.len() == TRACED_MAX {
+            if self.found.len() == TRACE_EVENTS_MAX {
                 self.found.pop_front();
             }
             self.found.push_back(event);
@@ -213,8 +213,8 @@ impl Area {
     }
 
     /// Records the outcome of a message that was never stored for a device.
-    pub fn note_undelivered(&mut self, msg_id: &MsgId, happened: TraceEventKind) {
-        self.history.record_first(0, NO_ID, msg_id, happened);
+    pub fn note_undelivered(&mut self, msg_id: &MsgId, kind: TraceEventKind) {
+        self.history.record_first(0, NO_ID, msg_id, kind);
     }
 
     /// Records that a device's put was accepted, or refused with a reason code.
@@ -257,14 +257,14 @@ impl Area {
         &self,
         search: HistorySearch,
     ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
-        let traced = |Event { at_ms, id, number, kind, .. }| TraceEntry {
+        let to_entry = |Event { at_ms, id, number, kind, .. }| TraceEntry {
             at_ms,
             id: (id != NO_ID).then_some(id),
             device: self.name_of(number),
             happened: kind,
         };
         let HistorySearch { found, totals, .. } = self.history.search(search);
-        (found.into_iter().map(traced).collect(), totals)
+        (found.into_iter().map(to_entry).collect(), totals)
     }
 
     /// Drains the ring buffer if it has at least `count` events or is half full.
@@ -315,9 +315,9 @@ mod tests {
             ),
             (2, 3, 10)
         );
-        let mut none = History::new(0, 5);
-        none.record(1, id, TraceEventKind::HandedOut);
-        assert!(none.events.is_empty());
+        let mut disabled = History::new(0, 5);
+        disabled.record(1, id, TraceEventKind::HandedOut);
+        assert!(disabled.events.is_empty());
     }
 
     #[test]
@@ -330,10 +330,10 @@ mod tests {
             TraceEventKind::HandedOut,
             TraceEventKind::WaitsAgain,
         ];
-        let ends = Counter::ALL.iter().map(|outcome| TraceEventKind::Ended(*outcome, reason));
+        let outcomes = Counter::ALL.iter().map(|outcome| TraceEventKind::Ended(*outcome, reason));
         for kind in plain
             .into_iter()
-            .chain(ends)
+            .chain(outcomes)
             .chain([TraceEventKind::Discarded(reason), TraceEventKind::Discarded(None)])
         {
             let event = Event { at_ms: 5, id: Id::new(3, 4), tag: u64::MAX, number: u32::MAX, kind };

@@ -148,8 +148,11 @@ impl Area {
             session.receiver = Some(join.protocol);
         }
         let incarnation = if is_mqtt { device.active_incarnation } else { UNNUMBERED };
-        let last_put =
-            device.puts.iter().find(|(of, _)| *of == incarnation).map_or(0, |(_, mark)| mark.high());
+        let last_put = device
+            .puts
+            .iter()
+            .find(|(other, _)| *other == incarnation)
+            .map_or(0, |(_, history)| history.high());
         let Some(link) = device.link_for_mut(conn) else { return };
         (link.incarnation, link.resumed) = (incarnation, true);
         let will = WillId(number, link.session.0);
@@ -220,11 +223,11 @@ impl Area {
                 self.delete_unconfirmed(number, slot.id, commit);
                 return false;
             }
-            let has_ended = !self.is_in_doubt(number, slot.id);
+            let is_completed = !self.is_in_doubt(number, slot.id);
             // The device may still hold the packet id of a forcibly removed message. Only PUBREL frees it.
-            slot.received |= has_ended;
+            slot.received |= is_completed;
             slot.sent = slot.received;
-            slot.qos == 2 || !has_ended
+            slot.qos == 2 || !is_completed
         });
     }
 
@@ -232,14 +235,14 @@ impl Area {
     fn requeue_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let has_slot = |id: &Id| session.slots.iter().any(|slot| slot.id == *id);
-        let live = device.active();
-        for id in live.tombstones.extract_if(.., |id| !has_slot(id)) {
+        let active = device.active();
+        for id in active.tombstones.extract_if(.., |id| !has_slot(id)) {
             commit.remove(keys::tombstone(number, id));
         }
-        let undecided = live.in_doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
-        let undecided: Vec<_> = undecided.collect();
-        self.keep_time_in_doubt(number, &undecided, true);
-        self.requeue(number, undecided, is_new);
+        let unsettled = active.in_doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
+        let unsettled: Vec<_> = unsettled.collect();
+        self.keep_time_in_doubt(number, &unsettled, true);
+        self.requeue(number, unsettled, is_new);
     }
 
     /// Deletes a message that was sent at QoS 0. It counts as delivered, but gets no report because the
@@ -252,8 +255,8 @@ impl Area {
     }
 
     fn is_in_doubt(&self, number: u32, id: Id) -> bool {
-        let live = self.devices.get(number).and_then(|device| device.active.as_deref());
-        live.is_some_and(|live| live.in_doubt.contains_key(&id))
+        let active = self.devices.get(number).and_then(|device| device.active.as_deref());
+        active.is_some_and(|active| active.in_doubt.contains_key(&id))
     }
 
     fn known_uid(&self, number: u32, id: Id) -> Uid {

@@ -26,7 +26,7 @@ pub(super) struct Index {
 }
 
 /// Returns the first whole second at which a message has expired.
-fn second(expiry_ms: u64) -> u32 {
+fn due_second(expiry_ms: u64) -> u32 {
     u32::try_from(expiry_ms.div_ceil(1_000)).unwrap_or(FAR_FUTURE).min(FAR_FUTURE)
 }
 
@@ -61,8 +61,8 @@ impl Index {
 
     /// Updates the schedule for a newly queued message. An `expiry_ms` of 0 means that it never expires.
     pub(super) fn on_enqueue(&mut self, device: &mut Device, expiry_ms: u64) {
-        if expiry_ms != 0 && second(expiry_ms) < device.sweep_due_s {
-            self.set(device, second(expiry_ms));
+        if expiry_ms != 0 && due_second(expiry_ms) < device.sweep_due_s {
+            self.set(device, due_second(expiry_ms));
         }
     }
 
@@ -77,7 +77,7 @@ impl Index {
 
     /// Reschedules a device after a scan. `next_ms` is the earliest expiry among its remaining messages.
     pub(super) fn reschedule(&mut self, device: &mut Device, next_ms: Option<u64>) {
-        self.set(device, next_ms.map_or(NEVER, second));
+        self.set(device, next_ms.map_or(NEVER, due_second));
     }
 
     fn set(&mut self, device: &mut Device, second: u32) {

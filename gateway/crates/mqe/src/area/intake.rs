@@ -304,9 +304,9 @@ impl Area {
         let policy = self.classes().policy(device);
         let (bytes, reports) = (envelope.len() + message.payload.len(), requests_reports(message));
         // The age limit caps the expiry, like MQ's CAPEXPRY, so it needs no separate sweep.
-        let aged_ms = policy.age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));
+        let age_limit_ms = policy.age_max.map(|age| now.wall_ms.saturating_add(age.as_millis() as u64));
         let expiry_ms =
-            [message.expiry_ms.filter(|at| *at != 0), aged_ms].into_iter().flatten().min().unwrap_or(0);
+            [message.expiry_ms.filter(|at| *at != 0), age_limit_ms].into_iter().flatten().min().unwrap_or(0);
         let persistent =
             message.is_persistent() || self.settings.non_persistent == NonPersistent::LikePersistent;
         let priority = if policy.fifo { 0 } else { message.priority() };

@@ -149,13 +149,13 @@ pub(super) fn will(number: u32, session: u64) -> Vec<u8> {
 pub(super) fn parse_numbered(key: &[u8]) -> Option<(u32, u64)> {
     let mut rest = key.get(2..)?;
     let number = rest.try_get_u32().ok()?;
-    let more = match rest.len() {
+    let suffix = match rest.len() {
         0 => 0,
         4 => u64::from(rest.get_u32()),
         8 => rest.get_u64(),
         _ => return None,
     };
-    Some((number, more))
+    Some((number, suffix))
 }
 
 pub(super) fn encode_device(device: &Device) -> Vec<u8> {

@@ -101,9 +101,9 @@ impl Area {
 
     /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `excluded`.
     pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), Undelivered> {
-        let held = self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX));
-        if held.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
-            return Err(Undelivered::AllFull { bytes: held });
+        let used_bytes = self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX));
+        if used_bytes.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
+            return Err(Undelivered::AllFull { bytes: used_bytes });
         }
         let messages = self.devices.usage(None).messages;
         if messages - excluded.messages >= self.settings.total_messages_max {
@@ -121,11 +121,11 @@ impl Area {
         {
             return;
         }
-        let written =
-            self.units.values().flat_map(|unit| &unit.stored).filter(|written| written.number == number);
+        let stored =
+            self.units.values().flat_map(|unit| &unit.stored).filter(|stored| stored.number == number);
         let uncommitted_bytes: u64 =
-            written.take(device.uncommitted as usize).map(|written| u64::from(written.entry.length())).sum();
-        let (before, mut commit, mut ended) = (device.queue.bytes(), Commit::default(), 0);
+            stored.take(device.uncommitted as usize).map(|stored| u64::from(stored.entry.length())).sum();
+        let (before, mut commit, mut displaced) = (device.queue.bytes(), Commit::default(), 0);
         while device.messages() - device.uncommitted as usize + self.offloaded.waiting(number)
             > policy.messages_max as usize
             || device.bytes - uncommitted_bytes > policy.bytes_max
@@ -134,7 +134,7 @@ impl Area {
                 // Displacement continues once the entries are loaded.
                 return self.offloaded.request_load(number);
             }
-            if ended == STEP_MAX {
+            if displaced == STEP_MAX {
                 self.limit_state.over_limit.insert(number);
                 break;
             }
@@ -143,7 +143,7 @@ impl Area {
             // Always record a pending report, because the entry does not show whether the message requests an
             // exception report.
             let (outcome, pending_reports) = (Counter::Displaced, &mut self.pending_reports);
-            let end = device.complete_with_report(
+            let completion = device.complete_with_report(
                 &entry,
                 outcome,
                 PendingReport::Displaced,
@@ -151,10 +151,10 @@ impl Area {
                 pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(end);
-            ended += 1;
+            self.history.record_completion(completion);
+            displaced += 1;
         }
-        if ended > 0 {
+        if displaced > 0 {
             self.index.on_dequeue(device, before);
             device.commit(commit, batch, &mut self.last_change);
         }
@@ -182,23 +182,30 @@ impl Area {
         full.then_some(Undelivered::Full { device: device.name, messages, bytes: device.bytes })
     }
 
-    fn class_full(&self, number: u32, more: u64) -> Option<Undelivered> {
+    fn class_full(&self, number: u32, added_bytes: u64) -> Option<Undelivered> {
         let device = self.devices.get(number).filter(|device| device.is_known())?;
         let at = self.classes().index_of(&device.name)?;
         let (class, Usage { messages, bytes, .. }) =
             (&self.classes().named[at], self.devices.usage(Some(at)));
-        let full = messages >= class.total_messages_max || bytes + more > class.total_bytes_max;
+        let full = messages >= class.total_messages_max || bytes + added_bytes > class.total_bytes_max;
         full.then(|| Undelivered::ClassFull { class: class.name.clone(), messages, bytes })
     }
 
-    fn report_queue_level(&mut self, number: u32, more: u64, policy: &Policy, full: Option<&Undelivered>) {
+    fn report_queue_level(
+        &mut self,
+        number: u32,
+        added_bytes: u64,
+        policy: &Policy,
+        full: Option<&Undelivered>,
+    ) {
         let Some(device) = self.devices.get(number) else { return };
         let percent = |messages: usize, bytes: u64| {
-            let of_messages = messages as u64 * 100 / u64::from(policy.messages_max.max(1));
-            of_messages.max(bytes.saturating_mul(100) / policy.bytes_max.max(1))
+            let message_percent = messages as u64 * 100 / u64::from(policy.messages_max.max(1));
+            message_percent.max(bytes.saturating_mul(100) / policy.bytes_max.max(1))
         };
         let messages = device.messages() + self.offloaded.waiting(number);
-        let (before, after) = (percent(messages, device.bytes), percent(messages + 1, device.bytes + more));
+        let (before, after) =
+            (percent(messages, device.bytes), percent(messages + 1, device.bytes + added_bytes));
         let (kind, text) = match (self.limit_state.last_notice.get(&number), full) {
             (None | Some(NoticeKind::QueueHigh), Some(full)) => (NoticeKind::QueueFull, full.to_string()),
             (None, None) if after >= HIGH_PERCENT => {

@@ -139,28 +139,29 @@ impl Area {
         let known = self.number(&hello.device).ok();
         let state = known.and_then(|number| self.devices.get(number)).map(Device::access_state);
         let state = state.unwrap_or_default();
-        let origin = (caller.address.map(network), known.filter(|_| state.credential != Credential::None));
+        let origin =
+            (caller.address.map(client_network), known.filter(|_| state.credential != Credential::None));
         let needs = Some(self.last_change);
-        let mut refuse = |why, retry_after_ms, text: &str| {
+        let mut refuse = |reason, retry_after_ms, text: &str| {
             out.push(AreaEffect::Frame {
                 conn,
                 needs,
                 request,
-                frame: Frame::error(why, retry_after_ms, text),
+                frame: Frame::error(reason, retry_after_ms, text),
             });
-            out.push(AreaEffect::Close { conn, why });
+            out.push(AreaEffect::Close { conn, why: reason });
             false
         };
-        let proof = match self.authenticate(hello, caller, known, state.credential) {
-            Ok(proof) => proof,
-            Err(why) => {
+        let authentication = match self.authenticate(hello, caller, known, state.credential) {
+            Ok(authentication) => authentication,
+            Err(reason) => {
                 let limit = self.settings.logins.failures_per_minute_max;
                 if count_within(&mut self.login_period.recorded, origin, limit) {
                     self.count_refusal(known, Counter::LoginRefused, batch);
                     self.notices.push(
                         hello.device,
                         NoticeKind::LoginRefused,
-                        format!("{why}{}", origin_suffix(caller)),
+                        format!("{reason}{}", origin_suffix(caller)),
                     );
                 }
                 if !count_within(&mut self.login_period.failures, origin.0, limit) {
@@ -174,7 +175,7 @@ impl Area {
         if !state.access.may_connect() {
             return refuse(ErrorCode::DISABLED, 0, "an operator has disabled the device");
         }
-        match (proof, known) {
+        match (authentication, known) {
             (Authentication::NewestToken, Some(number)) if self.former_tokens.contains_key(&number) => {
                 self.store_access_state(number, state, None, batch);
             }
@@ -249,8 +250,8 @@ impl Area {
             (_, Some(_), _) => Err(CredentialError::ForeignCertificate),
             (Credential::Token(_), ..) if token.is_empty() => Err(CredentialError::NoToken),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
-                given if given == newest => Ok(Authentication::NewestToken),
-                given if known.and_then(|number| self.former_tokens.get(&number)) == Some(&given) => {
+                presented if presented == newest => Ok(Authentication::NewestToken),
+                presented if known.and_then(|number| self.former_tokens.get(&number)) == Some(&presented) => {
                     Ok(Authentication::Valid)
                 }
                 _ => Err(CredentialError::InvalidToken),
@@ -328,7 +329,7 @@ fn count_within<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, limit: u32) -> bo
 }
 
 /// Maps an IPv6 address to its /64 network, because one client typically controls all of it.
-fn network(address: IpAddr) -> IpAddr {
+fn client_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 64)).into()),
         address => address,

@@ -175,9 +175,9 @@ impl Moves {
         due.extend(at.map(|at| (at, number)));
     }
 
-    fn retain_aliases(&mut self, number: u32, keeps: impl Fn(&Id) -> bool, commit: &mut Commit) {
+    fn retain_aliases(&mut self, number: u32, keep: impl Fn(&Id) -> bool, commit: &mut Commit) {
         let Some(aliases) = self.aliases.get_mut(&number) else { return };
-        for (id, _) in aliases.extract_if(.., |id, _| !keeps(id)) {
+        for (id, _) in aliases.extract_if(.., |id, _| !keep(id)) {
             commit.remove(keys::alias(number, id));
         }
         if aliases.is_empty() {
@@ -301,7 +301,7 @@ impl Area {
         let mut send_frame =
             |frame| out.push(AreaEffect::Frame { conn, needs: Some(self.last_change), request, frame });
         let (gateway, address) = (state.peer, self.settings.peers.get(&state.peer));
-        let why = if state.role == Role::Away {
+        let code = if state.role == Role::Away {
             if let Some(address) = address.filter(|_| version >= 2) {
                 send_frame(Frame::Redirect { gateway, address: address.clone() });
             }
@@ -320,7 +320,7 @@ impl Area {
             ));
             ErrorCode::LATER
         };
-        out.push(AreaEffect::Close { conn, why });
+        out.push(AreaEffect::Close { conn, why: code });
         true
     }
 
@@ -328,7 +328,7 @@ impl Area {
     /// messages.
     pub(super) fn local_uids(&self, number: u32) -> BTreeMap<Uid, Uid> {
         let aliases = self.moves.aliases.get(&number).into_iter().flatten();
-        aliases.map(|(id, known)| (*known, self.uid(*id))).collect()
+        aliases.map(|(id, device_uid)| (*device_uid, self.uid(*id))).collect()
     }
 
     /// Cleans up the move state at the end of a RESUME, in which the device has reported on all of its
@@ -347,8 +347,8 @@ impl Area {
             commit.set(keys::move_state(number), state.to_bytes());
         }
         // Keep the aliases of rejected messages, because the response must use the uid that the device knows.
-        let doubt = &device.active().in_doubt;
-        self.moves.retain_aliases(number, |id| doubt.contains_key(id), commit);
+        let in_doubt = &device.active().in_doubt;
+        self.moves.retain_aliases(number, |id| in_doubt.contains_key(id), commit);
     }
 
     /// Resumes the moves after a restart. Any local message may be part of a batch whose response was lost.
@@ -358,8 +358,9 @@ impl Area {
                 && let Some(state) = self.moves.states.get_mut(&number)
             {
                 state.progress.has_unacked_batch = true;
-                let is_lost = !self.settings.peers.contains_key(&state.peer);
-                state.progress.stall_reason = is_lost.then(|| MoveError::UnknownPeer(state.peer).to_string());
+                let is_unknown_peer = !self.settings.peers.contains_key(&state.peer);
+                state.progress.stall_reason =
+                    is_unknown_peer.then(|| MoveError::UnknownPeer(state.peer).to_string());
             }
         }
     }

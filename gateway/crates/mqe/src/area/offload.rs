@@ -74,7 +74,7 @@ impl Area {
             self.bytes += summary.bytes;
             self.index.on_enqueue(device, summary.next_expiry_ms);
             let name = device.name;
-            self.devices.totals.evicted(&name, summary.messages as usize);
+            self.devices.totals.add_offloaded(&name, summary.messages as usize);
             self.offloaded.recover(number, &summary);
         }
         Ok(())

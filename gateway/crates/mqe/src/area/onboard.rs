@@ -130,13 +130,13 @@ impl Area {
         commit.remove(keys::mark(number));
         commit.remove(keys::counters(number));
         commit.remove(keys::clearing(number));
-        for (incarnation, mark) in &found.puts {
+        for (incarnation, history) in &found.puts {
             commit.remove(keys::puts(number, *incarnation));
-            for (_, entry) in mark.waits() {
+            for (_, entry) in history.waits() {
                 self.put_waits.remove(&entry);
             }
         }
-        for id in found.active.iter().flat_map(|live| &live.tombstones) {
+        for id in found.active.iter().flat_map(|active| &active.tombstones) {
             commit.remove(keys::tombstone(number, *id));
         }
         // Store the next number so that this one is never reused, because old journal records still refer to
@@ -149,7 +149,7 @@ impl Area {
             out.push(AreaEffect::Close { conn, why: ErrorCode::UNKNOWN_DEVICE });
             self.links.remove(&conn);
         }
-        if let Some(at) = found.active.as_ref().and_then(|live| live.timer) {
+        if let Some(at) = found.active.as_ref().and_then(|active| active.timer) {
             self.timers.remove(&(at, number));
         }
         if !found.flags.contains(Flags::LISTED) {
@@ -167,7 +167,7 @@ impl Area {
         self.limit_state.last_notice.remove(&number);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         self.devices.remove(number);
-        self.last_seen.forget(number);
+        self.last_seen.remove(number);
         self.last_change = batch.position();
         batch.commit(commit);
         Ok(())
@@ -207,8 +207,8 @@ impl Area {
     pub fn may_enrol(&self, device: &DeviceName) -> bool {
         let onboarding = &self.settings.onboarding;
         let name = device.trimmed();
-        let may = onboarding.patterns.iter().any(|pattern| matches(pattern.as_bytes(), name));
-        may && self.has_enrolment_slot(device)
+        let matches_pattern = onboarding.patterns.iter().any(|pattern| matches(pattern.as_bytes(), name));
+        matches_pattern && self.has_enrolment_slot(device)
     }
 
     /// Returns whether the enrolment limit allows another device. The gateway's own name is never allowed,

@@ -131,16 +131,16 @@ impl Area {
         let envelope = self.check_message(device, message)?;
         let ParkLimits { messages_max, bytes_max, .. } = self.settings.park;
         let bytes = (envelope.len() + message.payload.len()) as u64;
-        let (messages, held) = self.parked.totals.unwrap_or_else(|| self.parked_totals());
-        debug_assert_eq!((messages, held), self.parked_totals());
-        self.parked.totals = Some((messages, held));
-        if messages >= u64::from(messages_max) || held + bytes > bytes_max {
-            return Err(Undelivered::ParkFull { messages, bytes: held });
+        let (messages, parked_bytes) = self.parked.totals.unwrap_or_else(|| self.parked_totals());
+        debug_assert_eq!((messages, parked_bytes), self.parked_totals());
+        self.parked.totals = Some((messages, parked_bytes));
+        if messages >= u64::from(messages_max) || parked_bytes + bytes > bytes_max {
+            return Err(Undelivered::ParkFull { messages, bytes: parked_bytes });
         }
         let number = number.unwrap_or_else(|| self.create_parked(*device, batch));
         let accepted = self.write_ahead(now, Recipient { number, device }, message, envelope, unit, batch)?;
-        if let (Accepted::Stored(_), Some((messages, held))) = (&accepted, &mut self.parked.totals) {
-            (*messages, *held) = (*messages + 1, *held + bytes);
+        if let (Accepted::Stored(_), Some((messages, parked_bytes))) = (&accepted, &mut self.parked.totals) {
+            (*messages, *parked_bytes) = (*messages + 1, *parked_bytes + bytes);
         }
         Ok(accepted)
     }
@@ -217,24 +217,24 @@ impl Area {
     fn drain_parked(
         &mut self,
         device: &DeviceName,
-        again: Option<Instant>,
+        redrive_at: Option<Instant>,
         batch: &mut Batch,
     ) -> Result<u64, OnboardError> {
         let unknown = OnboardError::Unknown { device: *device };
         let number = self.devices.number(device).filter(|number| self.is_parked(*number)).ok_or(unknown)?;
         let Some(found) = self.devices.get_mut(number) else { return Ok(0) };
-        let (before, mut commit, mut ended) = (found.queue.bytes(), Commit::default(), 0);
-        while ended < STEP_MAX as u64
+        let (before, mut commit, mut removed) = (found.queue.bytes(), Commit::default(), 0);
+        while removed < STEP_MAX as u64
             && let Some(entry) = found.queue.pop_first()
         {
             self.bytes -= u64::from(entry.length());
-            match again {
+            match redrive_at {
                 None => {
                     self.history.record_completion(found.delete_message(&entry, Counter::Purged, &mut commit))
                 }
                 Some(now) => {
                     let (outcome, pending_reports) = (Counter::Returned, &mut self.pending_reports);
-                    let end = found.complete_with_report(
+                    let completion = found.complete_with_report(
                         &entry,
                         outcome,
                         PendingReport::Again,
@@ -242,16 +242,16 @@ impl Area {
                         pending_reports,
                         &mut commit,
                     );
-                    self.history.record_completion(end);
+                    self.history.record_completion(completion);
                 }
             }
             commit.remove(keys::parked(number, entry.id));
             self.parked.remove(number, entry.id);
-            ended += 1;
+            removed += 1;
         }
         self.index.on_dequeue(found, before);
         found.commit(commit, batch, &mut self.last_change);
-        Ok(ended)
+        Ok(removed)
     }
 
     /// Returns whether the record is only a placeholder for parked messages.
@@ -290,15 +290,15 @@ impl Area {
         }
         self.parked.next_check = now.instant + CHECK_INTERVAL;
         let time_ms = u64::try_from(self.settings.park.time_max.as_millis()).unwrap_or(u64::MAX);
-        let mut ended = 0;
+        let mut removed = 0;
         while let Some((since_ms, number, id)) = self.parked.order.first().copied()
             && since_ms.saturating_add(time_ms) <= now.wall_ms
         {
-            if ended == STEP_MAX {
+            if removed == STEP_MAX {
                 self.parked.next_check = now.instant;
                 return;
             }
-            ended += 1;
+            removed += 1;
             self.parked.remove(number, id);
             let Some(device) = self.devices.get_mut(number) else { continue };
             let before = device.queue.bytes();
@@ -308,7 +308,7 @@ impl Area {
             let (mut commit, report) =
                 (Commit::default(), PendingReport::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR));
             let outcome = Counter::DeadLettered;
-            let end = device.complete_with_report(
+            let completion = device.complete_with_report(
                 &entry,
                 outcome,
                 report,
@@ -316,12 +316,12 @@ impl Area {
                 &mut self.pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(end);
+            self.history.record_completion(completion);
             commit.remove(keys::parked(number, id));
             device.commit(commit, batch, &mut self.last_change);
         }
-        let empty: Vec<u32> = self.parked_numbers.iter().copied().collect();
-        for number in empty {
+        let placeholders: Vec<u32> = self.parked_numbers.iter().copied().collect();
+        for number in placeholders {
             let Some(device) = self.devices.get(number) else { continue };
             if device.messages() > 0 || self.offloaded.contains(number) {
                 continue;

@@ -54,8 +54,8 @@ impl PendingReport {
         }
     }
 
-    fn from_parts(what: u8, reason: i32) -> Option<Self> {
-        match what {
+    fn from_parts(code: u8, reason: i32) -> Option<Self> {
+        match code {
             1 => Some(Self::Delivered),
             2 => Some(Self::Expired),
             3 => Some(Self::DeadLetter(Reason(reason))),
@@ -91,27 +91,28 @@ impl PendingReports {
     pub(super) fn add(
         &mut self,
         id: Id,
-        place: Location,
+        location: Location,
         device: DeviceName,
         report: PendingReport,
         now: Instant,
         commit: &mut Commit,
     ) {
-        let (what, reason) = report.to_parts();
+        let (code, reason) = report.to_parts();
         let mut value = Vec::with_capacity(5 + device.trimmed().len());
-        value.put_u8(what);
+        value.put_u8(code);
         value.put_i32(reason);
         value.put_slice(device.trimmed());
         commit.set(keys::pending_report(id), value);
-        self.all.insert(id, ReportEntry { device, report, location: Some(place), due: Some(now), tries: 0 });
+        self.all
+            .insert(id, ReportEntry { device, report, location: Some(location), due: Some(now), tries: 0 });
         self.due.insert((now, id));
         self.by_device.insert((device, id));
     }
 
     /// Replaces the pending action for a message, and makes it due immediately.
     pub(super) fn renew(&mut self, id: Id, report: PendingReport, now: Instant, commit: &mut Commit) {
-        if let Some(ReportEntry { device, location: Some(place), .. }) = self.remove(id) {
-            self.add(id, place, device, report, now, commit);
+        if let Some(ReportEntry { device, location: Some(location), .. }) = self.remove(id) {
+            self.add(id, location, device, report, now, commit);
         }
     }
 
@@ -119,10 +120,10 @@ impl PendingReports {
     pub(super) fn recover(&mut self, id: Id, value: &[u8], now: Instant) -> Result<(), DecodeError> {
         const WHAT: &str = "pending report";
         let mut cursor = Cursor::new(value);
-        let (what, reason) = (cursor.u8(WHAT)?, cursor.u32(WHAT)? as i32);
+        let (code, reason) = (cursor.u8(WHAT)?, cursor.u32(WHAT)? as i32);
         let error = |kind| DecodeError { what: WHAT, offset: 0, kind };
         let report =
-            PendingReport::from_parts(what, reason).ok_or(error(DecodeErrorKind::Code { found: what }))?;
+            PendingReport::from_parts(code, reason).ok_or(error(DecodeErrorKind::Code { found: code }))?;
         let device = value.get(5..).and_then(DeviceName::from_stored);
         let device = device.ok_or(error(DecodeErrorKind::Name))?;
         self.all.insert(id, ReportEntry { device, report, location: None, due: Some(now), tries: 0 });
@@ -132,16 +133,16 @@ impl PendingReports {
     }
 
     /// Sets the location of a message if it has a pending report, and returns whether it has.
-    pub(super) fn locate(&mut self, id: Id, place: Location) -> bool {
+    pub(super) fn locate(&mut self, id: Id, location: Location) -> bool {
         let entry = self.all.get_mut(&id);
-        entry.map(|entry| entry.location = Some(place)).is_some()
+        entry.map(|entry| entry.location = Some(location)).is_some()
     }
 
     /// Discards the pending reports whose messages were not found during recovery.
     pub(super) fn discard_missing(&mut self, commit: &mut Commit) {
-        let lost: Vec<Id> =
+        let missing: Vec<Id> =
             self.all.iter().filter(|(_, entry)| entry.location.is_none()).map(|(id, _)| *id).collect();
-        for id in lost {
+        for id in missing {
             self.remove(id);
             commit.remove(keys::pending_report(id));
         }
@@ -183,8 +184,8 @@ impl PendingReports {
         self.all.entry(id).and_modify(|entry| entry.tries = 0);
     }
 
-    pub(super) fn set_location(&mut self, id: Id, place: Location) -> bool {
-        self.locate(id, place)
+    pub(super) fn set_location(&mut self, id: Id, location: Location) -> bool {
+        self.locate(id, location)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -202,10 +203,10 @@ impl Area {
     /// Completes a pending report, and deletes its message in `commit`. Returns `false` if none is pending,
     /// in which case the caller must not perform the action.
     pub fn report_sent(&mut self, id: Id, commit: &mut Commit) -> bool {
-        let Some(ReportEntry { location: Some(place), .. }) = self.pending_reports.remove(id) else {
+        let Some(ReportEntry { location: Some(location), .. }) = self.pending_reports.remove(id) else {
             return false;
         };
-        commit.delete(id, place);
+        commit.delete(id, location);
         commit.remove(keys::pending_report(id));
         true
     }
@@ -226,8 +227,8 @@ impl Area {
             let Some((_, id)) = self.pending_reports.due.pop_first() else { return };
             let Some(entry) = self.pending_reports.all.get_mut(&id) else { continue };
             entry.due = None;
-            if let ReportEntry { device, report, location: Some(place), .. } = entry {
-                out.push(AreaEffect::Owes { id, place: *place, device: *device, owed: *report });
+            if let ReportEntry { device, report, location: Some(location), .. } = entry {
+                out.push(AreaEffect::Owes { id, place: *location, device: *device, owed: *report });
             }
         }
     }

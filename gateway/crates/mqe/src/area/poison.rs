@@ -55,13 +55,13 @@ impl Attempts {
 /// Returns whether a message is suspected of being poison, so that nothing may be sent after it. `entry` must
 /// already count the latest delivery.
 pub(super) fn is_suspect(
-    all: &BTreeMap<(u32, Id), Attempts>,
+    attempts: &BTreeMap<(u32, Id), Attempts>,
     number: u32,
     entry: &Entry,
     is_hosted: bool,
 ) -> bool {
     let Attempts { releases, failures, is_suspected, .. } =
-        all.get(&(number, entry.id)).copied().unwrap_or_default();
+        attempts.get(&(number, entry.id)).copied().unwrap_or_default();
     failures > 0
         || is_suspected
         || entry.deliveries() == DELIVERIES_MAX
@@ -98,8 +98,8 @@ impl Area {
     }
 
     /// Saves the remaining in-doubt time of each suspected message that is being requeued.
-    pub(super) fn keep_time_in_doubt(&mut self, number: u32, undecided: &[(Id, InDoubt)], is_hosted: bool) {
-        for (id, doubt) in undecided {
+    pub(super) fn keep_time_in_doubt(&mut self, number: u32, unsettled: &[(Id, InDoubt)], is_hosted: bool) {
+        for (id, doubt) in unsettled {
             if is_suspect(&self.attempts, number, &doubt.entry, is_hosted) {
                 let time_left = doubt.deadline.map(|at| at.saturating_duration_since(self.now));
                 self.attempts.entry((number, *id)).or_default().time_left = time_left;
@@ -157,14 +157,14 @@ impl Area {
         commit.set(keys::releases(number, id), attempts.to_bytes());
     }
 
-    fn dead_letter_poison(&mut self, number: u32, id: Id, why: &str, commit: &mut Commit) {
+    fn dead_letter_poison(&mut self, number: u32, id: Id, cause: &str, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number).filter(|device| device.is_unsettled(id)) else {
             return;
         };
         let Some(entry) = device.active().in_doubt.remove(&id).map(|doubt| doubt.entry) else { return };
         self.bytes -= u64::from(entry.length());
         let report = PendingReport::DeadLetter(Reason::BACKOUT_THRESHOLD_REACHED);
-        let end = device.complete_with_report(
+        let completion = device.complete_with_report(
             &entry,
             Counter::DeadLettered,
             report,
@@ -172,8 +172,8 @@ impl Area {
             &mut self.pending_reports,
             commit,
         );
-        self.history.record_completion(end);
-        let text = format!("message {id} {why}; moving it to the dead-letter queue");
+        self.history.record_completion(completion);
+        let text = format!("message {id} {cause}; moving it to the dead-letter queue");
         self.notices.push(device.name, NoticeKind::Poison, text);
         self.remove_attempts(number, id, commit);
     }
@@ -188,10 +188,11 @@ impl Area {
     /// The device's entries must be in memory.
     pub(super) fn prune_attempts(&mut self, number: u32, oldest: usize, commit: &mut Commit) {
         let Some(device) = self.devices.get(number) else { return };
-        let in_doubt = |id: &Id| device.active.as_ref().is_some_and(|live| live.in_doubt.contains_key(id));
+        let in_doubt =
+            |id: &Id| device.active.as_ref().is_some_and(|active| active.in_doubt.contains_key(id));
         let ids = self.attempts.range(device_range(number)).take(oldest).map(|((_, id), _)| *id);
-        let ended: Vec<Id> = ids.filter(|id| !in_doubt(id) && device.find(*id).is_none()).collect();
-        for id in ended {
+        let completed: Vec<Id> = ids.filter(|id| !in_doubt(id) && device.find(*id).is_none()).collect();
+        for id in completed {
             self.remove_attempts(number, id, commit);
         }
     }
@@ -200,8 +201,8 @@ impl Area {
     /// letters, because the device may never have received them.
     pub(super) fn remove_overdue(&mut self, number: u32, now: Now, batch: &mut Batch) -> usize {
         let Some(device) = self.devices.get(number) else { return 0 };
-        let doubts = device.active.iter().flat_map(|live| live.in_doubt.values());
-        let overdue = doubts.filter(|doubt| doubt.deadline.is_some_and(|at| at <= now.instant));
+        let in_doubt = device.active.iter().flat_map(|active| active.in_doubt.values());
+        let overdue = in_doubt.filter(|doubt| doubt.deadline.is_some_and(|at| at <= now.instant));
         let ids: Vec<Id> = overdue.map(|doubt| doubt.entry.id).collect();
         let Some(first) = ids.first() else { return 0 };
         let text = format!(
@@ -224,7 +225,7 @@ impl Area {
         batch: &mut Batch,
     ) -> usize {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        let (mut commit, mut ended) = (Commit::default(), 0);
+        let (mut commit, mut completed) = (Commit::default(), 0);
         for id in ids {
             let Some(doubt) = device.active().in_doubt.remove(id) else { continue };
             device.active().tombstones.insert(*id);
@@ -234,7 +235,7 @@ impl Area {
                 // A distinct reason code warns the operator who re-drives the message that the device may
                 // already have it.
                 let report = PendingReport::DeadLetter(doubt.rejected.unwrap_or(Reason::OUTCOME_PENDING));
-                let end = device.complete_with_report(
+                let completion = device.complete_with_report(
                     &doubt.entry,
                     Counter::Forced,
                     report,
@@ -242,7 +243,7 @@ impl Area {
                     &mut self.pending_reports,
                     &mut commit,
                 );
-                self.history.record_completion(end);
+                self.history.record_completion(completion);
             } else {
                 self.history.record_completion(device.delete_message(
                     &doubt.entry,
@@ -250,12 +251,12 @@ impl Area {
                     &mut commit,
                 ));
             }
-            ended += 1;
+            completed += 1;
         }
         device.commit(commit, batch, &mut self.last_change);
         self.set_timer(number);
         self.shrink_if_idle(number);
-        ended
+        completed
     }
 }
 

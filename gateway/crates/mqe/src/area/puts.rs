@@ -152,22 +152,22 @@ impl PutHistory {
             Decision::Refused(reason) => drop(refused.insert(sequence, reason)),
             Decision::WithEntry(id) => drop(waits.insert(sequence, id)),
         }
-        let kept = high.saturating_sub(CREDIT_MAX - 1);
-        *gaps = gaps.split_off(&kept);
-        *refused = refused.split_off(&kept);
-        *waits = waits.split_off(&kept);
+        let oldest_kept = high.saturating_sub(CREDIT_MAX - 1);
+        *gaps = gaps.split_off(&oldest_kept);
+        *refused = refused.split_off(&oldest_kept);
+        *waits = waits.split_off(&oldest_kept);
         self.drop_empty_exceptions();
     }
 
     /// Records the outcome of a put whose outbox entry has completed. Returns `false` if the put was not
     /// waiting for that entry.
-    fn complete_entry(&mut self, sequence: u64, id: Id, refused_for: Option<Reason>) -> bool {
+    fn complete_entry(&mut self, sequence: u64, id: Id, refusal: Option<Reason>) -> bool {
         let Some(exceptions) = self.exceptions.as_deref_mut() else { return false };
         if exceptions.waits.get(&sequence) != Some(&id) {
             return false;
         }
         exceptions.waits.remove(&sequence);
-        if let Some(reason) = refused_for {
+        if let Some(reason) = refusal {
             exceptions.refused.insert(sequence, reason);
         }
         self.drop_empty_exceptions();
@@ -183,17 +183,17 @@ impl PutHistory {
     }
 
     fn drop_empty_exceptions(&mut self) {
-        let is_plain = |exceptions: &SequenceExceptions| {
+        let is_empty = |exceptions: &SequenceExceptions| {
             exceptions.gaps.is_empty() && exceptions.refused.is_empty() && exceptions.waits.is_empty()
         };
-        if self.exceptions.as_deref().is_some_and(is_plain) {
+        if self.exceptions.as_deref().is_some_and(is_empty) {
             self.exceptions = None;
         }
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let none = SequenceExceptions::default();
-        let SequenceExceptions { gaps, refused, waits } = self.exceptions.as_deref().unwrap_or(&none);
+        let empty = SequenceExceptions::default();
+        let SequenceExceptions { gaps, refused, waits } = self.exceptions.as_deref().unwrap_or(&empty);
         let mut out = self.high.to_be_bytes().to_vec();
         out.extend((gaps.len() as u16).to_be_bytes());
         out.extend(gaps.iter().flat_map(|gap| ((self.high - gap) as u16).to_be_bytes()));
@@ -243,7 +243,7 @@ impl Area {
         let Some(number) = self.require_resumed(conn, request, out) else { return PutCheck::Done };
         let credit = self.settings.limits.put_credit.min(CREDIT_MAX as u32);
         let Some(device) = self.devices.get_mut(number) else { return PutCheck::Done };
-        let (name, newest) = (device.name, device.last_change());
+        let (name, last_change) = (device.name, device.last_change());
         let Some(link) = device.link_for(conn) else { return PutCheck::Done };
         let (busy, in_flight, incarnation) = (link.busy, link.puts_in_flight, link.incarnation);
         // A put that is already waiting on this connection counts only once against the credit.
@@ -253,8 +253,8 @@ impl Area {
             out.push(AreaEffect::Frame { conn, needs: None, request, frame });
             return PutCheck::Done;
         }
-        let seen = lookup(&device.puts, incarnation, sequence);
-        match seen {
+        let status = lookup(&device.puts, incarnation, sequence);
+        match status {
             PutStatus::New | PutStatus::Waits if in_flight >= credit && !repeated => {
                 self.close_with_error(
                     conn,
@@ -285,11 +285,11 @@ impl Area {
             }
             PutStatus::Seen(outcome) => {
                 let frame = Frame::PutAnswer(sequence, outcome);
-                out.push(AreaEffect::Frame { conn, needs: Some(newest), request, frame });
+                out.push(AreaEffect::Frame { conn, needs: Some(last_change), request, frame });
             }
             PutStatus::New | PutStatus::Waits => {}
         }
-        let check = match seen {
+        let check = match status {
             PutStatus::New => PutCheck::New(name),
             PutStatus::Waits => PutCheck::Waits,
             PutStatus::Seen(_) | PutStatus::TooOld => PutCheck::Done,
@@ -356,7 +356,7 @@ impl Area {
             };
             let Some(device) = self.devices.get_mut(number) else { continue };
             let history =
-                device.puts.iter_mut().find(|(of, _)| *of == incarnation).map(|(_, history)| history);
+                device.puts.iter_mut().find(|(other, _)| *other == incarnation).map(|(_, history)| history);
             if !history.is_some_and(|history| history.complete_entry(sequence, *entry, refused)) {
                 continue;
             }
@@ -377,7 +377,7 @@ impl Area {
         }
         for (number, incarnation) in touched {
             let Some(device) = self.devices.get_mut(number) else { continue };
-            if let Some((_, history)) = device.puts.iter().find(|(of, _)| *of == incarnation) {
+            if let Some((_, history)) = device.puts.iter().find(|(other, _)| *other == incarnation) {
                 commit.set(keys::puts(number, incarnation), history.to_bytes());
             }
             device.commit_counters(commit);
@@ -482,14 +482,14 @@ impl Area {
             return;
         };
         let Some(incarnation) = device.link_for(conn).map(|link| link.incarnation) else { return };
-        let (seen, newest) = (lookup(&device.puts, incarnation, sequence), device.last_change());
+        let (status, last_change) = (lookup(&device.puts, incarnation, sequence), device.last_change());
         let Some(link) = device.link_for_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
-        if let PutStatus::Seen(outcome) = seen {
+        if let PutStatus::Seen(outcome) = status {
             // The put already has an outcome. Blocking later puts until it is repeated would block them for
             // ever.
             let frame = Frame::PutAnswer(sequence, outcome);
-            return out.push(AreaEffect::Frame { conn, needs: Some(newest), request, frame });
+            return out.push(AreaEffect::Frame { conn, needs: Some(last_change), request, frame });
         }
         // The lowest BUSY put blocks all later ones.
         link.busy = Some(link.busy.map_or(sequence, |busy| busy.min(sequence)));
@@ -559,24 +559,27 @@ impl Area {
             }
             return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS + jitter_ms(conn))));
         }
-        if !device.puts.iter().any(|(of, _)| *of == incarnation) {
+        if !device.puts.iter().any(|(other, _)| *other == incarnation) {
             let mut puts = std::mem::take(&mut device.puts).into_vec();
             puts.push((incarnation, PutHistory::default()));
-            puts.sort_by_key(|(of, _)| *of);
+            puts.sort_by_key(|(other, _)| *other);
             // Drop the oldest histories, but never one that is in use. HTTP uses two of its own.
-            let numbered =
-                self.hosted.sessions.get(&device.number).map_or(UNNUMBERED, |session| session.sequenced);
+            let numbered = self
+                .hosted
+                .sessions
+                .get(&device.number)
+                .map_or(UNNUMBERED, |session| session.http_incarnation);
             let in_use = [incarnation, device.active_incarnation, numbered, UNNUMBERED];
             let surplus = puts.len().saturating_sub(INCARNATIONS_MAX);
-            for (of, history) in puts.extract_if(.., |(of, _)| !in_use.contains(of)).take(surplus) {
-                commit.remove(keys::puts(device.number, of));
+            for (other, history) in puts.extract_if(.., |(other, _)| !in_use.contains(other)).take(surplus) {
+                commit.remove(keys::puts(device.number, other));
                 for (_, id) in history.waits() {
                     self.put_waits.remove(&id);
                 }
             }
             device.puts = puts.into_boxed_slice();
         }
-        if let Some((_, history)) = device.puts.iter_mut().find(|(of, _)| *of == incarnation) {
+        if let Some((_, history)) = device.puts.iter_mut().find(|(other, _)| *other == incarnation) {
             history.record(sequence, decision);
             commit.set(keys::puts(device.number, incarnation), history.to_bytes());
         }
@@ -598,7 +601,7 @@ impl Area {
 }
 
 fn lookup(puts: &[(Incarnation, PutHistory)], incarnation: Incarnation, sequence: Sequence) -> PutStatus {
-    match puts.iter().find(|(of, _)| *of == incarnation) {
+    match puts.iter().find(|(other, _)| *other == incarnation) {
         Some((_, history)) => history.lookup(sequence),
         None if sequence.0 == 0 => PutStatus::TooOld,
         None => PutStatus::New,

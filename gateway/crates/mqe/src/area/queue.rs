@@ -45,8 +45,8 @@ impl Entry {
     }
 
     /// Sets whether the sender requested a delivery or expiry report.
-    pub(super) fn with_reports(mut self, wanted: bool) -> Self {
-        self.packed = if wanted { self.packed | REPORTS } else { self.packed & !REPORTS };
+    pub(super) fn with_reports(mut self, requested: bool) -> Self {
+        self.packed = if requested { self.packed | REPORTS } else { self.packed & !REPORTS };
         self
     }
 
@@ -119,7 +119,7 @@ struct Lanes {
     /// The lane with the highest priority. Never empty.
     first: Lane,
     /// The other lanes, in descending order of priority. None is empty.
-    more: Option<Box<Vec<Lane>>>,
+    lower: Option<Box<Vec<Lane>>>,
     /// The expiry times of the messages that have one, in id order.
     expiries: Option<Box<VecDeque<(Id, u64)>>>,
 }
@@ -220,13 +220,13 @@ impl SubQueue {
     pub(super) fn insert_expecting(&mut self, entry: Entry, count: usize) {
         let Entry { id, expiry_ms, location, packed, priority } = entry;
         let lane = Lane { slots: VecDeque::new(), priority };
-        let waiting =
-            self.0.get_or_insert_with(|| Box::new(Lanes { first: lane, more: None, expiries: None }));
-        insert_in_order(&mut waiting.lane(priority).slots, Slot { id, location, packed }, count, |slot| {
+        let lanes =
+            self.0.get_or_insert_with(|| Box::new(Lanes { first: lane, lower: None, expiries: None }));
+        insert_in_order(&mut lanes.lane(priority).slots, Slot { id, location, packed }, count, |slot| {
             slot.id
         });
         if expiry_ms != 0 {
-            let expiries = waiting.expiries.get_or_insert_default();
+            let expiries = lanes.expiries.get_or_insert_default();
             insert_in_order(expiries, (id, expiry_ms), 1, |(id, _)| *id);
         }
     }
@@ -238,11 +238,15 @@ impl SubQueue {
     }
 
     /// Returns the next message to deliver. Within each priority, ids in `ahead` come first. Messages for
-    /// which `is_held` is true are skipped.
-    pub(super) fn next(&self, ahead: &[RangeInclusive<Id>], is_held: impl Fn(Id) -> bool) -> Option<Entry> {
+    /// which `is_skipped` is true are skipped.
+    pub(super) fn next(
+        &self,
+        ahead: &[RangeInclusive<Id>],
+        is_skipped: impl Fn(Id) -> bool,
+    ) -> Option<Entry> {
         self.lanes().find_map(|lane| {
             let mut slots = ahead.iter().flat_map(|ids| lane.within(ids)).chain(&lane.slots);
-            slots.find(|slot| !is_held(slot.id)).map(|slot| self.entry(lane.priority, slot))
+            slots.find(|slot| !is_skipped(slot.id)).map(|slot| self.entry(lane.priority, slot))
         })
     }
 
@@ -257,19 +261,19 @@ impl SubQueue {
     }
 
     pub(super) fn pop_first(&mut self) -> Option<Entry> {
-        let waiting = self.0.as_deref_mut()?;
-        let slot = waiting.first.slots.pop_front()?;
-        let entry = waiting.take_entry(waiting.first.priority, slot);
+        let lanes = self.0.as_deref_mut()?;
+        let slot = lanes.first.slots.pop_front()?;
+        let entry = lanes.take_entry(lanes.first.priority, slot);
         self.compact();
         Some(entry)
     }
 
     /// Removes the oldest message of the lowest priority, among those that were never sent.
     pub(super) fn pop_lowest_priority(&mut self) -> Option<Entry> {
-        let fresh = |lane: &Lane| {
+        let first_unsent = |lane: &Lane| {
             lane.slots.iter().find(|slot| slot.packed >> DELIVERIES_SHIFT == 0).map(|slot| slot.id)
         };
-        let id = self.lanes().filter_map(fresh).last()?;
+        let id = self.lanes().filter_map(first_unsent).last()?;
         self.remove(id)
     }
 
@@ -301,8 +305,8 @@ impl SubQueue {
 
     /// Removes up to `max` expired messages, in id order within each priority.
     pub(super) fn take_expired(&mut self, wall_ms: u64, max: usize) -> Expired {
-        let Some(waiting) = self.0.as_deref_mut() else { return Expired::default() };
-        let Some(expiries) = waiting.expiries.as_deref_mut() else { return Expired::default() };
+        let Some(lanes) = self.0.as_deref_mut() else { return Expired::default() };
+        let Some(expiries) = lanes.expiries.as_deref_mut() else { return Expired::default() };
         let mut due: Vec<(Id, u64)> = Vec::new();
         let mut next_expiry_ms: Option<u64> = None;
         expiries.retain(|(id, expiry_ms)| {
@@ -350,21 +354,21 @@ impl SubQueue {
     /// Frees unused capacity.
     pub(super) fn shrink(&mut self) {
         self.lanes_mut().for_each(|lane| lane.slots.shrink_to_fit());
-        if let Some(expiries) = self.0.as_deref_mut().and_then(|waiting| waiting.expiries.as_deref_mut()) {
+        if let Some(expiries) = self.0.as_deref_mut().and_then(|lanes| lanes.expiries.as_deref_mut()) {
             expiries.shrink_to_fit();
         }
     }
 
     fn lanes(&self) -> impl Iterator<Item = &Lane> {
-        self.0.iter().flat_map(|waiting| {
-            std::iter::once(&waiting.first).chain(waiting.more.iter().flat_map(|more| more.iter()))
+        self.0.iter().flat_map(|lanes| {
+            std::iter::once(&lanes.first).chain(lanes.lower.iter().flat_map(|lower| lower.iter()))
         })
     }
 
     fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
-        self.0.iter_mut().flat_map(|waiting| {
-            let Lanes { first, more, .. } = waiting.as_mut();
-            std::iter::once(first).chain(more.iter_mut().flat_map(|more| more.iter_mut()))
+        self.0.iter_mut().flat_map(|lanes| {
+            let Lanes { first, lower, .. } = lanes.as_mut();
+            std::iter::once(first).chain(lower.iter_mut().flat_map(|lower| lower.iter_mut()))
         })
     }
 
@@ -383,31 +387,31 @@ impl SubQueue {
 
     /// Removes empty lanes, and shrinks buffers that are mostly unused.
     fn compact(&mut self) {
-        let Some(waiting) = self.0.as_deref_mut() else { return };
-        if let Some(more) = &mut waiting.more {
-            more.retain(|lane| !lane.slots.is_empty());
-            if waiting.first.slots.is_empty() && !more.is_empty() {
-                waiting.first = more.remove(0);
+        let Some(lanes) = self.0.as_deref_mut() else { return };
+        if let Some(lower) = &mut lanes.lower {
+            lower.retain(|lane| !lane.slots.is_empty());
+            if lanes.first.slots.is_empty() && !lower.is_empty() {
+                lanes.first = lower.remove(0);
             }
-            if more.is_empty() {
-                waiting.more = None;
+            if lower.is_empty() {
+                lanes.lower = None;
             }
         }
-        if waiting.first.slots.is_empty() {
+        if lanes.first.slots.is_empty() {
             self.0 = None;
             return;
         }
-        shrink_if_sparse(&mut waiting.first.slots);
-        waiting
-            .more
+        shrink_if_sparse(&mut lanes.first.slots);
+        lanes
+            .lower
             .iter_mut()
-            .flat_map(|more| more.iter_mut())
+            .flat_map(|lower| lower.iter_mut())
             .for_each(|lane| shrink_if_sparse(&mut lane.slots));
-        if let Some(expiries) = &mut waiting.expiries {
+        if let Some(expiries) = &mut lanes.expiries {
             shrink_if_sparse(expiries);
         }
-        if waiting.expiries.as_ref().is_some_and(|expiries| expiries.is_empty()) {
-            waiting.expiries = None;
+        if lanes.expiries.as_ref().is_some_and(|expiries| expiries.is_empty()) {
+            lanes.expiries = None;
         }
     }
 }
@@ -418,22 +422,22 @@ impl Lanes {
         if priority == self.first.priority {
             return &mut self.first;
         }
-        let more = self.more.get_or_insert_default();
+        let lower = self.lower.get_or_insert_default();
         if priority > self.first.priority {
             let old = std::mem::replace(&mut self.first, Lane { slots: VecDeque::new(), priority });
-            more.reserve_exact(1);
-            more.insert(0, old);
+            lower.reserve_exact(1);
+            lower.insert(0, old);
             return &mut self.first;
         }
-        let at = match more.binary_search_by(|lane| priority.cmp(&lane.priority)) {
+        let at = match lower.binary_search_by(|lane| priority.cmp(&lane.priority)) {
             Ok(at) => at,
             Err(at) => {
-                more.reserve_exact(1);
-                more.insert(at, Lane { slots: VecDeque::new(), priority });
+                lower.reserve_exact(1);
+                lower.insert(at, Lane { slots: VecDeque::new(), priority });
                 at
             }
         };
-        &mut more[at]
+        &mut lower[at]
     }
 
     /// Converts a slot that was removed from its lane into an entry, and removes its expiry time from the
@@ -456,22 +460,22 @@ fn expiry_position(expiries: &VecDeque<(Id, u64)>, id: Id) -> Option<usize> {
     expiries.binary_search_by_key(&id, |(id, _)| *id).ok()
 }
 
-fn insert_in_order<T>(all: &mut VecDeque<T>, one: T, count: usize, id: impl Fn(&T) -> Id) {
-    if all.len() == all.capacity() {
+fn insert_in_order<T>(items: &mut VecDeque<T>, item: T, count: usize, id: impl Fn(&T) -> Id) {
+    if items.len() == items.capacity() {
         // Grow by an eighth, because doubling could waste as much memory as the entries use.
-        all.reserve_exact(count.max(1 + all.len() / 8));
+        items.reserve_exact(count.max(1 + items.len() / 8));
     }
-    let position = all.partition_point(|other| id(other) < id(&one));
-    if position == all.len() {
-        all.push_back(one);
+    let position = items.partition_point(|other| id(other) < id(&item));
+    if position == items.len() {
+        items.push_back(item);
     } else {
-        all.insert(position, one);
+        items.insert(position, item);
     }
 }
 
-fn shrink_if_sparse<T>(all: &mut VecDeque<T>) {
-    if all.capacity() > 64 && all.len() < all.capacity() / 4 {
-        all.shrink_to(all.len() * 2);
+fn shrink_if_sparse<T>(items: &mut VecDeque<T>) {
+    if items.capacity() > 64 && items.len() < items.capacity() / 4 {
+        items.shrink_to(items.len() * 2);
     }
 }
 

@@ -120,11 +120,11 @@ impl Area {
             orphan_counters: OrphanCounters::default(),
             deferred_refusals: None,
         };
-        let ours = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
-        for (key, value) in ours().filter(|(key, _)| key.starts_with(keys::DEVICE)) {
+        let area_keys = || recovered.keyed.iter().filter(|(key, _)| key.first() == Some(&keys::AREA));
+        for (key, value) in area_keys().filter(|(key, _)| key.starts_with(keys::DEVICE)) {
             area.recover_device(key, value)?;
         }
-        for (key, value) in ours().filter(|(key, _)| !key.starts_with(keys::DEVICE)) {
+        for (key, value) in area_keys().filter(|(key, _)| !key.starts_with(keys::DEVICE)) {
             area.recover_key(key, value, now)?;
         }
         area.hosted.start_expiry(now.wall_ms);
@@ -144,7 +144,7 @@ impl Area {
         now: Now,
         batch: &mut Batch,
     ) -> Result<(), RecoverError> {
-        let lose = self.settings.non_persistent == NonPersistent::Lost;
+        let discards_non_persistent = self.settings.non_persistent == NonPersistent::Lost;
         // First count each device's messages, so that its queue is allocated once. No unit is open yet, so
         // `uncommitted` can hold the count.
         for message in messages {
@@ -158,7 +158,7 @@ impl Area {
             };
             device.uncommitted += 1;
         }
-        let mut lost = DiscardedMessages::default();
+        let mut discarded = DiscardedMessages::default();
         let mut in_doubt_devices = BTreeSet::new();
         for message in messages {
             let Some(number) =
@@ -171,11 +171,11 @@ impl Area {
             device.uncommitted = count.saturating_sub(1) as u32;
             let active = device.active.as_deref_mut();
             let active = active.filter(|active| active.mark.covers(message.priority, message.id));
-            if lose && !message.persistent && !device.flags.contains(Flags::HELD) {
+            if discards_non_persistent && !message.persistent && !device.flags.contains(Flags::HELD) {
                 if let Some(active) = active {
                     active.tombstones.insert(message.id);
                     let key = keys::tombstone(number, message.id);
-                    lost.commit.set(key, now.wall_ms.to_be_bytes().to_vec());
+                    discarded.commit.set(key, now.wall_ms.to_be_bytes().to_vec());
                 }
                 device.count(Counter::LostNonPersistent, 1);
                 self.history.record(
@@ -183,13 +183,13 @@ impl Area {
                     message.id,
                     TraceEventKind::Ended(Counter::LostNonPersistent, None),
                 );
-                lost.commit.delete(message.id, message.place);
+                discarded.commit.delete(message.id, message.place);
                 if self.parked.remove(number, message.id) {
-                    lost.commit.remove(keys::parked(number, message.id));
+                    discarded.commit.remove(keys::parked(number, message.id));
                 }
-                lost.devices.insert(number);
-                if lost.commit.kills.len() >= DISCARD_BATCH_MAX {
-                    self.commit_discarded(std::mem::take(&mut lost), batch);
+                discarded.devices.insert(number);
+                if discarded.commit.kills.len() >= DISCARD_BATCH_MAX {
+                    self.commit_discarded(std::mem::take(&mut discarded), batch);
                 }
                 continue;
             }
@@ -220,7 +220,7 @@ impl Area {
                 device.queue.insert_expecting(entry, count);
             }
         }
-        self.commit_discarded(lost, batch);
+        self.commit_discarded(discarded, batch);
         for number in in_doubt_devices {
             self.set_timer(number);
         }
@@ -300,7 +300,7 @@ impl Area {
             }
             _ => {}
         }
-        let (number, more) = keys::parse_numbered(key).ok_or_else(unknown)?;
+        let (number, suffix) = keys::parse_numbered(key).ok_or_else(unknown)?;
         let device = self.devices.get_mut(number).ok_or_else(unknown)?;
         match key.get(..2) {
             Some(keys::MARK) => device.active().mark = keys::decode_mark(value).map_err(unreadable)?,
@@ -312,29 +312,30 @@ impl Area {
             }
             Some(keys::RELEASES) => {
                 self.attempts
-                    .insert((number, Id::from_u64(more)), Attempts::from_bytes(value).ok_or_else(unknown)?);
+                    .insert((number, Id::from_u64(suffix)), Attempts::from_bytes(value).ok_or_else(unknown)?);
             }
             Some(keys::MOVE_STATE) => {
                 let role = self.moves.recover_state(number, value).map_err(unreadable)?;
                 device.flags.set(Flags::HELD, role.is_held());
             }
             Some(keys::ALIAS) => {
-                self.moves.recover_alias(number, Id::from_u64(more), value).map_err(unreadable)?;
+                self.moves.recover_alias(number, Id::from_u64(suffix), value).map_err(unreadable)?;
             }
             Some(keys::COUNTERS) => {
                 device.counts = Counts::from_bytes(value).ok_or_else(unknown)?;
             }
             Some(keys::PUTS) => {
-                let incarnation = u32::try_from(more).map_err(|_| unknown())?;
-                let mark = PutHistory::from_bytes(value).map_err(unreadable)?;
+                let incarnation = u32::try_from(suffix).map_err(|_| unknown())?;
+                let history = PutHistory::from_bytes(value).map_err(unreadable)?;
                 let incarnation = Incarnation(incarnation);
                 self.put_waits.extend(
-                    mark.waits()
+                    history
+                        .waits()
                         .map(|(sequence, id)| (id, PutWait { device: number, incarnation, sequence })),
                 );
                 // The keys are sorted by incarnation, so appending preserves the order.
                 let mut puts = std::mem::take(&mut device.puts).into_vec();
-                puts.push((incarnation, mark));
+                puts.push((incarnation, history));
                 device.puts = puts.into_boxed_slice();
             }
             Some(keys::CLEARING) => {
@@ -344,18 +345,18 @@ impl Area {
             }
             Some(keys::PARKED) => {
                 let since_ms = value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?;
-                self.parked.add(number, Id::from_u64(more), since_ms);
+                self.parked.add(number, Id::from_u64(suffix), since_ms);
             }
             Some(keys::ID) => _ = self.ids.insert(number, keys::decode_id(value).ok_or_else(unknown)?),
             Some(keys::SESSION | keys::CLAIM | keys::CORRELATION) => {
                 let session = self.hosted.sessions.entry(number).or_default();
-                session.recover(key, more, value).map_err(unreadable)?;
+                session.recover(key, suffix, value).map_err(unreadable)?;
             }
             Some(keys::WILL) => {
-                self.hosted.wills.recover(WillId(number, more), value, now.wall_ms).ok_or_else(unknown)?;
+                self.hosted.wills.recover(WillId(number, suffix), value, now.wall_ms).ok_or_else(unknown)?;
             }
             Some(keys::TOMBSTONE) => {
-                device.active().tombstones.insert(Id::from_u64(more));
+                device.active().tombstones.insert(Id::from_u64(suffix));
             }
             _ => return Err(unknown()),
         }
@@ -364,8 +365,8 @@ impl Area {
 
     /// Commits the deletions, counters and tombstones for the non-persistent messages that recovery
     /// discarded.
-    fn commit_discarded(&mut self, lost: DiscardedMessages, batch: &mut Batch) {
-        let DiscardedMessages { mut commit, devices } = lost;
+    fn commit_discarded(&mut self, discarded: DiscardedMessages, batch: &mut Batch) {
+        let DiscardedMessages { mut commit, devices } = discarded;
         for number in devices {
             if let Some(device) = self.devices.get_mut(number) {
                 device.commit_counters(&mut commit);

@@ -21,23 +21,23 @@ impl Area {
         if device.queue.set_location(moved.priority, moved.id, moved.to) {
             return true;
         }
-        let clearing = device.active.as_deref_mut().and_then(|live| live.clearing.as_deref_mut());
+        let clearing = device.active.as_deref_mut().and_then(|active| active.clearing.as_deref_mut());
         if clearing.is_some_and(|clearing| {
             clearing
                 .remaining_mut()
                 .iter_mut()
-                .any(|rest| rest.set_location(moved.priority, moved.id, moved.to))
+                .any(|queue| queue.set_location(moved.priority, moved.id, moved.to))
         }) {
             return true;
         }
-        if let Some(doubt) = device.active.as_mut().and_then(|live| live.in_doubt.get_mut(&moved.id)) {
+        if let Some(doubt) = device.active.as_mut().and_then(|active| active.in_doubt.get_mut(&moved.id)) {
             doubt.entry.location = moved.to;
             return true;
         }
         if device.uncommitted > 0 {
             // Searching every open unit is fine, because few are open at once.
             for unit in self.units.values_mut() {
-                if let Ok(at) = unit.stored.binary_search_by_key(&moved.id, |written| written.entry.id) {
+                if let Ok(at) = unit.stored.binary_search_by_key(&moved.id, |stored| stored.entry.id) {
                     unit.stored[at].entry.location = moved.to;
                     return true;
                 }

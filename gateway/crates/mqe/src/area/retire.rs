@@ -63,12 +63,12 @@ impl Area {
         &mut self,
         now: Now,
         device: &DeviceName,
-        how: Removal,
+        mode: Removal,
         force: bool,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<bool, OnboardError> {
-        let Some(access) = self.may_retire(device, how, force)? else {
+        let Some(access) = self.may_retire(device, mode, force)? else {
             return self.remove_device(device, batch, out).map(|()| true);
         };
         let number = self.deletable_number(device)?;
@@ -79,7 +79,7 @@ impl Area {
         } else {
             self.set_access(device, access, batch, out)?;
         }
-        self.retire_step(number, STEP_MAX, now, batch, out);
+        self.removal_step(number, STEP_MAX, now, batch, out);
         Ok(self.devices.get(number).is_none())
     }
 
@@ -88,14 +88,14 @@ impl Area {
     pub fn may_retire(
         &self,
         device: &DeviceName,
-        how: Removal,
+        mode: Removal,
         force: bool,
     ) -> Result<Option<Access>, OnboardError> {
         let (number, device) = (self.deletable_number(device)?, *device);
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device })?;
         let (state, in_doubt) = (found.access_state(), found.in_doubt());
         let messages = found.messages() + found.clearing() + self.offloaded.count(number);
-        match (how, self.moves.view(number).filter(|view| view.role == Role::Away)) {
+        match (mode, self.moves.view(number).filter(|view| view.role == Role::Away)) {
             _ if messages == 0 => Ok(None),
             (Removal::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
             (Removal::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
@@ -116,7 +116,7 @@ impl Area {
         }
         let mut left = STEP_MAX;
         while let Some(number) = self.retiring.numbers.range(self.retiring.cursor..).next().copied() {
-            left = left.saturating_sub(1 + self.retire_step(number, left, now, batch, out));
+            left = left.saturating_sub(1 + self.removal_step(number, left, now, batch, out));
             if left == 0 {
                 return;
             }
@@ -127,7 +127,7 @@ impl Area {
 
     /// Removes up to `max` messages, and the device itself if none remain. Returns the number of messages
     /// removed.
-    fn retire_step(
+    fn removal_step(
         &mut self,
         number: u32,
         max: usize,
@@ -136,7 +136,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> usize {
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        let (name, access, mut ended) = (device.name, device.access, 0);
+        let (name, access, mut removed) = (device.name, device.access, 0);
         if access != Access::Draining {
             if self.offloaded.contains(number) {
                 // Load the offloaded messages first, because they are the oldest and dead letters must keep
@@ -146,17 +146,17 @@ impl Area {
             }
             let returns = access == Access::Returning;
             let in_doubt_ids: Vec<_> =
-                device.active.iter().flat_map(|live| live.in_doubt.keys().copied()).take(max).collect();
-            ended = self.force_remove(number, &in_doubt_ids, returns, now, batch);
-            let Some(device) = self.devices.get_mut(number) else { return ended };
+                device.active.iter().flat_map(|active| active.in_doubt.keys().copied()).take(max).collect();
+            removed = self.force_remove(number, &in_doubt_ids, returns, now, batch);
+            let Some(device) = self.devices.get_mut(number) else { return removed };
             let (before, mut commit) = (device.queue.bytes(), Commit::default());
-            while ended < max
+            while removed < max
                 && let Some(entry) = device.queue.pop_first()
             {
                 self.bytes -= u64::from(entry.length());
                 if returns {
                     let report = PendingReport::DeadLetter(Reason::Q_DELETED);
-                    let end = device.complete_with_report(
+                    let completion = device.complete_with_report(
                         &entry,
                         Counter::Returned,
                         report,
@@ -164,7 +164,7 @@ impl Area {
                         &mut self.pending_reports,
                         &mut commit,
                     );
-                    self.history.record_completion(end);
+                    self.history.record_completion(completion);
                 } else {
                     self.history.record_completion(device.delete_message(
                         &entry,
@@ -172,13 +172,13 @@ impl Area {
                         &mut commit,
                     ));
                 }
-                ended += 1;
+                removed += 1;
             }
             self.index.on_dequeue(device, before);
             device.commit(commit, batch, &mut self.last_change);
         }
         // This fails while the device has messages. The next check tries again.
         let _ = self.remove_device(&name, batch, out);
-        ended
+        removed
     }
 }

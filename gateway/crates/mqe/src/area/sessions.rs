@@ -75,19 +75,19 @@ impl Area {
             SessionId(self.highest_session(batch).saturating_add(self.moves.session_offset(number)));
         let Some(device) = self.devices.get_mut(number) else { return };
 
-        let is_ours = hello.giver.is_none_or(|giver| {
-            self.identities.iter().any(|(_, own)| *own == giver) || self.moves.was_served_by(number, giver)
+        let is_local = hello.giver.is_none_or(|issuer| {
+            self.identities.iter().any(|(_, own)| *own == issuer) || self.moves.was_served_by(number, issuer)
         });
         // The device was removed and enrolled again, or the store was restored from before its first contact.
         // It has no active incarnation, so its store cannot be a stale copy. Its token shows that the
         // operator consents.
-        let is_forgotten = is_ours
+        let is_forgotten = is_local
             && device.active_incarnation.0 == 0
             && hello.incarnation > device.highest_incarnation
             && matches!(device.access_state().credential, Credential::Token(_));
         let known = hello.incarnation.0 != 0 && !device.flags.contains(Flags::RESET) && !is_forgotten;
         if known {
-            if !is_ours {
+            if !is_local {
                 let text = "another gateway assigned the incarnation of the device's store and has not moved the device here";
                 return refuse_after_durable(
                     Some(self.last_change),
@@ -146,9 +146,12 @@ impl Area {
         let last_change = self.last_change;
         // For a returning device, WELCOME depends only on its access state, so it need not wait for other
         // devices' writes.
-        let is_routine = known && self.moves.view(number).is_none();
-        let mut needs =
-            Some(if is_routine { *self.last_access_change.get_or_insert(last_change) } else { last_change });
+        let is_returning = known && self.moves.view(number).is_none();
+        let mut needs = Some(if is_returning {
+            *self.last_access_change.get_or_insert(last_change)
+        } else {
+            last_change
+        });
         let protocol = join.as_ref().map(|join| join.protocol);
         let old = device.active().attach(Link {
             conn,
@@ -237,8 +240,8 @@ impl Area {
         // Process refusals before the mark is cleared, because the mark shows which of the messages were
         // sent.
         let mut rejection_effects = Vec::new();
-        for (named, refusal) in refused {
-            let uid = local.get(named).unwrap_or(named);
+        for (reported, refusal) in refused {
+            let uid = local.get(reported).unwrap_or(reported);
             if let Refusal::Deferred(delay_ms) = refusal {
                 self.delay(number, *uid, *delay_ms);
             }
@@ -248,7 +251,7 @@ impl Area {
             if let Refusal::Rejected(reason) = refusal
                 && !self.begin_reject(number, uid, *reason, &mut commit, &mut rejection_effects)
             {
-                let frame = Frame::Rejected(*named, RejectOutcome::Gone);
+                let frame = Frame::Rejected(*reported, RejectOutcome::Gone);
                 let needs = Some(batch.position());
                 rejection_effects.push(AreaEffect::Frame { conn, needs, request: RequestId(0), frame });
             }
@@ -260,7 +263,7 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return };
         let active = device.active();
         let tombstones = std::mem::take(&mut active.tombstones);
-        let (rejected, undecided): (Vec<_>, Vec<_>) =
+        let (rejected, unsettled): (Vec<_>, Vec<_>) =
             std::mem::take(&mut active.in_doubt).into_iter().partition(|(_, doubt)| doubt.rejected.is_some());
         active.in_doubt = rejected.into_iter().collect();
         let had_mark = !std::mem::take(&mut active.mark.orders).is_empty();
@@ -282,8 +285,8 @@ impl Area {
         if !tombstones.is_empty() {
             device.count(Counter::Late, tombstones.len() as u64);
         }
-        self.keep_time_in_doubt(number, &undecided, false);
-        self.requeue(number, undecided, is_new_store || had_slots);
+        self.keep_time_in_doubt(number, &unsettled, false);
+        self.requeue(number, unsettled, is_new_store || had_slots);
         self.finish_resume_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
@@ -294,18 +297,18 @@ impl Area {
     }
 
     /// Requeues messages that were in doubt, and reports them if the device's previous store may have them.
-    pub(super) fn requeue(&mut self, number: u32, undecided: Vec<(Id, InDoubt)>, is_new_store: bool) {
+    pub(super) fn requeue(&mut self, number: u32, unsettled: Vec<(Id, InDoubt)>, is_new_store: bool) {
         let Some(device) = self.devices.get_mut(number) else { return };
-        if is_new_store && !undecided.is_empty() {
-            device.count(Counter::PossiblyBoth, undecided.len() as u64);
-            let ids: Vec<String> = undecided.iter().map(|(id, _)| id.to_string()).collect();
+        if is_new_store && !unsettled.is_empty() {
+            device.count(Counter::PossiblyBoth, unsettled.len() as u64);
+            let ids: Vec<String> = unsettled.iter().map(|(id, _)| id.to_string()).collect();
             let text = format!(
                 "it connected with a new store; the previous store may also have these messages: {}",
                 ids.join(" ")
             );
             self.notices.push(device.name, NoticeKind::PossiblyBoth, text);
         }
-        for (_, doubt) in undecided {
+        for (_, doubt) in unsettled {
             device.enqueue(doubt.entry, &mut self.index);
             self.history.record(number, doubt.entry.id, TraceEventKind::WaitsAgain);
         }
@@ -313,7 +316,7 @@ impl Area {
 
     /// Handles a closed connection. The messages sent on it stay in doubt.
     pub fn closed(&mut self, conn: ConnId) {
-        self.offloaded.closed(conn);
+        self.offloaded.on_close(conn);
         self.hosted.introduced.remove(&conn);
         self.hosted.joined.remove(&conn);
         let Some(number) = self.links.remove(&conn) else { return };

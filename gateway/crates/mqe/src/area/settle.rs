@@ -75,11 +75,11 @@ impl Area {
     ) -> bool {
         let Some(number) = self.devices.number(device) else { return false };
         let Some(device) = self.devices.get_mut(number) else { return false };
-        let Some(live) = &mut device.active else { return false };
-        if live.in_doubt.get(&uid.id).is_none_or(|found| found.rejected.is_none()) {
+        let Some(active) = &mut device.active else { return false };
+        if active.in_doubt.get(&uid.id).is_none_or(|found| found.rejected.is_none()) {
             return false;
         }
-        let Some(found) = live.in_doubt.remove(&uid.id) else { return false };
+        let Some(found) = active.in_doubt.remove(&uid.id) else { return false };
         self.bytes -= u64::from(found.entry.length());
         self.history.record_completion(Completion {
             reason: found.rejected,
@@ -167,9 +167,9 @@ impl Area {
             entry
         };
         self.bytes -= u64::from(entry.length());
-        let end =
+        let completion =
             device.complete_message(&entry, Counter::Delivered, self.now, &mut self.pending_reports, commit);
-        self.history.record_completion(end);
+        self.history.record_completion(completion);
         self.remove_attempts(number, uid.id, commit);
         true
     }
@@ -219,9 +219,9 @@ impl Area {
     /// Returns whether a uid refers to another store's message or to a forcibly removed one. Such a uid is
     /// counted, but deletes nothing (exactly-once.md#general-rules).
     fn handle_stale_uid(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
-        let is_ours = *uid == self.uid(uid.id);
+        let is_local = *uid == self.uid(uid.id);
         let Some(device) = self.devices.get_mut(number) else { return true };
-        if !is_ours {
+        if !is_local {
             // A message that was completed at the device's previous gateway is expected to be absent, so it
             // is not counted.
             if !self.moves.was_served_by(number, uid.store) {

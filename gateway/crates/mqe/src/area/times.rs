@@ -80,7 +80,7 @@ impl ArrivalTimes {
 pub(super) struct LastSeen {
     chunks: BTreeMap<u32, Box<[u32; CHUNK as usize]>>,
     unsaved: BTreeSet<u32>,
-    connected_ms: u64,
+    refreshed_ms: u64,
 }
 
 impl LastSeen {
@@ -90,7 +90,7 @@ impl LastSeen {
         self.unsaved.insert(number / CHUNK);
     }
 
-    pub(super) fn forget(&mut self, number: u32) {
+    pub(super) fn remove(&mut self, number: u32) {
         if self.get(number).is_some() {
             self.record(number, 0);
         }
@@ -116,8 +116,8 @@ impl Area {
             return;
         }
         let (seen, now_ms, mut commit) = (&mut self.last_seen, self.history.now_ms, Commit::default());
-        if seen.connected_ms.abs_diff(now_ms) >= REFRESH_INTERVAL_MS {
-            seen.connected_ms = now_ms;
+        if seen.refreshed_ms.abs_diff(now_ms) >= REFRESH_INTERVAL_MS {
+            seen.refreshed_ms = now_ms;
             self.links.values().for_each(|number| seen.record(*number, now_ms));
         }
         for chunk in std::iter::from_fn(|| seen.unsaved.pop_first()).take(CHUNKS_MAX) {

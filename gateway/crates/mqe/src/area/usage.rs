@@ -20,7 +20,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    fn of(device: &Device) -> Self {
+    fn for_device(device: &Device) -> Self {
         let messages = (device.messages() + device.clearing()) as u64;
         Self {
             devices: u64::from(device.is_known() && !device.flags.contains(Flags::HELD)),
@@ -55,21 +55,21 @@ impl UsageTotals {
     }
 
     pub(super) fn add(&mut self, device: &Device) {
-        self.change(self.class_of(device), Usage::of(device), u64::saturating_add);
+        self.change(self.class_of(device), Usage::for_device(device), u64::saturating_add);
     }
 
     pub(super) fn subtract(&mut self, device: &Device) {
-        self.change(self.class_of(device), Usage::of(device), u64::saturating_sub);
+        self.change(self.class_of(device), Usage::for_device(device), u64::saturating_sub);
     }
 
     /// Adds a device's offloaded messages, which still count although they are not in its queue.
-    pub(super) fn evicted(&mut self, device: &DeviceName, messages: usize) {
+    pub(super) fn add_offloaded(&mut self, device: &DeviceName, messages: usize) {
         let usage = Usage { messages: messages as u64, ..Usage::default() };
         self.change(self.classes.index_of(device), usage, u64::saturating_add);
     }
 
     /// Subtracts offloaded messages that were loaded back into the device's queue.
-    pub(super) fn loaded(&mut self, device: &DeviceName, messages: usize) {
+    pub(super) fn subtract_offloaded(&mut self, device: &DeviceName, messages: usize) {
         let usage = Usage { messages: messages as u64, ..Usage::default() };
         self.change(self.classes.index_of(device), usage, u64::saturating_sub);
     }
@@ -78,7 +78,7 @@ impl UsageTotals {
     pub(super) fn get(&self, class: Option<usize>, borrowed: Option<&Device>) -> Usage {
         let sum = class.map_or(self.total, |class| self.by_class[class]);
         let borrowed = borrowed.filter(|device| class.is_none() || class == self.class_of(device));
-        sum.combine(borrowed.map(Usage::of).unwrap_or_default(), u64::saturating_add)
+        sum.combine(borrowed.map(Usage::for_device).unwrap_or_default(), u64::saturating_add)
     }
 
     /// Returns the index of a device's class. Parked messages do not count against a class, even if the name

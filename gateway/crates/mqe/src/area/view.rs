@@ -146,7 +146,7 @@ impl Area {
         let device = self.devices.number(name).and_then(|number| self.devices.get(number));
         let device = device.ok_or(OnboardError::Unknown { device: *name })?;
         let number = device.number;
-        let doubt = device.active.iter().flat_map(|live| live.in_doubt.values()).map(|doubt| {
+        let doubt = device.active.iter().flat_map(|active| active.in_doubt.values()).map(|doubt| {
             let state = if doubt.rejected.is_some() { MessageState::Rejected } else { MessageState::InDoubt };
             (doubt.entry, state)
         });
@@ -187,14 +187,14 @@ impl Area {
         after: Option<&DeviceName>,
     ) -> impl Iterator<Item = (DeviceName, bool)> + use<'a> {
         self.devices.after(after).map(move |device| {
-            let in_doubt = device.active.as_ref().is_some_and(|live| live.in_doubt.contains_key(&id));
+            let in_doubt = device.active.as_ref().is_some_and(|active| active.in_doubt.contains_key(&id));
             (device.name, in_doubt || device.queue.find(id).is_some())
         })
     }
 
     fn view(&self, device: &Device) -> DeviceView {
         let first = device.queue.first().filter(|_| !self.offloaded.contains(device.number));
-        let in_doubt = device.active.as_ref().and_then(|live| live.in_doubt.keys().next().copied());
+        let in_doubt = device.active.as_ref().and_then(|active| active.in_doubt.keys().next().copied());
         let oldest = [in_doubt, device.queue.first_id(), self.offloaded.first_id(device.number)]
             .into_iter()
             .flatten()
@@ -210,7 +210,7 @@ impl Area {
             in_doubt: device.in_doubt(),
             arriving: device.uncommitted as usize,
             clearing: device.clearing() + self.offloaded.clearing(device.number),
-            tombstones: device.active.as_ref().map_or(0, |live| live.tombstones.len())
+            tombstones: device.active.as_ref().map_or(0, |active| active.tombstones.len())
                 + self.moves.tombstones(device.number),
             moving: self.moves.view(device.number),
             bytes: device.bytes,

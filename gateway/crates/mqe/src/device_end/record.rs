@@ -120,9 +120,9 @@ impl DeviceRecord {
                 out.put_u8(7);
                 out.put_u64(sequence.0);
             }
-            Self::Giver(giver) => {
+            Self::Giver(issuer) => {
                 out.put_u8(9);
-                out.put_slice(&giver.0);
+                out.put_slice(&issuer.0);
             }
             Self::Address(address) => {
                 out.put_u8(10);

@@ -88,7 +88,7 @@ impl DeviceState {
                 self.outbox.remove(sequence);
             }
             DeviceRecord::NextSequence(sequence) => self.next_sequence = self.next_sequence.max(*sequence),
-            DeviceRecord::Giver(giver) => self.giver = Some(*giver),
+            DeviceRecord::Giver(issuer) => self.giver = Some(*issuer),
             DeviceRecord::Address(address) => self.address.clone_from(address),
         }
     }

@@ -305,7 +305,7 @@ fn encode_welcome(welcome: &Welcome, out: &mut BytesMut) {
 fn decode_welcome(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
     let fields = read_fields(cursor)?;
     let gateway = fields.ascii("gateway").and_then(|name| QMgrName::new(name).ok());
-    let long = |what, name| required_int::<u32>(&fields, what, name);
+    let long = |context, name| required_int::<u32>(&fields, context, name);
     let partial = optional_int(&fields, "WELCOME.partial_sequence", "partial_sequence")?.map(Sequence);
     Ok(Frame::Welcome(Welcome {
         version: required_int(&fields, "WELCOME.version", "version")?,
@@ -327,9 +327,9 @@ fn decode_welcome(cursor: &mut Cursor<'_>) -> Result<Frame, DecodeError> {
     }))
 }
 
-fn put_issuer_and_part_size(giver: Option<StoreIdentity>, part_bytes: u32, fields: &mut Fields) {
-    if let Some(giver) = giver {
-        fields.put("giver", Value::Bytes(Bytes::copy_from_slice(&giver.0)));
+fn put_issuer_and_part_size(issuer: Option<StoreIdentity>, part_bytes: u32, fields: &mut Fields) {
+    if let Some(issuer) = issuer {
+        fields.put("giver", Value::Bytes(Bytes::copy_from_slice(&issuer.0)));
     }
     if part_bytes > 0 {
         fields.put("part_bytes", Value::Long(part_bytes.into()));
@@ -352,10 +352,10 @@ fn decode_put(bytes: &Bytes, cursor: &mut Cursor<'_>) -> Result<Put, DecodeError
 fn read_envelope_and_payload(
     bytes: &Bytes,
     cursor: &mut Cursor<'_>,
-    what: &'static str,
+    context: &'static str,
 ) -> Result<(Bytes, Bytes), DecodeError> {
-    let envelope = bytes.slice_ref(cursor.length_prefixed(what, ENVELOPE_BYTES_MAX)?);
-    let payload = bytes.slice_ref(cursor.take(what, cursor.remaining())?);
+    let envelope = bytes.slice_ref(cursor.length_prefixed(context, ENVELOPE_BYTES_MAX)?);
+    let payload = bytes.slice_ref(cursor.take(context, cursor.remaining())?);
     Ok((envelope, payload))
 }
 
@@ -365,8 +365,8 @@ fn put_name(name: &[u8], out: &mut BytesMut) {
     out.put_slice(name);
 }
 
-fn read_name<'a>(cursor: &mut Cursor<'a>, what: &'static str) -> Result<&'a str, DecodeError> {
-    cursor.short_text(what)
+fn read_name<'a>(cursor: &mut Cursor<'a>, context: &'static str) -> Result<&'a str, DecodeError> {
+    cursor.short_text(context)
 }
 
 fn put_uids(uids: &[Uid], out: &mut BytesMut) {
@@ -383,17 +383,19 @@ fn read_uids(cursor: &mut Cursor<'_>) -> Result<Vec<Uid>, DecodeError> {
 /// safely allocate for it.
 fn read_count(
     cursor: &mut Cursor<'_>,
-    what: &'static str,
+    context: &'static str,
     element_bytes: usize,
 ) -> Result<usize, DecodeError> {
     let at = cursor.clone();
-    let count = cursor.u32(what)? as usize;
+    let count = cursor.u32(context)? as usize;
     if count > UIDS_MAX {
-        return Err(at.error(what, DecodeErrorKind::TooLarge { found: count as u64, max: UIDS_MAX as u64 }));
+        return Err(
+            at.error(context, DecodeErrorKind::TooLarge { found: count as u64, max: UIDS_MAX as u64 })
+        );
     }
     if count * element_bytes > cursor.remaining() {
         let kind = DecodeErrorKind::Truncated { needed: count * element_bytes, left: cursor.remaining() };
-        return Err(cursor.error(what, kind));
+        return Err(cursor.error(context, kind));
     }
     Ok(count)
 }
@@ -405,32 +407,38 @@ fn read_fields(cursor: &mut Cursor<'_>) -> Result<Fields, DecodeError> {
 
 /// Returns a required integer field, which may be encoded as an int or a long. Fails if the value does not
 /// fit in `T`.
-fn required_int<T: TryFrom<i64>>(fields: &Fields, what: &'static str, name: &str) -> Result<T, DecodeError> {
-    let value = fields.long(name).or_else(|| fields.int(name).map(i64::from)).ok_or(missing_field(what))?;
-    T::try_from(value).map_err(|_| missing_field(what))
+fn required_int<T: TryFrom<i64>>(
+    fields: &Fields,
+    context: &'static str,
+    name: &str,
+) -> Result<T, DecodeError> {
+    let value =
+        fields.long(name).or_else(|| fields.int(name).map(i64::from)).ok_or(missing_field(context))?;
+    T::try_from(value).map_err(|_| missing_field(context))
 }
 
 /// Like `required_int`, but returns `None` if the field is absent.
 fn optional_int<T: TryFrom<i64>>(
     fields: &Fields,
-    what: &'static str,
+    context: &'static str,
     name: &str,
 ) -> Result<Option<T>, DecodeError> {
-    fields.get(name).map(|_| required_int(fields, what, name)).transpose()
+    fields.get(name).map(|_| required_int(fields, context, name)).transpose()
 }
 
 /// Returns an optional bytes field, which must have exactly `N` bytes.
 fn optional_array<const N: usize>(
     fields: &Fields,
-    what: &'static str,
+    context: &'static str,
     name: &str,
 ) -> Result<Option<[u8; N]>, DecodeError> {
-    let read = |_| fields.bytes(name).and_then(|bytes| bytes[..].try_into().ok()).ok_or(missing_field(what));
+    let read =
+        |_| fields.bytes(name).and_then(|bytes| bytes[..].try_into().ok()).ok_or(missing_field(context));
     fields.get(name).map(read).transpose()
 }
 
-fn missing_field(what: &'static str) -> DecodeError {
-    DecodeError { what, offset: 0, kind: DecodeErrorKind::Missing }
+fn missing_field(context: &'static str) -> DecodeError {
+    DecodeError { what: context, offset: 0, kind: DecodeErrorKind::Missing }
 }
 
 /// Truncates the text to at most `max` bytes, at a character boundary.

@@ -68,8 +68,8 @@ fn full_message() -> DeviceMessage {
 fn envelopes_round_trip() {
     let plain = DeviceMessage::new(QName::new("Q").unwrap(), Bytes::new());
     for message in [full_message(), plain] {
-        let again = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone());
-        assert_eq!(again, Ok(message));
+        let decoded = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone());
+        assert_eq!(decoded, Ok(message));
     }
     assert!(full_message().envelope().len() < ENVELOPE_BYTES_MAX / 50);
 }

@@ -30,7 +30,7 @@ pub struct OutboxEntry {
     pub message: DeviceMessage,
 }
 
-const WHAT: &str = "an entry of the outbox";
+const CONTEXT: &str = "an entry of the outbox";
 const VERSION: u8 = 1;
 
 impl OutboxEntry {
@@ -58,7 +58,7 @@ impl OutboxEntry {
 
     /// Decodes an entry from its store record.
     pub fn from_record(envelope: &[u8], body: Bytes) -> Result<Self, DecodeError> {
-        let error = |kind| DecodeError { what: WHAT, offset: 0, kind };
+        let error = |kind| DecodeError { what: CONTEXT, offset: 0, kind };
         let mut rest = envelope;
         let truncated = |_| error(DecodeErrorKind::Missing);
         let version = rest.try_get_u8().map_err(truncated)?;

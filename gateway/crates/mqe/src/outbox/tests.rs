@@ -22,10 +22,10 @@ fn device(number: usize) -> DeviceName {
     DeviceName::new(&format!("DEV{number}")).unwrap()
 }
 
-fn entry(of: usize, text: &str) -> OutboxEntry {
+fn entry(from_device: usize, text: &str) -> OutboxEntry {
     OutboxEntry {
         kind: EntryKind::Put,
-        device: Some(device(of)),
+        device: Some(device(from_device)),
         q_mgr: QMgrName::BLANK,
         message: DeviceMessage::new(QName::new("ORDERS").unwrap(), Bytes::copy_from_slice(text.as_bytes())),
     }
@@ -73,10 +73,11 @@ impl World {
         value
     }
 
-    fn add_entry(&mut self, of: usize, text: &str) -> Result<Id, OutboxError> {
+    fn add_entry(&mut self, from_device: usize, text: &str) -> Result<Id, OutboxError> {
         let mut batch = self.store.begin();
         let unit = batch.new_unit();
-        let id = self.outbox.put(HQ, Some(&device(of)), &entry(of, text), unit, &mut batch)?;
+        let id =
+            self.outbox.put(HQ, Some(&device(from_device)), &entry(from_device, text), unit, &mut batch)?;
         batch.commit(Commit { unit: Some(unit), ..Commit::default() });
         self.outbox.on_commit(unit);
         self.store.submit(batch);
@@ -90,8 +91,8 @@ impl World {
         self.store = store;
     }
 
-    fn text(&self, id: Id, place: Location) -> String {
-        let record = self.store.body(id, place).read().unwrap();
+    fn payload_text(&self, id: Id, location: Location) -> String {
+        let record = self.store.body(id, location).read().unwrap();
         let entry = OutboxEntry::from_record(&record.envelope, record.body).unwrap();
         String::from_utf8(entry.message.payload.to_vec()).unwrap()
     }
@@ -103,8 +104,8 @@ impl World {
 
     /// Simulates MQCMIT of a batch.
     fn commit(&mut self, number: u64, batch: &[(Id, Location)]) {
-        for (id, place) in batch {
-            let text = self.text(*id, *place);
+        for (id, location) in batch {
+            let text = self.payload_text(*id, *location);
             self.mq.queue.push(text);
         }
         self.mq.sync = Some((number, batch.iter().map(|(id, _)| *id).collect()));
@@ -141,19 +142,19 @@ impl World {
 fn sync_message_resolves_disconnect_at_any_step() {
     // The disconnect happens after: 0 nothing, 1 recording the batch, 2 the puts, 3 MQCMIT (whose response is
     // lost), 4 completing the batch.
-    for (cut, crash) in (0..5).flat_map(|cut| [(cut, false), (cut, true)]) {
+    for (stage, crash) in (0..5).flat_map(|stage| [(stage, false), (stage, true)]) {
         let mut world = World::new();
-        for (of, text) in [(1, "a1"), (2, "b1"), (1, "a2"), (2, "b2"), (1, "a3")] {
-            world.add_entry(of, text).unwrap();
+        for (from_device, text) in [(1, "a1"), (2, "b1"), (1, "a2"), (2, "b2"), (1, "a3")] {
+            world.add_entry(from_device, text).unwrap();
         }
-        if cut >= 1 {
+        if stage >= 1 {
             let (number, batch) = world.next_batch(3);
             // The second put is refused, so it is neither in the unit of work nor listed in the sync message.
             let put = [batch[0], batch[2]];
-            if cut >= 3 {
+            if stage >= 3 {
                 world.commit(number, &put);
             }
-            if cut >= 4 {
+            if stage >= 4 {
                 let ids: Vec<Id> = put.iter().map(|(id, _)| *id).collect();
                 assert!(world.write(|outbox, commit| outbox.complete_batch(HQ, number, &ids, commit)));
             }
@@ -164,15 +165,15 @@ fn sync_message_resolves_disconnect_at_any_step() {
         world.recover();
         world.drain();
         let mut found = world.mq.queue.clone();
-        let of = |device: char| {
+        let from_device = |device: char| {
             world.mq.queue.iter().filter(|text| text.starts_with(device)).cloned().collect::<Vec<_>>()
         };
-        assert_eq!(of('a'), ["a1", "a2", "a3"], "stage {cut} crash {crash}");
-        assert_eq!(of('b'), ["b1", "b2"], "stage {cut} crash {crash}");
+        assert_eq!(from_device('a'), ["a1", "a2", "a3"], "stage {stage} crash {crash}");
+        assert_eq!(from_device('b'), ["b1", "b2"], "stage {stage} crash {crash}");
         found.sort();
         assert_eq!(found.len(), 5);
         world.crash();
-        assert_eq!(world.outbox.depth(HQ), Depth::default(), "stage {cut} crash {crash}");
+        assert_eq!(world.outbox.depth(HQ), Depth::default(), "stage {stage} crash {crash}");
     }
 }
 
@@ -187,10 +188,10 @@ fn entry_is_durable_before_put() {
     assert_eq!(world.outbox.next_batch(world.now, HQ, 9, 1 << 20, &mut commit).1, []);
     batch.commit(Commit { unit: Some(unit), ..Commit::default() });
     world.outbox.on_commit(unit);
-    let entered = batch.position();
+    let entry_position = batch.position();
     let (_, entries) = world.outbox.next_batch(world.now, HQ, 9, 1 << 20, &mut commit);
     batch.commit(commit);
-    assert_eq!((entries.len(), batch.position() >= entered), (1, true));
+    assert_eq!((entries.len(), batch.position() >= entry_position), (1, true));
     world.store.submit(batch);
     world.crash();
     assert_eq!(world.outbox.state(HQ).in_flight.len(), 1);
@@ -218,14 +219,16 @@ fn backoff_delays_one_device_and_keeps_order() {
         let wait = world.outbox.hold(world.now, HQ, first).unwrap();
         waits.push(wait.as_secs());
         let (_, entries) = world.next_batch(9);
-        let texts: Vec<String> = entries.iter().map(|(id, place)| world.text(*id, *place)).collect();
+        let texts: Vec<String> =
+            entries.iter().map(|(id, location)| world.payload_text(*id, *location)).collect();
         assert_eq!(texts, ["b1"]);
         assert_eq!(world.outbox.next_due(HQ), Some(world.now.instant + wait));
         world.now.instant += wait;
     }
     assert_eq!(waits, [1, 2, 4, 8, 16, 32, 60, 60]);
     let (_, entries) = world.next_batch(9);
-    let texts: Vec<String> = entries.iter().map(|(id, place)| world.text(*id, *place)).collect();
+    let texts: Vec<String> =
+        entries.iter().map(|(id, location)| world.payload_text(*id, *location)).collect();
     assert_eq!(texts, ["a1", "a2", "b1"]);
     world.now.instant += Duration::from_secs(1);
 }
@@ -253,15 +256,18 @@ fn full_or_unknown_target_refuses_puts() {
     assert!(matches!(world.add_entry(1, "more"), Err(OutboxError::Full { messages: 10, .. })));
     let mut batch = world.store.begin();
     let unit = batch.new_unit();
-    let letter = OutboxEntry { kind: EntryKind::DeadLetter(Reason::Q_FULL), ..entry(1, "a letter") };
-    assert!(world.outbox.put(HQ, None, &letter, unit, &mut batch).is_ok(), "dead letters are exempt from the limit");
+    let dead_letter = OutboxEntry { kind: EntryKind::DeadLetter(Reason::Q_FULL), ..entry(1, "a letter") };
+    assert!(
+        world.outbox.put(HQ, None, &dead_letter, unit, &mut batch).is_ok(),
+        "dead letters are exempt from the limit"
+    );
     assert!(matches!(
-        world.outbox.put("nobody", None, &letter, unit, &mut batch),
+        world.outbox.put("nobody", None, &dead_letter, unit, &mut batch),
         Err(OutboxError::NoTarget { .. })
     ));
-    let written = world.outbox.unit_dropped(unit);
-    assert_eq!((written.len(), world.outbox.depth(HQ).messages), (1, 10));
-    batch.back_out(unit, written);
+    let deletions = world.outbox.unit_dropped(unit);
+    assert_eq!((deletions.len(), world.outbox.depth(HQ).messages), (1, 10));
+    batch.back_out(unit, deletions);
     world.store.submit(batch);
     world.crash();
     assert_eq!(world.outbox.depth(HQ).messages, 10);

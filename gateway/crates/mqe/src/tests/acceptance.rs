@@ -36,11 +36,12 @@ fn fault_at_any_step_leaves_one_copy() {
             pair.crash_device(0);
         },
     ];
-    for (kind, puts) in (0..faults.len()).flat_map(|kind| [(kind, PutMode::Accept), (kind, PutMode::Outbox)])
+    for (kind, put_mode) in
+        (0..faults.len()).flat_map(|kind| [(kind, PutMode::Accept), (kind, PutMode::Outbox)])
     {
         for steps in 0.. {
             let mut pair = Pair::new();
-            pair.put_mode = puts;
+            pair.put_mode = put_mode;
             pair.enqueue_all(1..=5);
             pair.put(0, 11);
             pair.put(0, 12);
@@ -60,7 +61,7 @@ fn fault_at_any_step_leaves_one_copy() {
             assert_eq!(
                 found,
                 (vec![1, 2, 3, 4, 5], vec![11, 12], [5, 2]),
-                "fault {kind}, {puts:?}, step {steps}"
+                "fault {kind}, {put_mode:?}, step {steps}"
             );
         }
     }
@@ -164,8 +165,8 @@ fn disconnects_redeliver_without_dead_lettering() {
     let mut pair = Pair::with_policy(Policy { releases_max: 1, ..Policy::default() });
     let uids: Vec<_> = (1..=4).map(|number| pair.enqueue(number, 0)).collect();
     // After a restart, the gateway knows that the messages were sent, but not how many times.
-    for (kill, deliveries) in [(false, 1), (true, 2), (false, 3), (false, 4)] {
-        if kill {
+    for (crashes, deliveries) in [(false, 1), (true, 2), (false, 3), (false, 4)] {
+        if crashes {
             pair.crash_gateway();
         }
         pair.reconnect(Decision::Hold);

@@ -53,7 +53,7 @@ fn disabling_disconnects_and_keeps_or_refuses_messages() {
 
 #[test]
 fn long_removal_resumes_after_crash() {
-    for (mode, counter, letters) in
+    for (mode, counter, dead_letters) in
         [(Removal::Return, Counter::Returned, 1_196), (Removal::Purge, Counter::Purged, 0)]
     {
         let mut pair = Pair::new();
@@ -73,7 +73,7 @@ fn long_removal_resumes_after_crash() {
         pair.run_for(0);
         let counters = pair.area.unknown_counters();
         assert_eq!([counter, Counter::Forced].map(|counter| counters.get(counter)), [1_196, 4]);
-        assert_eq!(pair.reports_sent(PendingReport::DeadLetter(Reason::Q_DELETED)), letters);
+        assert_eq!(pair.reports_sent(PendingReport::DeadLetter(Reason::Q_DELETED)), dead_letters);
         assert_eq!(
             (pair.area.device_count(), pair.area.bytes(), pair.disk.recovered().messages.len()),
             (0, 0, 0)

@@ -56,9 +56,9 @@ fn relocates_messages_of_open_unit() {
                 batch.commit(commit);
                 area.on_commit(now, unit, batch, out);
             } else {
-                let written = area.on_rollback(unit);
-                assert_eq!(written.len(), 3);
-                batch.back_out(unit, written);
+                let deletions = area.on_rollback(unit);
+                assert_eq!(deletions.len(), 3);
+                batch.back_out(unit, deletions);
             }
         });
         pair.connect(0);

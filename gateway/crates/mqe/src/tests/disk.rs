@@ -38,8 +38,8 @@ impl Disk {
     }
 
     pub(super) fn submit(&mut self, batch: &Batch) {
-        let moving = std::mem::take(&mut self.relocations);
-        if batch.is_empty() && moving.is_empty() {
+        let relocations = std::mem::take(&mut self.relocations);
+        if batch.is_empty() && relocations.is_empty() {
             return;
         }
         for op in batch.ops() {
@@ -48,25 +48,26 @@ impl Disk {
                     self.bodies.insert(stored.id, (message.envelope.clone(), message.body.clone()));
                     self.locations.insert(stored.id, stored.place);
                 }
-                Op::Commit(Commit { kills, .. }) | Op::BackOut(_, kills) => {
-                    for Deletion { id, place } in kills {
+                Op::Commit(Commit { kills: deletions, .. }) | Op::BackOut(_, deletions) => {
+                    for Deletion { id, place: location } in deletions {
                         let newest = self.locations.remove(id);
                         let kept = self.old_locations.remove(id).unwrap_or_default();
-                        let known = newest == Some(*place) || (newest.is_some() && kept.contains(place));
+                        let known =
+                            newest == Some(*location) || (newest.is_some() && kept.contains(location));
                         assert!(known, "{id} is deleted twice, or at the wrong location");
                     }
                 }
                 _ => {}
             }
         }
-        self.pending.push_back((batch.position(), batch.ops().to_vec(), moving));
+        self.pending.push_back((batch.position(), batch.ops().to_vec(), relocations));
     }
 
     /// Returns the messages that compaction may relocate: those that are durable and not deleted.
     pub(super) fn movable(&self) -> Vec<Id> {
-        let written = self.units.values().flatten().map(|message| message.id);
+        let uncommitted = self.units.values().flatten().map(|message| message.id);
         let committed = self.messages.keys().copied();
-        written.chain(committed).filter(|id| self.locations.contains_key(id)).collect()
+        uncommitted.chain(committed).filter(|id| self.locations.contains_key(id)).collect()
     }
 
     /// Records whether the `Area` still refers to a relocated message's old location.
@@ -80,9 +81,9 @@ impl Disk {
 
     /// Relocates a movable message as part of the open batch. The caller must notify the `Area`.
     pub(super) fn relocate(&mut self, id: Id) -> Moved {
-        let written = self.units.values().flatten().find(|message| message.id == id);
+        let uncommitted = self.units.values().flatten().find(|message| message.id == id);
         let RecoveredMessage { owner, order, priority, .. } =
-            *written.or_else(|| self.messages.get(&id)).unwrap();
+            *uncommitted.or_else(|| self.messages.get(&id)).unwrap();
         self.relocation_count += 1;
         let to = Location {
             segment: 1_000_000 + self.relocation_count,
@@ -100,8 +101,8 @@ impl Disk {
         let Some((position, ops, moved)) = self.pending.pop_front() else { return false };
         ops.into_iter().for_each(|op| self.apply(op));
         for Moved { id, to, .. } in moved {
-            let written = self.units.values_mut().flatten().find(|message| message.id == id);
-            if let Some(message) = written.or(self.messages.get_mut(&id)) {
+            let uncommitted = self.units.values_mut().flatten().find(|message| message.id == id);
+            if let Some(message) = uncommitted.or(self.messages.get_mut(&id)) {
                 message.place = to;
             }
         }
@@ -153,7 +154,7 @@ impl Disk {
         self.durable
     }
 
-    pub(super) fn newest(&self) -> Position {
+    pub(super) fn newest_position(&self) -> Position {
         self.pending.back().map_or(self.durable, |(position, ..)| *position)
     }
 
@@ -166,7 +167,7 @@ impl Disk {
     }
 
     /// Returns the first durable key with this prefix, and its value.
-    pub(super) fn first(&self, prefix: &[u8]) -> Option<(Vec<u8>, Bytes)> {
+    pub(super) fn first_with_prefix(&self, prefix: &[u8]) -> Option<(Vec<u8>, Bytes)> {
         let found = self.keyed.iter().find(|(key, _)| key.starts_with(prefix));
         found.map(|(key, value)| (key.to_vec(), value.clone()))
     }
@@ -186,12 +187,12 @@ impl Disk {
                     None => drop(self.messages.insert(entry.id, entry)),
                 }
             }
-            Op::Commit(Commit { unit, kills, changes }) => {
+            Op::Commit(Commit { unit, kills: deletions, changes }) => {
                 let committed = unit.and_then(|unit| self.units.remove(&unit)).unwrap_or_default();
                 unit.and_then(|unit| self.prepared.remove(&unit));
                 self.messages.extend(committed.into_iter().map(|entry| (entry.id, entry)));
-                for kill in kills {
-                    assert!(self.messages.remove(&kill.id).is_some(), "{} is deleted twice", kill.id);
+                for deletion in deletions {
+                    assert!(self.messages.remove(&deletion.id).is_some(), "{} is deleted twice", deletion.id);
                 }
                 for change in changes {
                     match change.value {

@@ -26,7 +26,7 @@ fn each_member_gets_one_copy_despite_crashes() {
     });
     add_devices(&mut pair, (0..1_100).chain([9_000, 10_000]));
     (1..=2).for_each(|number| send_to_class(&mut pair, number));
-    let mut made = Vec::new();
+    let mut copy_counts = Vec::new();
     while pair.area.pending_fan_outs("c") > 0 {
         for durable in [false, true] {
             pair.gateway_timeout();
@@ -36,9 +36,9 @@ fn each_member_gets_one_copy_despite_crashes() {
             }
             pair.crash_gateway();
         }
-        made.push(pair.area.class_usage().last().unwrap().1.messages);
+        copy_counts.push(pair.area.class_usage().last().unwrap().1.messages);
     }
-    assert_eq!(made, [500, 1_000, 1_100, 1_600, 2_100, 2_200]);
+    assert_eq!(copy_counts, [500, 1_000, 1_100, 1_600, 2_100, 2_200]);
     assert!((0..1_100).all(|device| pair.queued(device) == [1, 2]));
     assert!(pair.queued(9_000).is_empty() && pair.queued(10_000).is_empty());
     assert_eq!(

@@ -43,14 +43,14 @@ fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
 
 /// Runs an exchange of two messages and two puts, and injects each fault at every step from a request of type
 /// `kind` until the next request of another type.
-fn check(kind: u8, decision: Decision, puts: PutMode) {
+fn check(kind: u8, decision: Decision, put_mode: PutMode) {
     let faults: [fn(&mut Pair); 4] = [
         |pair| pair.close_at_device(0),
         |pair| pair.close_at_gateway(pair.devices[0].conn.unwrap()),
         |pair| pair.crash_device(0),
         Pair::crash_gateway,
     ];
-    let mut broken = 0;
+    let mut injected = 0;
     'all: for steps in 0.. {
         for fault in faults {
             let mut pair = Pair::new();
@@ -59,7 +59,7 @@ fn check(kind: u8, decision: Decision, puts: PutMode) {
                 pair.put(0, number);
             }
             pair.settle();
-            (pair.devices[0].decision, pair.put_mode) = (decision, puts);
+            (pair.devices[0].decision, pair.put_mode) = (decision, put_mode);
             let (conn, mut request) = (pair.connect(0), None);
             // Limit the steps, because released messages are redelivered indefinitely.
             if steps == 60 || !(0..steps).all(|_| step(&mut pair, conn, &mut request)) {
@@ -68,17 +68,17 @@ fn check(kind: u8, decision: Decision, puts: PutMode) {
             if request != Some(kind) {
                 break;
             }
-            broken += 1;
+            injected += 1;
             fault(&mut pair);
             if decision == Decision::Release {
                 pair.devices[0].decision = Decision::Store;
             }
             pair.connect(0);
             pair.settle();
-            let both = |is: bool| if is { vec![1, 2] } else { vec![] };
+            let both_if = |condition: bool| if condition { vec![1, 2] } else { vec![] };
             assert_eq!(
                 (pair.received(0), pair.in_mq()),
-                (both(decision != Decision::Reject), both(puts == PutMode::Accept)),
+                (both_if(decision != Decision::Reject), both_if(put_mode == PutMode::Accept)),
                 "step {steps}"
             );
             let count = |counter| pair.view().counters.get(counter);
@@ -87,7 +87,7 @@ fn check(kind: u8, decision: Decision, puts: PutMode) {
             assert!(pair.devices[0].endpoint.is_settled() && pair.area.bytes() == 0, "step {steps}");
         }
     }
-    assert!(broken >= 4 * faults.len(), "{broken}");
+    assert!(injected >= 4 * faults.len(), "{injected}");
 }
 
 #[test]

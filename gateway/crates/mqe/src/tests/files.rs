@@ -34,8 +34,8 @@ fn record_references_payload_file() {
         "the body is the whole payload, and the file holds its tail"
     );
     // The file is not part of what the device receives.
-    let again = DeviceMessage::from_envelope(&long.envelope(), long.payload.clone()).unwrap();
-    assert_eq!((again.envelope(), again.file), (plain.envelope(), None));
+    let decoded = DeviceMessage::from_envelope(&long.envelope(), long.payload.clone()).unwrap();
+    assert_eq!((decoded.envelope(), decoded.file), (plain.envelope(), None));
     // A file that is longer than the payload cannot belong to it, and is ignored.
     let truncated = DeviceMessage { payload: long.payload.slice(..3_000), ..long };
     assert_eq!(stored_body_and_file(&truncated), (truncated.payload.clone(), None));

@@ -98,8 +98,8 @@ fn frames_round_trip() {
         let bytes = frame.to_bytes(RequestId(7));
         let mut splitter = Splitter::new(1 << 20);
         splitter.extend(&bytes);
-        let whole = splitter.next_frame().unwrap().unwrap();
-        assert_eq!(Frame::decode(&whole), Ok((RequestId(7), Decoded::Frame(frame))));
+        let complete = splitter.next_frame().unwrap().unwrap();
+        assert_eq!(Frame::decode(&complete), Ok((RequestId(7), Decoded::Frame(frame))));
         assert_eq!(splitter.buffered(), 0);
     }
 }
@@ -181,24 +181,24 @@ fn device_records_survive_torn_tail() {
         DeviceRecord::NextSequence(Sequence(9)),
     ];
     let mut file = BytesMut::new();
-    let mut ends = vec![0];
+    let mut record_ends = vec![0];
     for record in &records {
         record.encode(&mut file);
-        ends.push(file.len());
+        record_ends.push(file.len());
     }
     assert_eq!(Records::new(&file).collect::<Vec<_>>(), records);
     for length in 0..file.len() {
-        let whole = ends.iter().filter(|end| **end <= length).count() - 1;
+        let complete = record_ends.iter().filter(|end| **end <= length).count() - 1;
         let mut reader = Records::new(&file[..length]);
-        assert_eq!(reader.by_ref().count(), whole);
-        assert_eq!(reader.valid_bytes(), ends[whole]);
+        assert_eq!(reader.by_ref().count(), complete);
+        assert_eq!(reader.valid_bytes(), record_ends[complete]);
     }
     let mut state = DeviceState::default();
     records.iter().for_each(|record| state.apply(record));
-    let mut again = DeviceState::default();
-    state.snapshot().iter().for_each(|record| again.apply(record));
-    assert_eq!(state, again);
-    file[ends[3] + 9] ^= 1;
+    let mut round_tripped = DeviceState::default();
+    state.snapshot().iter().for_each(|record| round_tripped.apply(record));
+    assert_eq!(state, round_tripped);
+    file[record_ends[3] + 9] ^= 1;
     assert_eq!(Records::new(&file).count(), 3, "reading stops at a corrupted record");
 }
 
@@ -316,8 +316,8 @@ proptest! {
         bytes[at] ^= flip;
         if let Ok((request, Decoded::Frame(frame))) = Frame::decode(&Bytes::from(bytes)) {
             // Any frame that decodes must round-trip.
-            let again = frame.to_bytes(request).slice(4..);
-            prop_assert_eq!(Frame::decode(&again), Ok((request, Decoded::Frame(frame))));
+            let round_tripped = frame.to_bytes(request).slice(4..);
+            prop_assert_eq!(Frame::decode(&round_tripped), Ok((request, Decoded::Frame(frame))));
         }
     }
 }

@@ -102,12 +102,12 @@ fn responses_wait_for_durability() {
         while pair.device_sync(0) {}
     }
     assert_eq!(pair.view().in_doubt, 2);
-    let mut check = |what: &str, request: &dyn Fn(&mut Pair)| {
+    let mut check = |name: &str, request: &dyn Fn(&mut Pair)| {
         assert!(pair.links[&conn].down.is_empty());
         request(&mut pair);
-        assert!(pair.links[&conn].down.is_empty(), "{what} was answered before it was durable");
+        assert!(pair.links[&conn].down.is_empty(), "{name} was answered before it was durable");
         pair.sync_all();
-        assert!(!pair.links[&conn].down.is_empty(), "{what} was not answered");
+        assert!(!pair.links[&conn].down.is_empty(), "{name} was not answered");
         pair.links.get_mut(&conn).unwrap().down.clear();
     };
     check("CONFIRM", &|pair| {
@@ -243,9 +243,9 @@ fn counters_stay_consistent_across_crashes() {
         }
         pair.crash_gateway();
         let Some(view) = pair.area.device(&device_name(0)) else { continue };
-        let taken = view.counters.get(Counter::Accepted);
-        let ended = view.counters.get(Counter::Delivered);
-        assert_eq!(taken, ended + (view.waiting + view.in_doubt) as u64, "after {syncs} syncs");
+        let accepted = view.counters.get(Counter::Accepted);
+        let delivered = view.counters.get(Counter::Delivered);
+        assert_eq!(accepted, delivered + (view.waiting + view.in_doubt) as u64, "after {syncs} syncs");
     }
 }
 
@@ -288,8 +288,8 @@ fn device_is_removed_only_when_empty() {
     pair.crash_gateway();
     assert_eq!(pair.area.device_count(), 0);
     let counted = pair.area.unknown_counters();
-    let ends = [Counter::Accepted, Counter::Delivered].map(|counter| counted.get(counter));
-    assert_eq!(ends, [1, 1], "the removed device's counts stay in the totals");
+    let counts = [Counter::Accepted, Counter::Delivered].map(|counter| counted.get(counter));
+    assert_eq!(counts, [1, 1], "the removed device's counts stay in the totals");
     pair.enqueue(2, 0);
     assert_eq!(pair.view().counters.get(Counter::Accepted), 1, "a new device of the same name");
 }
@@ -307,9 +307,9 @@ fn full_queue_refuses_until_messages_expire() {
     pair.advance(Duration::from_secs(6));
     pair.offer(device_name(0), &message(3, 0)).unwrap();
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
-    let mut late = message(4, 0);
-    late.expiry_ms = Some(1);
-    assert_eq!(pair.offer(device_name(0), &late), Ok(Accepted::Expired));
+    let mut expired = message(4, 0);
+    expired.expiry_ms = Some(1);
+    assert_eq!(pair.offer(device_name(0), &expired), Ok(Accepted::Expired));
     assert_eq!(pair.view().counters.get(Counter::Expired), 2);
 }
 
@@ -328,9 +328,9 @@ fn dropped_unit_leaves_no_messages() {
     pair.turn(|area, now, batch, _| {
         let unit = batch.new_unit();
         area.accept(now, &device_name(0), &message(1, 0), unit, batch).unwrap();
-        let written = area.on_rollback(unit);
-        assert_eq!(written.len(), 1);
-        batch.back_out(unit, written);
+        let deletions = area.on_rollback(unit);
+        assert_eq!(deletions.len(), 1);
+        batch.back_out(unit, deletions);
     });
     let view = pair.view();
     assert_eq!((view.waiting, view.arriving, view.bytes), (0, 0, 0));

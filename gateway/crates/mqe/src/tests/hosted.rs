@@ -211,8 +211,8 @@ fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
 #[test]
 fn restart_renews_only_connected_sessions() {
     for (is_connected, restarts, is_resumed) in [(false, 1, false), (true, 1, true), (true, 2, false)] {
-        let (mut pair, brief) = (Pair::new(), Join { expiry_s: 4, ..Join::default() });
-        join(&mut pair, ConnId(1), brief.clone());
+        let (mut pair, short_session) = (Pair::new(), Join { expiry_s: 4, ..Join::default() });
+        join(&mut pair, ConnId(1), short_session.clone());
         if !is_connected {
             pair.area.closed(ConnId(1));
         }
@@ -220,7 +220,7 @@ fn restart_renews_only_connected_sessions() {
             advance(&mut pair, 7);
             pair.crash_gateway();
         }
-        assert_eq!(join(&mut pair, ConnId(2), brief).0, is_resumed, "{is_connected} {restarts}");
+        assert_eq!(join(&mut pair, ConnId(2), short_session).0, is_resumed, "{is_connected} {restarts}");
     }
 }
 
@@ -229,12 +229,12 @@ fn in_doubt_limit_removes_only_poison_message() {
     for clean in [true, false] {
         let limit = Some(Duration::from_secs(4));
         let mut pair = Pair::with(|settings| settings.classes.default.in_doubt_age_max = limit);
-        let [poison, innocent] = [1, 2].map(|number| pair.enqueue(number, 0));
-        let terms = Join { clean, expiry_s: u32::MAX, window: 16, ..Join::default() };
+        let [poison, healthy] = [1, 2].map(|number| pair.enqueue(number, 0));
+        let options = Join { clean, expiry_s: u32::MAX, window: 16, ..Join::default() };
         let sent = (0..10).find_map(|attempt| {
             advance(&mut pair, 1);
-            Some(join(&mut pair, ConnId(attempt), terms.clone()).1).filter(|sent| !sent.contains(&poison))
+            Some(join(&mut pair, ConnId(attempt), options.clone()).1).filter(|sent| !sent.contains(&poison))
         });
-        assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![innocent]), 1), "{clean}");
+        assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![healthy]), 1), "{clean}");
     }
 }

@@ -47,8 +47,8 @@ impl Ledger {
     }
 
     /// Returns the violations of exactly-once delivery and, if `order` is set, of ordering within a priority.
-    /// `ended` lists the messages that had an outcome other than delivery.
-    pub(super) fn check(&self, ended: &[u32], order: bool) -> Vec<Violation> {
+    /// `other_outcomes` lists the messages that had an outcome other than delivery.
+    pub(super) fn check(&self, other_outcomes: &[u32], order: bool) -> Vec<Violation> {
         let mut violations = Vec::new();
         let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
         for (_, number) in &self.arrived {
@@ -63,7 +63,7 @@ impl Ledger {
             }
         }
         for number in self.offered.keys() {
-            match (counts.contains_key(number), ended.contains(number)) {
+            match (counts.contains_key(number), other_outcomes.contains(number)) {
                 (false, false) => violations.push(Violation::Lost(*number)),
                 (true, true) => violations.push(Violation::Duplicated(*number)),
                 _ => {}

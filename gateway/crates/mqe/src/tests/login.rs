@@ -156,8 +156,8 @@ fn certificate_authenticates_only_its_device() {
 #[test]
 fn enrolment_is_rate_limited() {
     let mut pair = Pair::with(|settings| settings.logins.enrolments_per_minute_max = 3);
-    let taken = [1, 2, 3, 0, 1].map(|device| pair.offer(device_name(device), &message(1, 0)).is_ok());
-    assert_eq!(taken, [true, true, true, false, true]);
+    let accepted = [1, 2, 3, 0, 1].map(|device| pair.offer(device_name(device), &message(1, 0)).is_ok());
+    assert_eq!(accepted, [true, true, true, false, true]);
     pair.reconnect(Decision::Store);
     assert_eq!(pair.close_code(0), LATER.err());
     assert_eq!(

@@ -19,7 +19,7 @@ impl Pair {
 
     /// Offloads the queues that are due.
     pub(super) fn offload(&mut self) {
-        let (now, position) = (self.now(), self.disk.newest());
+        let (now, position) = (self.now(), self.disk.newest_position());
         let Some(offloaded) = &mut self.offloaded else { return };
         let count = self.area.offload(now, |owner, summary| _ = offloaded.insert(owner, (summary, position)));
         self.evictions += count as usize;
@@ -43,10 +43,10 @@ impl Pair {
         Some(offloaded.iter().map(|(owner, (summary, _))| (*owner, *summary)).collect())
     }
 
-    /// Simulates compaction by relocating the live messages whose index `wanted` selects.
-    pub(super) fn compact(&mut self, wanted: impl Fn(usize) -> bool) {
+    /// Simulates compaction by relocating the live messages whose index `filter` selects.
+    pub(super) fn compact(&mut self, filter: impl Fn(usize) -> bool) {
         let ids = self.disk.movable();
-        let ids = ids.into_iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, id)| id);
+        let ids = ids.into_iter().enumerate().filter(|(at, _)| filter(*at)).map(|(_, id)| id);
         let batch = self.disk.begin();
         for moved in ids.map(|id| self.disk.relocate(id)).collect::<Vec<_>>() {
             let kept = !self.area.moved(&moved);

@@ -26,10 +26,10 @@ fn device_with_queued_messages_uses_one_key() {
     pair.crash_gateway();
     assert_eq!(pair.view().counters.get(Counter::Accepted), 5);
     // A message that has expired on arrival is counted in its unit, even if it is the unit's only message.
-    let mut late = message(9, 0);
-    late.expiry_ms = Some(1);
-    pair.offer(device_name(0), &late).unwrap();
-    pair.offer(device_name(1), &late).unwrap();
+    let mut expired = message(9, 0);
+    expired.expiry_ms = Some(1);
+    pair.offer(device_name(0), &expired).unwrap();
+    pair.offer(device_name(1), &expired).unwrap();
     pair.sync_all();
     pair.crash_gateway();
     for (device, accepted) in [(0, 6), (1, 1)] {
@@ -148,7 +148,10 @@ fn accepts_million_messages() {
         }
     }
     if let Some((end, start)) = resident_bytes().zip(start) {
-        println!("accepted: {:.1} bytes per message", (end - start) / f64::from(DEVICES * MESSAGES_PER_DEVICE));
+        println!(
+            "accepted: {:.1} bytes per message",
+            (end - start) / f64::from(DEVICES * MESSAGES_PER_DEVICE)
+        );
     }
     let waiting: usize = area.devices(None).map(|view| view.waiting).sum();
     assert_eq!(waiting, (DEVICES * MESSAGES_PER_DEVICE) as usize);

@@ -68,7 +68,7 @@ struct Model {
     /// The queued messages, each with whether it is in doubt.
     messages: BTreeMap<Uid, bool>,
     /// The highest uid delivered since the last RESUME.
-    mark: Option<Uid>,
+    high_water_mark: Option<Uid>,
     deliveries: BTreeMap<Uid, u32>,
     /// A suspected poison message: one delivered at least seven times, most recently in this session. No
     /// other message is sent while it is in doubt.
@@ -83,7 +83,7 @@ struct Model {
 
 impl Model {
     fn delete(&mut self, uid: &Uid) -> bool {
-        Some(*uid) <= self.mark && self.messages.remove(uid).is_some()
+        Some(*uid) <= self.high_water_mark && self.messages.remove(uid).is_some()
     }
 
     fn check_hello(&mut self, conn: ConnId, hello: &Hello, responses: &[Frame]) {
@@ -104,13 +104,14 @@ impl Model {
     /// that follows them.
     fn expected_response(&mut self, frame: &Frame) -> (Vec<Uid>, Frame) {
         let (conn, incarnation, session, resumed) = self.link.unwrap();
-        let mut given = Vec::new();
+        let mut issued = Vec::new();
         let response = match frame {
             Frame::Ping => Frame::Pong,
             Frame::Resume { stored, .. } if !resumed => {
                 let ended = stored.iter().filter(|uid| self.delete(uid)).count() as u32;
                 self.messages.values_mut().for_each(|in_doubt| *in_doubt = false);
-                (self.mark, self.active_incarnation, self.last_session) = (None, incarnation, session);
+                (self.high_water_mark, self.active_incarnation, self.last_session) =
+                    (None, incarnation, session);
                 self.link = Some((conn, incarnation, session, true));
                 Frame::Resumed { ended }
             }
@@ -125,8 +126,8 @@ impl Model {
                 for (uid, in_doubt) in
                     self.messages.iter_mut().filter(|(_, in_doubt)| !**in_doubt).take(count)
                 {
-                    (*in_doubt, self.mark) = (true, self.mark.max(Some(*uid)));
-                    given.push(*uid);
+                    (*in_doubt, self.high_water_mark) = (true, self.high_water_mark.max(Some(*uid)));
+                    issued.push(*uid);
                     if *self.deliveries.entry(*uid).and_modify(|count| *count += 1).or_insert(1) >= 7 {
                         self.suspect = Some(*uid);
                         break;
@@ -134,7 +135,7 @@ impl Model {
                 }
                 let in_doubt = self.messages.values().filter(|in_doubt| **in_doubt).count() as u32;
                 Frame::End {
-                    given: given.len() as u32,
+                    given: issued.len() as u32,
                     waiting: self.messages.len() as u32 - in_doubt,
                     in_doubt,
                 }
@@ -153,38 +154,38 @@ impl Model {
             Frame::Put(Put { sequence, .. }) => {
                 let seen = self.puts.entry(incarnation).or_default();
                 if sequence.0 == 0 || seen.last().is_some_and(|high| high.saturating_sub(sequence.0) >= 256) {
-                    return (given, error(ErrorCode::SEQUENCE));
+                    return (issued, error(ErrorCode::SEQUENCE));
                 }
                 seen.insert(sequence.0);
                 Frame::PutAnswer(*sequence, PutOutcome::Taken)
             }
             other => panic!("{other:?}"),
         };
-        (given, response)
+        (issued, response)
     }
 }
 
-fn random_frame(rng: &mut Rng, uids: &[Uid], likely: Option<u64>, models: &[Model]) -> Frame {
+fn random_frame(rng: &mut Rng, uids: &[Uid], preferred_kind: Option<u64>, models: &[Model]) -> Frame {
     let mut uid = || {
         let uid = uids[uids.len() - 1 - rng.below(uids.len().min(12) as u64) as usize];
         if rng.below(8) == 0 { Uid { store: StoreIdentity([1; 16]), ..uid } } else { uid }
     };
-    let (one, some) = (uid(), vec![uid(), uid(), uid()]);
-    let kind = likely.filter(|_| rng.below(5) > 0).unwrap_or_else(|| rng.below(30));
+    let (one, several) = (uid(), vec![uid(), uid(), uid()]);
+    let kind = preferred_kind.filter(|_| rng.below(5) > 0).unwrap_or_else(|| rng.below(30));
     let device = rng.below(2) as usize;
     let mut pick = |values: &[u64]| values[rng.below(values.len() as u64) as usize];
     match kind {
         0 => {
-            let (given, last) =
+            let (issued, last) =
                 (u64::from(models[device].highest_incarnation), models[device].last_session.0);
-            let incarnation = Incarnation(pick(&[0, 1, given, given, given + 1, u64::MAX]) as u32);
+            let incarnation = Incarnation(pick(&[0, 1, issued, issued, issued + 1, u64::MAX]) as u32);
             Frame::Hello(Hello {
                 incarnation,
                 last_session: SessionId(pick(&[0, last, last, u64::MAX >> 1])),
                 ..Hello::new(device_name(device))
             })
         }
-        1 => Frame::Resume { stored: some, refused: vec![(one, Refusal::Released); 2] },
+        1 => Frame::Resume { stored: several, refused: vec![(one, Refusal::Released); 2] },
         2 => Frame::Pong,
         3 => Frame::Ping,
         4..=10 => Frame::Get {
@@ -192,7 +193,7 @@ fn random_frame(rng: &mut Rng, uids: &[Uid], likely: Option<u64>, models: &[Mode
             bytes: pick(&[0, u64::MAX]) as u32,
             wait_ms: 0,
         },
-        11..=15 => Frame::Confirm(some),
+        11..=15 => Frame::Confirm(several),
         16..=18 => Frame::Reject { uid: one, reason: Reason(pick(&[0, 1 << 31]) as i32) },
         19..=22 => Frame::Release(one),
         _ => {
@@ -225,13 +226,14 @@ fn random_frame_sequences_match_model() {
                 uids.push(uid);
             }
             let conn = conns[[0, 0, 0, 0, 1, 1, 1, 2][rng.below(8) as usize]];
-            let owner = models.iter().position(|model| model.link.is_some_and(|(of, ..)| of == conn));
-            let likely =
+            let owner =
+                models.iter().position(|model| model.link.is_some_and(|(link_conn, ..)| link_conn == conn));
+            let preferred_kind =
                 owner.map_or(Some(0), |owner| models[owner].link.filter(|(.., resumed)| !resumed).map(|_| 1));
-            let frame = random_frame(&mut rng, &uids, likely, &models);
+            let frame = random_frame(&mut rng, &uids, preferred_kind, &models);
             let responses = exchange(&mut pair, conn, &frame);
-            let mut ended =
-                matches!(responses[..], [Frame::Error { code, .. }] if code.ends()).then_some(conn);
+            let mut ended = matches!(responses[..], [Frame::Error { code, .. }] if code.closes_connection())
+                .then_some(conn);
             match (owner, &frame) {
                 (None, Frame::Hello(hello)) => {
                     let model = &mut models[usize::from(hello.device == device_name(1))];

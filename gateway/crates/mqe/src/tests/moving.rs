@@ -128,15 +128,16 @@ fn in_doubt_state_survives_moves() {
     world.advance(7_200);
     assert_eq!((world.gateways[B].view().in_doubt, world.count(Counter::Expired)), (1, 1));
     assert_eq!(world.settle_and_check(), [1]);
-    assert!(world.gateways.iter().all(|gate| gate.disk.first(b"dW").is_none()));
+    assert!(world.gateways.iter().all(|gateway| gateway.disk.first_with_prefix(b"dW").is_none()));
 }
 
 #[test]
 fn new_gateway_handles_pending_refusal() {
-    for (decision, received, letters) in [(Decision::Reject, vec![], 1), (Decision::Release, vec![1], 0)] {
+    for (decision, received, dead_letters) in [(Decision::Reject, vec![], 1), (Decision::Release, vec![1], 0)]
+    {
         let mut world = world_with_message_in_doubt(decision);
         world.start_move(A, B).unwrap();
-        assert_eq!((world.settle_and_check(), world.gateways[B].dead_letters()), (received, letters));
+        assert_eq!((world.settle_and_check(), world.gateways[B].dead_letters()), (received, dead_letters));
     }
 }
 
@@ -249,7 +250,7 @@ fn move_back_waits_for_forwarded_messages() {
     world.start_move(B, A).unwrap();
     world.steps(B, A, BEGUN);
     assert_eq!((world.role(A), world.role(B)), (Role::Away, Role::Frozen));
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2, 3, 4], A));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2, 3, 4], A));
 }
 
 #[test]
@@ -272,7 +273,7 @@ fn move_number_identifies_stale_begin() {
     world.start_move(B, A).unwrap();
     world.steps(B, A, BEGUN);
     assert_eq!((world.role(A), world.role(B)), (Role::Frozen, Role::Frozen));
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2], A));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], A));
 }
 
 #[test]
@@ -285,7 +286,7 @@ fn abandoning_open_move_needs_peer_response() {
         world.crash(A);
         assert_eq!(world.role(A) == Role::Home, steps <= ASKED, "{steps}");
         let home = if steps == ENDED - 1 { B } else { A };
-        assert_eq!((world.settle_and_check(), world.at), (vec![1, 2, 3], home), "{steps}");
+        assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2, 3], home), "{steps}");
     }
     assert_eq!(move_after_steps(ENDED).abandon(A), Err(MoveError::NotLeaving(device_name(0))));
 }
@@ -369,11 +370,11 @@ fn seeded_moves_with_faults_deliver_exactly_once() {
 fn run_schedule(seed: u64) -> u64 {
     println!("seed {seed}");
     let (mut world, mut rng) = (World::new(), Rng(seed));
-    let (gates, mut given, mut put) = (2 + seed % 3, 0, 0);
+    let (gateway_count, mut offered, mut put) = (2 + seed % 3, 0, 0);
     for _ in 0..3_000 {
-        let one = rng.below(gates) as usize;
-        let other = (one + 1 + rng.below(gates - 1) as usize) % gates as usize;
-        let (at, conn) = (world.at, world.gateways[world.at].devices[0].conn);
+        let one = rng.below(gateway_count) as usize;
+        let other = (one + 1 + rng.below(gateway_count - 1) as usize) % gateway_count as usize;
+        let (at, conn) = (world.device_gateway, world.gateways[world.device_gateway].devices[0].conn);
         match (rng.below(200), conn) {
             (0, _) => world.crash(one),
             (1, _) => world.disconnect(one, other),
@@ -392,11 +393,11 @@ fn run_schedule(seed: u64) -> u64 {
             (8, _) => world.gateways[at].crash_device(0),
             (9, _) => drop(world.connect(one)),
             (10..=12, _) => {
-                given += 1;
-                if given % 5 == 0 {
-                    world.enqueue_expiring(given);
+                offered += 1;
+                if offered % 5 == 0 {
+                    world.enqueue_expiring(offered);
                 } else {
-                    world.gateways[A].enqueue(given, 0);
+                    world.gateways[A].enqueue(offered, 0);
                 }
             }
             (13, _) => {
@@ -422,7 +423,7 @@ fn run_schedule(seed: u64) -> u64 {
     assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
     assert_eq!(
         received.len() as u64 + world.count(Counter::Expired) + world.count(Counter::Rejected),
-        u64::from(given)
+        u64::from(offered)
     );
     let mut in_mq: Vec<u32> = world.gateways.iter().flat_map(super::pair::Pair::in_mq).collect();
     in_mq.sort_unstable();

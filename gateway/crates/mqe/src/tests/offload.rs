@@ -47,7 +47,7 @@ fn idle_devices_are_evicted_to_meet_budget() {
     let full = pair.area.index_bytes();
     let views: Vec<_> = pair.area.devices(None).collect();
     run_background_work(&mut pair);
-    assert_eq!(offloaded_counts(&pair).iter().filter(|away| **away == 10).count(), 2);
+    assert_eq!(offloaded_counts(&pair).iter().filter(|count| **count == 10).count(), 2);
     assert_eq!(pair.area.index_bytes(), full / 3);
     for (before, now) in views.iter().zip(pair.area.devices(None)) {
         assert_eq!((before.waiting, before.bytes, before.counters), (now.waiting, now.bytes, now.counters));
@@ -80,8 +80,8 @@ fn offline_queue_is_offloaded_until_login() {
     pair.connect(device);
     pair.settle();
     let received: BTreeSet<u32> = pair.received(device).into_iter().collect();
-    let given = (0..30).filter(|number| number % 3 == 1).chain([100, 101]).collect::<BTreeSet<u32>>();
-    assert_eq!((pair.received(device).len(), received), (12, given));
+    let expected = (0..30).filter(|number| number % 3 == 1).chain([100, 101]).collect::<BTreeSet<u32>>();
+    assert_eq!((pair.received(device).len(), received), (12, expected));
     assert_eq!(pair.received(device)[0], 100, "priority order spans offloaded and in-memory entries");
     assert_eq!(offloaded_counts(&pair), [0, 0, 10]);
     pair.crash_gateway();

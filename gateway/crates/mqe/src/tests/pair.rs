@@ -105,7 +105,7 @@ pub(super) struct Pair {
     pub(super) index_broken: bool,
     pub(super) evictions: usize,
     /// Whether a restarted device sends its first GET immediately after RESUME, without waiting for RESUMED.
-    pub(super) gets_early: bool,
+    pub(super) early_get: bool,
     /// The prepared units, each with its message's number and whether it will commit.
     pub(super) prepared: BTreeMap<UnitId, (u32, bool)>,
     /// The position and number of each offered message that is not durable yet.
@@ -162,7 +162,7 @@ impl Pair {
             offloaded: None,
             evicted: BTreeMap::new(),
             index_broken: false,
-            gets_early: false,
+            early_get: false,
             evictions: 0,
             prepared: BTreeMap::new(),
             unsynced: Vec::new(),
@@ -317,8 +317,8 @@ impl Pair {
         let now = self.now();
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_gateway) else { return };
         let count = bytes.min(link.up.len());
-        let taken: Vec<u8> = link.up.drain(..count).collect();
-        link.endpoint.handle_bytes(now.instant, &taken);
+        let data: Vec<u8> = link.up.drain(..count).collect();
+        link.endpoint.handle_bytes(now.instant, &data);
         while let Some(event) = self.links.get_mut(&conn).and_then(|link| link.endpoint.poll_event()) {
             match event {
                 DeviceEvent::Request { request, frame } => self.handle_request(conn, request, frame),
@@ -473,9 +473,9 @@ impl Pair {
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_device) else { return };
         let device = link.device;
         let count = bytes.min(link.down.len());
-        let taken: Vec<u8> = link.down.drain(..count).collect();
+        let data: Vec<u8> = link.down.drain(..count).collect();
         let closed = link.down.is_empty() && !link.open_at_gateway;
-        self.devices[device].endpoint.handle_bytes(self.time, &taken);
+        self.devices[device].endpoint.handle_bytes(self.time, &data);
         self.run_device(device);
         if closed && self.devices[device].conn == Some(conn) {
             self.close_at_device(device);
@@ -510,8 +510,8 @@ impl Pair {
         side.undecided.clear();
         let mut state = DeviceState::default();
         Records::new(&side.file).for_each(|record| state.apply(&record));
-        let machine = Device::new(self.time, side.settings.clone(), state);
-        side.endpoint = if self.gets_early { machine.with_early_get() } else { machine };
+        let restarted = Device::new(self.time, side.settings.clone(), state);
+        side.endpoint = if self.early_get { restarted.with_early_get() } else { restarted };
     }
 
     pub(super) fn lose_device_store(&mut self, device: usize) {
@@ -545,8 +545,8 @@ impl Pair {
                 }
                 Action::PutDecided { sequence, outcome } => side.put_outcomes.push((sequence, outcome)),
                 Action::Empty => {}
-                Action::Ended { why, .. } => {
-                    side.close_reasons.push(why);
+                Action::Ended { why: reason, .. } => {
+                    side.close_reasons.push(reason);
                     self.close_at_device(device);
                 }
             }
@@ -588,23 +588,23 @@ impl Pair {
     /// Takes every fault-free step until no work is left.
     pub(super) fn settle(&mut self) {
         for _ in 0..100_000 {
-            let mut moved = self.sync() | self.offload_step();
+            let mut progressed = self.sync() | self.offload_step();
             let conns: Vec<ConnId> = self.links.keys().copied().collect();
             for conn in conns {
-                moved |= self.step_link(conn);
+                progressed |= self.step_link(conn);
             }
             for device in 0..self.devices.len() {
-                moved |= self.device_sync(device);
+                progressed |= self.device_sync(device);
             }
             if self.put_mode != PutMode::Hold && !self.in_exits.is_empty() {
                 self.finish_next_put();
-                moved = true;
+                progressed = true;
             }
             if !self.pending_reports.is_empty() {
                 self.send_pending_report();
-                moved = true;
+                progressed = true;
             }
-            if !moved {
+            if !progressed {
                 return;
             }
         }

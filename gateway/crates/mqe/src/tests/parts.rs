@@ -49,9 +49,9 @@ fn invalid_parts_are_refused_and_discarded() {
         .unwrap();
     let [(first, _, head), (second, _, tail)] = &parts[..] else { panic!("{parts:?}") };
     let check = |key, span, data: &[u8], expected| {
-        let mut joiner = Reassembler::EMPTY;
-        assert_eq!(joiner.add(1, *first, head), Ok(None));
-        assert_eq!((joiner.add(key, span, data), joiner.partial()), (expected, None));
+        let mut reassembler = Reassembler::EMPTY;
+        assert_eq!(reassembler.add(1, *first, head), Ok(None));
+        assert_eq!((reassembler.add(key, span, data), reassembler.partial()), (expected, None));
     };
     check(1, *second, tail, Ok(Some(payload.clone())));
     check(1, *second, &[8; 976], Err(PartError::Checksum));
@@ -82,7 +82,7 @@ fn uploads_respect_newest_session_and_budget() {
         (welcome.session.0, welcome.incarnation.0) = (session, incarnation);
         (uploads.welcome(device_name(device), &mut welcome), welcome.partial)
     };
-    let add = |uploads: &mut Uploads, by: Uploader, offset, seconds| {
+    let add = |uploads: &mut Uploads, uploader: Uploader, offset, seconds| {
         let DeviceMessage { queue, payload, .. } = message(1, 0);
         let part = Put {
             sequence: Sequence(1),
@@ -91,7 +91,12 @@ fn uploads_respect_newest_session_and_budget() {
             envelope: Bytes::new(),
             payload,
         };
-        uploads.add(start + Duration::from_secs(seconds), by, Span { offset, total: 10, checksum: 0 }, part)
+        uploads.add(
+            start + Duration::from_secs(seconds),
+            uploader,
+            Span { offset, total: 10, checksum: 0 },
+            part,
+        )
     };
     let uploads = &mut uploads;
     let (old, _) = welcome(uploads, 0, 1, 1);
@@ -148,7 +153,7 @@ fn negotiates_newest_common_version() {
         )[..]
         {
             [Frame::Welcome(welcome)] => assert_eq!(Some(welcome.version), negotiated),
-            answers => assert_eq!((answers, negotiated), (&[error(ErrorCode::VERSION)][..], None)),
+            responses => assert_eq!((responses, negotiated), (&[error(ErrorCode::VERSION)][..], None)),
         }
     }
 }

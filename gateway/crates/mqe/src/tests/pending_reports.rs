@@ -21,11 +21,11 @@ fn message_with_reports(number: u32) -> DeviceMessage {
 }
 
 fn pending_reports(pair: &Pair) -> Vec<PendingReport> {
-    let owes = |effect: &AreaEffect| match effect {
-        AreaEffect::Owes { owed, .. } => Some(*owed),
+    let to_report = |effect: &AreaEffect| match effect {
+        AreaEffect::Owes { owed: report, .. } => Some(*report),
         _ => None,
     };
-    pair.pending_reports.iter().filter_map(owes).collect()
+    pair.pending_reports.iter().filter_map(to_report).collect()
 }
 
 /// Returns the number of distinct reports and dead letters that were created.
@@ -165,12 +165,12 @@ fn parked_messages_are_dead_lettered_after_timeout() {
     pair.advance(Duration::from_secs(41));
     pair.gateway_timeout();
     pair.gateway_timeout();
-    let over = [PendingReport::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR)];
-    assert_eq!((pending_reports(&pair), pair.area.parked_totals().0), (over.to_vec(), 1));
+    let expected = [PendingReport::DeadLetter(Reason::UNKNOWN_REMOTE_Q_MGR)];
+    assert_eq!((pending_reports(&pair), pair.area.parked_totals().0), (expected.to_vec(), 1));
     pair.sync_all();
     pair.crash_gateway();
     pair.gateway_timeout();
-    assert_eq!(pending_reports(&pair), over, "the pending dead letter survives a crash");
+    assert_eq!(pending_reports(&pair), expected, "the pending dead letter survives a crash");
     pair.send_pending_report();
     pair.advance(Duration::from_secs(60));
     (0..2).for_each(|_| pair.gateway_timeout());
@@ -229,11 +229,11 @@ fn prepared_unit_is_invisible_until_committed() {
         batch.prepare(Prepare { unit, kills: Vec::new(), note: Bytes::from_static(b"note") });
         store.submit(batch);
         if crash {
-            let gone = area.unit_expired(unit);
-            let (again, recovered) = store.restart();
-            store = again;
+            let expired_in_unit = area.unit_expired(unit);
+            let (restarted, recovered) = store.restart();
+            store = restarted;
             area = start(&mut store, &recovered);
-            area.adopt_expired(unit, gone);
+            area.adopt_expired(unit, expired_in_unit);
         }
         let view = area.device(&device_name(0)).unwrap();
         assert_eq!((view.waiting, view.arriving, view.counters.get(Counter::Expired)), (0, 3, 0));
@@ -244,8 +244,8 @@ fn prepared_unit_is_invisible_until_committed() {
             batch.commit(commit);
             area.on_commit(now, unit, &mut batch, &mut Vec::new());
         } else {
-            let written = area.on_rollback(unit);
-            batch.back_out(unit, written);
+            let deletions = area.on_rollback(unit);
+            batch.back_out(unit, deletions);
         }
         store.submit(batch);
         for _ in 0..2 {
@@ -253,9 +253,9 @@ fn prepared_unit_is_invisible_until_committed() {
             let expected = if commit { (3, 0, 1) } else { (0, 0, 0) };
             assert_eq!((view.waiting, view.arriving, view.counters.get(Counter::Expired)), expected);
             assert_eq!(view.bytes == 0, !commit);
-            let (again, recovered) = store.restart();
+            let (restarted, recovered) = store.restart();
             assert!(recovered.prepared.is_empty());
-            store = again;
+            store = restarted;
             area = start(&mut store, &recovered);
         }
     }

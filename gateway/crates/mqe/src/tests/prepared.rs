@@ -38,8 +38,8 @@ impl Pair {
                 batch.commit(commit);
                 area.on_commit(now, unit, batch, out);
             } else {
-                let written = area.on_rollback(unit);
-                batch.back_out(unit, written);
+                let deletions = area.on_rollback(unit);
+                batch.back_out(unit, deletions);
             }
         });
         true

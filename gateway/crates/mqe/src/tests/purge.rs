@@ -9,7 +9,7 @@ use super::pair::{Decision, Pair, device_name, message};
 use crate::Uid;
 use crate::area::{Cleared, Counter, OnboardError};
 
-fn clear(pair: &mut Pair) -> Cleared {
+fn purge(pair: &mut Pair) -> Cleared {
     pair.turn(|area, _, batch, _| area.clear(&device_name(0), batch)).unwrap()
 }
 
@@ -33,7 +33,7 @@ fn purge_hides_immediately_and_deletes_in_steps() {
     }
     pair.sync_all();
     let bytes = pair.view().bytes;
-    assert_eq!(clear(&mut pair), Cleared { messages: 2_500, bytes, kept: 0 });
+    assert_eq!(purge(&mut pair), Cleared { messages: 2_500, bytes, kept: 0 });
     let view = pair.view();
     assert_eq!((view.waiting, view.clearing, view.bytes, view.first), (0, 2_500, 0, None));
     assert_eq!(view.counters.get(Counter::Accepted), 2_500);
@@ -68,7 +68,7 @@ fn empty_purge_writes_nothing() {
     pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
     pair.settle();
-    assert_eq!(clear(&mut pair), Cleared { messages: 0, bytes: 0, kept: 1 });
+    assert_eq!(purge(&mut pair), Cleared { messages: 0, bytes: 0, kept: 1 });
     assert_eq!(pair.disk.pending(), 0);
 }
 
@@ -91,7 +91,7 @@ fn purge_keeps_in_doubt_and_uncommitted_messages() {
             unit
         });
         pair.enqueue(11, 0);
-        let cleared = clear(&mut pair);
+        let cleared = purge(&mut pair);
         assert_eq!((cleared.messages, cleared.kept), (7 - in_doubt, in_doubt + 1));
         pair.enqueue(12, 0);
         pair.turn(|area, now, batch, out| {
@@ -138,12 +138,12 @@ fn purge_survives_crash_at_any_point() {
             pair.offer(device_name(0), &message(number, (number % 2) as u8)).unwrap();
         }
         pair.sync_all();
-        clear(&mut pair);
+        purge(&mut pair);
         // The purge frees capacity for later messages immediately.
         for number in 2_000..2_200 {
             pair.offer(device_name(0), &message(number, 0)).unwrap();
         }
-        clear(&mut pair);
+        purge(&mut pair);
         for at in 0..first {
             advance(&mut pair, at);
         }
@@ -164,9 +164,9 @@ fn purge_survives_crash_at_any_point() {
         assert_eq!(pair.view().counters.get(Counter::Accepted), all, "after {first} and {second}");
         // Each purge either deleted all the messages that were waiting, or never became durable.
         for numbers in [0..1_700, 2_000..2_200] {
-            let taken: Vec<Uid> = numbers.filter_map(|number| pair.ledger.uid(number)).collect();
-            let left = taken.iter().filter(|uid| waiting.contains(uid)).count();
-            assert!(left == 0 || left == taken.len(), "after {first} and {second}: {left}");
+            let accepted: Vec<Uid> = numbers.filter_map(|number| pair.ledger.uid(number)).collect();
+            let left = accepted.iter().filter(|uid| waiting.contains(uid)).count();
+            assert!(left == 0 || left == accepted.len(), "after {first} and {second}: {left}");
         }
     }
 }
@@ -179,7 +179,7 @@ fn purge_survives_compaction() {
         pair.offer(device_name(0), &message(number, (number % 3) as u8)).unwrap();
     }
     pair.sync_all();
-    clear(&mut pair);
+    purge(&mut pair);
     pair.compact(|at| at % 2 == 0);
     step(&mut pair);
     pair.sync_all();

@@ -66,7 +66,11 @@ fn repeated_put_waits_after_any_fault() {
             fault(&mut pair);
             pair.connect(0);
             pair.settle();
-            assert_eq!(pair.devices[0].put_outcomes, [], "fault {number}: no response before the put reaches MQ");
+            assert_eq!(
+                pair.devices[0].put_outcomes,
+                [],
+                "fault {number}: no response before the put reaches MQ"
+            );
         }
         drain(&mut pair);
         assert_eq!(pair.devices[0].put_outcomes, [accepted(1)], "fault {number}");
@@ -203,7 +207,11 @@ fn put_from_lost_store_gets_no_response() {
     pair.settle();
     put(&mut pair, &[2]);
     drain(&mut pair);
-    assert_eq!((pair.in_mq(), pair.devices[0].put_outcomes.clone()), (vec![1], vec![]), "the lost store's put gets no response");
+    assert_eq!(
+        (pair.in_mq(), pair.devices[0].put_outcomes.clone()),
+        (vec![1], vec![]),
+        "the lost store's put gets no response"
+    );
     drain(&mut pair);
     assert_eq!((pair.in_mq(), pair.devices[0].put_outcomes.clone()), (vec![1, 2], vec![accepted(1)]));
 }

@@ -59,7 +59,7 @@ impl Run {
             }
         })
         .with_offloading();
-        pair.gets_early = seed % 2 == 1;
+        pair.early_get = seed % 2 == 1;
         pair.connect(0);
         let mut rng = Rng(seed);
         let sync_one_in = 1 + rng.below(4);
@@ -229,8 +229,8 @@ impl Run {
         assert_eq!((view.waiting, view.in_doubt, view.arriving, view.bytes), (0, 0, 0, 0), "seed {seed}");
 
         let count = |counter| view.counters.get(counter);
-        let ended_otherwise = count(Counter::Expired) + count(Counter::Rejected) + count(Counter::Purged);
-        assert_eq!(count(Counter::Accepted), count(Counter::Delivered) + ended_otherwise, "seed {seed}");
+        let undelivered = count(Counter::Expired) + count(Counter::Rejected) + count(Counter::Purged);
+        assert_eq!(count(Counter::Accepted), count(Counter::Delivered) + undelivered, "seed {seed}");
         assert_eq!(count(Counter::Rejected), pair.dead_letters() as u64, "seed {seed}");
         assert_eq!(count(Counter::Strange), 0, "seed {seed}");
 
@@ -246,15 +246,15 @@ impl Run {
         let missing: Vec<u32> = (1..self.next)
             .filter(|number| pair.ledger.uid(*number).is_some() && !received.contains(number))
             .collect();
-        assert_eq!(missing.len() as u64, ended_otherwise, "seed {seed}");
+        assert_eq!(missing.len() as u64, undelivered, "seed {seed}");
         if !self.faults.refusals {
             assert!(missing.iter().all(|number| self.expiring.contains(number)), "seed {seed}: {missing:?}");
         }
         // Each delivered or expired message that requests a report gets exactly one. Rejected and purged
         // messages get none.
-        let wants = |number: &&u32| self.reporting.contains(number);
-        let delivered = received.iter().filter(wants).count();
-        let expired = missing.iter().filter(wants).count();
+        let requests_report = |number: &&u32| self.reporting.contains(number);
+        let delivered = received.iter().filter(requests_report).count();
+        let expired = missing.iter().filter(requests_report).count();
         let reports = pair.disk.values(b"y").len();
         let expected = if self.faults.refusals {
             delivered..=delivered + expired
@@ -271,7 +271,10 @@ impl Run {
         assert_eq!(faults, [], "seed {seed}");
 
         let puts = pair.in_mq();
-        assert!(puts.windows(2).all(|pair| pair[0] < pair[1]), "seed {seed}: puts reordered or duplicated: {puts:?}");
+        assert!(
+            puts.windows(2).all(|pair| pair[0] < pair[1]),
+            "seed {seed}: puts reordered or duplicated: {puts:?}"
+        );
         let acknowledged: BTreeSet<u64> =
             pair.devices[0].put_outcomes.iter().map(|(sequence, _)| sequence.0).collect();
         assert!(acknowledged.len() <= puts.len(), "seed {seed}: an acknowledged put was lost");

@@ -77,7 +77,11 @@ fn mark_is_kept_per_priority() {
     pair.sync_all();
     pair.crash_gateway();
     let urgent = pair.ledger.uid(2).unwrap();
-    assert_eq!(pair.in_doubt().into_iter().collect::<Vec<_>>(), [urgent], "only the sent message is in doubt");
+    assert_eq!(
+        pair.in_doubt().into_iter().collect::<Vec<_>>(),
+        [urgent],
+        "only the sent message is in doubt"
+    );
     sweep(&mut pair);
     let view = pair.view();
     assert_eq!(view.counters.get(Counter::Expired), 1, "the unsent message expires");
@@ -419,7 +423,7 @@ fn resend_of_released_message_is_ignored() {
 
 #[test]
 fn resume_repeats_unacknowledged_refusals() {
-    for cut_before_gateway in [true, false] {
+    for is_reject_lost in [true, false] {
         let mut pair = Pair::new();
         pair.enqueue(1, 0);
         pair.devices[0].decision = Decision::Reject;
@@ -427,7 +431,7 @@ fn resume_repeats_unacknowledged_refusals() {
         pair.sync_all();
         pair.carry_to_device(conn, 1000);
         while pair.device_sync(0) {}
-        if !cut_before_gateway {
+        if !is_reject_lost {
             pair.carry_to_gateway(conn, 1000);
         }
         pair.close_at_gateway(conn);
@@ -486,7 +490,7 @@ fn rejection_dead_letters_once_despite_crashes() {
 /// If the dead-letter put fails, it is retried after a timeout or when the device repeats its rejection.
 #[test]
 fn failed_dead_letter_is_retried() {
-    for by_time in [true, false] {
+    for after_timeout in [true, false] {
         let mut pair = Pair::new();
         pair.enqueue(1, 0);
         pair.devices[0].decision = Decision::Reject;
@@ -497,7 +501,7 @@ fn failed_dead_letter_is_retried() {
         pair.carry_to_gateway(conn, 1000);
         assert_eq!(pair.pending_reports.len(), 1);
         pair.pending_reports.clear();
-        if by_time {
+        if after_timeout {
             // The retry happens even if the device has disconnected.
             pair.close_at_gateway(conn);
             pair.advance(Duration::from_secs(61));
@@ -507,7 +511,7 @@ fn failed_dead_letter_is_retried() {
         }
         pair.connect(0);
         pair.settle();
-        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "after timeout: {by_time}");
+        assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "after timeout: {after_timeout}");
         assert!(pair.devices[0].endpoint.is_settled());
     }
 }

@@ -89,7 +89,7 @@ struct World {
     /// The gateway at which the device has resumed, or `None` if it is offline.
     session: Option<usize>,
     /// The stored messages whose confirm has not been acknowledged.
-    notes: BTreeSet<Uid>,
+    unacknowledged: BTreeSet<Uid>,
     outcomes: Vec<Outcome>,
     moves: u8,
 }
@@ -105,10 +105,10 @@ struct Gateway {
     role: Role,
     move_number: u8,
     /// The number of the last move whose END this gateway accepted.
-    ended: u8,
+    last_completed_move: u8,
     queue: Vec<Entry>,
     /// The sender's uid for the message in the last accepted batch.
-    last: Option<Uid>,
+    last_batch_uid: Option<Uid>,
     /// Whether the peer may have accepted a forwarded batch without this gateway receiving the response.
     has_unacknowledged_batch: bool,
     link: Link,
@@ -211,23 +211,23 @@ impl Model {
         let is_online = world.session == Some(at);
         for (name, is_acknowledged) in [("resume", true), ("resume, response lost", false)] {
             step(name, role == Role::Home, &|w| {
-                w.gateways[at].resume(&world.notes, self);
+                w.gateways[at].resume(&world.unacknowledged, self);
                 w.session = is_acknowledged.then_some(at);
-                w.notes.retain(|_| !is_acknowledged);
+                w.unacknowledged.retain(|_| !is_acknowledged);
             });
         }
         for (index, entry) in queue.iter().enumerate().filter(|_| is_online) {
-            let is_noted = world.notes.contains(&entry.uid);
+            let is_noted = world.unacknowledged.contains(&entry.uid);
             step("deliver", !entry.is_in_doubt, &|w| w.gateways[at].queue[index].is_in_doubt = true);
             step("device stores", entry.is_in_doubt && !is_noted, &|w| {
                 w.outcomes[entry.uid.message].deliveries += 1;
-                w.notes.insert(entry.uid);
+                w.unacknowledged.insert(entry.uid);
             });
             // A lost confirm is not modelled, because it is equivalent to not sending one.
             for (name, is_acknowledged) in [("confirm", true), ("confirm, response lost", false)] {
                 step(name, is_noted, &|w| {
                     w.gateways[at].queue.remove(index);
-                    w.notes.retain(|uid| !is_acknowledged || *uid != entry.uid);
+                    w.unacknowledged.retain(|uid| !is_acknowledged || *uid != entry.uid);
                 });
             }
         }
@@ -242,8 +242,8 @@ impl Model {
                 w.gateways[1 - at].handle_request(request, self);
             });
         }
-        if let Some(answer) = link.response {
-            step("response arrives", true, &|w| w.gateways[at].handle_response(answer, self));
+        if let Some(response) = link.response {
+            step("response arrives", true, &|w| w.gateways[at].handle_response(response, self));
         } else if let Some(request) = link.request {
             let is_fenced =
                 self.has(Rule::LateBeginIsFenced) || !matches!(stale_request, Some(Request::Begin(_)));
@@ -259,7 +259,7 @@ impl Model {
                     w.gateways[at].send(request, self);
                     let arrived = w.gateways[at].link.request.take().filter(|_| arrivals > 0);
                     match arrived.map(|request| w.gateways[1 - at].handle_request(request, self)) {
-                        Some(answer) if arrivals > 1 => w.gateways[at].handle_response(answer, self),
+                        Some(response) if arrivals > 1 => w.gateways[at].handle_response(response, self),
                         _ => w.gateways[at].lose_link(),
                     }
                 });
@@ -281,9 +281,9 @@ impl Gateway {
         self.link = Link::default();
     }
 
-    fn resume(&mut self, notes: &BTreeSet<Uid>, model: Model) {
+    fn resume(&mut self, unacknowledged: &BTreeSet<Uid>, model: Model) {
         self.queue.retain(|entry| {
-            let is_named = notes.iter().any(|uid| *uid == entry.uid || Some(*uid) == entry.alias);
+            let is_named = unacknowledged.iter().any(|uid| *uid == entry.uid || Some(*uid) == entry.alias);
             !(entry.is_in_doubt && is_named)
         });
         for entry in &mut self.queue {
@@ -316,10 +316,10 @@ impl Gateway {
 
     fn handle_request(&mut self, request: Request, model: Model) -> Response {
         let current = self.move_number;
-        let has_ended = |id, rule| id == self.ended && model.has(rule);
+        let has_ended = |id, rule| id == self.last_completed_move && model.has(rule);
         let is_open = matches!(self.role, Role::Arriving | Role::Regaining);
         match request {
-            Request::Ask => Response::Last(self.last),
+            Request::Ask => Response::Last(self.last_batch_uid),
             Request::Batch(entry) if self.role != Role::Away => self.accept_batch(entry, model),
             Request::Begin(id) | Request::End(id) if has_ended(id, Rule::EndIsRemembered) => Response::Ended,
             Request::Abandon(id) if has_ended(id, Rule::AbandonCanBeTooLate) => Response::Ended,
@@ -332,7 +332,7 @@ impl Gateway {
                 Response::Begun
             }
             Request::End(id) if is_open && id == current => {
-                (self.role, self.ended, self.last) = (Role::Home, id, None);
+                (self.role, self.last_completed_move, self.last_batch_uid) = (Role::Home, id, None);
                 Response::Ended
             }
             Request::Abandon(id) if self.role == Role::Arriving && id == current => {
@@ -349,13 +349,13 @@ impl Gateway {
         let known_as = entry.alias.filter(|_| model.has(Rule::AliasIsForwarded)).unwrap_or(entry.uid);
         let alias = (entry.is_in_doubt && model.has(Rule::AliasIsKept)).then_some(known_as);
         self.queue.push(Entry { uid: Uid { hops: entry.uid.hops + 1, ..entry.uid }, alias, ..entry });
-        self.last = Some(entry.uid);
-        Response::Last(self.last)
+        self.last_batch_uid = Some(entry.uid);
+        Response::Last(self.last_batch_uid)
     }
 
-    fn handle_response(&mut self, answer: Response, model: Model) {
+    fn handle_response(&mut self, response: Response, model: Model) {
         self.link.response = None;
-        match (answer, self.role) {
+        match (response, self.role) {
             (Response::Last(uid), _) => {
                 if self.link.has_asked || model.has(Rule::AskSettlesLastBatch) {
                     self.queue.retain(|entry| Some(entry.uid) != uid);
@@ -393,7 +393,7 @@ impl World {
     fn is_final(&self) -> bool {
         let has_idle =
             |role| self.gateways.iter().any(|gateway| gateway.role == role && gateway.queue.is_empty());
-        has_idle(Role::Home) && has_idle(Role::Away) && self.notes.is_empty()
+        has_idle(Role::Home) && has_idle(Role::Away) && self.unacknowledged.is_empty()
     }
 }
 
@@ -425,12 +425,12 @@ fn explore(model: Model, violations: &[Violation], edges: &mut Vec<Vec<Edge>>) -
     start.gateways[0].role = Role::Home;
     let mut seen = HashMap::from([(start.clone(), 0)]);
     let mut open = VecDeque::from([(start, 0)]);
-    let mut ends = Vec::new();
+    let mut final_states = Vec::new();
     while let Some((world, from)) = open.pop_front() {
         if let Some(violation) = violations.iter().find(|violation| world.violates(**violation)) {
             return Some((*violation, from));
         }
-        ends.extend(world.is_final().then_some(from));
+        final_states.extend(world.is_final().then_some(from));
         for at in 0..2 {
             let step: &mut StepVisitor = &mut |name, can_happen, change| {
                 let Some(mut next) = can_happen.then(|| world.clone()) else { return };
@@ -447,7 +447,7 @@ fn explore(model: Model, violations: &[Violation], edges: &mut Vec<Vec<Edge>>) -
             model.link_steps(at, &world, step);
         }
     }
-    first_stuck(ends, edges).map(|state| (Violation::Stuck, state))
+    first_stuck(final_states, edges).map(|state| (Violation::Stuck, state))
 }
 
 /// Returns the first state that cannot reach a final state, by searching backwards from the final states.
@@ -456,11 +456,11 @@ fn first_stuck(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
     let is_progress = |name: &str| {
         !name.ends_with("lost") && !["put", "expire", "move", "abandon", "restart"].contains(&name)
     };
-    let mut can_end = vec![false; edges.len()];
+    let mut can_finish = vec![false; edges.len()];
     while let Some(state) = open.pop() {
-        if !std::mem::replace(&mut can_end[state], true) {
+        if !std::mem::replace(&mut can_finish[state], true) {
             open.extend(edges[state].iter().filter(|(_, name, _)| is_progress(name)).map(|(from, ..)| from));
         }
     }
-    can_end.iter().position(|can_end| !can_end)
+    can_finish.iter().position(|can_finish| !can_finish)
 }

@@ -113,8 +113,8 @@ impl Gateway {
             for effect in effects {
                 match effect {
                     AreaEffect::Frame { request, frame, .. } => endpoint.send(request, &frame),
-                    AreaEffect::Message { request, head, id, place, .. } => {
-                        let record = self.store.body(id, place).read().unwrap();
+                    AreaEffect::Message { request, head, id, place: location, .. } => {
+                        let record = self.store.body(id, location).read().unwrap();
                         endpoint.send_message(request, head, record.envelope, record.body);
                     }
                     other => panic!("{other:?}"),
@@ -129,14 +129,19 @@ impl Gateway {
 }
 
 /// Runs the Python device once, and returns the lines that it printed.
-fn run_device(gateway: &mut Gateway, listener: &TcpListener, state: &Path, more: &[&str]) -> Vec<String> {
+fn run_device(
+    gateway: &mut Gateway,
+    listener: &TcpListener,
+    state: &Path,
+    extra_args: &[&str],
+) -> Vec<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/device.py");
     let port = listener.local_addr().unwrap().port().to_string();
     let child = Command::new("python3")
         .arg(script)
         .args(["127.0.0.1", &port, "DEV00001"])
         .arg(state)
-        .args(more)
+        .args(extra_args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

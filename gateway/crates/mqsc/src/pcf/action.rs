@@ -50,13 +50,13 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
             start(Runnable::Channel, arguments.name(channel, CHANNEL_NAME_LENGTH)?, arguments)?
         }
         CommandId::START_CHANNEL_INIT => {
-            let named = arguments.text(ParameterId(2008))?;
-            start(Runnable::ChannelInitiator, optional_name(named, INITIATION_QUEUE), arguments)?
+            let name_text = arguments.text(ParameterId(2008))?;
+            start(Runnable::ChannelInitiator, optional_name(name_text, INITIATION_QUEUE), arguments)?
         }
         CommandId::START_CHANNEL_LISTENER => {
-            let named = arguments.text(ParameterId::CACH_LISTENER_NAME)?;
+            let name_text = arguments.text(ParameterId::CACH_LISTENER_NAME)?;
             arguments.optional(ParameterId::IACH_XMIT_PROTOCOL_TYPE);
-            start(Runnable::Listener, optional_name(named, DEFAULT_LISTENER), arguments)?
+            start(Runnable::Listener, optional_name(name_text, DEFAULT_LISTENER), arguments)?
         }
         CommandId::START_SERVICE => {
             start(Runnable::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?, arguments)?
@@ -76,8 +76,8 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
                 return Err(structure_type_error(id));
             };
             // The first 16 bytes identify the queue manager.
-            let own = bytes.get(16..).unwrap_or_default();
-            Command::Stop(Stop::Connection { connection: hex::encode_upper(own) })
+            let local_part = bytes.get(16..).unwrap_or_default();
+            Command::Stop(Stop::Connection { connection: hex::encode_upper(local_part) })
         }
         CommandId::PING_CHANNEL => {
             let name = arguments.name(channel, CHANNEL_NAME_LENGTH)?;
@@ -115,7 +115,7 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
         | CommandId::INQUIRE_SUB_STATUS
         | CommandId::INQUIRE_TOPIC_STATUS => {
             arguments.skip_rest();
-            Command::Display(Display::of(Kinds::NONE, Pattern::ALL, Show::All))
+            Command::Display(Display::new(Kinds::NONE, Pattern::ALL, Show::All))
         }
         CommandId::REFRESH_CLUSTER => no_effect(Verb::Refresh, "CLUSTER", arguments),
         CommandId::RESET_CLUSTER => no_effect(Verb::Reset, "CLUSTER", arguments),
@@ -134,14 +134,14 @@ fn no_effect(verb: Verb, noun: &'static str, arguments: &mut Arguments<'_>) -> C
     Command::NoEffect { verb, noun }
 }
 
-fn start(what: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn start(target: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
-    Ok(Command::Start(Start { what, name, ignore_state }))
+    Ok(Command::Start(Start { what: target, name, ignore_state }))
 }
 
-fn stop(what: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn stop(target: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
-    Ok(Command::Stop(Stop::Other { what, name, ignore_state }))
+    Ok(Command::Stop(Stop::Other { what: target, name, ignore_state }))
 }
 
 fn optional_name(text: Option<&str>, default: &str) -> Name {
@@ -193,10 +193,10 @@ fn profile(id: ParameterId, length: usize, arguments: &mut Arguments<'_>) -> Res
 
 fn authority(delete: bool, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let profile = profile(ParameterId::CACF_AUTH_PROFILE_NAME, NAME_LENGTH, arguments)?;
-    let of_type = arguments.required(ParameterId::IACF_OBJECT_TYPE)?;
+    let object_type = arguments.required(ParameterId::IACF_OBJECT_TYPE)?;
     let kind = ObjectKind::AuthorityRecord;
     let mut attributes: Attributes = attributes(Verb::Set, kind, arguments)?;
-    let (attribute, value) = value::attribute(Verb::Set, kind, of_type)?;
+    let (attribute, value) = value::attribute(Verb::Set, kind, object_type)?;
     attributes.set(attribute, value);
     let has_items = |attribute| attributes.list(attribute).is_some_and(|list| !list.is_empty());
     if !has_items(Attribute::PRINCIPAL) && !has_items(Attribute::GROUP) {

@@ -93,10 +93,10 @@ impl<'a> Arguments<'a> {
 
     /// Takes all remaining parameters.
     pub(super) fn rest(&mut self) -> impl Iterator<Item = &'a Parameter> {
-        let left = self.parameters.iter().filter(|parameter| !self.taken.contains(&parameter.id));
-        let left: Vec<_> = left.collect();
-        self.taken.extend(left.iter().map(|parameter| parameter.id));
-        left.into_iter()
+        let remaining = self.parameters.iter().filter(|parameter| !self.taken.contains(&parameter.id));
+        let remaining: Vec<_> = remaining.collect();
+        self.taken.extend(remaining.iter().map(|parameter| parameter.id));
+        remaining.into_iter()
     }
 
     /// Ignores all remaining parameters.

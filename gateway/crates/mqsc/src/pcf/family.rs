@@ -270,7 +270,7 @@ impl Family {
     /// Returns the family and operation of a command id.
     pub(super) fn for_command(id: C) -> Option<(&'static Self, Operation)> {
         FAMILIES.iter().filter(|_| id != C::NONE).find_map(|family| {
-            let acts = [
+            let operations = [
                 (family.inquire, Operation::Inquire),
                 (family.names.0, Operation::Names(family.names.1)),
                 (family.change, Operation::Change),
@@ -278,7 +278,10 @@ impl Family {
                 (family.copy, Operation::Copy),
                 (family.delete, Operation::Delete),
             ];
-            acts.into_iter().find(|(command, _)| *command == id).map(|(_, act)| (family, act))
+            operations
+                .into_iter()
+                .find(|(command, _)| *command == id)
+                .map(|(_, operation)| (family, operation))
         })
     }
 
@@ -337,14 +340,16 @@ impl Family {
 
 /// Returns the PCF command id that corresponds to `command`.
 pub fn command_id(command: &Command) -> C {
-    let of = |kind: O, id: fn(&Family) -> C| Family::for_kind(kind).map_or(C::NONE, id);
+    let id_for = |kind: O, id: fn(&Family) -> C| Family::for_kind(kind).map_or(C::NONE, id);
     match command {
-        Command::Define(define) if define.like.is_some() => of(define.kind, |family| family.copy),
-        Command::Define(define) => of(define.kind, |family| family.create),
-        Command::Alter(alter) => of(alter.kind, |family| family.change),
-        Command::Delete(delete) => delete.kinds.iter().next().map_or(C::NONE, |kind| of(kind, |f| f.delete)),
+        Command::Define(define) if define.like.is_some() => id_for(define.kind, |family| family.copy),
+        Command::Define(define) => id_for(define.kind, |family| family.create),
+        Command::Alter(alter) => id_for(alter.kind, |family| family.change),
+        Command::Delete(delete) => {
+            delete.kinds.iter().next().map_or(C::NONE, |kind| id_for(kind, |f| f.delete))
+        }
         Command::Display(display) => {
-            display.kinds.iter().next().map_or(C::NONE, |kind| of(kind, |family| family.inquire))
+            display.kinds.iter().next().map_or(C::NONE, |kind| id_for(kind, |family| family.inquire))
         }
         Command::Clear { .. } => C::CLEAR_Q,
         Command::Move { .. } => C::MOVE_Q,
@@ -357,7 +362,7 @@ pub fn command_id(command: &Command) -> C {
         },
         Command::Stop(Stop::Channel(_)) => C::STOP_CHANNEL,
         Command::Stop(Stop::Connection { .. }) => C::STOP_CONNECTION,
-        Command::Stop(Stop::Other { what, .. }) => match what {
+        Command::Stop(Stop::Other { what: target, .. }) => match target {
             Runnable::CommandServer => C::NONE,
             Runnable::Channel => C::STOP_CHANNEL,
             Runnable::ChannelInitiator => C::STOP_CHANNEL_INIT,

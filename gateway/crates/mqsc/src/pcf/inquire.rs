@@ -34,7 +34,7 @@ pub(super) const SAVED_CHANNEL: i32 = 1012;
 
 /// Parses an inquiry for objects. All attributes are returned unless the command lists some.
 pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
-    let mut display = Display::of(family.kinds, Pattern::ALL, Show::All);
+    let mut display = Display::new(family.kinds, Pattern::ALL, Show::All);
     let is_authority = family.kinds.contains(ObjectKind::AuthorityRecord);
     if is_authority {
         arguments.required(ParameterId::IACF_AUTH_OPTIONS)?;
@@ -87,7 +87,7 @@ pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Di
     let pattern = pattern(family, arguments)?;
     let clients = Kinds::of(&[ObjectKind::ClientConnection]);
     let kinds = family.optional_kinds(arguments)?.unwrap_or(family.kinds.without(clients));
-    Ok(Display::of(kinds, pattern, Show::Identity))
+    Ok(Display::new(kinds, pattern, Show::Identity))
 }
 
 /// Takes the object name, which may be generic.
@@ -118,11 +118,12 @@ fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Co
 /// combined.
 fn parse_entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), CommandError> {
     // These are required, but clients send them in different orders.
-    let mut needed = |id| arguments.optional(id).ok_or(CommandError::parameter(Reason::CCF_PARM_MISSING, id));
-    needed(ParameterId::IACF_AUTH_OPTIONS)?;
-    let name = Value::Text(as_text(needed(ParameterId::CACF_ENTITY_NAME)?)?.to_owned());
+    let mut require =
+        |id| arguments.optional(id).ok_or(CommandError::parameter(Reason::CCF_PARM_MISSING, id));
+    require(ParameterId::IACF_AUTH_OPTIONS)?;
+    let name = Value::Text(as_text(require(ParameterId::CACF_ENTITY_NAME)?)?.to_owned());
     // MQZAET_PRINCIPAL and MQZAET_GROUP
-    let entity_attribute = match needed(ParameterId::IACF_ENTITY_TYPE)?.value {
+    let entity_attribute = match require(ParameterId::IACF_ENTITY_TYPE)?.value {
         ParameterValue::Int(1) => Attribute::PRINCIPAL,
         ParameterValue::Int(2) => Attribute::GROUP,
         _ => {
@@ -130,7 +131,7 @@ fn parse_entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<
         }
     };
     display.select.push((entity_attribute, Value::List(vec![name])));
-    add_selection(display, needed(ParameterId::IACF_OBJECT_TYPE)?)?;
+    add_selection(display, require(ParameterId::IACF_OBJECT_TYPE)?)?;
     if let Some(object) = arguments.text(ParameterId::CACF_OBJECT_NAME)? {
         display.pattern = Pattern::from_profile(object);
     }
@@ -248,7 +249,8 @@ fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, CommandError
         .iter()
         .find_map(|kind| row_by_selector(kind, parameter.id.0))
         .ok_or_else(unknown_parameter)?;
-    let of = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
+    let item_type =
+        if let ValueType::List { of: item_type, .. } = row.values() { *item_type } else { row.values() };
     let (operator, operand) = match &parameter.value {
         ParameterValue::IntFilter { operator, value } => {
             let operator = Operator::from_number(operator.0).filter(|operator| !operator.is_generic());
@@ -259,7 +261,7 @@ fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, CommandError
             (operator.ok_or_else(|| error_for(Reason::CCF_CFIF_OPERATOR_ERROR))?, operand)
         }
         ParameterValue::TextFilter { operator, text, .. }
-            if matches!(of, ValueType::Text { .. } | ValueType::Name) =>
+            if matches!(item_type, ValueType::Text { .. } | ValueType::Name) =>
         {
             let operator = Operator::from_number(operator.0);
             (operator.ok_or_else(|| error_for(Reason::CCF_CFSF_OPERATOR_ERROR))?, Operand::Text(text.clone()))

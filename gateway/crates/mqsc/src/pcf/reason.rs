@@ -57,7 +57,8 @@ const CHANNEL_ATTRIBUTE_REASONS: &[(Attribute, Reason, Reason)] = {
 /// Returns the reason code for an invalid attribute value.
 pub(super) fn for_invalid_value(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
     if kind.is_channel()
-        && let Some((_, reason, _)) = CHANNEL_ATTRIBUTE_REASONS.iter().find(|(of, ..)| *of == attribute)
+        && let Some((_, reason, _)) =
+            CHANNEL_ATTRIBUTE_REASONS.iter().find(|(attribute_id, ..)| *attribute_id == attribute)
     {
         return *reason;
     }
@@ -71,7 +72,7 @@ pub(super) fn for_invalid_value(kind: ObjectKind, attribute: Attribute, error: &
 
 /// Returns the reason code for an attribute that only other channel types have.
 pub(super) fn for_wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reason> {
-    let has = |attribute| {
+    let has_selector = |attribute| {
         Kinds::CHANNELS
             .iter()
             .filter_map(|kind| row(kind, attribute))
@@ -80,13 +81,13 @@ pub(super) fn for_wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<
     let found = CHANNEL_ATTRIBUTE_REASONS
         .iter()
         .filter(|_| kind.is_channel())
-        .find(|(attribute, ..)| has(*attribute));
+        .find(|(attribute, ..)| has_selector(*attribute));
     found.map(|(.., reason)| *reason)
 }
 
 /// Converts a queue manager's refusal to a PCF error.
 pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
-    let of = |kind: ObjectKind, attribute| {
+    let attribute_id = |kind: ObjectKind, attribute| {
         let id = row(kind, attribute).and_then(Row::selector);
         id.map(|id| (ParameterId::IACF_PARAMETER_ID, id))
     };
@@ -101,8 +102,8 @@ pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
         Refusal::InUse { .. } => (Reason::CCF_OBJECT_OPEN, None),
         Refusal::NotEmpty { .. } => (Reason::Q_NOT_EMPTY, None),
         Refusal::Attribute { attribute, .. } => {
-            let kind = ObjectKind::ALL.iter().find(|kind| of(**kind, *attribute).is_some());
-            (Reason::CCF_ATTR_VALUE_ERROR, kind.and_then(|kind| of(*kind, *attribute)))
+            let kind = ObjectKind::ALL.iter().find(|kind| attribute_id(**kind, *attribute).is_some());
+            (Reason::CCF_ATTR_VALUE_ERROR, kind.and_then(|kind| attribute_id(*kind, *attribute)))
         }
         Refusal::Missing { kind, attribute, .. } => {
             let reason = match attribute {
@@ -110,7 +111,7 @@ pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
                 Attribute::XMITQ => Reason::CCF_XMIT_Q_NAME_ERROR,
                 _ => Reason::CCF_PARM_MISSING,
             };
-            (reason, of(*kind, *attribute))
+            (reason, attribute_id(*kind, *attribute))
         }
         Refusal::State { message, .. } => (for_message(*message), None),
         Refusal::Reason { reason, .. } => (*reason, None),

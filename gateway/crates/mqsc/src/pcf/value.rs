@@ -30,9 +30,9 @@ pub(super) fn attribute(
     parameter: &Parameter,
 ) -> Result<(Attribute, Value), CommandError> {
     let row = row_by_selector(kind, parameter.id.0).filter(|row| row.allows(verb)).ok_or_else(|| {
-        let of_other_type = reason::for_wrong_channel_type(kind, parameter.id.0);
+        let channel_type_reason = reason::for_wrong_channel_type(kind, parameter.id.0);
         CommandError::parameter(
-            of_other_type.unwrap_or_else(|| unknown_parameter_reason(parameter)),
+            channel_type_reason.unwrap_or_else(|| unknown_parameter_reason(parameter)),
             parameter.id,
         )
     })?;
@@ -49,25 +49,25 @@ pub(super) fn attribute(
 pub(super) fn read(row: &Row, value: &ParameterValue) -> Result<Value, ValueError> {
     let values = row.values();
     let value = match (values, value) {
-        (ValueType::List { of, .. }, ParameterValue::IntList(numbers)) => {
+        (ValueType::List { of: item_type, .. }, ParameterValue::IntList(numbers)) => {
             // Drop the -1 padding, unless -1 is a valid item, as it is in authority lists.
             let is_value =
-                |number: &&i32| **number != NOT_AVAILABLE || of.value_from_number(**number).is_ok();
+                |number: &&i32| **number != NOT_AVAILABLE || item_type.value_from_number(**number).is_ok();
             let given = numbers.iter().filter(is_value);
-            Value::List(given.map(|number| of.value_from_number(*number)).collect::<Result<_, _>>()?)
+            Value::List(given.map(|number| item_type.value_from_number(*number)).collect::<Result<_, _>>()?)
         }
-        (ValueType::List { of, .. }, ParameterValue::TextList { texts, .. }) => {
+        (ValueType::List { of: item_type, .. }, ParameterValue::TextList { texts, .. }) => {
             let given = texts.iter().filter(|text| !text.is_empty());
-            Value::List(given.map(|text| of.read_one(text, true)).collect::<Result<_, _>>()?)
+            Value::List(given.map(|text| item_type.read_one(text, true)).collect::<Result<_, _>>()?)
         }
-        (ValueType::List { of, .. }, ParameterValue::Int(number)) => {
-            Value::List(vec![of.value_from_number(*number)?])
+        (ValueType::List { of: item_type, .. }, ParameterValue::Int(number)) => {
+            Value::List(vec![item_type.value_from_number(*number)?])
         }
         (ValueType::List { .. }, ParameterValue::Text { text, .. }) if text.is_empty() => {
             Value::List(Vec::new())
         }
-        (ValueType::List { of, .. }, ParameterValue::Text { text, .. }) => {
-            Value::List(vec![of.read_one(text, true)?])
+        (ValueType::List { of: item_type, .. }, ParameterValue::Text { text, .. }) => {
+            Value::List(vec![item_type.read_one(text, true)?])
         }
         (ValueType::List { .. }, _) => return Err(ValueError::WrongType),
         (_, ParameterValue::Int(number)) => values.value_from_number(*number)?,
@@ -106,10 +106,13 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
             let set = options(names, "MQCNO_").filter_map(ConnectOptions::from_name);
             Parameter::int(id, set.fold(0, |sum, option| sum | option.bits()).cast_signed())
         }
-        (ValueType::List { of, .. }, Value::List(items)) => match of {
+        (ValueType::List { of: item_type, .. }, Value::List(items)) => match item_type {
             ValueType::Text { max } => padded_text_list(id, items, *max),
             ValueType::Name => padded_text_list(id, items, 48),
-            of => Parameter::ints(id, items.iter().filter_map(|item| of.number(item)).collect::<Vec<_>>()),
+            item_type => Parameter::ints(
+                id,
+                items.iter().filter_map(|item| item_type.number(item)).collect::<Vec<_>>(),
+            ),
         },
         (ValueType::List { of: ValueType::Int { .. }, .. }, _) => {
             Parameter::ints(id, [NOT_AVAILABLE, NOT_AVAILABLE])
@@ -155,7 +158,8 @@ pub(super) fn decode_hex(hexadecimal: &str) -> Bytes {
 
 /// Returns the keyword for the number in an integer filter, or `None` if the attribute is a plain integer.
 pub(super) fn filter_keyword(row: &Row, number: i32) -> Result<Option<String>, Reason> {
-    let values = if let ValueType::List { of, .. } = row.values() { *of } else { row.values() };
+    let values =
+        if let ValueType::List { of: item_type, .. } = row.values() { *item_type } else { row.values() };
     match values {
         ValueType::Choice(_) | ValueType::Flag => match values.value_from_number(number) {
             Ok(Value::Keyword(keyword)) => Ok(Some(keyword.word().to_owned())),

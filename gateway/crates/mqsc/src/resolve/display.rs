@@ -26,12 +26,12 @@ impl Resolver {
         rest: &[Parameter],
     ) -> Result<Command, ErrorReported> {
         if noun.kinds.is_empty() {
-            return Ok(Command::Display(Display::of(Kinds::NONE, Pattern::ALL, Show::All)));
+            return Ok(Command::Display(Display::new(Kinds::NONE, Pattern::ALL, Show::All)));
         }
-        let mut display = Display::of(noun.kinds, self.pattern(noun, object, rest)?, Show::All);
+        let mut display = Display::new(noun.kinds, self.pattern(noun, object, rest)?, Show::All);
         let (mut all, mut identified, mut listed) = (false, false, Vec::new());
         let (is_status_display, selects) = (noun.kinds.iter().all(is_status), accepts_selection(noun.kinds));
-        let names = |word: &str| noun.kinds.iter().any(|kind| kind.name_word() == word);
+        let is_name_keyword = |word: &str| noun.kinds.iter().any(|kind| kind.name_word() == word);
         // A status display defaults to queues or connections. Their handles must be requested with TYPE.
         if let Some(kind) = noun.kinds.iter().next().filter(|_| is_status_display) {
             display.kinds = Kinds::of(&[kind]);
@@ -46,14 +46,14 @@ impl Resolver {
                     display.filter = Some(self.filter(noun.kinds, parameter)?);
                 }
                 // Name and type are always shown. A type keyword with a value selects that type.
-                word if names(word) && parameter.values.is_none() => identified = true,
+                word if is_name_keyword(word) && parameter.values.is_none() => identified = true,
                 "TYPE" | "QTYPE" | "CHLTYPE" | "AUTHTYPE" if is_type_keyword(noun.kinds, &value) => {
                     self.check_duplicate(word, "TYPE");
                     if parameter.values.is_some() {
                         display.kinds = self.kinds_of_type(noun.kinds, parameter)?;
                     }
                 }
-                "PROFILE" | "OBJNAME" if names(&value) => {
+                "PROFILE" | "OBJNAME" if is_name_keyword(&value) => {
                     self.check_duplicate(word, &value);
                     let Some(name) = self.single_value(parameter) else { return Err(ErrorReported) };
                     display.pattern = Pattern::from_profile(&name.value());
@@ -229,6 +229,6 @@ fn accepts_selection(kinds: Kinds) -> bool {
 
 /// Returns `true` if DISPLAY shows all attributes of these kinds even for a generic name.
 fn shows_all_by_default(kinds: Kinds) -> bool {
-    let of_authority = |kind| matches!(kind, ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority);
-    kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind) || of_authority(kind))
+    let is_authority = |kind| matches!(kind, ObjectKind::AuthorityRecord | ObjectKind::EntityAuthority);
+    kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind) || is_authority(kind))
 }

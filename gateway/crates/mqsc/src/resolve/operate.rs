@@ -180,19 +180,19 @@ impl Resolver {
         object: &Parameter,
         rest: &[Parameter],
     ) -> Result<Command, ErrorReported> {
-        let (what, mut name) = self.parse_target(noun, object, rest)?;
+        let (target, mut name) = self.parse_target(noun, object, rest)?;
         let mut ignore_state = false;
         for parameter in rest {
             let word = parameter.keyword.value();
             match word.as_str() {
-                "INITQ" if what == Runnable::ChannelInitiator => {
+                "INITQ" if target == Runnable::ChannelInitiator => {
                     name = self.initiation_queue(parameter, &word)?;
                 }
                 "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
                 _ => self.report_unknown(Verb::Start, parameter),
             }
         }
-        Ok(Command::Start(Start { what, name, ignore_state }))
+        Ok(Command::Start(Start { what: target, name, ignore_state }))
     }
 
     fn stop(
@@ -206,19 +206,19 @@ impl Resolver {
             "CONN" => return self.stop_connection(noun, object, rest),
             _ => {}
         }
-        let (what, mut name) = self.parse_target(noun, object, rest)?;
+        let (target, mut name) = self.parse_target(noun, object, rest)?;
         let mut ignore_state = false;
         for parameter in rest {
             let word = parameter.keyword.value();
             match word.as_str() {
-                "INITQ" if what == Runnable::ChannelInitiator => {
+                "INITQ" if target == Runnable::ChannelInitiator => {
                     name = self.initiation_queue(parameter, &word)?;
                 }
                 "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
                 _ => self.report_unknown(Verb::Stop, parameter),
             }
         }
-        Ok(Command::Stop(Stop::Other { what, name, ignore_state }))
+        Ok(Command::Stop(Stop::Other { what: target, name, ignore_state }))
     }
 
     fn initiation_queue(&mut self, parameter: &Parameter, word: &str) -> Result<Name, ErrorReported> {
@@ -235,17 +235,17 @@ impl Resolver {
         object: &Parameter,
         rest: &[Parameter],
     ) -> Result<(Runnable, Name), ErrorReported> {
-        let named = |text: &str| Name::from(QName(Chars::truncated(text)));
+        let to_name = |text: &str| Name::from(QName(Chars::truncated(text)));
         Ok(match noun.word {
             "CHINIT" => {
                 self.expect_no_value(object);
-                (Runnable::ChannelInitiator, named(INITIATION_QUEUE))
+                (Runnable::ChannelInitiator, to_name(INITIATION_QUEUE))
             }
             "CMDSERV" => {
                 self.expect_no_value(object);
                 (Runnable::CommandServer, Name::BLANK)
             }
-            "LISTENER" if object.values.is_none() => (Runnable::Listener, named(DEFAULT_LISTENER)),
+            "LISTENER" if object.values.is_none() => (Runnable::Listener, to_name(DEFAULT_LISTENER)),
             "LISTENER" => (Runnable::Listener, self.object_name(noun, object, rest)?),
             "SERVICE" => (Runnable::Service, self.object_name(noun, object, rest)?),
             _ => (Runnable::Channel, self.object_name(noun, object, rest)?),

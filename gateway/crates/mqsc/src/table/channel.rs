@@ -14,26 +14,27 @@ const CLUSTER_CHANNELS: Kinds = Kinds::of(&[O::ClusterSender, O::ClusterReceiver
 /// The channel types that read from a transmission queue.
 const SENDING: Kinds = Kinds::of(&[O::Sender, O::Server]);
 const RECEIVING: Kinds = Kinds::of(&[O::Receiver, O::Requester]);
-const MESSAGES: Kinds = SENDING.and(RECEIVING).and(CLUSTER_CHANNELS);
+const MESSAGE_CHANNELS: Kinds = SENDING.and(RECEIVING).and(CLUSTER_CHANNELS);
 const SENDERS: Kinds = SENDING.and(CLUSTER_CHANNELS);
 const RECEIVERS: Kinds = RECEIVING.and(Kinds::of(&[O::ClusterReceiver]));
 /// The channel types that can initiate a connection.
 const CALLERS: Kinds = SENDERS.and(Kinds::of(&[O::Requester, O::ClientConnection]));
 /// The channel types that have USERID and PASSWORD, for logging in to the channel partner.
-const USERS: Kinds = SENDING.and(Kinds::of(&[O::Requester, O::ClientConnection, O::ClusterSender]));
+const WITH_CREDENTIALS: Kinds =
+    SENDING.and(Kinds::of(&[O::Requester, O::ClientConnection, O::ClusterSender]));
 const SVRCONN: Kinds = Kinds::of(&[O::ServerConnection]);
 const CLNTCONN: Kinds = Kinds::of(&[O::ClientConnection]);
 const MQI: Kinds = SVRCONN.and(CLNTCONN);
 /// The channel types that use MQ's native protocol.
-const NATIVE: Kinds = MESSAGES.and(MQI);
+const NATIVE: Kinds = MESSAGE_CHANNELS.and(MQI);
 const MQTT: Kinds = Kinds::of(&[O::TelemetryChannel]);
 const AMQP: Kinds = Kinds::of(&[O::AmqpChannel]);
-const FOREIGN: Kinds = MQTT.and(AMQP);
+const NON_NATIVE: Kinds = MQTT.and(AMQP);
 const ALL: Kinds = Kinds::CHANNELS;
 /// The channel types whose MCATYPE defaults to PROCESS rather than THREAD.
-const PROCESSES: Kinds = SENDING.and(Kinds::of(&[O::Requester]));
+const PROCESS_AGENTS: Kinds = SENDING.and(Kinds::of(&[O::Requester]));
 const CLUSTER_RECEIVER: Kinds = Kinds::of(&[O::ClusterReceiver]);
-const CALLED: Kinds =
+const RESPONDERS: Kinds =
     Kinds::of(&[O::Server, O::Receiver, O::Requester, O::ServerConnection, O::ClusterReceiver]);
 
 const MAX: i32 = 999_999_999;
@@ -51,7 +52,7 @@ pub(super) static ROWS: &[Row] = &[
     set(SENDERS, BATCHHB, 1567, int(0, 999_999), Int(0)),
     set(SENDERS, BATCHINT, 1564, int(0, MAX), Int(0)),
     set(SENDERS, BATCHLIM, 1624, int(0, 999_999), Int(5_000)),
-    set(MESSAGES, BATCHSZ, 1502, int(1, 9_999), Int(50)),
+    set(MESSAGE_CHANNELS, BATCHSZ, 1502, int(1, 9_999), Int(50)),
     set(ALL, CERTLABL, 2121, text(64), Blank).later(),
     set(CLNTCONN, CLNTWGHT, 1620, int(0, 99), Int(0)).never(),
     set(CLUSTER_CHANNELS, CLUSNL, 2030, Name, Blank).never(),
@@ -70,59 +71,59 @@ pub(super) static ROWS: &[Row] = &[
     set(NATIVE, HBINT, 1563, int(0, 999_999), Int(300)),
     set(MQTT, JAASCFG, 3563, text(1024), Blank).never(),
     set(NATIVE, KAINT, 1566, KEEP_ALIVE, Int(-1)),
-    set(CALLERS.and(FOREIGN), LOCLADDR, 3520, text(48), Blank),
+    set(CALLERS.and(NON_NATIVE), LOCLADDR, 3520, text(48), Blank),
     set(SENDERS, LONGRTY, 1507, int(0, MAX), Int(MAX)),
     set(SENDERS, LONGTMR, 1506, int(0, MAX), Int(1_200)),
     set(SVRCONN.and(AMQP), MAXINST, 1618, int(0, MAX), Int(MAX)),
     set(SVRCONN, MAXINSTC, 1619, int(0, MAX), Int(MAX)),
     set(NATIVE.and(AMQP), MAXMSGL, 1510, int(0, 104_857_600), Int(4_194_304)),
-    set(PROCESSES.and(CLUSTER_CHANNELS), MCANAME, 3507, text(20), Blank).never(),
-    set(PROCESSES, MCATYPE, 1517, AGENT, Word(K::PROCESS)).never(),
+    set(PROCESS_AGENTS.and(CLUSTER_CHANNELS), MCANAME, 3507, text(20), Blank).never(),
+    set(PROCESS_AGENTS, MCATYPE, 1517, AGENT, Word(K::PROCESS)).never(),
     set(CLUSTER_CHANNELS, MCATYPE, 1517, AGENT, Word(K::THREAD)).never(),
-    set(MESSAGES.and(SVRCONN).and(FOREIGN), MCAUSER, 3527, text(64), Blank),
+    set(MESSAGE_CHANNELS.and(SVRCONN).and(NON_NATIVE), MCAUSER, 3527, text(64), Blank),
     set(CALLERS, MODENAME, 3503, text(8), Blank).never(),
-    set(MESSAGES.and(SVRCONN), MONCHL, 122, QMGR_LEVEL, Word(K::QMGR)).later(),
+    set(MESSAGE_CHANNELS.and(SVRCONN), MONCHL, 122, QMGR_LEVEL, Word(K::QMGR)).later(),
     set(RECEIVERS, MRDATA, 3535, text(32), Blank),
     set(RECEIVERS, MREXIT, 3534, text(128), Blank),
     set(RECEIVERS, MRRTY, 1544, int(0, MAX), Int(10)),
     set(RECEIVERS, MRTMR, 1545, int(0, MAX), Int(1_000)),
-    set(MESSAGES, MSGDATA, 3514, EXIT_DATA, Blank),
-    set(MESSAGES, MSGEXIT, 3509, EXITS, Blank),
+    set(MESSAGE_CHANNELS, MSGDATA, 3514, EXIT_DATA, Blank),
+    set(MESSAGE_CHANNELS, MSGEXIT, 3509, EXITS, Blank),
     set(CLUSTER_RECEIVER, NETPRTY, 1565, int(0, 9), Int(0)).never(),
-    set(MESSAGES, NPMSPEED, 1562, Choice(&[(K::NORMAL, 1), (K::FAST, 2)]), Word(K::FAST)),
-    set(USERS, PASSWORD, 3518, text(12), Blank).never().secret(),
-    set(FOREIGN, PORT, 1522, int(0, 65_535), Int(0)).never(),
+    set(MESSAGE_CHANNELS, NPMSPEED, 1562, Choice(&[(K::NORMAL, 1), (K::FAST, 2)]), Word(K::FAST)),
+    set(WITH_CREDENTIALS, PASSWORD, 3518, text(12), Blank).never().secret(),
+    set(NON_NATIVE, PORT, 1522, int(0, 65_535), Int(0)).never(),
     set(SENDERS, PROPCTL, 190, PROPERTIES, Word(K::COMPAT)).later(),
     set(MQTT, PROTOCOL, 1643, TELEMETRY_PROTOCOLS, Words(K::MQTTV3)).never(),
     set(RECEIVERS, PUTAUT, 1508, AUTHORITY, Word(K::DEF)),
     set(CLNTCONN, QMNAME, 2015, Name, Blank).never(),
     set(NATIVE, RCVDATA, 3516, EXIT_DATA, Blank),
     set(NATIVE, RCVEXIT, 3511, EXITS, Blank),
-    read_only(MESSAGES, RESETSEQ, 1623, RESET_PENDING),
+    read_only(MESSAGE_CHANNELS, RESETSEQ, 1623, RESET_PENDING),
     set(NATIVE, SCYDATA, 3513, text(32), Blank),
     set(NATIVE, SCYEXIT, 3508, text(128), Blank),
     set(NATIVE, SENDDATA, 3515, EXIT_DATA, Blank),
     set(NATIVE, SENDEXIT, 3510, EXITS, Blank),
-    set(MESSAGES, SEQWRAP, 1509, int(100, MAX), Int(MAX)),
+    set(MESSAGE_CHANNELS, SEQWRAP, 1509, int(100, MAX), Int(MAX)),
     set(MQI, SHARECNV, 1615, int(0, MAX), Int(10)),
     set(SENDERS, SHORTRTY, 1505, int(0, MAX), Int(10)),
     set(SENDERS, SHORTTMR, 1504, int(0, MAX), Int(60)),
-    set(CALLED.and(AMQP), SSLCAUTH, 1568, CLIENT_CERTIFICATE, Word(K::REQUIRED)),
+    set(RESPONDERS.and(AMQP), SSLCAUTH, 1568, CLIENT_CERTIFICATE, Word(K::REQUIRED)),
     set(MQTT, SSLCAUTH, 1568, CLIENT_CERTIFICATE, Word(K::OPTIONAL)).never(),
     set(ALL, SSLCIPH, 3544, text(32), Blank),
     set(MQTT, SSLKEYP, 3565, text(256), Blank).never().secret(),
     set(MQTT, SSLKEYR, 2049, text(1024), Blank).never(),
     set(NATIVE.and(AMQP), SSLPEER, 3545, text(1024), Blank),
-    set(MESSAGES, STATCHL, 129, QMGR_LEVEL, Word(K::QMGR)),
+    set(MESSAGE_CHANNELS, STATCHL, 129, QMGR_LEVEL, Word(K::QMGR)),
     set(AMQP, TMPMODEL, 3572, Name, DefaultValue::Name("SYSTEM.DEFAULT.MODEL.QUEUE")).never(),
     set(AMQP, TMPQPRFX, 3573, text(32), Text("AMQP.*")).never(),
     set(CALLERS, TPNAME, 3504, text(64), Blank).never(),
     set(AMQP, TPROOT, 3571, Name, Blank).never(),
     set(NATIVE, TRPTYPE, 1501, TRANSPORT, Word(K::TCP)),
     set(MQTT, TRPTYPE, 1501, Choice(&[(K::TCP, 2)]), Word(K::TCP)).never(),
-    set(FOREIGN, USECLTID, 1629, NO_YES, Word(K::NO)).never(),
-    set(MESSAGES, USEDLQ, 234, Choice(&[(K::NO, 1), (K::YES, 2)]), Word(K::YES)),
-    set(USERS, USERID, 3517, text(12), Blank).never(),
+    set(NON_NATIVE, USECLTID, 1629, NO_YES, Word(K::NO)).never(),
+    set(MESSAGE_CHANNELS, USEDLQ, 234, Choice(&[(K::NO, 1), (K::YES, 2)]), Word(K::YES)),
+    set(WITH_CREDENTIALS, USERID, 3517, text(12), Blank).never(),
     set(SENDING, XMITQ, 3505, Name, Blank),
 ];
 

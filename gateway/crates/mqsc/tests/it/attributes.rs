@@ -88,8 +88,9 @@ fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
                 .map_or_else(|| Evidence::None(entry.to_owned()), |test| Evidence::Test(test.to_owned()));
             for word in words.split_whitespace() {
                 let all: &mut Vec<Evidence> = found.entry((family.clone(), word.to_owned())).or_default();
-                let like = |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&entry);
-                assert!(!all.iter().any(like), "{family}: {word} is listed twice");
+                let is_same_variant =
+                    |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&entry);
+                assert!(!all.iter().any(is_same_variant), "{family}: {word} is listed twice");
                 all.push(entry.clone());
             }
         }
@@ -118,7 +119,7 @@ fn collect_test_names(folder: &Path, names: &mut BTreeSet<String>) {
 fn default(row: &Row) -> String {
     let plain = |value: &Value| match value {
         Value::Int(number) => {
-            row.word_of(*number).map_or_else(|| number.to_string(), |word| word.to_string())
+            row.keyword_for(*number).map_or_else(|| number.to_string(), |word| word.to_string())
         }
         Value::Text(text) => text.clone(),
         Value::Name(name) => name.to_string(),
@@ -136,12 +137,12 @@ fn default(row: &Row) -> String {
 }
 
 fn verbs(kind: ObjectKind, row: &Row) -> String {
-    let of_kind: &[Verb] = match kind {
+    let kind_verbs: &[Verb] = match kind {
         ObjectKind::QueueManager => &[Verb::Alter, Verb::Display],
         kind if kind.is_defined() => &[Verb::Define, Verb::Alter, Verb::Display],
         _ => &[Verb::Set, Verb::Display],
     };
-    let allowed = of_kind.iter().filter(|verb| row.allows(**verb));
+    let allowed = kind_verbs.iter().filter(|verb| row.allows(**verb));
     allowed.map(|verb| verb.word()).collect::<Vec<_>>().join(" ")
 }
 
@@ -204,8 +205,8 @@ fn references_cover_every_attribute() {
                 }
             }
             for (names, cells) in lines {
-                let of = if names.len() == kinds.len() { "all".to_owned() } else { names.join(" ") };
-                _ = writeln!(page, "| {attribute} | {of} | {cells} |");
+                let kind_names = if names.len() == kinds.len() { "all".to_owned() } else { names.join(" ") };
+                _ = writeln!(page, "| {attribute} | {kind_names} | {cells} |");
             }
         }
     }

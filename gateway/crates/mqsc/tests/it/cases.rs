@@ -32,8 +32,8 @@ fn scripts_parse_as_expected() {
             failures.push(format!("{file}: {} commands, {} expected", script.commands.len(), list.len()));
         }
         for (located, expected) in script.commands.iter().zip(list) {
-            if let Err(why) = check(located, expected, &mut counts) {
-                failures.push(format!("{file}:{} {:?}: {why}", located.place.line, located.text));
+            if let Err(reason) = check(located, expected, &mut counts) {
+                failures.push(format!("{file}:{} {:?}: {reason}", located.place.line, located.text));
             }
         }
     }
@@ -116,7 +116,7 @@ fn check_content(command: &Command, expected: &Json) -> Result<(), Box<dyn Error
                 attributes.iter().find(|(attribute, _)| attribute.word() == word)
             {
                 let number = if let Value::Int(number) = value {
-                    row(kind, attribute).and_then(|row| row.word_of(*number))
+                    row(kind, attribute).and_then(|row| row.keyword_for(*number))
                 } else {
                     None
                 };
@@ -149,7 +149,7 @@ fn check_effect(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>
 
 /// Checks a command that has no object kind or attributes.
 fn check_other(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
-    let runs = |what: &Runnable| match what {
+    let noun_for = |subject: &Runnable| match subject {
         Runnable::Channel => "CHANNEL",
         Runnable::ChannelInitiator => "CHINIT",
         Runnable::Listener => "LISTENER",
@@ -159,9 +159,9 @@ fn check_other(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>>
     let (verb, noun, name) = match command {
         Command::Clear { queue } => ("CLEAR", "QLOCAL", *queue),
         Command::Move { from, .. } => ("MOVE", "QLOCAL", *from),
-        Command::Start(start) => ("START", runs(&start.what), start.name),
+        Command::Start(start) => ("START", noun_for(&start.what), start.name),
         Command::Stop(Stop::Channel(stop)) => ("STOP", "CHANNEL", stop.name),
-        Command::Stop(Stop::Other { what, name, .. }) => ("STOP", runs(what), *name),
+        Command::Stop(Stop::Other { what: subject, name, .. }) => ("STOP", noun_for(subject), *name),
         Command::Stop(Stop::Connection { .. }) => ("STOP", "CONN", Name::BLANK),
         Command::PingQueueManager => ("PING", "QMGR", Name::BLANK),
         Command::PingChannel { channel, .. } => ("PING", "CHANNEL", *channel),
@@ -198,6 +198,6 @@ fn or_empty(expected: &Json) -> Json {
     if expected.is_null() { Json::from("") } else { expected.clone() }
 }
 
-fn check_equal(what: &str, found: &Json, expected: &Json) -> Result<(), Box<dyn Error>> {
-    if found == expected { Ok(()) } else { Err(format!("{what} {found}, {expected} expected").into()) }
+fn check_equal(subject: &str, found: &Json, expected: &Json) -> Result<(), Box<dyn Error>> {
+    if found == expected { Ok(()) } else { Err(format!("{subject} {found}, {expected} expected").into()) }
 }

@@ -49,7 +49,7 @@ fn describe(text: &str) -> String {
             "stop {} {:?} stays {} {:?} {:?}",
             s.name, s.mode, s.stays_stopped, s.queue_manager, s.connection
         ),
-        Command::Stop(Stop::Other { what, name, .. }) => format!("stop {what:?} {name}"),
+        Command::Stop(Stop::Other { what: target, name, .. }) => format!("stop {target:?} {name}"),
         Command::SetChannelAuth(s) => {
             format!(
                 "{:?} {} {}{}",

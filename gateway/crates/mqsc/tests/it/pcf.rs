@@ -38,8 +38,8 @@ fn text_filter(id: P, operator: Operator, text: &str) -> Parameter {
 /// Asserts that a PCF message parses to the same command as the MQSC text.
 #[track_caller]
 fn check(mqsc: &str, command: CommandId, parameters: Vec<Parameter>) {
-    let parsed = read(&message(command, parameters)).map(|(command, _)| command);
-    assert_eq!(parsed, Ok(read_command(mqsc).unwrap()), "{mqsc}");
+    let actual = read(&message(command, parameters)).map(|(command, _)| command);
+    assert_eq!(actual, Ok(read_command(mqsc).unwrap()), "{mqsc}");
 }
 
 #[test]
@@ -272,25 +272,25 @@ fn displayed_queue(name: &str, depth: i32) -> DisplayedObject {
 fn responses_are_numbered_and_last_is_flagged() {
     let inquire = message(CommandId::INQUIRE_Q, vec![text(P::CA_Q_NAME, "*")]);
     let (_, mut responses) = read(&inquire).unwrap();
-    let mut parsed = responses.push_objects(&[displayed_queue("A", 1), displayed_queue("B", 2)]);
-    assert_eq!(parsed.len(), 1, "the newest response is held back because it may be the last");
-    parsed.extend(responses.push_objects(&[displayed_queue("C", 3)]));
-    parsed.extend(responses.finish(&Outcome::Displayed(Vec::new())));
-    let headers: Vec<_> = parsed.iter().map(|m| (m.header.msg_seq_number, m.header.control)).collect();
+    let mut actual = responses.push_objects(&[displayed_queue("A", 1), displayed_queue("B", 2)]);
+    assert_eq!(actual.len(), 1, "the newest response is held back because it may be the last");
+    actual.extend(responses.push_objects(&[displayed_queue("C", 3)]));
+    actual.extend(responses.finish(&Outcome::Displayed(Vec::new())));
+    let headers: Vec<_> = actual.iter().map(|m| (m.header.msg_seq_number, m.header.control)).collect();
     assert_eq!(headers, [(1, Control::NotLast), (2, Control::NotLast), (3, Control::Last)]);
-    assert_eq!(parsed[1].value(P(3)), Some(&ParameterValue::Int(2)));
-    assert_eq!(parsed[1].value(P::IA_Q_TYPE), Some(&ParameterValue::Int(1)));
+    assert_eq!(actual[1].value(P(3)), Some(&ParameterValue::Int(2)));
+    assert_eq!(actual[1].value(P::IA_Q_TYPE), Some(&ParameterValue::Int(1)));
 
     let names = message(CommandId::INQUIRE_Q_NAMES, vec![text(P::CA_Q_NAME, "*")]);
     let (_, responses) = read(&names).unwrap();
-    let parsed =
+    let actual =
         responses.finish(&Outcome::Displayed(vec![displayed_queue("A", 1), displayed_queue("B", 2)]));
     assert_eq!(
-        (parsed.len(), parsed[0].value(P::IACF_Q_TYPES)),
+        (actual.len(), actual[0].value(P::IACF_Q_TYPES)),
         (1, Some(&ParameterValue::IntList(vec![1, 1])))
     );
-    let Some(ParameterValue::TextList { texts, .. }) = parsed[0].value(P::CACF_Q_NAMES) else {
-        panic!("{parsed:?}")
+    let Some(ParameterValue::TextList { texts, .. }) = actual[0].value(P::CACF_Q_NAMES) else {
+        panic!("{actual:?}")
     };
     assert_eq!(texts.iter().map(|name| name.trim_end()).collect::<Vec<_>>(), ["A", "B"]);
 
@@ -314,13 +314,13 @@ fn escape_command_returns_text() {
         (last.comp_code, responses.iter().map(text).collect::<String>())
     };
     let (command, responses) = read(&escape("def ql(a)")).unwrap();
-    let parsed = responses.finish(&Outcome::done(&command));
-    assert_eq!(received(&parsed), (CompCode::OK, "AMQ8006I: IBM MQ queue created.\n".to_owned()));
-    let (cc, parsed) =
+    let actual = responses.finish(&Outcome::done(&command));
+    assert_eq!(received(&actual), (CompCode::OK, "AMQ8006I: IBM MQ queue created.\n".to_owned()));
+    let (cc, actual) =
         received(&read(&escape("def ql(a) maxdepth(x)")).map(|(command, _)| command).unwrap_err());
     assert!(
-        cc == CompCode::FAILED && parsed.contains("MAXDEPTH") && parsed.contains("column 11"),
-        "{parsed}"
+        cc == CompCode::FAILED && actual.contains("MAXDEPTH") && actual.contains("column 11"),
+        "{actual}"
     );
 }
 
@@ -365,9 +365,9 @@ fn inquiry_response_recreates_object() {
         };
         let (_, responses) = read(&message(inquire, vec![text(pattern, "*")])).unwrap();
         let object = DisplayedObject { kind, name, attributes: listed };
-        let parsed = responses.finish(&Outcome::Displayed(vec![object]));
+        let actual = responses.finish(&Outcome::Displayed(vec![object]));
         let coding = Coding::NATIVE;
-        let received = Message::decode(coding, &parsed[0].encode(coding)).unwrap();
+        let received = Message::decode(coding, &actual[0].encode(coding)).unwrap();
         let created = read(&message(create, received.parameters)).map(|(command, _)| command);
         let expected = Command::Define(Define { kind, name, like: None, replace: false, attributes });
         assert_eq!(created, Ok(expected), "{kind}");

@@ -25,8 +25,8 @@ fn check_arbitrary_script(bytes: &[u8]) {
     }
 }
 
-fn value(of: ValueType) -> BoxedStrategy<Value> {
-    match of {
+fn value(value_type: ValueType) -> BoxedStrategy<Value> {
+    match value_type {
         ValueType::Int { min, max, words } => {
             let words: Vec<_> = words.iter().map(|(_, number)| *number).chain([min, max]).collect();
             prop_oneof![min..=max, select(words)].prop_map(Value::Int).boxed()
@@ -51,9 +51,9 @@ fn value(of: ValueType) -> BoxedStrategy<Value> {
             select(words.iter().map(|(keyword, _)| Value::Keyword(*keyword)).collect::<Vec<_>>()).boxed()
         }
         ValueType::Flag => any::<bool>().prop_map(Value::Flag).boxed(),
-        ValueType::List { of, max } => {
+        ValueType::List { of: value_type, max } => {
             // A single blank item means the empty list, and a keyword list has at least one item.
-            let up_to = |most| proptest::collection::vec(value(*of), 1..=most);
+            let up_to = |max_count| proptest::collection::vec(value(*value_type), 1..=max_count);
             let list = prop_oneof![up_to(max.min(2)), up_to(max)];
             list.prop_map(|mut items| {
                 let is_blank = match items.as_slice() {
@@ -81,8 +81,8 @@ fn object() -> impl Strategy<Value = (ObjectKind, String, Vec<(&'static Row, Val
     let kind = select(ObjectKind::ALL.iter().copied().filter(is_definable).collect::<Vec<_>>());
     kind.prop_flat_map(|kind| {
         let settable = settable(kind);
-        let most = settable.len().min(12);
-        let rows = proptest::sample::subsequence(settable, 0..=most);
+        let max_count = settable.len().min(12);
+        let rows = proptest::sample::subsequence(settable, 0..=max_count);
         let attributes = rows.prop_flat_map(|rows| {
             rows.into_iter().map(|row| (Just(row), value(row.values()))).collect::<Vec<_>>()
         });
@@ -119,8 +119,8 @@ proptest! {
             Ok((command, responses)) => responses.finish(&Outcome::done(&command)),
             Err(responses) => responses,
         };
-        let last = responses.iter().filter(|answer| answer.header.control == Control::Last).count();
-        prop_assert!(last <= 1 && responses.iter().all(|answer| answer.parameters.len() <= 2), "{:?}", responses);
+        let last = responses.iter().filter(|response| response.header.control == Control::Last).count();
+        prop_assert!(last <= 1 && responses.iter().all(|response| response.parameters.len() <= 2), "{:?}", responses);
     }
 
     #[test]

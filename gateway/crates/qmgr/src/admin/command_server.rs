@@ -26,22 +26,22 @@ impl QueueManager {
     pub fn next_commands(
         &mut self,
         now: Now,
-        holder: LockOwner,
+        lock_owner: LockOwner,
         messages_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<LockedMessage>, Reason> {
         let queue = Self::command_queue();
         // Watch on every call, because the queue may have been redefined.
         self.watch(&queue);
-        if !self.serves_commands {
+        if !self.command_server_running {
             return Ok(Vec::new());
         }
-        self.lock_next(now, &queue, holder, messages_max, bytes_max)
+        self.lock_next(now, &queue, lock_owner, messages_max, bytes_max)
     }
 
     /// Runs START CMDSERV or STOP CMDSERV. It is not an error if the server is already in that state.
     pub(crate) fn set_command_server_running(&mut self, run: bool, out: &mut Vec<Effect>) {
-        self.serves_commands = run;
+        self.command_server_running = run;
         out.push(Effect::Arrived { queue: Self::command_queue() });
     }
 }

@@ -39,7 +39,7 @@ impl QueueManager {
         if kind.is_queue() {
             self.directory.add(QueueObject::new(definition, position));
         } else {
-            self.others.insert((kind.namespace(), name), definition);
+            self.other_definitions.insert((kind.namespace(), name), definition);
         }
     }
 
@@ -56,8 +56,8 @@ impl QueueManager {
         let Some(object) = self.directory.get_mut(number) else { return };
         object.definition.attributes.merge(attributes);
         object.definition.altered_ms = now.wall_ms;
-        let facts = CachedAttributes::from_attributes(&object.definition.attributes);
-        let old = std::mem::replace(&mut object.attrs, facts);
+        let cached = CachedAttributes::from_attributes(&object.definition.attributes);
+        let old = std::mem::replace(&mut object.attrs, cached);
         let route_changed = !old.same_route(&object.attrs);
         let was_inhibited = !old.get_enabled;
         if let Some(local) = object.local.as_deref_mut() {
@@ -98,12 +98,12 @@ impl QueueManager {
     pub(crate) fn alter_non_queue(
         &mut self,
         now: Now,
-        space: Namespace,
+        namespace: Namespace,
         name: Name,
         attributes: &Attributes,
         batch: &mut Batch,
     ) {
-        let Some(definition) = self.others.get_mut(&(space, name)) else { return };
+        let Some(definition) = self.other_definitions.get_mut(&(namespace, name)) else { return };
         definition.attributes.merge(attributes);
         definition.altered_ms = now.wall_ms;
         let mut commit = Commit::default();
@@ -155,7 +155,7 @@ impl QueueManager {
         let found = match kind {
             ObjectKind::QueueManager => Some(&self.own_definition),
             kind if kind.is_queue() => self.directory.by_name(name.queue()).map(|object| &object.definition),
-            kind => self.others.get(&(kind.namespace(), name)),
+            kind => self.other_definitions.get(&(kind.namespace(), name)),
         };
         found.filter(|definition| definition.kind == kind)
     }

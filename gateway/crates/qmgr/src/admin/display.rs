@@ -16,7 +16,7 @@ use crate::queue::LocalQueue;
 const STEP_OBJECTS_MAX: usize = 1_000;
 /// The maximum number of objects that one step returns. Showing all attributes of an object costs more than a
 /// put, and applications wait in the meantime.
-const STEP_SHOWN_MAX: usize = 4;
+const STEP_RESULTS_MAX: usize = 4;
 
 /// The position from which a DISPLAY continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl fmt::Display for DisplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             LastExamined::Queue(name) => write!(f, "{:?} {name}", Namespace::Queue),
-            LastExamined::Other(space, name) => write!(f, "{space:?} {name}"),
+            LastExamined::Other(namespace, name) => write!(f, "{namespace:?} {name}"),
         }
     }
 }
@@ -44,14 +44,17 @@ impl FromStr for DisplayCursor {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = || format!("{text:?} is not a valid DISPLAY cursor");
-        let (word, name) = text.split_once(' ').ok_or_else(invalid)?;
+        let (prefix, name) = text.split_once(' ').ok_or_else(invalid)?;
         let name = QName::new(name).map_err(|_| invalid())?;
-        let spaces = ObjectKind::ALL.iter().map(|kind| kind.namespace());
-        let space = spaces.into_iter().find(|space| format!("{space:?}") == word).ok_or_else(invalid)?;
-        Ok(Self(if space == Namespace::Queue {
+        let namespaces = ObjectKind::ALL.iter().map(|kind| kind.namespace());
+        let namespace = namespaces
+            .into_iter()
+            .find(|namespace| format!("{namespace:?}") == prefix)
+            .ok_or_else(invalid)?;
+        Ok(Self(if namespace == Namespace::Queue {
             LastExamined::Queue(name)
         } else {
-            LastExamined::Other(space, Name::from(name))
+            LastExamined::Other(namespace, Name::from(name))
         }))
     }
 }
@@ -78,7 +81,7 @@ impl QueueManager {
             objects.extend(self.display_definition(display, &self.own_definition, None));
         }
         let mut last_examined = from.map(|cursor| cursor.0);
-        let named = |name: Name| display.pattern.matches(name);
+        let matches_pattern = |name: Name| display.pattern.matches(name);
         // Matching names are contiguous in name order, and `first` is their lower bound.
         let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
         let shows_status = kinds.contains(ObjectKind::QueueStatus);
@@ -89,8 +92,10 @@ impl QueueManager {
                 Some(LastExamined::Queue(name)) => Bound::Excluded(name),
                 _ => Bound::Included(first.queue()),
             };
-            for object in self.directory.iter_from(start).take_while(|object| named(object.definition.name)) {
-                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_SHOWN_MAX) {
+            for object in
+                self.directory.iter_from(start).take_while(|object| matches_pattern(object.definition.name))
+            {
+                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_RESULTS_MAX) {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
@@ -108,27 +113,32 @@ impl QueueManager {
                 }
             }
         }
-        let mut spaces: Vec<Namespace> = kinds
+        let mut namespaces: Vec<Namespace> = kinds
             .iter()
             .filter(|kind| kind.is_defined() && !kind.is_queue())
             .map(ObjectKind::namespace)
             .collect();
-        spaces.sort_unstable();
-        spaces.dedup();
-        for space in spaces {
+        namespaces.sort_unstable();
+        namespaces.dedup();
+        for namespace in namespaces {
             let start = match last_examined {
-                Some(LastExamined::Other(last, _)) if last > space => continue,
-                Some(LastExamined::Other(last, name)) if last == space => Bound::Excluded((space, name)),
-                _ => Bound::Included((space, first)),
+                Some(LastExamined::Other(last, _)) if last > namespace => continue,
+                Some(LastExamined::Other(last, name)) if last == namespace => {
+                    Bound::Excluded((namespace, name))
+                }
+                _ => Bound::Included((namespace, first)),
             };
-            let others = self.others.range((start, Bound::Unbounded));
-            for ((of, name), definition) in others.take_while(|((of, name), _)| *of == space && named(*name))
+            let others = self.other_definitions.range((start, Bound::Unbounded));
+            for ((object_namespace, name), definition) in
+                others.take_while(|((object_namespace, name), _)| {
+                    *object_namespace == namespace && matches_pattern(*name)
+                })
             {
-                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_SHOWN_MAX) {
+                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_RESULTS_MAX) {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
-                last_examined = Some(LastExamined::Other(*of, *name));
+                last_examined = Some(LastExamined::Other(*object_namespace, *name));
                 if kinds.contains(definition.kind) {
                     objects.extend(self.display_definition(display, definition, None));
                 }
@@ -142,7 +152,7 @@ impl QueueManager {
         let wanted = name.object();
         let queues = self.directory.iter_from(Bound::Unbounded).map(|object| &object.definition);
         let mut all = queues
-            .chain(self.others.values())
+            .chain(self.other_definitions.values())
             .filter(|found| kinds.contains(found.kind))
             .map(|found| found.name);
         all.find(|found| {

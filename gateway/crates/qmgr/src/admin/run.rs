@@ -34,7 +34,7 @@ impl QueueManager {
             let attribute = found.attribute.unwrap_or(Attribute::OBJNAME);
             return Outcome::Failed(Refusal::Attribute { name: *profile, attribute, why: found.to_string() });
         }
-        let done = match command {
+        let result = match command {
             Command::Define(define) => self.run_define(now, define, batch, out),
             Command::Alter(alter) => self.run_alter(now, alter, batch, out),
             Command::Delete(delete) => self.run_delete(now, delete, batch, out),
@@ -48,9 +48,9 @@ impl QueueManager {
             }
             Command::Move { from, to, add } => self.check_move(*from, *to, *add),
             Command::ResetQueueStatistics { pattern } => {
-                let counted = self.reset_queue_stats(now, pattern);
+                let stats = self.reset_queue_stats(now, pattern);
                 self.finish_step(now, batch, out);
-                return Outcome::displayed(counted, Kinds::of(&[ObjectKind::QueueStatistics]), *pattern);
+                return Outcome::displayed(stats, Kinds::of(&[ObjectKind::QueueStatistics]), *pattern);
             }
             Command::Start(start) => self.run_start(now, start, batch, out),
             Command::Stop(stop) => self.run_stop(now, stop, batch, out),
@@ -71,7 +71,7 @@ impl QueueManager {
             | Command::End => Ok(()),
         };
         self.finish_step(now, batch, out);
-        done.map_or_else(Outcome::Failed, |()| Outcome::done(command))
+        result.map_or_else(Outcome::Failed, |()| Outcome::done(command))
     }
 
     /// Changes CHLAUTH or AUTHREC records in one commit, provided that there is enough disk space.
@@ -98,7 +98,7 @@ impl QueueManager {
         let (kind, name) = (define.kind, define.name);
         let kind_of = |name: Name| match kind.is_queue() {
             true => self.queue_kind(name.queue()),
-            false => self.others.get(&(kind.namespace(), name)).map(|definition| definition.kind),
+            false => self.other_definitions.get(&(kind.namespace(), name)).map(|definition| definition.kind),
         };
         let mut attributes = match define.like {
             Some(like) if kind_of(like).is_some_and(|other| other != kind) => {
@@ -219,7 +219,7 @@ impl QueueManager {
                 self.remove_channel_state(name, &mut commit);
             }
             batch.commit(commit);
-            self.others.remove(&(kind.namespace(), name));
+            self.other_definitions.remove(&(kind.namespace(), name));
             return Ok(());
         }
         let number = definition.number;
@@ -237,7 +237,7 @@ impl QueueManager {
 
     fn delete_authority_records(&mut self, delete: &Delete, kind: ObjectKind, commit: &mut Commit) {
         // Kinds without an object type of their own are protected by the queue manager's records.
-        let object_type = ObjectType::of(kind);
+        let object_type = ObjectType::for_kind(kind);
         if !delete.keep_authority && object_type != ObjectType::QMGR {
             self.remove_object_authorities(object_type, delete.name, commit);
         }
@@ -269,8 +269,8 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         match start.what {
             Runnable::Channel => {
-                let by = if start.ignore_state { StartedBy::Partner } else { StartedBy::Operator };
-                self.start_channel(now, start.name, by, batch, out)
+                let started_by = if start.ignore_state { StartedBy::Partner } else { StartedBy::Operator };
+                self.start_channel(now, start.name, started_by, batch, out)
             }
             Runnable::ChannelInitiator => self.start_initiator(now, start, out),
             Runnable::CommandServer => {
@@ -290,8 +290,8 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        let named = |conn: &&ConnId| conn_name(**conn).to_string().eq_ignore_ascii_case(connection);
-        let Some(conn) = self.connections.keys().find(named).copied() else {
+        let is_named = |conn: &&ConnId| conn_name(**conn).to_string().eq_ignore_ascii_case(connection);
+        let Some(conn) = self.connections.keys().find(is_named).copied() else {
             let name = Name::from(self.settings.name);
             let why = format!("there is no connection {connection}; DISPLAY CONN(*) lists the connections");
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
@@ -310,7 +310,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         self.closed(now, conn, batch, out);
-        self.stopped.insert(conn);
+        self.stopped_connections.insert(conn);
     }
 
     fn run_stop(
@@ -330,8 +330,8 @@ impl QueueManager {
                 self.set_command_server_running(false, out);
                 Ok(())
             }
-            Stop::Other { what, name, ignore_state } => {
-                self.stop_listener_or_service(*what, *name, *ignore_state, out)
+            Stop::Other { what: runnable, name, ignore_state } => {
+                self.stop_listener_or_service(*runnable, *name, *ignore_state, out)
             }
         }
     }

@@ -46,7 +46,7 @@ pub struct RunRequest {
 pub(crate) struct RunningObject {
     state: RunState,
     since_ms: u64,
-    process: u32,
+    pid: u32,
     /// The object's attributes at the time it was started.
     attributes: Attributes,
 }
@@ -62,12 +62,15 @@ impl QueueManager {
 
     /// Returns whether other hosts can reach the caller's listener or a running LISTENER object.
     pub fn is_reachable(&self) -> bool {
-        let is_loopback = |run: &RunningObject| {
-            let address = run.attributes.text(Attribute::IPADDR).unwrap_or_default();
+        let is_loopback = |running: &RunningObject| {
+            let address = running.attributes.text(Attribute::IPADDR).unwrap_or_default();
             address.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
         };
         self.settings.exposed
-            || self.running.iter().any(|((space, _), run)| *space == Namespace::Listener && !is_loopback(run))
+            || self
+                .running
+                .iter()
+                .any(|((namespace, _), running)| *namespace == Namespace::Listener && !is_loopback(running))
     }
 
     pub(crate) fn start_listener_or_service(
@@ -117,26 +120,26 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let (state, since_ms) = (RunState::Starting, now.wall_ms);
-        let run = RunningObject { state, since_ms, process: 0, attributes: attributes.clone() };
-        self.running.insert((kind.namespace(), name), run);
+        let running = RunningObject { state, since_ms, pid: 0, attributes: attributes.clone() };
+        self.running.insert((kind.namespace(), name), running);
         out.push(Effect::Run(Box::new(RunRequest { kind, name, start: Some(Box::new(attributes)) })));
     }
 
     pub(crate) fn stop_listener_or_service(
         &mut self,
-        what: Runnable,
+        runnable: Runnable,
         name: Name,
         ignore_state: bool,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
-        let (kind, not_active) = match what {
+        let (kind, not_active) = match runnable {
             Runnable::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
             _ => (ObjectKind::Service, Amq::SERVICE_NOT_ACTIVE),
         };
         let is_defined = self.definition(kind, name).is_some();
         match self.running.get_mut(&(kind.namespace(), name)) {
-            Some(run) => {
-                run.state = RunState::Stopping;
+            Some(running) => {
+                running.state = RunState::Stopping;
                 out.push(Effect::Run(Box::new(RunRequest { kind, name, start: None })));
                 Ok(())
             }
@@ -150,27 +153,27 @@ impl QueueManager {
     }
 
     /// Records that a listener, service or channel initiator is running with this process id, or that it has
-    /// stopped if `process` is `None`.
-    pub fn set_running_process(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
+    /// stopped if `pid` is `None`.
+    pub fn set_running_process(&mut self, now: Now, kind: ObjectKind, name: Name, pid: Option<u32>) {
         let key = (kind.namespace(), name);
-        let Some(process) = process else {
+        let Some(pid) = pid else {
             self.running.remove(&key);
             return;
         };
         let since_ms = now.wall_ms;
         match self.running.entry(key) {
-            Entry::Occupied(mut run) => {
-                let run = run.get_mut();
-                if run.state == RunState::Starting {
-                    run.state = RunState::Running;
+            Entry::Occupied(mut running) => {
+                let running = running.get_mut();
+                if running.state == RunState::Starting {
+                    running.state = RunState::Running;
                 }
-                (run.process, run.since_ms) = (process, since_ms);
+                (running.pid, running.since_ms) = (pid, since_ms);
             }
             // The object was already running before this queue manager was recovered.
-            Entry::Vacant(free) => {
-                let found = self.others.get(&key).map(|definition| definition.attributes.clone());
+            Entry::Vacant(vacant) => {
+                let found = self.other_definitions.get(&key).map(|definition| definition.attributes.clone());
                 let attributes = found.unwrap_or_default();
-                free.insert(RunningObject { state: RunState::Running, since_ms, process, attributes });
+                vacant.insert(RunningObject { state: RunState::Running, since_ms, pid, attributes });
             }
         }
     }
@@ -186,36 +189,41 @@ impl QueueManager {
                 || attributes.is(Attribute::CONTROL, Keyword::STARTONLY)
         };
         let found: Vec<_> = self
-            .others
+            .other_definitions
             .iter()
-            .filter(|((space, _), definition)| {
-                matches!(space, Namespace::Listener | Namespace::Service)
+            .filter(|((namespace, _), definition)| {
+                matches!(namespace, Namespace::Listener | Namespace::Service)
                     && controlled(&definition.attributes)
             })
-            .map(|((space, name), _)| {
-                (if *space == Namespace::Listener { Runnable::Listener } else { Runnable::Service }, *name)
+            .map(|((namespace, name), _)| {
+                (
+                    if *namespace == Namespace::Listener { Runnable::Listener } else { Runnable::Service },
+                    *name,
+                )
             })
             .collect();
-        for (what, name) in found {
+        for (runnable, name) in found {
             // Ignore errors. An object that cannot start is shown as not running.
-            let _ = self.start_listener_or_service(now, &Start { what, name, ignore_state: true }, out);
+            let _ =
+                self.start_listener_or_service(now, &Start { what: runnable, name, ignore_state: true }, out);
         }
     }
 
     /// Runs DISPLAY LSSTATUS and DISPLAY SVSTATUS, which list only running objects.
     pub(crate) fn display_running(&self, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
-        for (kind, space) in [
+        for (kind, namespace) in [
             (ObjectKind::ListenerStatus, Namespace::Listener),
             (ObjectKind::ServiceStatus, Namespace::Service),
         ] {
             if !display.kinds.contains(kind) {
                 continue;
             }
-            let named =
-                self.running.iter().filter(|((of, name), _)| *of == space && display.pattern.matches(*name));
-            objects.extend(named.filter_map(|((_, name), run)| {
-                display.object(kind, *name, |attribute| run.value(attribute))
+            let matching = self.running.iter().filter(|((object_namespace, name), _)| {
+                *object_namespace == namespace && display.pattern.matches(*name)
+            });
+            objects.extend(matching.filter_map(|((_, name), running)| {
+                display.object(kind, *name, |attribute| running.value(attribute))
             }));
         }
         let (kind, name) = (
@@ -229,9 +237,9 @@ impl QueueManager {
             attributes.set(Attribute::CONTROL, Value::Keyword(Keyword::QMGR));
             attributes.set(Attribute::IPADDR, Value::Text(address.ip().to_string()));
             attributes.set(Attribute::PORT, Value::Int(address.port().into()));
-            let run =
-                RunningObject { state: RunState::Running, since_ms: self.started_ms, process: 0, attributes };
-            objects.extend(display.object(kind, name, |attribute| run.value(attribute)));
+            let running =
+                RunningObject { state: RunState::Running, since_ms: self.started_ms, pid: 0, attributes };
+            objects.extend(display.object(kind, name, |attribute| running.value(attribute)));
         }
         objects
     }
@@ -246,7 +254,7 @@ impl RunningObject {
                 RunState::Running => Keyword::RUNNING,
                 RunState::Stopping => Keyword::STOPPING,
             }),
-            Attribute::PID => Value::Int(i32::try_from(self.process).unwrap_or(i32::MAX)),
+            Attribute::PID => Value::Int(i32::try_from(self.pid).unwrap_or(i32::MAX)),
             Attribute::STARTDA => Value::Text(date),
             Attribute::STARTTI => Value::Text(time),
             other => return self.attributes.get(other).cloned(),

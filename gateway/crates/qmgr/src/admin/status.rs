@@ -23,25 +23,27 @@ const OPEN_OPTIONS: &[(OpenOptions, &str)] = &[
 
 /// Returns whether the attribute is the size of a queue file or of log extents, neither of which exists here.
 fn is_file_size(kind: ObjectKind, attribute: Attribute) -> bool {
-    let word = mqsc::row(kind, attribute).map(mqsc::Row::word);
-    matches!(word, Some("CURFSIZE" | "CURMAXFS" | "ARCHSZ" | "MEDIASZ" | "RECSZ" | "REUSESZ"))
+    let keyword = mqsc::row(kind, attribute).map(mqsc::Row::word);
+    matches!(keyword, Some("CURFSIZE" | "CURMAXFS" | "ARCHSZ" | "MEDIASZ" | "RECSZ" | "REUSESZ"))
 }
 
 impl QueueManager {
     /// Returns the requested status objects, except for queue status, which `display` returns in steps.
     pub(crate) fn display_status(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
-        let named = |name: Name| display.pattern.matches(name);
-        let all = || {
+        let matches_pattern = |name: Name| display.pattern.matches(name);
+        let all_handles = || {
             self.connections.iter().flat_map(|(id, connection)| {
                 connection.handles.iter().map(move |(number, handle)| (*id, connection, (*number, handle)))
             })
         };
         if display.kinds.contains(ObjectKind::QueueHandle) {
-            for (_, connection, (number, handle)) in all() {
+            for (_, connection, (number, handle)) in all_handles() {
                 let Target::Queue(route) = &handle.target else { continue };
-                let Some(object) =
-                    self.directory.get(route.local_queue).filter(|object| named(object.definition.name))
+                let Some(object) = self
+                    .directory
+                    .get(route.local_queue)
+                    .filter(|object| matches_pattern(object.definition.name))
                 else {
                     continue;
                 };
@@ -50,16 +52,18 @@ impl QueueManager {
             }
         }
         if display.kinds.contains(ObjectKind::Connection) {
-            objects.extend(self.connections.iter().filter(|(id, _)| named(conn_name(**id))).filter_map(
-                |(id, connection)| {
-                    display.object(ObjectKind::Connection, conn_name(*id), |attribute| {
-                        self.connection_status(connection, attribute)
-                    })
-                },
-            ));
+            objects.extend(
+                self.connections.iter().filter(|(id, _)| matches_pattern(conn_name(**id))).filter_map(
+                    |(id, connection)| {
+                        display.object(ObjectKind::Connection, conn_name(*id), |attribute| {
+                            self.connection_status(connection, attribute)
+                        })
+                    },
+                ),
+            );
         }
         if display.kinds.contains(ObjectKind::ConnectionHandle) {
-            objects.extend(all().filter(|(id, ..)| named(conn_name(*id))).filter_map(
+            objects.extend(all_handles().filter(|(id, ..)| matches_pattern(conn_name(*id))).filter_map(
                 |(id, connection, (number, handle))| {
                     let value = |attribute| self.object_status(connection, number, handle, attribute);
                     display.object(ObjectKind::ConnectionHandle, conn_name(id), value)
@@ -82,7 +86,7 @@ impl QueueManager {
         attribute: Attribute,
     ) -> Option<Value> {
         let is_monitored = self.monitoring.queue_monitoring.is_on(object.attrs.monitoring);
-        let figures = &local.stats;
+        let stats = &local.stats;
         let count = |number: u64| Value::Int(i32::try_from(number).unwrap_or(i32::MAX));
         Some(match attribute {
             Attribute::CURDEPTH => count(local.depth()),
@@ -92,10 +96,10 @@ impl QueueManager {
             Attribute::MONQ => Value::Keyword(self.monitoring_level(object)),
             _ if is_file_size(ObjectKind::QueueStatus, attribute) => Value::Int(0),
             _ if !is_monitored => blank(),
-            Attribute::LPUTDATE => date(figures.last_put_ms),
-            Attribute::LPUTTIME => time(figures.last_put_ms),
-            Attribute::LGETDATE => date(figures.last_get_ms),
-            Attribute::LGETTIME => time(figures.last_get_ms),
+            Attribute::LPUTDATE => date(stats.last_put_ms),
+            Attribute::LPUTTIME => time(stats.last_put_ms),
+            Attribute::LGETDATE => date(stats.last_get_ms),
+            Attribute::LGETTIME => time(stats.last_get_ms),
             Attribute::MSGAGE => match local.index.oldest() {
                 Some(oldest) => match self.ages.age(now, oldest) {
                     Some(us) => count(us / 1_000_000),
@@ -103,7 +107,7 @@ impl QueueManager {
                 },
                 None => Value::Int(0),
             },
-            Attribute::QTIME => match figures.time_on_queue {
+            Attribute::QTIME => match stats.time_on_queue {
                 Some((short, long)) => Value::List(vec![count(short), count(long)]),
                 None => blank(),
             },
@@ -147,7 +151,7 @@ impl QueueManager {
     ) -> Option<Value> {
         let (kind, name) = match &handle.target {
             Target::QueueManager => (Keyword::QMGR, ObjectName(self.settings.name.0)),
-            Target::Other(space, name) if *space == mqsc::Namespace::Process => {
+            Target::Other(namespace, name) if *namespace == mqsc::Namespace::Process => {
                 (Keyword::PROCESS, name.object())
             }
             Target::Other(_, name) => (Keyword::NAMELIST, name.object()),
@@ -177,7 +181,7 @@ impl QueueManager {
             Attribute::STATUS => Value::Keyword(Keyword::RUNNING),
             Attribute::CONNS => Value::Int(i32::try_from(self.connections.len()).unwrap_or(i32::MAX)),
             Attribute::CHINIT if self.has_initiator() => Value::Keyword(Keyword::RUNNING),
-            Attribute::CMDSERV if self.serves_commands => Value::Keyword(Keyword::RUNNING),
+            Attribute::CMDSERV if self.command_server_running => Value::Keyword(Keyword::RUNNING),
             Attribute::CHINIT | Attribute::CMDSERV => Value::Keyword(Keyword::STOPPED),
             Attribute::STANDBY => Value::Keyword(Keyword::NOPERMIT),
             _ if is_file_size(ObjectKind::QueueManagerStatus, attribute) => Value::Int(0),

@@ -70,23 +70,24 @@ impl AuthoritySet {
 
     /// Parses a list of authority keywords. `ALL`, `ALLMQI` and `ALLADM` expand to the authorities of the
     /// object type.
-    pub(crate) fn from_keywords(object_type: ObjectType, words: &[Value]) -> Self {
-        let one = |value: &Value| match value {
+    pub(crate) fn from_keywords(object_type: ObjectType, keywords: &[Value]) -> Self {
+        let parse_one = |value: &Value| match value {
             Value::Keyword(Keyword::ALL) => object_type.all_mqi() | object_type.all_admin(),
             Value::Keyword(Keyword::ALLMQI) => object_type.all_mqi(),
             Value::Keyword(Keyword::ALLADM) => object_type.all_admin(),
-            Value::Keyword(word) => {
-                KEYWORDS.iter().find(|(_, known)| known == word).map_or(Self::NONE, |(granted, _)| *granted)
-            }
+            Value::Keyword(keyword) => KEYWORDS
+                .iter()
+                .find(|(_, known)| known == keyword)
+                .map_or(Self::NONE, |(granted, _)| *granted),
             _ => Self::NONE,
         };
-        words.iter().map(one).fold(Self::NONE, Self::bitor)
+        keywords.iter().map(parse_one).fold(Self::NONE, Self::bitor)
     }
 
     /// Returns the keywords that AUTHLIST shows.
     pub(crate) fn to_keywords(self) -> Value {
-        let words = KEYWORDS.iter().filter(|(granted, _)| self.contains(*granted));
-        let mut list: Vec<Value> = words.map(|(_, word)| Value::Keyword(*word)).collect();
+        let keywords = KEYWORDS.iter().filter(|(granted, _)| self.contains(*granted));
+        let mut list: Vec<Value> = keywords.map(|(_, keyword)| Value::Keyword(*keyword)).collect();
         if list.is_empty() {
             list.push(Value::Keyword(Keyword::NONE));
         }
@@ -103,13 +104,13 @@ impl BitOr for AuthoritySet {
 
 impl fmt::Display for AuthoritySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<_> = KEYWORDS
+        let keywords: Vec<_> = KEYWORDS
             .iter()
             .filter(|(granted, _)| self.contains(*granted))
-            .map(|(_, word)| word.word())
+            .map(|(_, keyword)| keyword.word())
             .collect();
-        f.write_str(if words.is_empty() { "NONE" } else { "" })?;
-        f.write_str(&words.join(","))
+        f.write_str(if keywords.is_empty() { "NONE" } else { "" })?;
+        f.write_str(&keywords.join(","))
     }
 }
 
@@ -130,7 +131,7 @@ impl ObjectType {
     pub(crate) const NAMELIST: Self = Self(Keyword::NAMELIST);
 
     /// Returns the object type whose records protect objects of this kind.
-    pub(crate) fn of(kind: ObjectKind) -> Self {
+    pub(crate) fn for_kind(kind: ObjectKind) -> Self {
         Self(match kind {
             kind if kind.is_queue() => Keyword::QUEUE,
             ObjectKind::QueueStatus | ObjectKind::QueueHandle | ObjectKind::QueueStatistics => Keyword::QUEUE,

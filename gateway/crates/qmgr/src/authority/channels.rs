@@ -64,7 +64,7 @@ impl ChannelRule {
     pub(crate) fn new(definition: Definition) -> Self {
         let attributes = &definition.attributes;
         let texts = match attributes.list(Attribute::ADDRLIST) {
-            Some(list) => texts(list),
+            Some(list) => text_values(list),
             None => vec![attributes.text(Attribute::ADDRESS).unwrap_or_default()],
         };
         let addresses = texts.into_iter().flat_map(AddressPattern::read).collect();
@@ -122,7 +122,7 @@ impl ChannelRule {
         }
         for attribute in [Attribute::ADDRLIST, Attribute::USERLIST] {
             if let Some(list) = self.definition.attributes.list(attribute) {
-                text.push_str(&format!(" {attribute}({})", texts(list).join(",")));
+                text.push_str(&format!(" {attribute}({})", text_values(list).join(",")));
             }
         }
         text
@@ -133,9 +133,10 @@ impl ChannelRule {
         let (_, kind) = self.kind().type_words().unwrap_or_default();
         match self.kind() {
             ObjectKind::BlockAddress => {
-                let list = texts(self.definition.attributes.list(Attribute::ADDRLIST).unwrap_or_default());
+                let list =
+                    text_values(self.definition.attributes.list(Attribute::ADDRLIST).unwrap_or_default());
                 let matches = |(_, pattern): &(_, &Option<AddressPattern>)| {
-                    pattern.as_ref().is_none_or(|of| of.matches(address))
+                    pattern.as_ref().is_none_or(|candidate| candidate.matches(address))
                 };
                 let item = list.into_iter().zip(&self.addresses).find(matches).map_or("*", |(item, _)| item);
                 format!("SET CHLAUTH('*') TYPE({kind}) ADDRLIST('{item}') ACTION(REMOVE)")
@@ -145,14 +146,16 @@ impl ChannelRule {
                 format!("SET CHLAUTH('{channel}') TYPE({kind}) USERLIST('nobody') ACTION(REPLACE)")
             }
             _ => {
-                let who = [Attribute::SSLPEER, Attribute::SSLCERTI, Attribute::CLNTUSER, Attribute::QMNAME]
-                    .map(|attribute| match self.text(attribute) {
-                        "" => String::new(),
-                        text => format!(" {attribute}('{text}')"),
-                    });
-                let who = who.concat();
+                let peer_match =
+                    [Attribute::SSLPEER, Attribute::SSLCERTI, Attribute::CLNTUSER, Attribute::QMNAME].map(
+                        |attribute| match self.text(attribute) {
+                            "" => String::new(),
+                            text => format!(" {attribute}('{text}')"),
+                        },
+                    );
+                let peer_match = peer_match.concat();
                 format!(
-                    "SET CHLAUTH('{channel}') TYPE({kind}){who} ADDRESS('{address}') USERSRC(CHANNEL) ACTION(REPLACE)"
+                    "SET CHLAUTH('{channel}') TYPE({kind}){peer_match} ADDRESS('{address}') USERSRC(CHANNEL) ACTION(REPLACE)"
                 )
             }
         }
@@ -164,14 +167,15 @@ impl ChannelRule {
     }
 
     fn matches_address(&self, address: IpAddr) -> bool {
-        let matches =
-            |pattern: &Option<AddressPattern>| pattern.as_ref().is_none_or(|of| of.matches(address));
+        let matches = |pattern: &Option<AddressPattern>| {
+            pattern.as_ref().is_none_or(|candidate| candidate.matches(address))
+        };
         self.addresses.iter().any(matches)
     }
 
     /// Returns whether the record is a mapping that matches the connection.
     fn matches_mapping(&self, peer_info: &PeerInfo<'_>) -> bool {
-        let who = match self.kind() {
+        let peer_match = match self.kind() {
             ObjectKind::AddressMap => true,
             ObjectKind::UserMap => self.text(Attribute::CLNTUSER) == peer_info.user,
             ObjectKind::QueueManagerMap => peer_info.q_mgr.is_some_and(|q_mgr| {
@@ -185,7 +189,7 @@ impl ChannelRule {
             }
             _ => false,
         };
-        who && self.matches_channel(peer_info.channel) && self.matches_address(peer_info.address)
+        peer_match && self.matches_channel(peer_info.channel) && self.matches_address(peer_info.address)
     }
 
     /// Orders two records by precedence. The one that applies compares as less.
@@ -219,7 +223,7 @@ impl ChannelRule {
 impl ChannelRules {
     /// Returns the record that blocks the address on all channels.
     pub(crate) fn blocked_address(&self, address: IpAddr) -> Option<&ChannelRule> {
-        self.of_kind(ObjectKind::BlockAddress).find(|rule| rule.matches_address(address))
+        self.rules_of_kind(ObjectKind::BlockAddress).find(|rule| rule.matches_address(address))
     }
 
     /// Returns the matching mappings in order of precedence.
@@ -238,15 +242,15 @@ impl ChannelRules {
         user: UserId,
         administrator: bool,
     ) -> Option<&ChannelRule> {
-        let matching = self.of_kind(ObjectKind::BlockUser).filter(|rule| rule.matches_channel(channel));
+        let matching = self.rules_of_kind(ObjectKind::BlockUser).filter(|rule| rule.matches_channel(channel));
         let rule = matching.min_by(|one, other| one.cmp_precedence(other))?;
-        let users = texts(rule.definition.attributes.list(Attribute::USERLIST).unwrap_or_default());
+        let users = text_values(rule.definition.attributes.list(Attribute::USERLIST).unwrap_or_default());
         let name = user.to_string();
         let blocks = |blocked: &str| blocked == name || (administrator && blocked == ALL_ADMINISTRATORS);
         users.into_iter().any(blocks).then_some(rule)
     }
 
-    fn of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &ChannelRule> {
+    fn rules_of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &ChannelRule> {
         self.by_number.values().filter(move |rule| rule.kind() == kind)
     }
 
@@ -261,11 +265,11 @@ impl ChannelRules {
     }
 
     /// Returns the numbers of a profile's records, of one type or of all types.
-    pub(crate) fn of_profile(&self, profile: Name, kind: Option<ObjectKind>) -> Vec<u64> {
+    pub(crate) fn numbers_for_profile(&self, profile: Name, kind: Option<ObjectKind>) -> Vec<u64> {
         let from = self.by_identity.range((profile, ObjectKind::QueueManager, Vec::new())..);
         let records = from.take_while(|((name, ..), _)| *name == profile);
         records
-            .filter(|((_, of, _), _)| kind.is_none_or(|kind| kind == *of))
+            .filter(|((_, candidate, _), _)| kind.is_none_or(|kind| kind == *candidate))
             .map(|(_, number)| *number)
             .collect()
     }
@@ -292,7 +296,7 @@ fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
 }
 
 /// Returns the text values of a list.
-pub(crate) fn texts(list: &[Value]) -> Vec<&str> {
+pub(crate) fn text_values(list: &[Value]) -> Vec<&str> {
     list.iter()
         .filter_map(|value| if let Value::Text(text) = value { Some(text.as_str()) } else { None })
         .collect()

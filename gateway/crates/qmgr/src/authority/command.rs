@@ -5,8 +5,8 @@ use mq_wire::{Reason, UserId};
 use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Runnable, Stop};
 use store::Batch;
 
-use super::connect::queue_manager_profile;
 use super::authority_set::{AuthoritySet, ObjectType};
+use super::connect::queue_manager_profile;
 use super::{AccessRefusal, RefusedCall};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
@@ -40,17 +40,17 @@ impl QueueManager {
     pub fn may_run(&mut self, user: UserId, command: &Command) -> Result<(), Refusal> {
         self.rules.authorities.cache_user(user, &*self.settings.accounts);
         let first = required_authority(command, |kind, name| self.definition(kind, name).is_some());
-        let further = match command {
+        let additional = match command {
             // LIKE copies everything that DISPLAY would show, and passwords too.
             Command::Define(Define { kind, like: Some(like), .. }) => {
-                Some((ObjectType::of(*kind), *like, AuthoritySet::DSP))
+                Some((ObjectType::for_kind(*kind), *like, AuthoritySet::DSP))
             }
             Command::Move { to, .. } => {
                 Some((ObjectType::QUEUE, *to, AuthoritySet::PUT | AuthoritySet::PASSALL))
             }
             _ => None,
         };
-        std::iter::once(first).chain(further).try_for_each(|(object_type, name, required)| {
+        std::iter::once(first).chain(additional).try_for_each(|(object_type, name, required)| {
             self.check_command_authority(user, object_type, name, required)
         })
     }
@@ -77,8 +77,8 @@ impl QueueManager {
             return Ok(());
         }
         let (rule, remedy) = self.explain_refusal(user, object_type, name, required);
-        let asked = format!("{required} {} {name}", object_type.to_string().to_lowercase());
-        self.record_refusal(AccessRefusal::new(RefusedCall::Command, user, asked, rule, remedy));
+        let request = format!("{required} {} {name}", object_type.to_string().to_lowercase());
+        self.record_refusal(AccessRefusal::new(RefusedCall::Command, user, request, rule, remedy));
         Err(Refusal::Reason { name, reason: Reason::NOT_AUTHORIZED })
     }
 
@@ -91,7 +91,7 @@ impl QueueManager {
         self.rules.authorities.cache_user(user, &*self.settings.accounts);
         let authorities = &self.rules.authorities;
         let may_see = |object: &DisplayedObject| {
-            let object_type = ObjectType::of(object.kind);
+            let object_type = ObjectType::for_kind(object.kind);
             let name = if object_type == ObjectType::QMGR { queue_manager_profile() } else { object.name };
             authorities.granted(user, object_type, name).contains(AuthoritySet::DSP)
         };
@@ -105,16 +105,16 @@ fn required_authority(
     command: &Command,
     exists: impl Fn(ObjectKind, Name) -> bool,
 ) -> (ObjectType, Name, AuthoritySet) {
-    let this = |granted| (ObjectType::QMGR, queue_manager_profile(), granted);
-    let object = |kind: ObjectKind, name: Name, granted| match ObjectType::of(kind) {
-        ObjectType::QMGR => this(granted),
+    let queue_manager = |granted| (ObjectType::QMGR, queue_manager_profile(), granted);
+    let object = |kind: ObjectKind, name: Name, granted| match ObjectType::for_kind(kind) {
+        ObjectType::QMGR => queue_manager(granted),
         object_type => (object_type, name, granted),
     };
-    let runs = |what: Runnable, name: Name| match what {
+    let start_stop_authority = |runnable: Runnable, name: Name| match runnable {
         Runnable::Channel => object(ObjectKind::Sender, name, AuthoritySet::CTRL),
         Runnable::Listener => object(ObjectKind::Listener, name, AuthoritySet::CTRL),
         Runnable::Service => object(ObjectKind::Service, name, AuthoritySet::CTRL),
-        Runnable::ChannelInitiator | Runnable::CommandServer => this(AuthoritySet::CHG),
+        Runnable::ChannelInitiator | Runnable::CommandServer => queue_manager(AuthoritySet::CHG),
     };
     match command {
         Command::Define(define) => {
@@ -131,21 +131,23 @@ fn required_authority(
         Command::ResetQueueStatistics { pattern: Pattern::Specific(queue) } => {
             object(ObjectKind::LocalQueue, *queue, AuthoritySet::DSP | AuthoritySet::CHG)
         }
-        Command::Start(start) => runs(start.what, start.name),
-        Command::Stop(Stop::Channel(stop)) => runs(Runnable::Channel, stop.name),
-        Command::Stop(Stop::Other { what, name, .. }) => runs(*what, *name),
+        Command::Start(start) => start_stop_authority(start.what, start.name),
+        Command::Stop(Stop::Channel(stop)) => start_stop_authority(Runnable::Channel, stop.name),
+        Command::Stop(Stop::Other { what: runnable, name, .. }) => start_stop_authority(*runnable, *name),
         Command::PingChannel { channel, .. } => object(ObjectKind::Sender, *channel, AuthoritySet::CTRL),
         Command::ResetChannel { channel, .. } | Command::ResolveChannel { channel, .. } => {
             object(ObjectKind::Sender, *channel, AuthoritySet::CTRLX)
         }
         // Each object that the command finds is checked separately.
-        Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => this(AuthoritySet::NONE),
-        Command::PingQueueManager => this(AuthoritySet::DSP),
+        Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => {
+            queue_manager(AuthoritySet::NONE)
+        }
+        Command::PingQueueManager => queue_manager(AuthoritySet::DSP),
         Command::Stop(Stop::Connection { .. })
         | Command::ResetStatistics
         | Command::RefreshSecurity
         | Command::SetChannelAuth(_)
         | Command::SetAuthority(_)
-        | Command::NoEffect { .. } => this(AuthoritySet::CHG),
+        | Command::NoEffect { .. } => queue_manager(AuthoritySet::CHG),
     }
 }

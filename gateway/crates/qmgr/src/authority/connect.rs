@@ -19,8 +19,8 @@ use std::time::Duration;
 use mq_wire::{ChannelName, UserId};
 use mqsc::{Attribute, Keyword, Name, Namespace, ObjectKind};
 
-use super::channels::{ChannelRule, ChannelRules, PeerInfo};
 use super::authority_set::{AuthoritySet, ObjectType};
+use super::channels::{ChannelRule, ChannelRules, PeerInfo};
 use super::records::SELF;
 use super::{AccessRefusal, RefusedCall, Rights, TlsSession};
 use crate::manager::QueueManager;
@@ -84,7 +84,7 @@ impl QueueManager {
     /// are required.
     pub(crate) fn conn_auth_policy(&self, exposed: bool) -> ConnAuthPolicy {
         let name = self.own_definition.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
-        let object = self.others.get(&(Namespace::AuthInfo, Name::from(mq_wire::QName(name.0))));
+        let object = self.other_definitions.get(&(Namespace::AuthInfo, Name::from(mq_wire::QName(name.0))));
         let object = object.filter(|object| matches!(object.kind, ObjectKind::IdpwOs | ObjectKind::IdpwLdap));
         let keyword = |attribute| object.and_then(|object| object.attributes.keyword(attribute));
         let check = match keyword(Attribute::CHCKCLNT) {
@@ -131,12 +131,11 @@ impl QueueManager {
         origin: &ConnectionOrigin,
         tls: Option<&TlsSession>,
     ) -> Option<Rights> {
-        let Decision { user, refusal: refused, warnings, .. } =
-            self.decide_admission(connect.user, origin, tls);
-        let refused = self.recheck_tls(user, origin, tls).err().or(refused);
-        let is_refused = refused.is_some();
-        for refused in warnings.into_iter().chain(refused.map(|refused| *refused)) {
-            self.record_refusal(AccessRefusal { appl_name: connect.appl_name, ..refused });
+        let Decision { user, refusal, warnings, .. } = self.decide_admission(connect.user, origin, tls);
+        let refusal = self.recheck_tls(user, origin, tls).err().or(refusal);
+        let is_refused = refusal.is_some();
+        for refusal in warnings.into_iter().chain(refusal.map(|refusal| *refusal)) {
+            self.record_refusal(AccessRefusal { appl_name: connect.appl_name, ..refusal });
         }
         (!is_refused).then_some(Rights::User(user))
     }
@@ -154,8 +153,8 @@ impl QueueManager {
 
     /// Returns the CHLAUTH records if CHLAUTH is enabled.
     pub(super) fn channel_rules(&self) -> Option<&ChannelRules> {
-        let in_force = self.own_definition.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
-        in_force.then_some(&self.rules.channels)
+        let is_enabled = self.own_definition.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
+        is_enabled.then_some(&self.rules.channels)
     }
 
     /// Runs the steps in the module documentation, and stops at the first refusal.
@@ -191,7 +190,7 @@ impl QueueManager {
             ));
         }
         let logged_in = origin.login == Login::Right && policy.check != Keyword::NONE;
-        let channel_user = self.others.get(&(Namespace::Channel, Name::from(origin.channel)));
+        let channel_user = self.other_definitions.get(&(Namespace::Channel, Name::from(origin.channel)));
         let channel_user = channel_user.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
         let channel_user = channel_user.filter(|user| !user.is_empty()).map(UserId::truncated);
         let mut trusted_user =
@@ -218,11 +217,12 @@ impl QueueManager {
         let administrator = self.is_administrator(user);
         let requires_login =
             |check: Keyword| check == Keyword::REQUIRED || (check == Keyword::REQDADM && administrator);
-        if let Some((check, of)) = checks.into_iter().find(|(check, _)| requires_login(*check) && !logged_in)
+        if let Some((check, source)) =
+            checks.into_iter().find(|(check, _)| requires_login(*check) && !logged_in)
         {
             let rule = match self.are_credentials_required(exposed) {
                 true => "credentials are required because other machines can reach the listener".to_owned(),
-                false => format!("credentials are required: {of} is {check}"),
+                false => format!("credentials are required: {source} is {check}"),
             };
             let mut remedy =
                 "connect with the name and password of a user created by `mqe-gateway users add`".to_owned();
@@ -238,10 +238,12 @@ impl QueueManager {
         if let Some(rule) = blocked {
             decision.apply_block(rule, origin)?;
         }
-        let this = queue_manager_profile();
-        if !self.effective_authorities_uncached(user, ObjectType::QMGR, this).contains(AuthoritySet::CONNECT)
+        let profile = queue_manager_profile();
+        if !self
+            .effective_authorities_uncached(user, ObjectType::QMGR, profile)
+            .contains(AuthoritySet::CONNECT)
         {
-            let (rule, remedy) = self.explain_refusal(user, ObjectType::QMGR, this, AuthoritySet::CONNECT);
+            let (rule, remedy) = self.explain_refusal(user, ObjectType::QMGR, profile, AuthoritySet::CONNECT);
             return Err(origin.refusal(user, rule, remedy));
         }
         Ok(())
@@ -294,12 +296,12 @@ impl<'a> Decision<'a> {
         origin: &ConnectionOrigin,
     ) -> Result<(), Box<AccessRefusal>> {
         let remedy = rule.unblock_command(origin.channel, origin.address);
-        let refused = origin.refusal(self.user, rule.describe(), remedy);
+        let refusal = origin.refusal(self.user, rule.describe(), remedy);
         if rule.is_warn_only() {
-            self.warnings.push(AccessRefusal { only_warned: true, ..*refused });
+            self.warnings.push(AccessRefusal { only_warned: true, ..*refusal });
             return Ok(());
         }
         self.record = Some(rule);
-        Err(refused)
+        Err(refusal)
     }
 }

@@ -24,10 +24,10 @@ impl QueueManager {
             _ => return Ok(()),
         };
         let od = Mqod { object_name: queue.into(), object_q_mgr_name: q_mgr, ..Mqod::default() };
-        let used = self.route(&od, OpenOptions::OUTPUT, Rights::Admin)?.local_queue;
+        let target_queue = self.route(&od, OpenOptions::OUTPUT, Rights::Admin)?.local_queue;
         if self
             .directory
-            .get(used)
+            .get(target_queue)
             .is_some_and(|queue| queue.definition.dynamic != DefinitionType::Predefined)
         {
             return Ok(());

@@ -5,8 +5,8 @@
 use mq_wire::{OpenOptions, Reason, UserId};
 use mqsc::Name;
 
-use super::connect::queue_manager_profile;
 use super::authority_set::{AuthoritySet, ObjectType};
+use super::connect::queue_manager_profile;
 use super::records::Entity;
 use super::{ADMINISTRATORS, AccessRefusal, RefusedCall, Rights, profile};
 use crate::manager::QueueManager;
@@ -44,41 +44,41 @@ const NOT_FOR_DEVICES: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT
 
 impl QueueManager {
     /// Checks whether the object may be opened with these options (2035).
-    pub(crate) fn authorise(&mut self, rights: Rights, asked: AccessRequest) -> Result<(), Reason> {
+    pub(crate) fn authorise(&mut self, rights: Rights, request: AccessRequest) -> Result<(), Reason> {
         let (device, user) = match rights {
             Rights::Admin => return Ok(()),
             Rights::Device => (true, None),
             Rights::DeviceAs(user) => (true, Some(user)),
             Rights::User(user) => (false, Some(user)),
         };
-        if device && (is_system(asked.name) || asked.options.intersects(NOT_FOR_DEVICES)) {
-            return Err(self.refuse_device(rights, asked.name));
+        if device && (is_system(request.name) || request.options.intersects(NOT_FOR_DEVICES)) {
+            return Err(self.refuse_device(rights, request.name));
         }
         let Some(mut user) = user else { return Ok(()) };
         let mut required = AuthoritySet::NONE;
         for (option, authority, queue_manager_authority) in OPTIONS {
-            if asked.options.contains(*option) {
+            if request.options.contains(*option) {
                 required = required | *authority;
                 self.check_open_authority(
                     user,
                     ObjectType::QMGR,
                     queue_manager_profile(),
                     *queue_manager_authority,
-                    &asked,
+                    &request,
                 )?;
             }
         }
-        if asked.options.contains(OpenOptions::ALTERNATE_USER_AUTHORITY) && !asked.alternate.is_blank() {
+        if request.options.contains(OpenOptions::ALTERNATE_USER_AUTHORITY) && !request.alternate.is_blank() {
             self.check_open_authority(
                 user,
                 ObjectType::QMGR,
                 queue_manager_profile(),
                 AuthoritySet::ALTUSR,
-                &asked,
+                &request,
             )?;
-            user = asked.alternate;
+            user = request.alternate;
         }
-        self.check_open_authority(user, asked.object_type, asked.name, required, &asked)
+        self.check_open_authority(user, request.object_type, request.name, required, &request)
     }
 
     fn check_open_authority(
@@ -87,7 +87,7 @@ impl QueueManager {
         object_type: ObjectType,
         name: Name,
         required: AuthoritySet,
-        asked: &AccessRequest,
+        request: &AccessRequest,
     ) -> Result<(), Reason> {
         if required == AuthoritySet::NONE {
             return Ok(());
@@ -97,9 +97,12 @@ impl QueueManager {
             return Ok(());
         }
         let (rule, remedy) = self.explain_refusal(user, object_type, name, required);
-        let asked =
-            format!("open {} {} for {required}", asked.object_type.to_string().to_lowercase(), asked.name);
-        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, remedy));
+        let request = format!(
+            "open {} {} for {required}",
+            request.object_type.to_string().to_lowercase(),
+            request.name
+        );
+        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, request, rule, remedy));
         Err(Reason::NOT_AUTHORIZED)
     }
 
@@ -109,8 +112,8 @@ impl QueueManager {
         // An undeliverable report becomes a dead letter, and raises no event.
         if let Rights::DeviceAs(user) = rights {
             let rule = "devices cannot use SYSTEM, initiation or transmission queues".to_owned();
-            let asked = format!("put to {name}");
-            self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, String::new()));
+            let request = format!("put to {name}");
+            self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, request, rule, String::new()));
         }
         Reason::NOT_AUTHORIZED
     }
@@ -126,8 +129,8 @@ impl QueueManager {
             Rights::Device => UserId::BLANK,
         };
         let rule = "names that begin with SYSTEM. are reserved for administrators".to_owned();
-        let asked = format!("make queue {name}");
-        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, asked, rule, String::new()));
+        let request = format!("make queue {name}");
+        self.record_refusal(AccessRefusal::new(RefusedCall::Open, user, request, rule, String::new()));
         Err(Reason::NOT_AUTHORIZED)
     }
 
@@ -140,8 +143,8 @@ impl QueueManager {
             return Ok(());
         }
         let (rule, remedy) = self.explain_refusal(user, ObjectType::QUEUE, name, required);
-        let asked = format!("delete queue {name}");
-        self.record_refusal(AccessRefusal::new(RefusedCall::Close, user, asked, rule, remedy));
+        let request = format!("delete queue {name}");
+        self.record_refusal(AccessRefusal::new(RefusedCall::Close, user, request, rule, remedy));
         Err(Reason::NOT_AUTHORIZED)
     }
 

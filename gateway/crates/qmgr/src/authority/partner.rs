@@ -31,16 +31,16 @@ impl QueueManager {
         mca_user: UserId,
     ) -> Result<UserId, CallRefusal> {
         let mut decision = Decision::new(mca_user);
-        let refused = self
+        let refusal = self
             .recheck_tls(mca_user, &partner_origin(call), tls)
             .and_then(|()| {
                 self.check_partner(&partner_origin(call), tls, &call.partner.to_string(), &mut decision)
             })
             .err();
         let Decision { user, warnings, .. } = decision;
-        let outcome = if refused.is_some() { Err(CallRefusal::Blocked) } else { Ok(user) };
-        for refused in warnings.into_iter().chain(refused.map(|refused| *refused)) {
-            self.record_refusal(refused);
+        let outcome = if refusal.is_some() { Err(CallRefusal::Blocked) } else { Ok(user) };
+        for refusal in warnings.into_iter().chain(refusal.map(|refusal| *refusal)) {
+            self.record_refusal(refusal);
         }
         outcome
     }
@@ -52,7 +52,7 @@ impl QueueManager {
         tls: Option<&TlsSession>,
         mca_user: UserId,
     ) -> Result<(), CallRefusal> {
-        let Err(refused) = self.check_partner(
+        let Err(refusal) = self.check_partner(
             &partner_origin(call),
             tls,
             &call.partner.to_string(),
@@ -60,7 +60,7 @@ impl QueueManager {
         ) else {
             return Ok(());
         };
-        self.record_refusal(*refused);
+        self.record_refusal(*refusal);
         Err(CallRefusal::Blocked)
     }
 
@@ -82,7 +82,7 @@ impl QueueManager {
 
     /// Returns whether the partner is admitted without a certificate (step 3 in the module documentation).
     fn is_partner_trusted(&self, origin: &ConnectionOrigin, mapping: Option<&ChannelRule>) -> bool {
-        let definition = self.others.get(&(Namespace::Channel, Name::from(origin.channel)));
+        let definition = self.other_definitions.get(&(Namespace::Channel, Name::from(origin.channel)));
         let exit = definition.and_then(|definition| definition.attributes.text(Attribute::SCYEXIT));
         !self.are_credentials_required(origin.exposed)
             || mapping.is_some_and(ChannelRule::identifies_peer)

@@ -75,11 +75,11 @@ impl RecordKey {
             Entity::Principal(name) => (0, name),
             Entity::Group(name) => (1, name),
         };
-        let (object, word) = (self.profile.object(), self.object_type.0.word());
+        let (object, keyword) = (self.profile.object(), self.object_type.0.word());
         let profile = object.0.trimmed();
         // Both lengths fit in a byte, because profiles have at most 48 characters and keywords are shorter.
-        let mut key = [PREFIX, &[kind, profile.len() as u8], profile, &[word.len() as u8]].concat();
-        key.extend_from_slice(word.as_bytes());
+        let mut key = [PREFIX, &[kind, profile.len() as u8], profile, &[keyword.len() as u8]].concat();
+        key.extend_from_slice(keyword.as_bytes());
         key.extend_from_slice(entity.as_bytes());
         key
     }
@@ -89,13 +89,13 @@ impl RecordKey {
         let (length, rest) = rest.split_first()?;
         let (profile, rest) = rest.split_at_checked(usize::from(*length))?;
         let (length, rest) = rest.split_first()?;
-        let (word, entity) = rest.split_at_checked(usize::from(*length))?;
+        let (keyword, entity) = rest.split_at_checked(usize::from(*length))?;
         let entity = std::str::from_utf8(entity).ok()?.to_owned();
         Some(Self {
             profile: Name::from(mq_wire::QName(mq_wire::Chars::truncated(
                 std::str::from_utf8(profile).ok()?,
             ))),
-            object_type: ObjectType(Keyword::from_word(std::str::from_utf8(word).ok()?)?),
+            object_type: ObjectType(Keyword::from_word(std::str::from_utf8(keyword).ok()?)?),
             entity: if *kind == 0 { Entity::Principal(entity) } else { Entity::Group(entity) },
         })
     }
@@ -120,11 +120,14 @@ struct UserAuthorities {
 }
 
 impl UserAuthorities {
-    fn granted(&self, of: ObjectType, name: Name) -> AuthoritySet {
+    fn granted(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
         if self.administrator {
             return AuthoritySet::EVERYTHING;
         }
-        self.entities.iter().map(|entity| entity.granted(of, name)).fold(AuthoritySet::NONE, BitOr::bitor)
+        self.entities
+            .iter()
+            .map(|entity| entity.granted(object_type, name))
+            .fold(AuthoritySet::NONE, BitOr::bitor)
     }
 }
 
@@ -137,14 +140,15 @@ struct EntityAuthorities {
 }
 
 impl EntityAuthorities {
-    fn granted(&self, of: ObjectType, name: Name) -> AuthoritySet {
-        if let Some(granted) = self.exact.get(&(of, name)) {
+    fn granted(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
+        if let Some(granted) = self.exact.get(&(object_type, name)) {
             return *granted;
         }
         let object = name.object();
         let text = object.0.trimmed();
         let is_match = |profile: &Name| profile::matches(profile.object().0.trimmed(), text);
-        let found = self.generic.iter().find(|(known, profile, _)| *known == of && is_match(profile));
+        let found =
+            self.generic.iter().find(|(known, profile, _)| *known == object_type && is_match(profile));
         found.map_or(AuthoritySet::NONE, |(.., granted)| *granted)
     }
 }
@@ -182,26 +186,26 @@ impl Authorities {
             if !applies {
                 continue;
             }
-            let of = entities.entry(&key.entity).or_default();
+            let object_type = entities.entry(&key.entity).or_default();
             if profile::is_generic(key.profile.object().0.trimmed()) {
-                of.generic.push((key.object_type, key.profile, *granted));
+                object_type.generic.push((key.object_type, key.profile, *granted));
             } else {
-                of.exact.insert((key.object_type, key.profile), *granted);
+                object_type.exact.insert((key.object_type, key.profile), *granted);
             }
         }
-        let mut of: Vec<EntityAuthorities> = entities.into_values().collect();
-        for entity in &mut of {
+        let mut object_type: Vec<EntityAuthorities> = entities.into_values().collect();
+        for entity in &mut object_type {
             entity.generic.sort_by(|(_, one, _), (_, other, _)| {
                 profile::by_specificity(one.object().0.trimmed(), other.object().0.trimmed())
             });
         }
-        of
+        object_type
     }
 
     /// Returns a user's authorities for an object. The user must have been cached with [`Self::cache_user`].
-    pub(crate) fn granted(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn granted(&self, user: UserId, object_type: ObjectType, name: Name) -> AuthoritySet {
         match self.cache.get(&user) {
-            Some(known) => known.granted(of, name),
+            Some(known) => known.granted(object_type, name),
             None => AuthoritySet::NONE,
         }
     }
@@ -210,37 +214,42 @@ impl Authorities {
     pub(crate) fn granted_or_compute(
         &self,
         user: UserId,
-        of: ObjectType,
+        object_type: ObjectType,
         name: Name,
         accounts: &dyn Accounts,
     ) -> AuthoritySet {
         let known = self.cache.get(&user).filter(|_| self.accounts_version == accounts.version());
         known.map_or_else(
-            || self.compute_for_user(user, accounts).granted(of, name),
-            |known| known.granted(of, name),
+            || self.compute_for_user(user, accounts).granted(object_type, name),
+            |known| known.granted(object_type, name),
         )
     }
 
     /// Returns the authorities from records that name the user, ignoring the user's groups.
-    pub(crate) fn granted_to_user(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn granted_to_user(&self, user: UserId, object_type: ObjectType, name: Name) -> AuthoritySet {
         UserAuthorities {
             administrator: false,
             entities: self.entity_authorities(Some(&user.to_string()), &[]),
         }
-        .granted(of, name)
+        .granted(object_type, name)
     }
 
     /// Returns the authorities that a group gives its members.
-    pub(crate) fn granted_to_group(&self, group: &str, of: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn granted_to_group(&self, group: &str, object_type: ObjectType, name: Name) -> AuthoritySet {
         let administrator = group == ADMINISTRATORS;
         UserAuthorities { administrator, entities: self.entity_authorities(None, &[group.to_owned()]) }
-            .granted(of, name)
+            .granted(object_type, name)
     }
 
     /// Like [`Self::granted`], but includes the right to create objects that `@class` grants.
-    pub(crate) fn granted_with_class(&self, user: UserId, of: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn granted_with_class(
+        &self,
+        user: UserId,
+        object_type: ObjectType,
+        name: Name,
+    ) -> AuthoritySet {
         let class = Name::from(mq_wire::QName(mq_wire::Chars::truncated(CLASS)));
-        self.granted(user, of, name) | self.granted(user, of, class)
+        self.granted(user, object_type, name) | self.granted(user, object_type, class)
     }
 
     /// Returns whether any record names the user.

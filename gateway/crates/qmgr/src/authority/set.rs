@@ -7,9 +7,9 @@ use mqsc::{
 };
 use store::Commit;
 
-use super::channels::{self, ChannelRule, texts};
-use super::connect::queue_manager_profile;
 use super::authority_set::{AuthoritySet, ObjectType};
+use super::channels::{self, ChannelRule, text_values};
+use super::connect::queue_manager_profile;
 use super::records::{Entity, RecordKey};
 use crate::error::RecordError;
 use crate::manager::QueueManager;
@@ -20,7 +20,7 @@ impl QueueManager {
         let attributes = &set.attributes;
         let object_type = ObjectType(attributes.keyword(Attribute::OBJTYPE).unwrap_or(Keyword::QUEUE));
         let profile = if object_type == ObjectType::QMGR { queue_manager_profile() } else { set.profile };
-        let list = |attribute| texts(attributes.list(attribute).unwrap_or_default());
+        let list = |attribute| text_values(attributes.list(attribute).unwrap_or_default());
         let principals =
             list(Attribute::PRINCIPAL).into_iter().map(|name| Entity::Principal(name.to_owned()));
         let groups = list(Attribute::GROUP).into_iter().map(|name| Entity::Group(name.to_owned()));
@@ -36,10 +36,10 @@ impl QueueManager {
             }
             return Ok(());
         }
-        let read = |attribute| {
+        let parse_list = |attribute| {
             AuthoritySet::from_keywords(object_type, attributes.list(attribute).unwrap_or_default())
         };
-        let (removed, added) = (read(Attribute::AUTHRMV), read(Attribute::AUTHADD));
+        let (removed, added) = (parse_list(Attribute::AUTHRMV), parse_list(Attribute::AUTHADD));
         for key in keys {
             let granted = authorities.get(&key).unwrap_or_default().without(removed) | added;
             authorities.set(key, granted, commit);
@@ -56,7 +56,7 @@ impl QueueManager {
         let name = set.profile;
         let missing = |kind| Refusal::NotFound { kind, name };
         let Some(kind) = set.kind.filter(|_| set.action != RecordAction::RemoveAll) else {
-            let numbers = self.rules.channels.of_profile(name, set.kind);
+            let numbers = self.rules.channels.numbers_for_profile(name, set.kind);
             if numbers.is_empty() {
                 return Err(missing(set.kind.unwrap_or(ObjectKind::AddressMap)));
             }
@@ -74,14 +74,14 @@ impl QueueManager {
             (RecordAction::Remove, None, _) => return Err(missing(kind)),
             (RecordAction::Remove, Some(old), Some(list)) => {
                 attributes = old.clone();
-                let without = set.attributes.list(list).unwrap_or_default();
-                let mut left = old.list(list).unwrap_or_default().to_vec();
-                left.retain(|item| !without.contains(item));
-                if left.is_empty() {
+                let removed_items = set.attributes.list(list).unwrap_or_default();
+                let mut remaining = old.list(list).unwrap_or_default().to_vec();
+                remaining.retain(|item| !removed_items.contains(item));
+                if remaining.is_empty() {
                     existing.into_iter().for_each(|number| self.remove_rule(number, commit));
                     return Ok(());
                 }
-                attributes.set(list, Value::List(left));
+                attributes.set(list, Value::List(remaining));
             }
             (RecordAction::Remove, Some(_), None) => {
                 existing.into_iter().for_each(|number| self.remove_rule(number, commit));
@@ -91,9 +91,12 @@ impl QueueManager {
                 attributes = old.clone();
                 attributes.merge(&set.attributes);
                 let mut all = old.list(list).unwrap_or_default().to_vec();
-                let more = set.attributes.list(list).unwrap_or_default();
+                let added_items = set.attributes.list(list).unwrap_or_default();
                 all.extend(
-                    more.iter().filter(|item| !old.list(list).unwrap_or_default().contains(item)).cloned(),
+                    added_items
+                        .iter()
+                        .filter(|item| !old.list(list).unwrap_or_default().contains(item))
+                        .cloned(),
                 );
                 attributes.set(list, Value::List(all));
             }

@@ -8,9 +8,9 @@ use mqsc::{
     Attribute, Display, DisplayedObject, Kinds, Matching, Name, Namespace, ObjectKind, Pattern, Value,
 };
 
-use super::channels::{ChannelRule, texts};
-use super::connect::{Decision, queue_manager_profile};
 use super::authority_set::{AuthoritySet, ObjectType};
+use super::channels::{ChannelRule, text_values};
+use super::connect::{Decision, queue_manager_profile};
 use super::profile;
 use super::records::{Entity, RecordKey};
 use super::{ConnectionOrigin, Login, TlsSession};
@@ -24,19 +24,19 @@ impl QueueManager {
         let mut objects = Vec::new();
         if kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind)) {
             if display.matching == Matching::RunCheck {
-                return self.check_connection(display);
+                return self.simulate_connection(display);
             }
             let mut rules: Vec<_> = self.rules.channels.by_number.values().collect();
             rules.sort_by_key(|rule| (rule.definition.name, rule.kind()));
-            let shown = rules.into_iter().filter(|rule| kinds.contains(rule.kind()));
-            let shown =
-                shown.filter(|rule| is_selected(display, rule.definition.name, profile::matches_text));
-            objects.extend(shown.filter_map(|rule| show_rule(display, rule)));
+            let selected = rules.into_iter().filter(|rule| kinds.contains(rule.kind()));
+            let selected =
+                selected.filter(|rule| is_selected(display, rule.definition.name, profile::matches_text));
+            objects.extend(selected.filter_map(|rule| show_rule(display, rule)));
         }
         if kinds.contains(ObjectKind::AuthorityRecord) {
             let records = self.rules.authorities.iter();
-            let shown = records.filter(|(key, _)| is_selected(display, key.profile, profile::matches));
-            objects.extend(shown.filter_map(|(key, granted)| show_record(display, key, granted)));
+            let selected = records.filter(|(key, _)| is_selected(display, key.profile, profile::matches));
+            objects.extend(selected.filter_map(|(key, granted)| show_record(display, key, granted)));
         }
         if kinds.contains(ObjectKind::EntityAuthority) {
             objects.extend(self.show_entity(display));
@@ -46,7 +46,7 @@ impl QueueManager {
 
     /// Simulates a connection. Returns the applicable record, and the user that the connection would act as
     /// or the reason for refusing it.
-    fn check_connection(&self, display: &Display) -> Vec<DisplayedObject> {
+    fn simulate_connection(&self, display: &Display) -> Vec<DisplayedObject> {
         let Pattern::Specific(name) = display.pattern else { return Vec::new() };
         let text = |wanted| {
             let selected = display.select.iter().find(|(attribute, _)| *attribute == wanted);
@@ -73,18 +73,18 @@ impl QueueManager {
         let decision = match text(Attribute::QMNAME) {
             "" => self.decide_admission(UserId::truncated(text(Attribute::CLNTUSER)), &origin, tls.as_ref()),
             partner => {
-                let channel = self.others.get(&(Namespace::Channel, name));
+                let channel = self.other_definitions.get(&(Namespace::Channel, name));
                 let mca_user = channel.and_then(|channel| channel.attributes.text(Attribute::MCAUSER));
                 let mut decision = Decision::new(UserId::truncated(mca_user.unwrap_or_default()));
                 decision.refusal = self.check_partner(&origin, tls.as_ref(), partner, &mut decision).err();
                 decision
             }
         };
-        let whole = Display::of(display.kinds, display.pattern, mqsc::Show::All);
+        let unfiltered = Display::new(display.kinds, display.pattern, mqsc::Show::All);
         let mut objects: Vec<_> =
-            decision.record.and_then(|rule| show_rule(&whole, rule)).into_iter().collect();
+            decision.record.and_then(|rule| show_rule(&unfiltered, rule)).into_iter().collect();
         let outcome = match &decision.refusal {
-            Some(refused) => format!("refused: {refused}"),
+            Some(refusal) => format!("refused: {refusal}"),
             None => "let in".to_owned(),
         };
         let user = Value::Text(decision.user.to_string());
@@ -100,11 +100,11 @@ impl QueueManager {
             Some(&found.1)
         };
         let first = |wanted| match selected(wanted) {
-            Some(Value::List(list)) => texts(list).first().map(|text| (*text).to_owned()),
+            Some(Value::List(list)) => text_values(list).first().map(|text| (*text).to_owned()),
             _ => None,
         };
         let object_type = match selected(Attribute::OBJTYPE) {
-            Some(Value::Keyword(word)) => ObjectType(*word),
+            Some(Value::Keyword(keyword)) => ObjectType(*keyword),
             _ => ObjectType::QMGR,
         };
         let name = match display.pattern {
@@ -134,8 +134,8 @@ impl QueueManager {
             Attribute::AUTHLIST => Some(granted.to_keywords()),
             attribute => entity_value(&entity, attribute),
         };
-        let whole = Display::of(display.kinds, display.pattern, display.show.clone());
-        whole.object(ObjectKind::EntityAuthority, name, value)
+        let unfiltered = Display::new(display.kinds, display.pattern, display.show.clone());
+        unfiltered.object(ObjectKind::EntityAuthority, name, value)
     }
 
     /// Like [`Self::effective_authorities`], but does not cache the result.
@@ -156,8 +156,8 @@ fn is_selected(display: &Display, name: Name, matches_profile: fn(&[u8], &[u8]) 
     match display.matching {
         Matching::Exact => pattern.to_string().as_bytes() == profile,
         Matching::All => {
-            let asked = pattern.to_string();
-            pattern.matches(name) || matches_profile(profile, asked.as_bytes())
+            let requested = pattern.to_string();
+            pattern.matches(name) || matches_profile(profile, requested.as_bytes())
         }
         _ => pattern.matches(name),
     }
@@ -178,10 +178,10 @@ fn show_record(display: &Display, key: &RecordKey, granted: AuthoritySet) -> Opt
     let matches_filter = |attribute: Attribute, value: &Value| match (attribute, value, &key.entity) {
         (Attribute::PRINCIPAL, Value::List(names), Entity::Principal(name))
         | (Attribute::GROUP, Value::List(names), Entity::Group(name)) => {
-            texts(names).contains(&name.as_str())
+            text_values(names).contains(&name.as_str())
         }
         (Attribute::PRINCIPAL | Attribute::GROUP, ..) => false,
-        (_, Value::Keyword(word), _) => *word == key.object_type.0,
+        (_, Value::Keyword(keyword), _) => *keyword == key.object_type.0,
         _ => true,
     };
     if !display.select.iter().all(|(attribute, value)| matches_filter(*attribute, value)) {

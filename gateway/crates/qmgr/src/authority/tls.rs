@@ -104,7 +104,7 @@ pub fn check_tls(channel: &Attributes, session: Option<&TlsSession>) -> Result<(
 
 impl TlsSession {
     fn cipher(&self) -> String {
-        CipherSpec::of_suite(self.suite)
+        CipherSpec::from_suite(self.suite)
             .map_or_else(|| format!("{:#06X}", self.suite), |spec| spec.to_string())
     }
 
@@ -191,6 +191,8 @@ impl QueueManager {
     }
 
     fn channel_attributes(&self, channel: ChannelName) -> Option<&Attributes> {
-        self.others.get(&(Namespace::Channel, Name::from(channel))).map(|definition| &definition.attributes)
+        self.other_definitions
+            .get(&(Namespace::Channel, Name::from(channel)))
+            .map(|definition| &definition.attributes)
     }
 }

@@ -54,22 +54,20 @@ impl QueueManager {
         channel: ChannelName,
         kind: ObjectKind,
         model: &str,
-        caller: &str,
+        peer: &str,
         connection: &str,
     ) -> Option<AutoDefinition> {
         // The name comes from the network, so check that MQSC can express it.
-        ChannelName::new(&channel.to_string()).ok().filter(|read| *read == channel)?;
+        ChannelName::new(&channel.to_string()).ok().filter(|parsed| *parsed == channel)?;
         if !self.own_definition.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel)
         {
             return None;
         }
         let mut attributes =
             self.definition(kind, Name::from(QName(Chars::truncated(model))))?.attributes.clone();
-        let caller = caller.replace(|character: char| !character.is_ascii_graphic(), "?");
-        attributes.set(
-            Attribute::DESCR,
-            Value::Text(format!("Auto-defined by {caller:.48}").trim_end().to_owned()),
-        );
+        let peer = peer.replace(|character: char| !character.is_ascii_graphic(), "?");
+        attributes
+            .set(Attribute::DESCR, Value::Text(format!("Auto-defined by {peer:.48}").trim_end().to_owned()));
         let exit = self.own_definition.attributes.text(Attribute::CHADEXIT).unwrap_or_default().to_owned();
         Some(AutoDefinition { channel, kind, connection: connection.to_owned(), attributes, exit })
     }
@@ -119,6 +117,6 @@ impl QueueManager {
     }
 
     fn has_channel(&self, channel: ChannelName) -> bool {
-        self.others.contains_key(&(Namespace::Channel, Name::from(channel)))
+        self.other_definitions.contains_key(&(Namespace::Channel, Name::from(channel)))
     }
 }

@@ -32,15 +32,16 @@ impl QueueManager {
             (self.channels.instances.len(), self.channels.retries, self.channels.backed_out);
         let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };
         let mut summary = ChannelSummary { active, undelivered, ..ChannelSummary::default() };
-        let waiting = |name| {
-            let queue = self.transmission_queue(&self.others.get(&(Namespace::Channel, name))?.attributes)?;
+        let queue_depth = |name| {
+            let queue = self
+                .transmission_queue(&self.other_definitions.get(&(Namespace::Channel, name))?.attributes)?;
             Some(self.directory.local(queue)?.depth())
         };
         for (name, idle_state) in &self.channels.idle {
             match idle_state {
                 IdleState::Retrying { at, .. } => summary.retrying.push((*name, *at)),
                 IdleState::Stopped { .. } => {
-                    summary.stopped.push((*name, waiting(*name).unwrap_or_default()))
+                    summary.stopped.push((*name, queue_depth(*name).unwrap_or_default()))
                 }
                 IdleState::Requesting { .. } => {}
             }
@@ -54,98 +55,101 @@ impl QueueManager {
         if !display.kinds.contains(kind) {
             return Vec::new();
         }
-        let named = |name: Name| display.pattern.matches(name);
+        let matches_pattern = |name: Name| display.pattern.matches(name);
         let saved = (Attribute::SAVED, Value::Flag(true));
         if display.select.contains(&saved) {
             let ends = self
                 .channels
                 .syncs
                 .iter()
-                .filter(|(end, sync)| named(end.channel) && sync.has_saved_status());
+                .filter(|(end, sync)| matches_pattern(end.channel) && sync.has_saved_status());
             return ends
                 .filter_map(|(end, sync)| {
                     display.object(kind, end.channel, |attribute| self.saved_status(end, sync, attribute))
                 })
                 .collect();
         }
-        let idle = self.channels.idle.iter().filter(|(name, _)| named(**name));
+        let idle = self.channels.idle.iter().filter(|(name, _)| matches_pattern(**name));
         let idle = idle.filter_map(|(name, idle_state)| {
             display.object(kind, *name, |attribute| self.idle_status(*name, idle_state, attribute))
         });
-        let runs = self.channels.instances.values().filter(|run| named(run.name));
-        let runs = runs.filter_map(|run| {
-            display.object(kind, run.name, |attribute| self.running_status(run, attribute))
+        let instances = self.channels.instances.values().filter(|instance| matches_pattern(instance.name));
+        let instances = instances.filter_map(|instance| {
+            display.object(kind, instance.name, |attribute| self.running_status(instance, attribute))
         });
-        let clients = self.client_instances().filter(|client| named(client.name)).filter_map(|client| {
-            display.object(kind, client.name, |attribute| {
-                client
-                    .status_value(attribute)
-                    .or_else(|| self.tls_sessions.get(&client.conn)?.status_value(attribute))
-            })
-        });
-        let mut all: Vec<DisplayedObject> = idle.chain(runs).chain(clients).collect();
+        let clients =
+            self.client_instances().filter(|client| matches_pattern(client.name)).filter_map(|client| {
+                display.object(kind, client.name, |attribute| {
+                    client
+                        .status_value(attribute)
+                        .or_else(|| self.tls_sessions.get(&client.conn)?.status_value(attribute))
+                })
+            });
+        let mut all: Vec<DisplayedObject> = idle.chain(instances).chain(clients).collect();
         all.sort_by_key(|object| object.name);
         all
     }
 
-    fn running_status(&self, run: &ChannelInstance, attribute: Attribute) -> Option<Value> {
-        let stats = &run.stats;
+    fn running_status(&self, instance: &ChannelInstance, attribute: Attribute) -> Option<Value> {
+        let stats = &instance.stats;
         let started = || definition_date_time(stats.since_ms);
         let last = || definition_date_time(stats.last_message_ms);
         let has_sent = stats.last_message_ms > 0;
-        let bound = run.negotiated.as_ref();
+        let negotiated = instance.negotiated.as_ref();
         Some(match attribute {
             Attribute::CURRENT => Value::Flag(true),
-            Attribute::STATUS => Value::Keyword(run.state.keyword()),
-            Attribute::SUBSTATE => Value::Keyword(run.substate()),
-            Attribute::CONNAME => Value::Text(run.connection.clone()),
-            Attribute::RQMNAME => Value::Text(run.partner.to_string()),
-            Attribute::CHLTYPE => channel_type(run.kind)?,
-            Attribute::XMITQ => transmission_queue(run.kind, &run.attributes)?,
-            Attribute::STOPREQ => yes_no(run.stop.is_some()),
+            Attribute::STATUS => Value::Keyword(instance.state.keyword()),
+            Attribute::SUBSTATE => Value::Keyword(instance.substate()),
+            Attribute::CONNAME => Value::Text(instance.connection.clone()),
+            Attribute::RQMNAME => Value::Text(instance.partner.to_string()),
+            Attribute::CHLTYPE => channel_type(instance.kind)?,
+            Attribute::XMITQ => transmission_queue(instance.kind, &instance.attributes)?,
+            Attribute::STOPREQ => yes_no(instance.stop.is_some()),
             Attribute::MCASTAT => Value::Keyword(Keyword::RUNNING),
-            Attribute::MCAUSER => run.attributes.get(Attribute::MCAUSER)?.clone(),
-            Attribute::MAXMSGL => run.attributes.get(Attribute::MAXMSGL)?.clone(),
-            Attribute::CURMSGS => count(run.in_flight.messages.into()),
-            Attribute::CURLUWID if !run.in_flight.luwid.is_none() => luwid(run.in_flight.luwid),
-            Attribute::CURSEQNO if run.in_flight.messages > 0 && run.sends => {
-                count(run.in_flight.sequence.into())
+            Attribute::MCAUSER => instance.attributes.get(Attribute::MCAUSER)?.clone(),
+            Attribute::MAXMSGL => instance.attributes.get(Attribute::MAXMSGL)?.clone(),
+            Attribute::CURMSGS => count(instance.in_flight.messages.into()),
+            Attribute::CURLUWID if !instance.in_flight.luwid.is_none() => luwid(instance.in_flight.luwid),
+            Attribute::CURSEQNO if instance.in_flight.messages > 0 && instance.sends => {
+                count(instance.in_flight.sequence.into())
             }
-            Attribute::INDOUBT => yes_no(run.in_flight.confirm_requested),
+            Attribute::INDOUBT => yes_no(instance.in_flight.confirm_requested),
             Attribute::CURLUWID | Attribute::CURSEQNO | Attribute::LSTLUWID | Attribute::LSTSEQNO => {
-                batch_value(self.channels.syncs.get(&run.channel_end()).map(|sync| sync.last), attribute)
+                batch_value(self.channels.syncs.get(&instance.channel_end()).map(|sync| sync.last), attribute)
             }
             Attribute::BATCHES => count(stats.batches),
-            Attribute::BATCHSZ => count(bound?.batch_messages.into()),
-            Attribute::HBINT => count(bound?.heartbeat_s.into()),
-            Attribute::NPMSPEED => Value::Keyword(if bound?.fast { Keyword::FAST } else { Keyword::NORMAL }),
-            Attribute::RPRODUCT => Value::Text(bound?.product.text().chars().take(4).collect()),
-            Attribute::RVERSION => Value::Text(bound?.product.text().chars().skip(4).collect()),
+            Attribute::BATCHSZ => count(negotiated?.batch_messages.into()),
+            Attribute::HBINT => count(negotiated?.heartbeat_s.into()),
+            Attribute::NPMSPEED => {
+                Value::Keyword(if negotiated?.fast { Keyword::FAST } else { Keyword::NORMAL })
+            }
+            Attribute::RPRODUCT => Value::Text(negotiated?.product.text().chars().take(4).collect()),
+            Attribute::RVERSION => Value::Text(negotiated?.product.text().chars().skip(4).collect()),
             Attribute::MSGS => count(stats.messages),
             Attribute::BYTSSENT => count(stats.traffic.bytes_sent),
             Attribute::BYTSRCVD => count(stats.traffic.bytes_received),
             Attribute::BUFSSENT => count(stats.traffic.buffers_sent),
             Attribute::BUFSRCVD => count(stats.traffic.buffers_received),
-            Attribute::SHORTRTS if run.sends => count(run.retries_left.short.into()),
-            Attribute::LONGRTS if run.sends => count(run.retries_left.long.into()),
+            Attribute::SHORTRTS if instance.sends => count(instance.retries_left.short.into()),
+            Attribute::LONGRTS if instance.sends => count(instance.retries_left.long.into()),
             Attribute::CHSTADA => Value::Text(started().0),
             Attribute::CHSTATI => Value::Text(started().1),
             Attribute::LSTMSGDA if has_sent => Value::Text(last().0),
             Attribute::LSTMSGTI if has_sent => Value::Text(last().1),
             Attribute::LSTMSGDA | Attribute::LSTMSGTI => Value::Text(String::new()),
-            _ => return run.tls.as_ref()?.status_value(attribute),
+            _ => return instance.tls.as_ref()?.status_value(attribute),
         })
     }
 
     fn idle_status(&self, name: Name, idle_state: &IdleState, attribute: Attribute) -> Option<Value> {
-        let definition = self.others.get(&(Namespace::Channel, name))?;
+        let definition = self.other_definitions.get(&(Namespace::Channel, name))?;
         let (kind, attributes) = (definition.kind, &definition.attributes);
-        let (state, connection, tries) = match idle_state {
+        let (state, connection, retries_left) = match idle_state {
             IdleState::Stopped { connection, .. } => {
                 (ChannelState::Stopped, connection, Some(RetryCounts::NONE))
             }
-            IdleState::Retrying { connection, retries_left: tries, .. } => {
-                (ChannelState::Retrying, connection, Some(*tries))
+            IdleState::Retrying { connection, retries_left, .. } => {
+                (ChannelState::Retrying, connection, Some(*retries_left))
             }
             IdleState::Requesting { connection } => (ChannelState::Requesting, connection, None),
         };
@@ -167,16 +171,16 @@ impl QueueManager {
             Attribute::STOPREQ => yes_no(false),
             Attribute::MCASTAT => Value::Keyword(Keyword::STOPPED),
             Attribute::INDOUBT => yes_no(!self.in_doubt_batches(name).is_empty()),
-            Attribute::SHORTRTS if sends(kind) => count(tries?.short.into()),
-            Attribute::LONGRTS if sends(kind) => count(tries?.long.into()),
+            Attribute::SHORTRTS if sends(kind) => count(retries_left?.short.into()),
+            Attribute::LONGRTS if sends(kind) => count(retries_left?.long.into()),
             _ => return None,
         })
     }
 
     fn saved_status(&self, end: &ChannelEnd, sync: &SyncState, attribute: Attribute) -> Option<Value> {
-        let definition = self.others.get(&(Namespace::Channel, end.channel))?;
+        let definition = self.other_definitions.get(&(Namespace::Channel, end.channel))?;
         let (kind, attributes) = (definition.kind, &definition.attributes);
-        let doubt = sync.in_doubt.as_ref();
+        let in_doubt = sync.in_doubt.as_ref();
         Some(match attribute {
             Attribute::SAVED => Value::Flag(true),
             Attribute::CHLTYPE => channel_type(kind)?,
@@ -185,10 +189,10 @@ impl QueueManager {
             }
             Attribute::RQMNAME => Value::Text(end.partner.to_string()),
             Attribute::XMITQ => transmission_queue(kind, attributes)?,
-            Attribute::INDOUBT => yes_no(doubt.is_some()),
-            Attribute::CURMSGS => count(doubt.map_or(0, |doubt| doubt.ids.len() as u64)),
+            Attribute::INDOUBT => yes_no(in_doubt.is_some()),
+            Attribute::CURMSGS => count(in_doubt.map_or(0, |in_doubt| in_doubt.ids.len() as u64)),
             Attribute::CURLUWID | Attribute::CURSEQNO => {
-                batch_value(Some(doubt.map_or(sync.last, |doubt| doubt.batch)), attribute)
+                batch_value(Some(in_doubt.map_or(sync.last, |in_doubt| in_doubt.batch)), attribute)
             }
             Attribute::LSTLUWID | Attribute::LSTSEQNO => batch_value(Some(sync.last), attribute),
             _ => return None,
@@ -223,8 +227,8 @@ impl ChannelInstance {
     }
 }
 
-fn batch_value(of: Option<LastBatch>, attribute: Attribute) -> Value {
-    let LastBatch { luwid: id, sequence } = of.unwrap_or_default();
+fn batch_value(last_batch: Option<LastBatch>, attribute: Attribute) -> Value {
+    let LastBatch { luwid: id, sequence } = last_batch.unwrap_or_default();
     match attribute {
         Attribute::CURLUWID | Attribute::LSTLUWID => luwid(id),
         _ => count(sequence.into()),
@@ -242,8 +246,8 @@ fn transmission_queue(kind: ObjectKind, attributes: &Attributes) -> Option<Value
 }
 
 pub(super) fn channel_type(kind: ObjectKind) -> Option<Value> {
-    let (_, word) = kind.type_words()?;
-    Keyword::from_word(word).map(Value::Keyword)
+    let (_, keyword) = kind.type_words()?;
+    Keyword::from_word(keyword).map(Value::Keyword)
 }
 
 pub(super) fn count(number: u64) -> Value {

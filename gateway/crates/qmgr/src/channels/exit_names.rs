@@ -14,9 +14,13 @@ impl ExitNames {
     /// build may provide it, just as an MQ exit library can be installed later.
     pub(crate) fn check_definition(&self, name: Name, attributes: &Attributes) -> Result<(), Refusal> {
         for (attribute, exit) in self.unavailable_exits(attributes) {
-            if let Some((right, _)) = self.0.iter().find(|(_, known)| known.iter().any(|known| known == exit))
+            if let Some((correct_attribute, _)) =
+                self.0.iter().find(|(_, known)| known.iter().any(|known| known == exit))
             {
-                let why = format!("'{exit}' is an exit for {right}; {}", self.describe_available(attribute));
+                let why = format!(
+                    "'{exit}' is an exit for {correct_attribute}; {}",
+                    self.describe_available(attribute)
+                );
                 return Err(Refusal::Attribute { name, attribute, why });
             }
         }
@@ -35,10 +39,10 @@ impl ExitNames {
         attributes: &'a Attributes,
     ) -> impl Iterator<Item = (Attribute, &'a str)> {
         self.0.iter().flat_map(|(attribute, known)| {
-            let misfits = attributes
+            let unavailable = attributes
                 .texts(*attribute)
                 .filter(|exit| !exit.is_empty() && !known.iter().any(|known| known == exit));
-            misfits.map(|exit| (*attribute, exit))
+            unavailable.map(|exit| (*attribute, exit))
         })
     }
 

@@ -185,7 +185,7 @@ impl QueueManager {
 
     /// Returns the channel's MCAUSER.
     fn mca_user(&self, channel: ChannelName) -> UserId {
-        let found = self.others.get(&(Namespace::Channel, Name::from(channel)));
+        let found = self.other_definitions.get(&(Namespace::Channel, Name::from(channel)));
         UserId::truncated(
             found.and_then(|found| found.attributes.text(Attribute::MCAUSER)).unwrap_or_default(),
         )
@@ -193,8 +193,10 @@ impl QueueManager {
 
     /// Returns the channel's type and attributes, if the type is compatible with the partner's.
     fn compatible_definition(&self, call: &PartnerCall) -> Result<(ObjectKind, Attributes), CallRefusal> {
-        let found =
-            self.others.get(&(Namespace::Channel, Name::from(call.channel))).ok_or(CallRefusal::Unknown)?;
+        let found = self
+            .other_definitions
+            .get(&(Namespace::Channel, Name::from(call.channel)))
+            .ok_or(CallRefusal::Unknown)?;
         match (found.kind, call.requests) {
             (ObjectKind::Receiver | ObjectKind::Requester, false)
             | (ObjectKind::Server | ObjectKind::Sender, true) => Ok((found.kind, found.attributes.clone())),
@@ -237,10 +239,10 @@ impl QueueManager {
             return started.map(|()| CallOutcome::CallsBack).map_err(|_| CallRefusal::Stopped);
         }
         // A receiver has one instance for each partner. Other types have only one instance.
-        let same = |run: &ChannelInstance| kind != ObjectKind::Receiver || run.partner == call.partner;
+        let conflicts = |run: &ChannelInstance| kind != ObjectKind::Receiver || run.partner == call.partner;
         let existing: Vec<ChannelRun> =
-            self.channels.instances_of(name).filter(|(_, run)| same(run)).map(|(id, _)| id).collect();
-        let mut tries = None;
+            self.channels.instances_of(name).filter(|(_, run)| conflicts(run)).map(|(id, _)| id).collect();
+        let mut retries_left = None;
         for old in existing {
             let instance = self
                 .channels
@@ -248,7 +250,7 @@ impl QueueManager {
                 .get(&old)
                 .filter(|instance| self.is_replaced_by(instance, call))
                 .ok_or(CallRefusal::InUse)?;
-            tries = (instance.sends && instance.is_outbound && instance.stop.is_none())
+            retries_left = (instance.sends && instance.is_outbound && instance.stop.is_none())
                 .then_some(instance.retries_left);
             // The old connection is closed or about to be. Its batch is resolved when the two ends
             // resynchronize.
@@ -269,8 +271,8 @@ impl QueueManager {
             (run.partner, run.tls) = (call.partner, tls);
             // A server that was started locally keeps retrying, because the requester may have abandoned this
             // connection in favour of ours.
-            if let Some(tries) = tries {
-                (run.is_outbound, run.retries_left) = (true, tries);
+            if let Some(retries_left) = retries_left {
+                (run.is_outbound, run.retries_left) = (true, retries_left);
             }
         }
         if let Err(reason) = self.open_channel(now, run, batch) {

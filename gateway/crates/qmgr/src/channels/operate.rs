@@ -30,7 +30,7 @@ pub struct PingPlan {
 
 impl QueueManager {
     pub(crate) fn channel_kind(&self, name: Name) -> Result<ObjectKind, Refusal> {
-        let found = self.others.get(&(Namespace::Channel, name)).map(|definition| definition.kind);
+        let found = self.other_definitions.get(&(Namespace::Channel, name)).map(|definition| definition.kind);
         found.ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })
     }
 
@@ -73,11 +73,11 @@ impl QueueManager {
 
     /// Returns the channel's batches in doubt, at most one for each partner.
     pub fn in_doubt_batches(&self, name: Name) -> Vec<InDoubtReport> {
-        let doubts = self.channels.sync_states(name, true).filter_map(|(end, sync)| {
-            let doubt = sync.in_doubt.as_ref()?;
-            Some(InDoubtReport { partner: end.partner, batch: doubt.batch, messages: doubt.ids.len() })
+        let reports = self.channels.sync_states(name, true).filter_map(|(end, sync)| {
+            let in_doubt = sync.in_doubt.as_ref()?;
+            Some(InDoubtReport { partner: end.partner, batch: in_doubt.batch, messages: in_doubt.ids.len() })
         });
-        doubts.collect()
+        reports.collect()
     }
 
     /// Runs RESET CHANNEL, which sets the next sequence number. A sending end passes it to its partner at the
@@ -90,10 +90,10 @@ impl QueueManager {
     ) -> Result<(), Refusal> {
         let sends = sends(self.channel_kind(name)?);
         self.check_not_running(name)?;
-        if let Some(doubt) = self.in_doubt_batches(name).first() {
+        if let Some(in_doubt) = self.in_doubt_batches(name).first() {
             let why = format!(
                 "a batch is in doubt with {}; START CHANNEL resolves it, or use RESOLVE CHANNEL to resolve it manually",
-                doubt.partner
+                in_doubt.partner
             );
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
@@ -152,19 +152,19 @@ impl QueueManager {
     pub fn resolve_batch(
         &mut self,
         now: Now,
-        (name, doubt): (Name, &InDoubtReport),
+        (name, in_doubt): (Name, &InDoubtReport),
         commit: bool,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         self.check_not_running(name)?;
-        if !self.in_doubt_batches(name).contains(doubt) {
+        if !self.in_doubt_batches(name).contains(in_doubt) {
             let why = "that batch has already been resolved; nothing was changed".to_owned();
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
         self.resolve_in_doubt(
             now,
-            ChannelEnd { channel: name, sends: true, partner: doubt.partner },
+            ChannelEnd { channel: name, sends: true, partner: in_doubt.partner },
             commit,
             batch,
             out,
@@ -181,7 +181,7 @@ impl QueueManager {
             return Err(Refusal::State { name, message: Amq::NO_ANSWER, why });
         }
         let attributes =
-            self.others.get(&(Namespace::Channel, name)).map(|definition| &definition.attributes);
+            self.other_definitions.get(&(Namespace::Channel, name)).map(|definition| &definition.attributes);
         match attributes.is_some_and(|attributes| super::can_connect(kind, attributes)) {
             true => Ok(()),
             false => Err(Refusal::Missing { kind, name, attribute: Attribute::CONNAME }),
@@ -190,7 +190,7 @@ impl QueueManager {
 
     /// Returns the definition with which to contact a channel's partner for a check.
     pub fn ping_plan(&self, name: Name) -> Option<PingPlan> {
-        let definition = self.others.get(&(Namespace::Channel, name))?;
+        let definition = self.other_definitions.get(&(Namespace::Channel, name))?;
         Some(PingPlan { kind: definition.kind, attributes: Box::new(definition.attributes.clone()) })
     }
 }

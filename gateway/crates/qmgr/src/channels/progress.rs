@@ -27,19 +27,20 @@ pub struct ChannelProgress {
 
 impl QueueManager {
     /// Lists the message channels, without the `SYSTEM.*` defaults. A sending channel is stalled when a
-    /// message has waited for `patience` and nothing was taken from its queue in that time. A receiving
+    /// message has waited for `stall_threshold` and nothing was taken from its queue in that time. A receiving
     /// channel is stalled while it waits to retry a put.
-    pub fn channel_progress(&self, now: Now, patience: Duration) -> Vec<ChannelProgress> {
-        let runs: BTreeMap<Name, &ChannelInstance> =
-            self.channels.instances.values().map(|run| (run.name, run)).collect();
-        let channels = self.others.iter().filter(|((space, _), definition)| {
+    pub fn channel_progress(&self, now: Now, stall_threshold: Duration) -> Vec<ChannelProgress> {
+        let instances: BTreeMap<Name, &ChannelInstance> =
+            self.channels.instances.values().map(|instance| (instance.name, instance)).collect();
+        let channels = self.other_definitions.iter().filter(|((namespace, _), definition)| {
             use ObjectKind::{Receiver, Requester, Sender, Server};
-            *space == Namespace::Channel && matches!(definition.kind, Sender | Server | Receiver | Requester)
+            *namespace == Namespace::Channel
+                && matches!(definition.kind, Sender | Server | Receiver | Requester)
         });
         let progress = channels.filter_map(|(&(_, name), definition)| {
-            let run = runs.get(&name).copied();
-            let state = match (run, self.channels.idle.get(&name)) {
-                (Some(run), _) => Some(run.state),
+            let instance = instances.get(&name).copied();
+            let state = match (instance, self.channels.idle.get(&name)) {
+                (Some(instance), _) => Some(instance.state),
                 (None, Some(IdleState::Stopped { .. })) => Some(ChannelState::Stopped),
                 (None, Some(IdleState::Retrying { .. })) => Some(ChannelState::Retrying),
                 (None, Some(IdleState::Requesting { .. })) => Some(ChannelState::Requesting),
@@ -50,12 +51,16 @@ impl QueueManager {
             let local = queue.and_then(|queue| self.directory.local(queue));
             let is_stuck = local.is_some_and(|local| {
                 // Another channel or an application may be the one that reads the queue.
-                let is_responsible = run.is_some() || local.open_input == 0;
-                let oldest = run.and_then(|run| run.in_flight.ids.first().copied()).or(local.index.oldest());
+                let is_responsible = instance.is_some() || local.open_input == 0;
+                let oldest = instance
+                    .and_then(|instance| instance.in_flight.ids.first().copied())
+                    .or(local.index.oldest());
                 let age =
                     oldest.map(|id| self.ages.age(now, id).map_or(Duration::MAX, Duration::from_micros));
                 let idle_ms = now.wall_ms.saturating_sub(local.stats.last_get_ms.unwrap_or(self.started_ms));
-                is_responsible && age >= Some(patience) && Duration::from_millis(idle_ms) >= patience
+                is_responsible
+                    && age >= Some(stall_threshold)
+                    && Duration::from_millis(idle_ms) >= stall_threshold
             });
             Some(ChannelProgress {
                 name,

@@ -121,18 +121,18 @@ impl QueueManager {
     ) -> Option<Result<Disposal, DisposalError>> {
         let ChannelMessage { in_batch, header, body, .. } = message;
         let Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc: md, .. } = header;
-        let letter = UndeliverableMessage { reason, queue, q_mgr, md, body };
+        let undeliverable = UndeliverableMessage { reason, queue, q_mgr, md, body };
         let outcome = self.store_received(
             now,
-            Arrival { run, in_batch, body_bytes: letter.body.len() },
+            Arrival { run, in_batch, body_bytes: undeliverable.body.len() },
             batch,
             out,
-            |manager, commit, batch| manager.dispose(now, run, letter, in_batch, commit, batch),
+            |manager, commit, batch| manager.dispose(now, run, undeliverable, in_batch, commit, batch),
         )?;
         let in_flight = &mut self.channels.instances.get_mut(&run)?.in_flight;
         match outcome {
             Ok(disposal) => in_flight.dead_letters += u32::from(in_batch && disposal == Disposal::DeadLetter),
-            Err(_) => in_flight.refused = Some(reason),
+            Err(_) => in_flight.refusal_reason = Some(reason),
         }
         Some(outcome)
     }
@@ -151,7 +151,7 @@ impl QueueManager {
             .channels
             .instances
             .get_mut(&run)
-            .filter(|instance| !in_batch || instance.in_flight.refused.is_none())?;
+            .filter(|instance| !in_batch || instance.in_flight.refusal_reason.is_none())?;
         if instance.state == ChannelState::Paused {
             instance.state = ChannelState::Running;
         }
@@ -192,7 +192,7 @@ impl QueueManager {
         let instance = self.channels.instances.get_mut(&run).ok_or(Reason::HCONN_ERROR)?;
         let end = instance.channel_end();
         let in_flight = std::mem::take(&mut instance.in_flight);
-        if let Some(reason) = in_flight.refused {
+        if let Some(reason) = in_flight.refusal_reason {
             self.back_out_received(in_flight.commit, batch);
             return Err(reason);
         }

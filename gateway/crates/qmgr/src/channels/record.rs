@@ -49,15 +49,15 @@ impl SyncState {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let none = InDoubtBatch { batch: LastBatch::default(), ids: Vec::new() };
-        let doubt = self.in_doubt.as_ref().unwrap_or(&none);
-        let mut out = BytesMut::with_capacity(33 + 8 * doubt.ids.len());
+        let empty = InDoubtBatch { batch: LastBatch::default(), ids: Vec::new() };
+        let in_doubt = self.in_doubt.as_ref().unwrap_or(&empty);
+        let mut out = BytesMut::with_capacity(33 + 8 * in_doubt.ids.len());
         out.put_u8(VERSION);
         put_batch(&mut out, self.last);
         out.put_u32_le(self.next.unwrap_or_default());
-        put_batch(&mut out, doubt.batch);
-        out.put_u32_le(doubt.ids.len() as u32);
-        doubt.ids.iter().for_each(|id| out.put_u64_le(id.as_u64()));
+        put_batch(&mut out, in_doubt.batch);
+        out.put_u32_le(in_doubt.ids.len() as u32);
+        in_doubt.ids.iter().for_each(|id| out.put_u64_le(id.as_u64()));
         out.freeze()
     }
 
@@ -73,14 +73,9 @@ impl SyncState {
             .take(count)
             .map(|id| Id::from_u64(u64::from_le_bytes(*id)))
             .collect();
-        let doubt = (batch != LastBatch::default()).then_some(InDoubtBatch { batch, ids });
-        let whole = doubt.as_ref().is_none_or(|doubt| doubt.ids.len() == count);
-        whole.then_some(Self {
-            last,
-            next: Some(next).filter(|next| *next != 0),
-            in_doubt: doubt,
-            lock_owner,
-        })
+        let in_doubt = (batch != LastBatch::default()).then_some(InDoubtBatch { batch, ids });
+        let is_complete = in_doubt.as_ref().is_none_or(|in_doubt| in_doubt.ids.len() == count);
+        is_complete.then_some(Self { last, next: Some(next).filter(|next| *next != 0), in_doubt, lock_owner })
     }
 }
 
@@ -170,7 +165,7 @@ pub(crate) fn state_key(channel: Name) -> Vec<u8> {
     [STATE_PREFIX, channel.object().0.trimmed()].concat()
 }
 
-pub(crate) fn encode_state(state: SavedState, tries: RetryCounts, triggered: bool) -> Bytes {
+pub(crate) fn encode_state(state: SavedState, retries_left: RetryCounts, triggered: bool) -> Bytes {
     let state = match state {
         SavedState::Running => 3,
         SavedState::Retrying => 5,
@@ -178,8 +173,8 @@ pub(crate) fn encode_state(state: SavedState, tries: RetryCounts, triggered: boo
     };
     let mut out = BytesMut::with_capacity(11);
     out.put_slice(&[VERSION, state]);
-    out.put_u32_le(tries.short);
-    out.put_u32_le(tries.long);
+    out.put_u32_le(retries_left.short);
+    out.put_u32_le(retries_left.long);
     out.put_u8(u8::from(triggered));
     out.freeze()
 }
@@ -193,7 +188,7 @@ impl Channels {
             Some(&version) => return Err(RecordError::Version { key: key_text(), version }),
             None => return Err(RecordError::Damaged { key: key_text(), what: "it is empty" }),
         }
-        let read = if key.starts_with(SYNC_PREFIX) {
+        let decoded = if key.starts_with(SYNC_PREFIX) {
             let sync = SyncState::decode(value, self.new_lock_owner());
             ChannelEnd::from_key(key).zip(sync).map(|(end, sync)| drop(self.syncs.insert(end, sync)))
         } else {
@@ -201,13 +196,15 @@ impl Channels {
                 Name::from(QName(Chars::truncated(&String::from_utf8_lossy(&key[STATE_PREFIX.len()..]))));
             decode_state(value, now).map(|rest| drop(self.idle.insert(name, rest)))
         };
-        read.ok_or_else(|| RecordError::Damaged { key: key_text(), what: "it is truncated" })
+        decoded.ok_or_else(|| RecordError::Damaged { key: key_text(), what: "it is truncated" })
     }
 
     /// Returns the messages that are in doubt, each with its lock owner.
     pub(crate) fn in_doubt(&self) -> BTreeMap<Id, LockOwner> {
-        let doubts = self.syncs.values().filter_map(|sync| Some((sync.lock_owner, sync.in_doubt.as_ref()?)));
-        doubts.flat_map(|(holder, doubt)| doubt.ids.iter().map(move |id| (*id, holder))).collect()
+        let batches = self.syncs.values().filter_map(|sync| Some((sync.lock_owner, sync.in_doubt.as_ref()?)));
+        batches
+            .flat_map(|(lock_owner, in_doubt)| in_doubt.ids.iter().map(move |id| (*id, lock_owner)))
+            .collect()
     }
 }
 
@@ -235,14 +232,14 @@ mod tests {
             partner: QMgrName(Chars::truncated("QM2")),
         };
         let batch = |number: u8| LastBatch { luwid: Luwid([number; 8]), sequence: number.into() };
-        let doubt = InDoubtBatch { batch: batch(2), ids: vec![Id::new(1, 2), Id::new(1, 3)] };
+        let in_doubt = InDoubtBatch { batch: batch(2), ids: vec![Id::new(1, 2), Id::new(1, 3)] };
         let now = Instant::now();
         let recovered = |key: &[u8], value: &[u8]| {
             let mut channels = Channels::default();
             channels.recover(key, value, now).map(|()| channels)
         };
-        for doubt in [None, Some(doubt)] {
-            let sync = SyncState { last: batch(1), next: Some(5), in_doubt: doubt, lock_owner: LockOwner(0) };
+        for in_doubt in [None, Some(in_doubt)] {
+            let sync = SyncState { last: batch(1), next: Some(5), in_doubt, lock_owner: LockOwner(0) };
             let record = sync.encode();
             let channels = recovered(&end.key(), &record).unwrap();
             let found = &channels.syncs[&end];

@@ -108,18 +108,18 @@ impl QueueManager {
         &mut self,
         now: Now,
         name: Name,
-        by: StartedBy,
+        started_by: StartedBy,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let definition = self
-            .others
+            .other_definitions
             .get(&(Namespace::Channel, name))
             .ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
         let (kind, attributes) = (definition.kind, definition.attributes.clone());
-        let calls = can_connect(kind, &attributes);
-        if calls && self.channels.instances_of(name).next().is_some() {
-            return match by {
+        let connects = can_connect(kind, &attributes);
+        if connects && self.channels.instances_of(name).next().is_some() {
+            return match started_by {
                 StartedBy::Operator => {
                     let why = "the channel is already running".to_owned();
                     Err(Refusal::State { name, message: Amq::CHANNEL_IN_USE, why })
@@ -127,7 +127,7 @@ impl QueueManager {
                 StartedBy::Initiator | StartedBy::Partner => Ok(()),
             };
         }
-        match (self.channels.idle.get(&name), by) {
+        match (self.channels.idle.get(&name), started_by) {
             (Some(IdleState::Stopped { .. } | IdleState::Retrying { .. }), StartedBy::Initiator) => {
                 return Ok(());
             }
@@ -139,9 +139,14 @@ impl QueueManager {
         }
         self.settings.exits.check_start(name, &attributes)?;
         self.enable_channel(now, name, &attributes, batch, out);
-        if calls {
-            let tries = retry_limits(&attributes);
-            self.connect_to_partner(OutboundStart { name, kind, attributes, tries }, now, batch, out);
+        if connects {
+            let retries_left = retry_limits(&attributes);
+            self.connect_to_partner(
+                OutboundStart { name, kind, attributes, tries: retries_left },
+                now,
+                batch,
+                out,
+            );
         }
         Ok(())
     }
@@ -185,7 +190,7 @@ impl QueueManager {
     /// Creates an instance, and requests the caller to connect it to the partner.
     fn connect_to_partner(
         &mut self,
-        OutboundStart { name, kind, attributes, tries }: OutboundStart,
+        OutboundStart { name, kind, attributes, tries: retries_left }: OutboundStart,
         now: Now,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -194,10 +199,10 @@ impl QueueManager {
         let attributes = Box::new(attributes);
         let run = self.add_instance(name, kind, attributes.clone(), true, connection, now);
         if let Some(run) = self.channels.instances.get_mut(&run) {
-            run.retries_left = tries;
+            run.retries_left = retries_left;
         }
         let mut commit = Commit::default();
-        commit.set(state_key(name), encode_state(SavedState::Running, tries, false));
+        commit.set(state_key(name), encode_state(SavedState::Running, retries_left, false));
         batch.commit(commit);
         let name = name.channel();
         out.push(Effect::Channel(Box::new(ChannelRequest::Start { run, kind, name, attributes })));
@@ -258,9 +263,9 @@ impl QueueManager {
         self.connections.entry(conn).or_insert_with(|| Connection::new(&connect, Rights::Admin, now.wall_ms));
         let Some(queue) = queue else { return Ok(()) };
         let number = self.directory.number(queue.into()).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
-        let facts =
+        let queue_flags =
             self.directory.get(number).map(|object| (object.attrs.transmission, object.attrs.get_enabled));
-        match facts {
+        match queue_flags {
             Some((true, true)) => {}
             Some((true, false)) => return Err(Reason::GET_INHIBITED),
             _ => return Err(Reason::XMIT_Q_USAGE_ERROR),
@@ -293,13 +298,13 @@ impl QueueManager {
     pub fn channel_bound(
         &mut self,
         run: ChannelRun,
-        bound: NegotiatedParameters,
+        negotiated: NegotiatedParameters,
         batch: &mut Batch,
     ) -> Option<Result<ResyncInfo, QMgrName>> {
         let instance = self.channels.instances.get_mut(&run).filter(|instance| instance.stop.is_none())?;
-        let partner = bound.partner;
+        let partner = negotiated.partner;
         let end = ChannelEnd { channel: instance.name, sends: instance.sends, partner };
-        (instance.negotiated, instance.partner) = (Some(bound), partner);
+        (instance.negotiated, instance.partner) = (Some(negotiated), partner);
         instance.state = ChannelState::Running;
         // A sending end may have only one batch in doubt, even if it is a server with several partners,
         // because RESOLVE CHANNEL gives one outcome.
@@ -315,21 +320,21 @@ impl QueueManager {
             let event = instance.event(Reason::CHANNEL_STARTED);
             self.raise_event(event);
         }
-        let first = ChannelEnd { partner: QMgrName::BLANK, ..end };
+        let blank_end = ChannelEnd { partner: QMgrName::BLANK, ..end };
         let inherits_reset =
-            !self.channels.syncs.contains_key(&end) && self.channels.syncs.contains_key(&first);
+            !self.channels.syncs.contains_key(&end) && self.channels.syncs.contains_key(&blank_end);
         let sync = self.channels.sync_state(end);
         let status = ResyncInfo {
             last: sync.last,
             next: sync.next,
-            doubt: sync.in_doubt.as_ref().map(|doubt| doubt.batch),
+            doubt: sync.in_doubt.as_ref().map(|in_doubt_batch| in_doubt_batch.batch),
         };
         // Write the state even if it is unchanged. The previous connection may have left a batch that is not
         // durable yet, and waiting for this record's position covers it.
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
         if inherits_reset {
-            commit.remove(first.key());
+            commit.remove(blank_end.key());
         }
         batch.commit(commit);
         Some(Ok(status))
@@ -357,7 +362,7 @@ impl QueueManager {
             let Some(IdleState::Retrying { retries_left, .. }) = self.channels.idle.remove(&name) else {
                 continue;
             };
-            let found = self.others.get(&(Namespace::Channel, name));
+            let found = self.other_definitions.get(&(Namespace::Channel, name));
             let Some((kind, attributes)) = found.map(|found| (found.kind, found.attributes.clone())) else {
                 self.remove_saved_state(name, batch);
                 continue;
@@ -389,8 +394,8 @@ impl QueueManager {
             Some(next) => next - 1,
             None => sync.last.sequence,
         };
-        let before = sync.last.luwid;
-        let luwid: Luwid = self.channels.new_luwid(now.wall_ms, before);
+        let previous_luwid = sync.last.luwid;
+        let luwid: Luwid = self.channels.new_luwid(now.wall_ms, previous_luwid);
         let instance = self.channels.instances.get_mut(&run)?;
         instance.in_flight = InFlightBatch { luwid, sequence, ..InFlightBatch::default() };
         Some(())

@@ -50,12 +50,13 @@ impl QueueManager {
         batch: &mut Batch,
     ) -> Result<Option<ChannelBatch>, Reason> {
         let instance = self.channels.instances.get(&run).ok_or(Reason::HCONN_ERROR)?;
-        let (end, Some(bound), Some(queue)) =
+        let (end, Some(negotiated), Some(queue)) =
             (instance.channel_end(), instance.negotiated.as_ref(), instance.queue)
         else {
             return Err(Reason::HCONN_ERROR);
         };
-        let (messages_max, fast, wrap) = (u32::from(bound.batch_messages), bound.fast, bound.wrap);
+        let (messages_max, fast, wrap) =
+            (u32::from(negotiated.batch_messages), negotiated.fast, negotiated.wrap);
         let limit = instance.attributes.int(Attribute::BATCHLIM).unwrap_or_default();
         let bytes_max =
             u64::try_from(limit).ok().filter(|limit| *limit > 0).map_or(u64::MAX, |limit| limit * KILOBYTE);
@@ -113,11 +114,11 @@ impl QueueManager {
     fn store_in_doubt(&mut self, run: ChannelRun, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get(&run) else { return };
         let (end, in_flight) = (instance.channel_end(), &instance.in_flight);
-        let noted = LastBatch { luwid: in_flight.luwid, sequence: in_flight.sequence };
-        let doubt =
-            (!in_flight.ids.is_empty()).then(|| InDoubtBatch { batch: noted, ids: in_flight.ids.clone() });
+        let current = LastBatch { luwid: in_flight.luwid, sequence: in_flight.sequence };
+        let in_doubt =
+            (!in_flight.ids.is_empty()).then(|| InDoubtBatch { batch: current, ids: in_flight.ids.clone() });
         let sync = self.channels.sync_state(end);
-        sync.in_doubt = doubt;
+        sync.in_doubt = in_doubt;
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
         batch.commit(commit);
@@ -130,7 +131,7 @@ impl QueueManager {
         now: Now,
         run: ChannelRun,
         id: Id,
-        letter: UndeliverableMessage,
+        undeliverable: UndeliverableMessage,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Option<Result<Disposal, DisposalError>> {
@@ -138,7 +139,7 @@ impl QueueManager {
         let (end, in_batch) = (instance.channel_end(), instance.in_flight.ids.contains(&id));
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let outcome = self.dispose(now, run, letter, in_batch, &mut commit, batch);
+        let outcome = self.dispose(now, run, undeliverable, in_batch, &mut commit, batch);
         if outcome.is_ok() {
             let lock_owner = self.channels.sync_state(end).lock_owner;
             self.take_locked(lock_owner, &[id], &mut commit);
@@ -155,8 +156,10 @@ impl QueueManager {
     /// stays locked until the queue manager restarts.
     pub fn channel_skip_message(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get_mut(&run) else { return };
-        let (wrap, in_flight) =
-            (instance.negotiated.as_ref().map_or(u32::MAX, |bound| bound.wrap), &mut instance.in_flight);
+        let (wrap, in_flight) = (
+            instance.negotiated.as_ref().map_or(u32::MAX, |negotiated| negotiated.wrap),
+            &mut instance.in_flight,
+        );
         let Some(at) = in_flight.ids.iter().position(|other| *other == id) else { return };
         in_flight.ids.remove(at);
         in_flight.messages -= 1;

@@ -41,7 +41,7 @@ impl QueueManager {
         if !self.monitoring.channel_statistics.is_on(own_setting(&instance.attributes, Attribute::STATCHL)) {
             return;
         }
-        let sums =
+        let stats =
             self.statistics.channels.entry(instance.channel_end()).or_insert_with(|| ChannelStatistics {
                 channel_type: instance.kind.type_number().unwrap_or_default(),
                 connection: instance.connection.clone(),
@@ -49,17 +49,19 @@ impl QueueManager {
             });
         match activity {
             ChannelActivity::Messages { count, bytes } => {
-                sums.messages += count;
-                sums.bytes += bytes;
+                stats.messages += count;
+                stats.bytes += bytes;
             }
             ChannelActivity::Batch { messages } => {
-                let full =
-                    instance.negotiated.as_ref().is_some_and(|bound| messages >= bound.batch_messages.into());
-                sums.full_batches += u64::from(full);
-                sums.incomplete_batches += u64::from(!full);
-                sums.batched_messages += u64::from(messages);
+                let full = instance
+                    .negotiated
+                    .as_ref()
+                    .is_some_and(|negotiated| messages >= negotiated.batch_messages.into());
+                stats.full_batches += u64::from(full);
+                stats.incomplete_batches += u64::from(!full);
+                stats.batched_messages += u64::from(messages);
             }
-            ChannelActivity::PutRetry => sums.put_retries += 1,
+            ChannelActivity::PutRetry => stats.put_retries += 1,
         }
         self.schedule_statistics();
     }

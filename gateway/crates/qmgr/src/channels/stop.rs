@@ -29,7 +29,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let name = stop.name;
-        let found = self.others.get(&(Namespace::Channel, name));
+        let found = self.other_definitions.get(&(Namespace::Channel, name));
         let attributes =
             found.ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?.attributes.clone();
         let is_selected = |run: &ChannelInstance| {
@@ -84,8 +84,8 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> bool {
         let channel = stop.name.channel();
-        let is_selected = |(through, address): &(ChannelName, IpAddr)| {
-            *through == channel
+        let is_selected = |(client_channel, address): &(ChannelName, IpAddr)| {
+            *client_channel == channel
                 && stop.queue_manager.is_none()
                 && stop.connection.as_ref().is_none_or(|wanted| matches_conname(&address.to_string(), wanted))
         };
@@ -246,10 +246,10 @@ impl QueueManager {
         };
         let seconds =
             attributes.int(timer).and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or_default();
-        let after = Duration::from_secs(seconds.min(999_999)).max(RETRY_AFTER_MIN);
+        let delay = Duration::from_secs(seconds.min(999_999)).max(RETRY_AFTER_MIN);
         self.channels
             .idle
-            .insert(name, IdleState::Retrying { at: now.instant + after, retries_left, connection });
+            .insert(name, IdleState::Retrying { at: now.instant + delay, retries_left, connection });
         let mut commit = Commit::default();
         commit.set(state_key(name), encode_state(SavedState::Retrying, retries_left, false));
         batch.commit(commit);

@@ -46,8 +46,8 @@ impl fmt::Display for Disposal {
                 "it is moved to the dead-letter queue; fix the cause, then see `mqe-gateway re-drive`",
             ),
             Self::Discarded => f.write_str("it is discarded, as its report options request"),
-            Self::Dropped(why) => {
-                write!(f, "it is discarded, as it is not persistent and NPMSPEED is FAST: {why}")
+            Self::Dropped(error) => {
+                write!(f, "it is discarded, as it is not persistent and NPMSPEED is FAST: {error}")
             }
         }
     }
@@ -94,12 +94,12 @@ impl QueueManager {
         &mut self,
         now: Now,
         run: ChannelRun,
-        letter: UndeliverableMessage,
+        undeliverable: UndeliverableMessage,
         in_batch: bool,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<Disposal, DisposalError> {
-        let UndeliverableMessage { reason, md, body, .. } = &letter;
+        let UndeliverableMessage { reason, md, body, .. } = &undeliverable;
         let unit = *commit.unit.get_or_insert_with(|| batch.new_unit());
         let (kind, mut held) = (ReportKind::Exception(Feedback(reason.0)), Vec::new());
         let outcome = if kind.is_wanted(md)
@@ -117,12 +117,13 @@ impl QueueManager {
             Err(DisposalError::NotUsed)
         } else {
             let name = Chars::truncated(MCA_APPL_NAME);
-            self.dead_letter_as(now, ApplType::UNIX, name, letter, Some(unit), batch, &mut held)
+            self.dead_letter_as(now, ApplType::UNIX, name, undeliverable, Some(unit), batch, &mut held)
                 .map(|()| Disposal::DeadLetter)
                 .map_err(DisposalError::DeadLetterQueue)
         };
         self.hold_until_commit(unit, held, commit);
-        let outcome = outcome.or_else(|why| if in_batch { Err(why) } else { Ok(Disposal::Dropped(why)) });
+        let outcome =
+            outcome.or_else(|error| if in_batch { Err(error) } else { Ok(Disposal::Dropped(error)) });
         match outcome {
             Ok(Disposal::DeadLetter) => self.tallies.for_unit(unit).dead_letters += 1,
             Ok(Disposal::Discarded) => self.tallies.for_unit(unit).discarded += 1,

@@ -39,8 +39,8 @@ pub(crate) fn check_context(handle: &Handle, options: PutOptions) -> Result<(), 
         (PutOptions::SET_ALL_CONTEXT, OpenOptions::SET_ALL_CONTEXT, Reason::NOT_OPEN_FOR_SET_ALL),
         (PutOptions::SET_IDENTITY_CONTEXT, set_identity, Reason::NOT_OPEN_FOR_SET_IDENT),
     ];
-    for (wanted, opened, reason) in pairs {
-        if options.contains(wanted) && !handle.options.intersects(opened) {
+    for (requested, opened, reason) in pairs {
+        if options.contains(requested) && !handle.options.intersects(opened) {
             return Err(reason);
         }
     }
@@ -73,7 +73,7 @@ pub(crate) fn select_context<'a>(
 /// token either, because the queue manager has no accounting information for users.
 pub(crate) fn set_context(now: Now, sender: &Sender<'_>, md: &mut Mqmd) {
     let (put_date, put_time) = put_date_time(now.wall_ms);
-    let own = Context {
+    let default_context = Context {
         user_identifier: sender.user,
         put_appl_type: sender.appl_type,
         put_appl_name: sender.appl_name,
@@ -81,15 +81,15 @@ pub(crate) fn set_context(now: Now, sender: &Sender<'_>, md: &mut Mqmd) {
         put_time,
         ..Context::default()
     };
-    let given = Context::of(md);
+    let given = Context::from_descriptor(md);
     let identity_of = |identity: &Context| Context {
         user_identifier: identity.user_identifier,
         accounting_token: identity.accounting_token,
         appl_identity_data: identity.appl_identity_data,
-        ..own.clone()
+        ..default_context.clone()
     };
     let context = match sender.context {
-        ContextSource::Default => own,
+        ContextSource::Default => default_context,
         ContextSource::None => Context { put_appl_type: ApplType::NO_CONTEXT, ..Context::default() },
         ContextSource::SetIdentity => identity_of(&given),
         ContextSource::PassIdentity(passed) => identity_of(passed),
@@ -117,6 +117,6 @@ pub(crate) fn returned_descriptor(requested: Mqmd, stored: &Mqmd) -> Mqmd {
     if md.version >= 2 {
         (md.group_id, md.msg_seq_number, md.offset) = (stored.group_id, stored.msg_seq_number, stored.offset);
     }
-    write_context(&mut md, &Context::of(stored));
+    write_context(&mut md, &Context::from_descriptor(stored));
     md
 }

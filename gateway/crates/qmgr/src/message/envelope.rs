@@ -59,7 +59,7 @@ pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Op
     if has_version_2_fields || md.format != FormatName::MD_EXTENSION || !is_native {
         return Ok(None);
     }
-    let mut reader = Reader::new(body, Coding::of_header(md.encoding, ccsid, body));
+    let mut reader = Reader::new(body, Coding::detect(md.encoding, ccsid, body));
     let extension = Mqmde::decode(&mut reader).map_err(|_| Reason::MDE_ERROR)?;
     let is_valid = extension.version == 2 && extension.struc_length as usize == Mqmde::length(2);
     if !is_valid || extension.flags != 0 {
@@ -83,7 +83,7 @@ pub(crate) fn take_extension(md: &Mqmd, body: &Bytes, ccsid: Ccsid) -> Result<Op
 /// Wraps a message for a transmission queue. Returns the outer descriptor, and the data with its MQXQH.
 pub(crate) fn wrap_for_transmission(
     now: Now,
-    this: QMgrName,
+    local_q_mgr: QMgrName,
     ccsid: Ccsid,
     destination: Destination,
     msg_id: MsgId,
@@ -100,7 +100,7 @@ pub(crate) fn wrap_for_transmission(
     }
     let header = Mqxqh { remote_q_name, remote_q_mgr_name, msg_desc: embedded, ..Mqxqh::default() };
     let mut out = BytesMut::with_capacity(Mqxqh::LENGTH + Mqmde::length(2) + body.len());
-    let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, ccsid));
+    let mut writer = Writer::new(&mut out, Coding::new(Encoding::NATIVE, ccsid));
     header.encode(&mut writer);
     if extended {
         Mqmde::from_md(md).encode(&mut writer);
@@ -116,7 +116,7 @@ pub(crate) fn wrap_for_transmission(
         msg_id,
         correl_id: CorrelId::from(md.msg_id),
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::truncated(&this.0.text()),
+        put_appl_name: Chars::truncated(&local_q_mgr.0.text()),
         put_date,
         put_time,
         appl_origin_data: Chars::BLANK,
@@ -178,10 +178,10 @@ mod tests {
             queue: QName::new("ORDERS%DEV00042").unwrap(),
             q_mgr: QMgrName::new("GATE1").unwrap(),
         };
-        let this = QMgrName::new("QM1").unwrap();
+        let local_q_mgr = QMgrName::new("QM1").unwrap();
         let mut msg_id = MsgId::NONE;
         msg_id.0[0] = 0xC3;
-        wrap_for_transmission(now, this, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
+        wrap_for_transmission(now, local_q_mgr, Ccsid::LATIN_1, to, msg_id, md, &Bytes::from_static(b"data"))
     }
 
     /// Checks the MQXQH and the descriptor inside it.

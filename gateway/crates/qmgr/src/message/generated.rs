@@ -108,7 +108,7 @@ impl QueueManager {
             ..Mqdlh::default()
         };
         let mut out = BytesMut::with_capacity(Mqdlh::length(1) + body.len());
-        let mut writer = Writer::new(&mut out, Coding::of(Encoding::NATIVE, self.ccsid()));
+        let mut writer = Writer::new(&mut out, Coding::new(Encoding::NATIVE, self.ccsid()));
         header.encode(&mut writer);
         if extended {
             Mqmde::from_md(&md).encode(&mut writer);

@@ -43,7 +43,7 @@ impl Headers {
 
     fn next(self, data: &[u8]) -> Option<Self> {
         let rest = data.get(self.length..)?;
-        let coding = Coding::of_header(self.encoding, self.ccsid, rest);
+        let coding = Coding::detect(self.encoding, self.ccsid, rest);
         let order = coding.order;
         // The header's length, and the offsets of the fields that describe the data after it.
         let (length, [encoding, ccsid, format]) = if self.format == FormatName::DEAD_LETTER_HEADER {
@@ -73,7 +73,7 @@ impl Headers {
 }
 
 /// The required start of a header.
-struct Rule {
+struct HeaderRule {
     format: FormatName,
     id: &'static [u8; 4],
     version: i32,
@@ -84,25 +84,43 @@ struct Rule {
 }
 
 /// The headers that are validated (IBM MQ reference, MQPUT usage notes).
-const RULES: &[Rule] = &[
-    Rule {
+const RULES: &[HeaderRule] = &[
+    HeaderRule {
         format: FormatName::DEAD_LETTER_HEADER,
         id: b"DLH ",
         version: 1,
         length: 172,
         reason: Reason::DLH_ERROR,
     },
-    Rule {
+    HeaderRule {
         format: FormatName::XMIT_Q_HEADER,
         id: b"XQH ",
         version: 1,
         length: 428,
         reason: Reason::XQH_ERROR,
     },
-    Rule { format: FormatName::TRIGGER, id: b"TM  ", version: 1, length: 684, reason: Reason::TM_ERROR },
-    Rule { format: FormatName::IMS, id: b"IIH ", version: 1, length: 84, reason: Reason::IIH_ERROR },
-    Rule { format: FormatName::RF_HEADER, id: b"RFH ", version: 1, length: 32, reason: Reason::RFH_ERROR },
-    Rule { format: FormatName::RF_HEADER_2, id: b"RFH ", version: 2, length: 36, reason: Reason::RFH_ERROR },
+    HeaderRule {
+        format: FormatName::TRIGGER,
+        id: b"TM  ",
+        version: 1,
+        length: 684,
+        reason: Reason::TM_ERROR,
+    },
+    HeaderRule { format: FormatName::IMS, id: b"IIH ", version: 1, length: 84, reason: Reason::IIH_ERROR },
+    HeaderRule {
+        format: FormatName::RF_HEADER,
+        id: b"RFH ",
+        version: 1,
+        length: 32,
+        reason: Reason::RFH_ERROR,
+    },
+    HeaderRule {
+        format: FormatName::RF_HEADER_2,
+        id: b"RFH ",
+        version: 2,
+        length: 36,
+        reason: Reason::RFH_ERROR,
+    },
 ];
 
 /// Formats of data that consists of PCF structures.
@@ -121,12 +139,12 @@ pub(crate) fn check(md: &Mqmd, data: &[u8]) -> Result<(), Reason> {
         if let Some(rule) = RULES.iter().find(|rule| rule.format == at.format) {
             // An unknown character set may be an EBCDIC code page.
             let may_be_ebcdic = at.ccsid.is_ebcdic() || !at.ccsid.is_known();
-            let reader = Reader::new(rest, Coding::of_header(at.encoding, at.ccsid, rest));
+            let reader = Reader::new(rest, Coding::detect(at.encoding, at.ccsid, rest));
             let id_matches = rest.starts_with(rule.id) || (may_be_ebcdic && reader.at_struc_id(*rule.id));
-            let whole = rest.len() >= rule.length && read_i32(rest, 4, order) == Some(rule.version);
+            let complete = rest.len() >= rule.length && read_i32(rest, 4, order) == Some(rule.version);
             let length_is_valid = !has_length_field(rule.format)
                 || next.is_some_and(|next| next.length - at.length >= rule.length);
-            if !(id_matches && whole && length_is_valid) {
+            if !(id_matches && complete && length_is_valid) {
                 return Err(rule.reason);
             }
         }
@@ -269,14 +287,14 @@ mod tests {
 
     #[test]
     fn invalid_header_is_treated_as_data() {
-        let whole = dead_letter("MQHRF2", &properties(b"MQSTR   ", b""));
+        let complete = dead_letter("MQHRF2", &properties(b"MQSTR   ", b""));
         for length in 0..172 {
-            check("MQDEAD", &whole[..length], 0, "MQDEAD");
+            check("MQDEAD", &complete[..length], 0, "MQDEAD");
         }
-        for length in 172..whole.len() {
-            check("MQDEAD", &whole[..length], 172, "MQHRF2");
+        for length in 172..complete.len() {
+            check("MQDEAD", &complete[..length], 172, "MQHRF2");
         }
-        let mut negative = whole.clone();
+        let mut negative = complete.clone();
         negative[172 + 8..172 + 12].fill(0xFF);
         check("MQDEAD", &negative, 172, "MQHRF2");
         let endless = properties(b"MQHRF2  ", b"").repeat(50);

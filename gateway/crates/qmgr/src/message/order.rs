@@ -56,8 +56,8 @@ pub(crate) struct PutMode {
 /// Checks that all message flags are known or may be ignored (2249). Returns them with the implied flags
 /// added.
 pub(crate) fn check_flags(flags: MessageFlags, remote: bool) -> Result<MessageFlags, Reason> {
-    let refused = if remote { REJECTED } else { REJECTED | ACCEPTED_IF_XMIT };
-    if flags.unknown() & refused != 0 {
+    let rejected_mask = if remote { REJECTED } else { REJECTED | ACCEPTED_IF_XMIT };
+    if flags.unknown() & rejected_mask != 0 {
         return Err(Reason::MSG_FLAGS_ERROR);
     }
     let mut flags = flags;
@@ -123,12 +123,12 @@ pub(crate) fn assign_group_position(
     let length = if segment { Some(md.original_length) } else { i32::try_from(mode.length).ok() };
     let end = length.and_then(|length| md.offset.checked_add(length));
     let end = end.filter(|end| *end <= POSITION_MAX).ok_or(Reason::OFFSET_ERROR)?;
-    let whole = !segment || last;
-    let closed = !grouped || (whole && flags.contains(MessageFlags::LAST_MSG_IN_GROUP));
-    let next = (!(whole && closed)).then(|| PutOrder {
+    let ends_message = !segment || last;
+    let ends_group = !grouped || (ends_message && flags.contains(MessageFlags::LAST_MSG_IN_GROUP));
+    let next = (!(ends_message && ends_group)).then(|| PutOrder {
         group_id: md.group_id,
         seq_number: md.msg_seq_number,
-        next_offset: (!whole).then_some(end),
+        next_offset: (!ends_message).then_some(end),
         flags,
         persistent: mode.persistent,
         in_unit: mode.in_unit,
@@ -142,10 +142,10 @@ fn continue_logical_order(previous: &PutOrder, md: &mut Mqmd, mode: PutMode) -> 
     let same = |flag| previous.flags.contains(flag) == md.msg_flags.contains(flag);
     match previous.next_offset {
         Some(offset) => {
-            let fits = md.msg_flags.contains(MessageFlags::SEGMENT)
+            let is_valid = md.msg_flags.contains(MessageFlags::SEGMENT)
                 && same(MessageFlags::MSG_IN_GROUP)
                 && same(MessageFlags::LAST_MSG_IN_GROUP);
-            if !fits {
+            if !is_valid {
                 return Err(Reason::INCOMPLETE_MSG);
             }
             (md.msg_seq_number, md.offset) = (previous.seq_number, offset);
@@ -182,9 +182,9 @@ fn set_original_length(md: &mut Mqmd, length: usize) -> Result<(), Reason> {
         md.original_length = length;
         return Ok(());
     }
-    let least = i32::from(!md.msg_flags.contains(MessageFlags::LAST_SEGMENT));
-    let fits = md.original_length >= least && md.original_length >= length;
-    if fits { Ok(()) } else { Err(Reason::ORIGINAL_LENGTH_ERROR) }
+    let minimum = i32::from(!md.msg_flags.contains(MessageFlags::LAST_SEGMENT));
+    let is_valid = md.original_length >= minimum && md.original_length >= length;
+    if is_valid { Ok(()) } else { Err(Reason::ORIGINAL_LENGTH_ERROR) }
 }
 
 #[cfg(test)]

@@ -79,10 +79,10 @@ impl ReportKind {
     /// Returns whether the message requests this report. Messages on transmission and dead-letter queues,
     /// which are recognized by their format, get no arrival or delivery reports.
     pub fn is_wanted(self, md: &Mqmd) -> bool {
-        let confirms = matches!(self, Self::Arrival | Self::Delivery);
+        let is_confirmation = matches!(self, Self::Arrival | Self::Delivery);
         let is_wrapped =
             md.format == FormatName::XMIT_Q_HEADER || md.format == FormatName::DEAD_LETTER_HEADER;
-        md.report.contains(self.options()[0]) && !(confirms && is_wrapped)
+        md.report.contains(self.options()[0]) && !(is_confirmation && is_wrapped)
     }
 
     fn feedback(self) -> Feedback {
@@ -96,10 +96,10 @@ impl ReportKind {
 
     /// Returns the data of the report: nothing, the headers and the first 100 bytes, or everything.
     fn data(self, md: &Mqmd, data: &Bytes) -> Bytes {
-        let [_, some, all] = self.options();
-        if md.report.contains(all) {
+        let [_, with_data, with_full_data] = self.options();
+        if md.report.contains(with_full_data) {
             data.clone()
-        } else if md.report.contains(some) {
+        } else if md.report.contains(with_data) {
             let headers = Headers::parse(md, data).length;
             data.slice(..data.len().min(headers + DATA_LENGTH))
         } else {
@@ -157,11 +157,11 @@ impl fmt::Display for DroppedReport {
     }
 }
 
-/// Builds the report that a message requests, or returns `None` if it does not request this kind. `this` is
+/// Builds the report that a message requests, or returns `None` if it does not request this kind. `local_q_mgr` is
 /// the reporting queue manager, and `expiry` is the message's remaining lifetime in tenths of a second.
 pub fn report_message(
     now: Now,
-    this: QMgrName,
+    local_q_mgr: QMgrName,
     kind: ReportKind,
     md: &Mqmd,
     data: &Bytes,
@@ -170,7 +170,7 @@ pub fn report_message(
     kind.is_wanted(md).then(|| ReportMessage {
         queue: md.reply_to_q,
         q_mgr: md.reply_to_q_mgr,
-        md: report_descriptor(now, this, kind, md, data.len(), expiry, MsgId::NONE),
+        md: report_descriptor(now, local_q_mgr, kind, md, data.len(), expiry, MsgId::NONE),
         body: kind.data(md, data),
     })
 }
@@ -207,9 +207,9 @@ impl QueueManager {
     ) -> Option<Reason> {
         let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
         let mut held = Vec::new();
-        let refused = self.report(now, kind, md, body, expiry, Some(unit), batch, &mut held);
+        let failure = self.report(now, kind, md, body, expiry, Some(unit), batch, &mut held);
         self.hold_until_commit(unit, held, commit);
-        refused
+        failure
     }
 
     /// Puts the exception report of an undeliverable message, if requested, in the unit of work of the
@@ -254,8 +254,8 @@ impl QueueManager {
         }
         let mut held = Vec::new();
         match self.put_report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held) {
-            Err(refused) if !is_report_discardable(md) => return Err(refused.reason),
-            Err(refused) => self.tallies.drop_report(Some(unit), refused),
+            Err(failure) if !is_report_discardable(md) => return Err(failure.reason),
+            Err(failure) => self.tallies.drop_report(Some(unit), failure),
             Ok(()) => self.hold_until_commit(unit, held, commit),
         }
         Ok(())
@@ -275,10 +275,7 @@ impl QueueManager {
     /// Puts a delivery report, either in the unit of work of the connection that got the message, or
     /// immediately together with the deletion in `deletion`. `expiry` is the message's remaining lifetime in
     /// tenths of a second. Returns whether a persistent report was committed.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "takes the message, its syncpoint mode and the outputs"
-    )]
+    #[expect(clippy::too_many_arguments, reason = "takes the message, its syncpoint mode and the outputs")]
     pub(crate) fn report_cod(
         &mut self,
         now: Now,
@@ -370,9 +367,9 @@ impl QueueManager {
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
     ) -> Option<Reason> {
-        let refused = self.put_report(now, kind, md, data, expiry, unit, batch, held).err()?;
-        let reason = refused.reason;
-        self.tallies.drop_report(unit, refused);
+        let failure = self.put_report(now, kind, md, data, expiry, unit, batch, held).err()?;
+        let reason = failure.reason;
+        self.tallies.drop_report(unit, failure);
         (!is_report_discardable(md)).then_some(reason)
     }
 
@@ -403,9 +400,9 @@ impl QueueManager {
             self.put_generated(now, message, Rights::Device, unit, batch, held)
         });
         let Err(reason) = put else { return Ok(()) };
-        let refused = DroppedReport::new(&report, queue, q_mgr, reason);
+        let failure = DroppedReport::new(&report, queue, q_mgr, reason);
         if is_report_discardable(md) {
-            return Err(refused);
+            return Err(failure);
         }
         let is_blocked = |reason| matches!(reason, Reason::Q_FULL | Reason::PUT_INHIBITED);
         let letter = UndeliverableMessage { reason, queue, q_mgr, md: report, body: report_data };
@@ -415,7 +412,7 @@ impl QueueManager {
             } else {
                 reason
             },
-            ..refused
+            ..failure
         })
     }
 }
@@ -434,7 +431,7 @@ fn decode_if_requested(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Op
     }
     // For a message that expires on a transmission queue, report the embedded descriptor and data, which are
     // what its sender knows.
-    let header = Mqxqh::decode(&mut Reader::new(body, Coding::of_header(md.encoding, md.ccsid, body)));
+    let header = Mqxqh::decode(&mut Reader::new(body, Coding::detect(md.encoding, md.ccsid, body)));
     let Some(header) = header.ok().filter(|_| md.format == FormatName::XMIT_Q_HEADER) else {
         return Some((md, body.clone()));
     };
@@ -447,7 +444,7 @@ fn decode_if_requested(kind: ReportKind, record: Option<(&Bytes, &Bytes)>) -> Op
 /// OriginalLength).
 fn report_descriptor(
     now: Now,
-    this: QMgrName,
+    local_q_mgr: QMgrName,
     kind: ReportKind,
     md: &Mqmd,
     length: usize,
@@ -477,12 +474,12 @@ fn report_descriptor(
         correl_id: if pass_correl_id { md.correl_id } else { CorrelId::from(md.msg_id) },
         backout_count: 0,
         reply_to_q: QName::BLANK,
-        reply_to_q_mgr: this,
+        reply_to_q_mgr: local_q_mgr,
         user_identifier: md.user_identifier,
         accounting_token: md.accounting_token,
         appl_identity_data: md.appl_identity_data,
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::truncated(&this.0.text()),
+        put_appl_name: Chars::truncated(&local_q_mgr.0.text()),
         put_date,
         put_time,
         appl_origin_data: Chars::BLANK,

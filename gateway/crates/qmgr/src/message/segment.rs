@@ -32,10 +32,10 @@ pub(crate) fn split(
     let mut at = 0;
     while at < data.len() {
         let length = if at == 0 { first } else { step }.min(data.len() - at);
-        let end = at + length == data.len();
+        let is_last = at + length == data.len();
         let mut part = md.clone();
         part.msg_flags.insert(MessageFlags::SEGMENT);
-        part.msg_flags.set(MessageFlags::LAST_SEGMENT, end && (was_last || !was_segment));
+        part.msg_flags.set(MessageFlags::LAST_SEGMENT, is_last && (was_last || !was_segment));
         part.offset = md.offset.checked_add(i32::try_from(at).ok()?)?;
         if md.msg_type != MsgType::REPORT || !was_segment {
             part.original_length = i32::try_from(length).ok()?;
@@ -65,15 +65,15 @@ mod tests {
             MsgId([ids; 24])
         };
         let segments = split(&md, &data, max, new_id);
-        let shown = segments.as_ref().map(|segments| {
-            let one = |(md, data): &(Mqmd, Bytes)| {
+        let actual = segments.as_ref().map(|segments| {
+            let summarize = |(md, data): &(Mqmd, Bytes)| {
                 assert_eq!(md.original_length as usize, data.len());
                 assert!(md.msg_flags.contains(MessageFlags::SEGMENT));
                 (md.offset, data.len(), md.msg_flags.contains(MessageFlags::LAST_SEGMENT))
             };
-            segments.iter().map(one).collect::<Vec<_>>()
+            segments.iter().map(summarize).collect::<Vec<_>>()
         });
-        assert_eq!(shown.as_deref(), expected);
+        assert_eq!(actual.as_deref(), expected);
         let segments = segments.unwrap_or_default();
         if expected.is_some() {
             assert_eq!(segments.iter().flat_map(|(_, data)| data.to_vec()).collect::<Vec<_>>(), data);
@@ -107,11 +107,12 @@ mod tests {
 
     #[test]
     fn structured_formats_are_not_split() {
-        for (format, may) in
+        for (format, can_split) in
             [("MQSTR", true), ("", true), ("MINE", true), ("MQADMIN", false), ("MQHRF2", false)]
         {
             let md = Mqmd { format: Chars::truncated(format), ..Mqmd::default() };
-            let expected: Option<&[_]> = if may { Some(&[(0, 32, false), (32, 8, true)]) } else { None };
+            let expected: Option<&[_]> =
+                if can_split { Some(&[(0, 32, false), (32, 8, true)]) } else { None };
             check(md, 40, 32, expected);
         }
     }

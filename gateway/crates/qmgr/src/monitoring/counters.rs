@@ -25,27 +25,27 @@ pub(crate) struct CallCounters {
 /// Call counts by object type.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ObjectCounts {
-    done: [i32; TYPES],
+    succeeded: [i32; TYPES],
     failed: [i32; TYPES],
 }
 
 impl ObjectCounts {
-    pub(crate) fn count(&mut self, object_type: usize, done: bool) {
-        let counts = if done { &mut self.done } else { &mut self.failed };
+    pub(crate) fn count(&mut self, object_type: usize, succeeded: bool) {
+        let counts = if succeeded { &mut self.succeeded } else { &mut self.failed };
         if let Some(count) = counts.get_mut(object_type) {
             *count = count.saturating_add(1);
         }
     }
 
     fn sum(&self) -> i32 {
-        self.done.iter().sum()
+        self.succeeded.iter().sum()
     }
 }
 
 /// Message counters. Index 0 is for non-persistent messages, and index 1 for persistent ones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MessageCounts {
-    done: [i32; 2],
+    succeeded: [i32; 2],
     failed: i32,
     bytes: [i64; 2],
     min_bytes: [i32; 2],
@@ -55,9 +55,9 @@ pub(crate) struct MessageCounts {
 impl MessageCounts {
     pub(crate) fn count(&mut self, persistent: bool, bytes: u32) {
         let (at, length) = (usize::from(persistent), i32::try_from(bytes).unwrap_or(i32::MAX));
-        self.min_bytes[at] = if self.done[at] == 0 { length } else { self.min_bytes[at].min(length) };
+        self.min_bytes[at] = if self.succeeded[at] == 0 { length } else { self.min_bytes[at].min(length) };
         self.max_bytes[at] = self.max_bytes[at].max(length);
-        self.done[at] = self.done[at].saturating_add(1);
+        self.succeeded[at] = self.succeeded[at].saturating_add(1);
         self.bytes[at] = self.bytes[at].saturating_add(i64::from(bytes));
     }
 
@@ -80,23 +80,23 @@ impl CallCounters {
         use ParameterId as P;
         let by_type = |id, counts: &[i32; TYPES]| Parameter::ints(id, &counts[..]);
         vec![
-            by_type(P::IAMO_OPENS, &self.opens.done),
+            by_type(P::IAMO_OPENS, &self.opens.succeeded),
             by_type(P::IAMO_OPENS_FAILED, &self.opens.failed),
-            by_type(P::IAMO_CLOSES, &self.closes.done),
+            by_type(P::IAMO_CLOSES, &self.closes.succeeded),
             by_type(P::IAMO_CLOSES_FAILED, &self.closes.failed),
-            by_type(P::IAMO_INQS, &self.inquires.done),
+            by_type(P::IAMO_INQS, &self.inquires.succeeded),
             by_type(P::IAMO_INQS_FAILED, &self.inquires.failed),
-            by_type(P::IAMO_SETS, &self.sets.done),
+            by_type(P::IAMO_SETS, &self.sets.succeeded),
             by_type(P::IAMO_SETS_FAILED, &self.sets.failed),
-            Parameter::ints(P::IAMO_PUTS, self.puts.done),
+            Parameter::ints(P::IAMO_PUTS, self.puts.succeeded),
             Parameter::int(P::IAMO_PUTS_FAILED, self.puts.failed),
-            Parameter::ints(P::IAMO_PUT1S, self.put1s.done),
+            Parameter::ints(P::IAMO_PUT1S, self.put1s.succeeded),
             Parameter::int(P::IAMO_PUT1S_FAILED, self.put1s.failed),
             bytes(P::IAMO64_PUT_BYTES, sum(self.puts.bytes, self.put1s.bytes)),
-            Parameter::ints(P::IAMO_GETS, self.gets.done),
+            Parameter::ints(P::IAMO_GETS, self.gets.succeeded),
             Parameter::int(P::IAMO_GETS_FAILED, self.gets.failed),
             bytes(P::IAMO64_GET_BYTES, self.gets.bytes),
-            Parameter::ints(P::IAMO_BROWSES, self.browses.done),
+            Parameter::ints(P::IAMO_BROWSES, self.browses.succeeded),
             Parameter::int(P::IAMO_BROWSES_FAILED, self.browses.failed),
             bytes(P::IAMO64_BROWSE_BYTES, self.browses.bytes),
             Parameter::int(P::IAMO_COMMITS, self.commits),
@@ -111,19 +111,19 @@ impl CallCounters {
         vec![
             Parameter::int(P::IAMO_OPENS, self.opens.sum()),
             Parameter::int(P::IAMO_CLOSES, self.closes.sum()),
-            Parameter::ints(P::IAMO_PUTS, self.puts.done),
+            Parameter::ints(P::IAMO_PUTS, self.puts.succeeded),
             Parameter::int(P::IAMO_PUTS_FAILED, self.puts.failed),
-            Parameter::ints(P::IAMO_PUT1S, self.put1s.done),
+            Parameter::ints(P::IAMO_PUT1S, self.put1s.succeeded),
             Parameter::int(P::IAMO_PUT1S_FAILED, self.put1s.failed),
             bytes(P::IAMO64_PUT_BYTES, sum(self.puts.bytes, self.put1s.bytes)),
             Parameter::ints(P::IAMO_PUT_MIN_BYTES, self.puts.min_bytes),
             Parameter::ints(P::IAMO_PUT_MAX_BYTES, self.puts.max_bytes),
-            Parameter::ints(P::IAMO_GETS, self.gets.done),
+            Parameter::ints(P::IAMO_GETS, self.gets.succeeded),
             Parameter::int(P::IAMO_GETS_FAILED, self.gets.failed),
             bytes(P::IAMO64_GET_BYTES, self.gets.bytes),
             Parameter::ints(P::IAMO_GET_MIN_BYTES, self.gets.min_bytes),
             Parameter::ints(P::IAMO_GET_MAX_BYTES, self.gets.max_bytes),
-            Parameter::ints(P::IAMO_BROWSES, self.browses.done),
+            Parameter::ints(P::IAMO_BROWSES, self.browses.succeeded),
             Parameter::int(P::IAMO_BROWSES_FAILED, self.browses.failed),
             bytes(P::IAMO64_BROWSE_BYTES, self.browses.bytes),
             Parameter::ints(P::IAMO_BROWSE_MIN_BYTES, self.browses.min_bytes),

@@ -129,16 +129,16 @@ impl Event {
 impl QueueManager {
     /// Raises an event, if the queue manager's attributes enable it.
     pub fn raise_event(&mut self, event: Event) {
-        let wanted = match self.own_definition.attributes.keyword(event.switch) {
+        let is_enabled = match self.own_definition.attributes.keyword(event.switch) {
             None | Some(Keyword::DISABLED) => false,
             Some(Keyword::EXCEPTION) => event.is_exception(),
             Some(_) => true,
         };
-        if wanted {
+        if is_enabled {
             let (queue, command) = event.destination();
-            let this =
+            let q_mgr =
                 Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string()));
-            let parameters = std::iter::once(this).chain(event.parameters).collect();
+            let parameters = std::iter::once(q_mgr).chain(event.parameters).collect();
             let message = Message { header: Header::event(command, event.reason), parameters };
             self.pending_events.push(PendingEvent { queue, format: FormatName::EVENT, message });
         }
@@ -166,16 +166,16 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let (this, ccsid) = (self.settings.name, self.ccsid());
-        let body = pending.message.encode(Coding::of(Encoding::NATIVE, ccsid));
+        let (q_mgr, ccsid) = (self.settings.name, self.ccsid());
+        let body = pending.message.encode(Coding::new(Encoding::NATIVE, ccsid));
         let (put_date, put_time) = put_date_time(now.wall_ms);
         let md = Mqmd {
             version: 2,
             format: pending.format,
             ccsid,
-            reply_to_q_mgr: this,
+            reply_to_q_mgr: q_mgr,
             put_appl_type: ApplType::QMGR,
-            put_appl_name: Chars::truncated(&this.to_string()),
+            put_appl_name: Chars::truncated(&q_mgr.to_string()),
             put_date,
             put_time,
             ..Mqmd::default()

@@ -23,8 +23,8 @@ use crate::queue::QueueObject;
 pub(crate) struct QueueStats {
     /// The number of messages put since the reset. The next two fields are the number of messages retrieved
     /// and the peak depth in the same period.
-    pub(crate) put: u32,
-    pub(crate) got: u32,
+    pub(crate) puts: u32,
+    pub(crate) gets: u32,
     pub(crate) peak_depth: u64,
     reset_ms: u64,
     /// The time of the last put, in wall clock milliseconds.
@@ -35,7 +35,7 @@ pub(crate) struct QueueStats {
     /// The armed events, or `None` to derive them from the queue's attributes.
     armed: Option<ArmedEvents>,
     /// The start of the service interval. Since then, the queue has had messages and no get has occurred.
-    waits_since: Option<Instant>,
+    waiting_since: Option<Instant>,
 }
 
 /// The performance events that a queue can raise next.
@@ -75,7 +75,7 @@ const EVENT_ATTRIBUTES: &[Attribute] = &[
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Put,
-    Got,
+    Get,
     Full,
 }
 
@@ -88,12 +88,12 @@ impl QueueStats {
     }
 
     fn reset(&mut self, now: Now, depth: u64) {
-        (self.put, self.got, self.peak_depth, self.reset_ms) = (0, 0, depth, now.wall_ms);
+        (self.puts, self.gets, self.peak_depth, self.reset_ms) = (0, 0, depth, now.wall_ms);
     }
 
     /// Counts a put.
     pub(crate) fn record_put(&mut self, now: Now, depth: u64) {
-        self.put = self.put.saturating_add(1);
+        self.puts = self.puts.saturating_add(1);
         self.peak_depth = self.peak_depth.max(depth);
         self.last_put_ms = Some(now.wall_ms);
     }
@@ -117,19 +117,19 @@ impl QueueManager {
     pub(crate) fn monitor_gets(&mut self, now: Now, number: u64, ids: impl Iterator<Item = Id>) {
         let Some(object) = self.directory.get_mut(number) else { return };
         let is_monitored = self.monitoring.queue_monitoring.is_on(object.attrs.monitoring);
-        let Some(QueueStats { got, last_get_ms, time_on_queue, .. }) =
+        let Some(QueueStats { gets, last_get_ms, time_on_queue, .. }) =
             object.local.as_deref_mut().map(|local| &mut local.stats)
         else {
             return;
         };
         for id in ids {
-            *got = got.saturating_add(1);
+            *gets = gets.saturating_add(1);
             if is_monitored && let Some(us) = self.ages.age(now, id) {
                 *time_on_queue = Some(update_averages(*time_on_queue, us));
             }
         }
         *last_get_ms = Some(now.wall_ms);
-        self.raise_performance_events(now, number, Change::Got);
+        self.raise_performance_events(now, number, Change::Get);
     }
 
     /// Raises the queue-full event, if armed, after a put found the queue full.
@@ -168,7 +168,7 @@ impl QueueManager {
                 (armed.high, armed.low, armed.full) = (false, true, true);
                 reasons.push(Reason::Q_DEPTH_HIGH);
             }
-            Change::Got if armed.low && depth * 100 <= percent(Attribute::QDEPTHLO) => {
+            Change::Get if armed.low && depth * 100 <= percent(Attribute::QDEPTHLO) => {
                 (armed.high, armed.low, armed.full) = (true, false, true);
                 reasons.push(Reason::Q_DEPTH_LOW);
             }
@@ -179,22 +179,22 @@ impl QueueManager {
             _ => {}
         }
         let interval = attributes.int(Attribute::QSVCINT).unwrap_or_default().try_into().unwrap_or_default();
-        let waited = stats.waits_since.map(|since| now.instant.saturating_duration_since(since));
+        let waited = stats.waiting_since.map(|since| now.instant.saturating_duration_since(since));
         let is_late = waited.map(|waited| waited > Duration::from_millis(interval));
         match (change, armed.service, is_late) {
-            (Change::Put, ..) if depth <= 1 => stats.waits_since = Some(now.instant),
-            (Change::Put | Change::Got, Keyword::HIGH, Some(true)) => {
+            (Change::Put, ..) if depth <= 1 => stats.waiting_since = Some(now.instant),
+            (Change::Put | Change::Get, Keyword::HIGH, Some(true)) => {
                 armed.service = Keyword::OK;
                 reasons.push(Reason::Q_SERVICE_INTERVAL_HIGH);
             }
-            (Change::Got, Keyword::OK, Some(false)) => {
+            (Change::Get, Keyword::OK, Some(false)) => {
                 armed.service = Keyword::HIGH;
                 reasons.push(Reason::Q_SERVICE_INTERVAL_OK);
             }
             _ => {}
         }
-        if change == Change::Got {
-            stats.waits_since = (depth > 0).then_some(now.instant);
+        if change == Change::Get {
+            stats.waiting_since = (depth > 0).then_some(now.instant);
         }
         stats.armed = Some(armed);
         let name = object.definition.queue_name();
@@ -202,8 +202,8 @@ impl QueueManager {
         for reason in reasons {
             let event =
                 Event::new(Attribute::PERFMEV, reason).chars(ParameterId::CA_BASE_OBJECT_NAME, name.0);
-            let counted = stats.to_parameters(now, since_ms);
-            events.push(counted.into_iter().fold(event, |event, (id, value)| event.int(id, value)));
+            let counters = stats.to_parameters(now, since_ms);
+            events.push(counters.into_iter().fold(event, |event, (id, value)| event.int(id, value)));
             stats.reset(now, depth);
         }
         for event in events {
@@ -214,11 +214,11 @@ impl QueueManager {
     /// Runs RESET QSTATS, which returns the counters of the matching local queues and resets them.
     pub(crate) fn reset_queue_stats(&mut self, now: Now, pattern: &Pattern) -> Vec<DisplayedObject> {
         let (Pattern::Specific(first) | Pattern::Generic(first)) = pattern;
-        let named = self.directory.iter_from(Bound::Included(first.queue()));
-        let named = named.take_while(|object| pattern.matches(object.definition.name));
-        let named = named.filter(|object| self.may_reset(object.definition.name));
-        let numbers: Vec<u64> = named.map(QueueObject::number).collect();
-        let (kind, mut counted) = (ObjectKind::QueueStatistics, Vec::new());
+        let matching = self.directory.iter_from(Bound::Included(first.queue()));
+        let matching = matching.take_while(|object| pattern.matches(object.definition.name));
+        let matching = matching.filter(|object| self.may_reset(object.definition.name));
+        let numbers: Vec<u64> = matching.map(QueueObject::number).collect();
+        let (kind, mut counters) = (ObjectKind::QueueStatistics, Vec::new());
         for number in numbers {
             let Some(object) = self.directory.get_mut(number) else { continue };
             let since_ms = self.started_ms.max(object.definition.created_ms);
@@ -228,11 +228,11 @@ impl QueueManager {
             };
             let attributes =
                 local.stats.to_parameters(now, since_ms).into_iter().filter_map(attribute).collect();
-            counted.push(DisplayedObject { kind, name: object.definition.name, attributes });
+            counters.push(DisplayedObject { kind, name: object.definition.name, attributes });
             let depth = local.depth();
             local.stats.reset(now, depth);
         }
-        counted
+        counters
     }
 }
 
@@ -244,8 +244,8 @@ impl QueueStats {
         [
             (ParameterId::IA_TIME_SINCE_RESET, number(seconds)),
             (ParameterId::IA_HIGH_Q_DEPTH, number(self.peak_depth)),
-            (ParameterId::IA_MSG_ENQ_COUNT, number(self.put.into())),
-            (ParameterId::IA_MSG_DEQ_COUNT, number(self.got.into())),
+            (ParameterId::IA_MSG_ENQ_COUNT, number(self.puts.into())),
+            (ParameterId::IA_MSG_DEQ_COUNT, number(self.gets.into())),
         ]
     }
 }

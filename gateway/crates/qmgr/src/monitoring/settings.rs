@@ -72,6 +72,6 @@ impl InheritedSetting {
 pub(crate) fn own_setting(attributes: &Attributes, attribute: Attribute) -> Option<bool> {
     match attributes.keyword(attribute) {
         None | Some(Keyword::QMGR) => None,
-        Some(word) => Some(word != Keyword::OFF),
+        Some(keyword) => Some(keyword != Keyword::OFF),
     }
 }

@@ -16,8 +16,8 @@ use mqsc::Attribute;
 use crate::channels::{ChannelEnd, ChannelStatistics};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
-use crate::monitoring::events::PendingEvent;
 use crate::monitoring::counters::{CallCounters, ObjectCounts};
+use crate::monitoring::events::PendingEvent;
 use crate::mqi::connection::{Connection, Target};
 use crate::mqi::verb::{ConnId, Now, Reply, Verb};
 use crate::object::DefinitionType;
@@ -40,13 +40,13 @@ pub(crate) struct Statistics {
     /// The time at which the statistics are next published.
     pub(crate) due: Option<Instant>,
     /// The time at which the accounting data of open connections is next published.
-    pub(crate) accounts_due: Option<Instant>,
+    pub(crate) accounting_due: Option<Instant>,
 }
 
 /// A queue's statistics for the current interval.
 #[derive(Debug, Default)]
 pub(crate) struct QueueStatistics {
-    traffic: CallCounters,
+    counters: CallCounters,
     expired_before: u64,
 }
 
@@ -90,7 +90,7 @@ impl QueueManager {
         if !self.monitoring.counts_calls() {
             return CallKind::NotCounted;
         }
-        let of = |handle: &i32| {
+        let object_type = |handle: &i32| {
             let handle = self.connections.get(&conn).and_then(|connection| connection.handles.get(handle));
             // Map the handle to its MQOT value.
             handle.map_or(0, |handle| match &handle.target {
@@ -103,9 +103,9 @@ impl QueueManager {
         match verb {
             Verb::Connect(_) => CallKind::Connect,
             Verb::Open(open) => CallKind::Open(open.od.object_type.0.try_into().unwrap_or_default()),
-            Verb::Close { handle, .. } => CallKind::Close(of(handle)),
-            Verb::Inquire { handle, .. } => CallKind::Inquire(of(handle)),
-            Verb::Set(set) => CallKind::Set(of(&set.handle)),
+            Verb::Close { handle, .. } => CallKind::Close(object_type(handle)),
+            Verb::Inquire { handle, .. } => CallKind::Inquire(object_type(handle)),
+            Verb::Set(set) => CallKind::Set(object_type(&set.handle)),
             Verb::Put(_) | Verb::PutFile(..) => CallKind::Put,
             Verb::Put1(_) | Verb::Put1File(..) => CallKind::Put1,
             Verb::Get(_) => CallKind::Get,
@@ -118,33 +118,41 @@ impl QueueManager {
     /// Counts a completed or failed call. Successful puts and gets are counted elsewhere, where the message
     /// is known.
     pub(crate) fn count_call(&mut self, conn: ConnId, call: CallKind, reply: Result<&Reply, Reason>) {
-        let done = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
+        let succeeded = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
         let queue = match reply {
             Ok(Reply::Opened(opened)) => self.handle_queue(conn, opened.handle),
             _ => None,
         };
-        let by_type = |pick: fn(&mut CallCounters) -> &mut ObjectCounts, of: usize| {
-            move |traffic: &mut CallCounters| pick(traffic).count(of, done)
+        let by_type = |pick: fn(&mut CallCounters) -> &mut ObjectCounts, object_type: usize| {
+            move |counters: &mut CallCounters| pick(counters).count(object_type, succeeded)
         };
         match call {
             CallKind::NotCounted => {}
-            CallKind::Connect if done => {
+            CallKind::Connect if succeeded => {
                 self.statistics.connects = self.statistics.connects.saturating_add(1);
                 self.statistics.connections_max = self.statistics.connections_max.max(self.connections.len());
             }
             CallKind::Connect => {
                 self.statistics.connects_failed = self.statistics.connects_failed.saturating_add(1);
             }
-            CallKind::Open(of) => self.count(conn, queue, by_type(|traffic| &mut traffic.opens, of)),
-            CallKind::Close(of) => self.count(conn, None, by_type(|traffic| &mut traffic.closes, of)),
-            CallKind::Inquire(of) => self.count(conn, None, by_type(|traffic| &mut traffic.inquires, of)),
-            CallKind::Set(of) => self.count(conn, None, by_type(|traffic| &mut traffic.sets, of)),
-            CallKind::Put if !done => self.count(conn, None, |traffic| traffic.puts.fail()),
-            CallKind::Put1 if !done => self.count(conn, None, |traffic| traffic.put1s.fail()),
-            CallKind::Get if !done => self.count(conn, None, |traffic| traffic.gets.fail()),
+            CallKind::Open(object_type) => {
+                self.count(conn, queue, by_type(|counters| &mut counters.opens, object_type))
+            }
+            CallKind::Close(object_type) => {
+                self.count(conn, None, by_type(|counters| &mut counters.closes, object_type))
+            }
+            CallKind::Inquire(object_type) => {
+                self.count(conn, None, by_type(|counters| &mut counters.inquires, object_type))
+            }
+            CallKind::Set(object_type) => {
+                self.count(conn, None, by_type(|counters| &mut counters.sets, object_type))
+            }
+            CallKind::Put if !succeeded => self.count(conn, None, |counters| counters.puts.fail()),
+            CallKind::Put1 if !succeeded => self.count(conn, None, |counters| counters.put1s.fail()),
+            CallKind::Get if !succeeded => self.count(conn, None, |counters| counters.gets.fail()),
             CallKind::Put | CallKind::Put1 | CallKind::Get => {}
-            CallKind::Commit => self.count(conn, None, |traffic| traffic.commits += 1),
-            CallKind::Back => self.count(conn, None, |traffic| traffic.back_outs += 1),
+            CallKind::Commit => self.count(conn, None, |counters| counters.commits += 1),
+            CallKind::Back => self.count(conn, None, |counters| counters.back_outs += 1),
         }
     }
 
@@ -157,29 +165,29 @@ impl QueueManager {
 
     /// Applies `add` to all enabled statistics and accounting counters for this connection and queue.
     pub(crate) fn count(&mut self, conn: ConnId, queue: Option<u64>, add: impl Fn(&mut CallCounters)) {
-        let asked = self.monitoring;
-        if asked.call_statistics {
+        let enabled = self.monitoring;
+        if enabled.call_statistics {
             add(&mut self.statistics.calls);
             self.schedule_statistics();
         }
         let object = queue.and_then(|number| self.directory.get_mut(number));
         let accounts_queue =
-            object.as_ref().is_some_and(|object| asked.queue_accounting.is_on(object.attrs.accounting));
-        if let Some(object) = object.filter(|object| asked.queue_statistics.is_on(object.attrs.statistics))
+            object.as_ref().is_some_and(|object| enabled.queue_accounting.is_on(object.attrs.accounting));
+        if let Some(object) = object.filter(|object| enabled.queue_statistics.is_on(object.attrs.statistics))
             && let Some(local) = object.local.as_deref_mut()
         {
             let expired_before = local.expired;
-            let counted = local.statistics.get_or_insert_with(|| {
+            let collected = local.statistics.get_or_insert_with(|| {
                 Box::new(QueueStatistics { expired_before, ..QueueStatistics::default() })
             });
-            add(&mut counted.traffic);
+            add(&mut collected.counters);
             self.schedule_statistics();
         }
-        if !accounts_queue && !asked.call_accounting {
+        if !accounts_queue && !enabled.call_accounting {
             return;
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
-        if asked.call_accounting {
+        if enabled.call_accounting {
             add(&mut connection.accounting.calls);
         }
         if let Some(number) = queue.filter(|_| accounts_queue) {
@@ -187,7 +195,7 @@ impl QueueManager {
         }
         let seconds = self.int_attribute(Attribute::ACCTINT).try_into().unwrap_or_default();
         if seconds > 0 {
-            self.statistics.accounts_due.get_or_insert(self.last_step + Duration::from_secs(seconds));
+            self.statistics.accounting_due.get_or_insert(self.last_step + Duration::from_secs(seconds));
         }
     }
 
@@ -205,8 +213,8 @@ impl QueueManager {
         if is_due(self.statistics.due) {
             self.publish_statistics(now);
         }
-        if is_due(self.statistics.accounts_due) {
-            self.statistics.accounts_due = None;
+        if is_due(self.statistics.accounting_due) {
+            self.statistics.accounting_due = None;
             for conn in self.connections.keys().copied().collect::<Vec<_>>() {
                 self.publish_accounting(now, conn, None);
             }
@@ -216,43 +224,46 @@ impl QueueManager {
     /// Publishes the statistics, and starts a new interval.
     pub(crate) fn publish_statistics(&mut self, now: Now) {
         self.last_step = now.instant;
-        let counted = std::mem::take(&mut self.statistics);
+        let collected = std::mem::take(&mut self.statistics);
         self.statistics.since_ms = now.wall_ms;
-        self.statistics.accounts_due = counted.accounts_due;
-        let since_ms = counted.since_ms.max(self.started_ms);
+        self.statistics.accounting_due = collected.accounting_due;
+        let since_ms = collected.since_ms.max(self.started_ms);
         let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
         if self.monitoring.call_statistics {
             // An idle queue manager publishes statistics too.
             self.schedule_statistics();
             let mut parameters = self.interval_parameters(since_ms, now);
             parameters.extend([
-                Parameter::int(ParameterId::IAMO_CONNS, counted.connects),
-                Parameter::int(ParameterId::IAMO_CONNS_FAILED, counted.connects_failed),
+                Parameter::int(ParameterId::IAMO_CONNS, collected.connects),
+                Parameter::int(ParameterId::IAMO_CONNS_FAILED, collected.connects_failed),
                 Parameter::int(
                     ParameterId::IAMO_CONNS_MAX,
-                    number(counted.connections_max.max(self.connections.len())),
+                    number(collected.connections_max.max(self.connections.len())),
                 ),
                 // The explicit disconnects, the implicit ones, and those forced by the queue manager.
-                Parameter::ints(ParameterId::IAMO_DISCS, [counted.disconnects[0], counted.disconnects[1], 0]),
+                Parameter::ints(
+                    ParameterId::IAMO_DISCS,
+                    [collected.disconnects[0], collected.disconnects[1], 0],
+                ),
             ]);
-            parameters.extend(counted.calls.mqi_parameters());
+            parameters.extend(collected.calls.mqi_parameters());
             self.publish_message(CommandId::STATISTICS_MQI, parameters);
         }
         let mut queues = Vec::new();
-        let asked: Vec<u64> =
+        let enabled: Vec<u64> =
             self.directory.iter().filter(|object| has_statistics(object)).map(QueueObject::number).collect();
-        for object in asked {
+        for object in enabled {
             let Some(object) = self.directory.get_mut(object) else { continue };
             let mut members = queue_parameters(object);
             let Some(local) = object.local.as_deref_mut() else { continue };
-            let Some(counted) = local.statistics.take() else { continue };
-            let expired = local.expired.saturating_sub(counted.expired_before);
-            members.extend(counted.traffic.queue_parameters());
+            let Some(collected) = local.statistics.take() else { continue };
+            let expired = local.expired.saturating_sub(collected.expired_before);
+            members.extend(collected.counters.queue_parameters());
             members.push(Parameter::int(ParameterId::IAMO_MSGS_EXPIRED, number(expired as usize)));
             queues.push(Parameter::group(ParameterId::GACF_Q_STATISTICS_DATA, members));
         }
         self.publish_object_groups(CommandId::STATISTICS_Q, self.interval_parameters(since_ms, now), queues);
-        let channels = counted.channels.iter().map(|(end, sums)| sums.to_pcf_group(end)).collect();
+        let channels = collected.channels.iter().map(|(end, stats)| stats.to_pcf_group(end)).collect();
         self.publish_object_groups(
             CommandId::STATISTICS_CHANNEL,
             self.interval_parameters(since_ms, now),
@@ -263,33 +274,33 @@ impl QueueManager {
     /// Publishes a connection's accounting data, if any was collected. `ended` is set if the connection has
     /// closed.
     pub(crate) fn publish_accounting(&mut self, now: Now, conn: ConnId, ended: Option<DisconnectType>) {
-        if let Some(ending) = ended.filter(|_| self.monitoring.call_statistics) {
-            let count = &mut self.statistics.disconnects[ending as usize];
+        if let Some(disconnect_type) = ended.filter(|_| self.monitoring.call_statistics) {
+            let count = &mut self.statistics.disconnects[disconnect_type as usize];
             *count = count.saturating_add(1);
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let connected_ms = connection.accounting.connected_ms;
-        let counted = std::mem::take(&mut connection.accounting);
-        let number = counted.messages.saturating_add(1);
+        let collected = std::mem::take(&mut connection.accounting);
+        let number = collected.messages.saturating_add(1);
         connection.accounting =
             Accounting { connected_ms, since_ms: now.wall_ms, messages: number, ..Accounting::default() };
         let accounts_calls = self.monitoring.call_accounting;
-        if !accounts_calls && counted.queues.is_empty() {
+        if !accounts_calls && collected.queues.is_empty() {
             return;
         }
-        let mut parameters = self.interval_parameters(counted.since_ms.max(connected_ms), now);
+        let mut parameters = self.interval_parameters(collected.since_ms.max(connected_ms), now);
         parameters.push(Parameter::bytes(ParameterId::BACF_CONNECTION_ID, self.connection_id(conn).to_vec()));
         parameters.push(Parameter::int(ParameterId::IACF_SEQUENCE_NUMBER, number - 1));
         if let Some(connection) = self.connections.get(&conn) {
             parameters.extend(connection_parameters(connection, now, ended));
         }
         if accounts_calls {
-            let calls = parameters.iter().cloned().chain(counted.calls.mqi_parameters()).collect();
+            let calls = parameters.iter().cloned().chain(collected.calls.mqi_parameters()).collect();
             self.publish_message(CommandId::ACCOUNTING_MQI, calls);
         }
-        let queues = counted.queues.iter().filter_map(|(number, traffic)| {
+        let queues = collected.queues.iter().filter_map(|(number, counters)| {
             let mut members = queue_parameters(self.directory.get(*number)?);
-            members.extend(traffic.queue_parameters());
+            members.extend(counters.queue_parameters());
             Some(Parameter::group(ParameterId::GACF_Q_ACCOUNTING_DATA, members))
         });
         let queues = queues.collect();
@@ -302,10 +313,10 @@ impl QueueManager {
         parameters: Vec<Parameter>,
         objects: Vec<Parameter>,
     ) {
-        for some in objects.chunks(OBJECTS_MAX) {
-            let count = i32::try_from(some.len()).unwrap_or(i32::MAX);
+        for chunk in objects.chunks(OBJECTS_MAX) {
+            let count = i32::try_from(chunk.len()).unwrap_or(i32::MAX);
             let count = Parameter::int(ParameterId::IAMO_OBJECT_COUNT, count);
-            let all = parameters.iter().cloned().chain([count]).chain(some.iter().cloned());
+            let all = parameters.iter().cloned().chain([count]).chain(chunk.iter().cloned());
             self.publish_message(command, all.collect());
         }
     }
@@ -390,12 +401,12 @@ fn connection_parameters(connection: &Connection, now: Now, ended: Option<Discon
         parameters
             .push(Parameter::text(ParameterId::CACH_CHANNEL_NAME, format!("{:20}", channel.to_string())));
     }
-    if let Some(ending) = ended {
+    if let Some(disconnect_type) = ended {
         let (date, time) = definition_date_time(now.wall_ms);
         parameters.extend([
             Parameter::text(ParameterId::CAMO_DISC_DATE, date),
             Parameter::text(ParameterId::CAMO_DISC_TIME, time),
-            Parameter::int(ParameterId::IAMO_DISC_TYPE, ending as i32),
+            Parameter::int(ParameterId::IAMO_DISC_TYPE, disconnect_type as i32),
         ]);
     }
     parameters

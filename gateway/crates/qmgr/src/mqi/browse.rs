@@ -71,7 +71,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let keeps = match outcome {
+        let keeps_lock = match outcome {
             Outcome::Failed(_) => true,
             Outcome::Got { got, .. } if got.reason == Reason::TRUNCATED_MSG_FAILED => true,
             Outcome::Nothing | Outcome::NeedsScan => {
@@ -83,16 +83,16 @@ impl QueueManager {
             let local = self.directory.local(plan.queue);
             local.is_some_and(|local| local.index.get(*key).is_some_and(|entry| entry.id == *id))
         };
-        let left: Vec<(Key, Id)> = revealed.into_iter().filter(present).collect();
-        if keeps {
-            let entries = left
+        let remaining: Vec<(Key, Id)> = revealed.into_iter().filter(present).collect();
+        if keeps_lock {
+            let entries = remaining
                 .into_iter()
                 .filter_map(|(key, _)| Some((key, *self.directory.local(plan.queue)?.index.get(key)?)));
             let entries = entries.collect();
             self.lock_browsed((conn, plan.handle), plan.queue, entries);
         } else {
-            let placed = left.into_iter().map(|(key, _)| (plan.queue, key)).collect();
-            self.offer(now, placed, batch, out);
+            let available = remaining.into_iter().map(|(key, _)| (plan.queue, key)).collect();
+            self.offer(now, available, batch, out);
         }
     }
 
@@ -123,30 +123,30 @@ impl QueueManager {
     }
 
     /// Makes held messages available again, without counting a back-out. Deletes those whose queue has been
-    /// deleted. `uncount` decrements the queue's counter for one held message of the given priority.
+    /// deleted. `decrement` decrements the queue's counter for one held message of the given priority.
     pub(crate) fn restore_held(
         &mut self,
         now: Now,
         ids: Vec<Id>,
-        uncount: impl Fn(&mut LocalQueue, u8),
+        decrement: impl Fn(&mut LocalQueue, u8),
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
         if ids.is_empty() {
             return;
         }
-        let (mut placed, mut lost) = (Vec::new(), Commit::default());
+        let (mut available, mut deletions) = (Vec::new(), Commit::default());
         for held in self.held.take_all(ids) {
             let Some(local) = self.directory.local_mut(held.queue) else {
-                delete_message(&held.entry, &mut lost);
+                delete_message(&held.entry, &mut deletions);
                 self.specials.remove(&held.entry);
                 continue;
             };
-            uncount(local, held.entry.priority);
-            placed.extend(self.enqueue(now, held));
+            decrement(local, held.entry.priority);
+            available.extend(self.enqueue(now, held));
         }
-        batch.commit(lost);
-        self.offer(now, placed, batch, out);
+        batch.commit(deletions);
+        self.offer(now, available, batch, out);
     }
 
     /// Returns when a co-operative mark that is set now expires, according to MARKINT.
@@ -195,8 +195,8 @@ impl QueueManager {
         let Some(local) = self.directory.local_mut(queue).filter(|local| !local.marks.is_empty()) else {
             return;
         };
-        let ended = local.marks.expire(now.instant);
-        self.offer_unmarked(now, queue, ended, batch, out);
+        let expired = local.marks.expire(now.instant);
+        self.offer_unmarked(now, queue, expired, batch, out);
     }
 
     /// Offers messages that have lost their marks to waiting gets.
@@ -215,8 +215,8 @@ impl QueueManager {
             return;
         };
         let present = keys.into_iter().filter(|key| local.index.get(*key).is_some());
-        let placed = present.map(|key| (queue, key)).collect();
-        self.offer(now, placed, batch, out);
+        let available = present.map(|key| (queue, key)).collect();
+        self.offer(now, available, batch, out);
     }
 
     /// Releases the locks and marks of a handle that is closed or has lost its connection.

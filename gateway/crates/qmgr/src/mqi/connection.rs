@@ -50,7 +50,7 @@ pub(crate) struct Unit {
     pub(crate) gets: Vec<Id>,
     /// An index of `puts` for the unit's own gets. A message that the unit has put and then retrieved is in
     /// both `puts` and `gets`.
-    pub(crate) own: OwnPuts,
+    pub(crate) own_puts: OwnPuts,
     /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
     /// The group state from before the unit, for each handle that advanced within it.
@@ -187,7 +187,7 @@ impl Connection {
             appl_type: connect.appl_type,
             rights,
             origin: match &connect.entrance {
-                ConnectionKind::Channel(arrival) => Some((arrival.channel, arrival.address)),
+                ConnectionKind::Channel(origin) => Some((origin.channel, origin.address)),
                 ConnectionKind::Owner(_) => None,
             },
             handles: BTreeMap::new(),
@@ -206,8 +206,8 @@ impl Connection {
         loop {
             let number = self.next_handle;
             self.next_handle = if number == i32::MAX { 1 } else { number + 1 };
-            if let Entry::Vacant(free) = self.handles.entry(number) {
-                free.insert(handle);
+            if let Entry::Vacant(vacant) = self.handles.entry(number) {
+                vacant.insert(handle);
                 return number;
             }
         }
@@ -215,7 +215,7 @@ impl Connection {
 
     /// Saves a handle's group state, once for each unit of work, so that a back-out can restore it.
     pub(crate) fn save_group_state(&mut self, number: i32) {
-        if self.unit.group_snapshots.iter().any(|orders| orders.handle == number) {
+        if self.unit.group_snapshots.iter().any(|saved| saved.handle == number) {
             return;
         }
         if let Some(handle) = self.handles.get(&number) {
@@ -225,8 +225,8 @@ impl Connection {
     }
 
     /// Restores the saved group state of handles after a back-out.
-    pub(crate) fn restore_group_state(&mut self, orders: Vec<GroupSnapshot>) {
-        for GroupSnapshot { handle, get_progress, put_order } in orders {
+    pub(crate) fn restore_group_state(&mut self, saved: Vec<GroupSnapshot>) {
+        for GroupSnapshot { handle, get_progress, put_order } in saved {
             if let Some(handle) = self.handles.get_mut(&handle) {
                 (handle.get_progress, handle.put_order) = (get_progress, put_order);
             }

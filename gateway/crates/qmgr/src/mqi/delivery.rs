@@ -67,11 +67,11 @@ impl QueueManager {
             Ok(None) => return Outcome::Nothing,
             Err(reason) => return Outcome::Failed(reason),
         };
-        let delivery = self.delivery_lengths(plan, &found);
-        let fits = delivery.length <= plan.buffer_length;
+        let lengths = self.delivery_lengths(plan, &found);
+        let fits = lengths.length <= plan.buffer_length;
         let is_delivered = fits || plan.has(GetOptions::ACCEPT_TRUNCATED_MSG);
         let taken = is_delivered && !plan.browses();
-        let in_unit = taken && plan.unit.applies_to(found.entry.persistent());
+        let in_unit = taken && plan.syncpoint.applies_to(found.entry.persistent());
         if let Err(reason) =
             self.check_deliverable(conn, plan, &found, is_delivered, taken.then_some(in_unit))
         {
@@ -92,7 +92,7 @@ impl QueueManager {
         let Some(local) = self.directory.local(plan.queue) else { return Outcome::Nothing };
         let required_position = |entry: &Entry| local.required_position(entry, batch.start());
         let mut after_durable = found.entries().filter_map(required_position).max();
-        let got = Box::new(self.build_get_reply(now, plan, &found, delivery, reason, taken));
+        let got = Box::new(self.build_get_reply(now, plan, &found, lengths, reason, taken));
         if !is_delivered {
             if plan.action == GetAction::BrowseFirst {
                 self.rewind_cursor(conn, plan);
@@ -100,8 +100,8 @@ impl QueueManager {
             return Outcome::Got { got, after_durable };
         }
         let (persistent, length) = (found.entry.persistent(), got.deliver_length);
-        self.count(conn, Some(plan.queue), |traffic| {
-            let messages = if plan.browses() { &mut traffic.browses } else { &mut traffic.gets };
+        self.count(conn, Some(plan.queue), |counters| {
+            let messages = if plan.browses() { &mut counters.browses } else { &mut counters.gets };
             messages.count(persistent, length);
         });
         if plan.browses() {
@@ -143,11 +143,11 @@ impl QueueManager {
             reassembled: false,
             reassembly_warning: Reason::NONE,
         };
-        let Some((spot, member)) = local.index.member(key) else { return Ok(Some(found)) };
+        let Some((position, member)) = local.index.member(key) else { return Ok(Some(found)) };
         if !plan.has(GetOptions::COMPLETE_MSG) || !member.is_segment() {
             return Ok(Some(found));
         }
-        if spot.offset > 0 && plan.action.under_cursor() {
+        if position.offset > 0 && plan.action.under_cursor() {
             return Err(Reason::INVALID_MSG_UNDER_CURSOR);
         }
         let Some(rest) = local.index.remaining_segments(key) else { return Ok(None) };
@@ -184,7 +184,7 @@ impl QueueManager {
         is_delivered: bool,
         taken: Option<bool>,
     ) -> Result<(), Reason> {
-        let differs = |(must, tag): (Option<u64>, u64)| must.is_some_and(|must| must != tag);
+        let differs = |(required, tag): (Option<u64>, u64)| required.is_some_and(|required| required != tag);
         if plan.required_hashes.into_iter().zip(found.entry.tags).any(differs) {
             return Err(Reason::MATCH_OPTIONS_ERROR);
         }
@@ -197,9 +197,10 @@ impl QueueManager {
         }
         let (Some(in_unit), Some(connection)) = (taken, self.connections.get(&conn)) else { return Ok(()) };
         if plan.has(GetOptions::LOGICAL_ORDER)
-            && let Some(kept) = connection.handles.get(&plan.handle).and_then(|handle| handle.progress(false))
+            && let Some(progress) =
+                connection.handles.get(&plan.handle).and_then(|handle| handle.progress(false))
         {
-            kept.check_unit(in_unit)?;
+            progress.check_unit(in_unit)?;
         }
         let messages = connection.unit.messages();
         if !found.rest.is_empty() && found.entry.persistent() && !in_unit && messages > 0 {
@@ -215,30 +216,32 @@ impl QueueManager {
 
     /// Computes the delivered length, excluding any properties that are stripped.
     fn delivery_lengths(&self, plan: &GetPlan, found: &FoundMessage) -> DeliveryLengths {
-        let mut delivery = DeliveryLengths { skip: 0, extension_length: 0, length: 0 };
+        let mut lengths = DeliveryLengths { skip: 0, extension_length: 0, length: 0 };
         if let Some(special) = &found.special {
             if found.entry.flags.contains(Flags::PROPERTIES) {
-                let control =
-                    self.directory.get(plan.named).map_or(PropertyControl::Compatibility, property_control);
+                let control = self
+                    .directory
+                    .get(plan.named_object)
+                    .map_or(PropertyControl::Compatibility, property_control);
                 let has_handle = plan.gmo.version >= 4 && plan.gmo.msg_handle != 0;
                 // Invalid options were already refused when the call was validated.
-                let left_out = match control.for_get(plan.gmo.options, has_handle).unwrap_or(control) {
+                let is_stripped = match control.for_get(plan.gmo.options, has_handle).unwrap_or(control) {
                     PropertyControl::None => true,
                     PropertyControl::Compatibility => !special.properties.compatible,
                     _ => false,
                 };
-                if left_out {
-                    delivery.skip = special.properties.length.min(found.entry.body_length);
+                if is_stripped {
+                    lengths.skip = special.properties.length.min(found.entry.body_length);
                 }
             }
             if plan.md_version < 2 && special.group.is_some() {
-                delivery.extension_length = EXTENSION_LENGTH;
+                lengths.extension_length = EXTENSION_LENGTH;
             }
         }
         let stored: u64 = found.entries().map(|entry| u64::from(entry.body_length)).sum();
-        let length = stored + u64::from(delivery.extension_length) - u64::from(delivery.skip);
-        delivery.length = u32::try_from(length).unwrap_or(u32::MAX);
-        delivery
+        let length = stored + u64::from(lengths.extension_length) - u64::from(lengths.skip);
+        lengths.length = u32::try_from(length).unwrap_or(u32::MAX);
+        lengths
     }
 
     fn build_get_reply(
@@ -246,16 +249,16 @@ impl QueueManager {
         now: Now,
         plan: &GetPlan,
         found: &FoundMessage,
-        delivery: DeliveryLengths,
+        lengths: DeliveryLengths,
         reason: Reason,
         taken: bool,
     ) -> GetResult {
         let entry = &found.entry;
-        let deliver_length = delivery.length.min(plan.buffer_length);
+        let deliver_length = lengths.length.min(plan.buffer_length);
         let name = |object: &QueueObject| object.definition.queue_name();
         let part = |(_, entry): &(Key, Entry)| {
-            let Entry { id, place, body_length, .. } = *entry;
-            Part { id, place, body_length }
+            let Entry { id, place: location, body_length, .. } = *entry;
+            Part { id, place: location, body_length }
         };
         let token = encode_token(plan.queue, found.key);
         let flags = found.special.and_then(|special| special.group).map(|group| group.flags);
@@ -267,9 +270,9 @@ impl QueueManager {
             place: entry.place,
             parts: found.rest.iter().map(part).collect(),
             whole: found.reassembled,
-            skip: delivery.skip,
-            extension_length: delivery.extension_length,
-            body_length: delivery.length,
+            skip: lengths.skip,
+            extension_length: lengths.extension_length,
+            body_length: lengths.length,
             deliver_length,
             backout_count: entry.backouts.into(),
             expiry: remaining_expiry(now, entry),
@@ -292,7 +295,7 @@ impl QueueManager {
                 ..plan.gmo.clone()
             },
             token,
-            check: plan.check.map(Box::new),
+            check: plan.id_check.map(Box::new),
             taken,
             handle: plan.handle,
             special: found.special.map(Box::new),
@@ -318,21 +321,21 @@ impl QueueManager {
         if plan.browses() {
             handle.browsed_logically = Some(logical);
         }
-        let before = handle.progress(plan.browses()).copied();
+        let previous = handle.progress(plan.browses()).copied();
         let index = &self.directory.local(plan.queue)?.index;
-        if before.is_none() && !logical && !found.entry.flags.contains(Flags::GROUPED) {
+        if previous.is_none() && !logical && !found.entry.flags.contains(Flags::GROUPED) {
             // Fast path for handles that have not encountered a group, which is the usual case.
             return None;
         }
         let last = index.member(found.rest.last().map_or(found.key, |(key, _)| *key));
-        let next_offset = last.map_or(0, |(spot, member)| index.next_offset(spot, member));
-        let after = GroupProgress::after(before.as_ref(), found.key, last, next_offset, in_unit, logical);
+        let next_offset = last.map_or(0, |(position, member)| index.next_offset(position, member));
+        let after = GroupProgress::after(previous.as_ref(), found.key, last, next_offset, in_unit, logical);
         if in_unit {
             connection.save_group_state(plan.handle);
         }
         let handle = connection.handles.get_mut(&plan.handle)?;
         *handle.progress_mut(plan.browses()) = Some(Box::new(after));
-        if logical { None } else { before.and_then(|before| before.incomplete_warning()) }
+        if logical { None } else { previous.and_then(|previous| previous.incomplete_warning()) }
     }
 
     /// Moves the cursor before the first message, as a browse-first that fails with 2080 requires (IBM MQ
@@ -346,11 +349,11 @@ impl QueueManager {
 
     /// Updates the cursor, marks and lock after a browse.
     fn record_browse(&mut self, now: Now, conn: ConnId, plan: &GetPlan, found: &FoundMessage) {
-        let who = (conn, plan.handle);
+        let handle_id = (conn, plan.handle);
         if plan.has(GetOptions::LOCK) {
-            self.lock_browsed(who, plan.queue, found.all().collect());
+            self.lock_browsed(handle_id, plan.queue, found.all().collect());
         }
-        let until = self.mark_deadline(now);
+        let deadline = self.mark_deadline(now);
         let Some(handle) = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle))
         else {
             return;
@@ -361,16 +364,16 @@ impl QueueManager {
         let co_op = handle.options.contains(OpenOptions::CO_OP);
         let Some(local) = self.directory.local_mut(plan.queue) else { return };
         if plan.has(GetOptions::UNMARK_BROWSE_HANDLE) {
-            local.marks.unmark(MarkScope::Handle(who), found.key);
+            local.marks.unmark(MarkScope::Handle(handle_id), found.key);
         }
         if plan.has(GetOptions::UNMARK_BROWSE_CO_OP) && co_op {
             local.marks.unmark(MarkScope::CoOp, found.key);
         }
         if plan.has(GetOptions::MARK_BROWSE_HANDLE) {
-            local.marks.mark(MarkScope::Handle(who), found.key, who, None);
+            local.marks.mark(MarkScope::Handle(handle_id), found.key, handle_id, None);
         }
         if plan.has(GetOptions::MARK_BROWSE_CO_OP) {
-            local.marks.mark(MarkScope::CoOp, found.key, who, until);
+            local.marks.mark(MarkScope::CoOp, found.key, handle_id, deadline);
         }
         self.update_mark_timer(plan.queue);
     }
@@ -420,7 +423,7 @@ fn property_control(object: &QueueObject) -> PropertyControl {
     let value = definition.attributes.get(Attribute::PROPCTL);
     let number =
         row(definition.kind, Attribute::PROPCTL).zip(value).and_then(|(row, value)| row.number(value));
-    number.and_then(PropertyControl::of).unwrap_or(PropertyControl::Compatibility)
+    number.and_then(PropertyControl::from_value).unwrap_or(PropertyControl::Compatibility)
 }
 
 /// Returns the remaining lifetime in tenths of a second, or -1 if it is unlimited. It is at least 1, because

@@ -28,14 +28,14 @@ pub(crate) struct GetPlan {
     pub(crate) handle: i32,
     pub(crate) queue: u64,
     /// The object number of the definition that was named at open.
-    pub(crate) named: u64,
+    pub(crate) named_object: u64,
     pub(crate) criteria: MatchCriteria,
     pub(crate) action: GetAction,
-    pub(crate) unit: SyncpointMode,
+    pub(crate) syncpoint: SyncpointMode,
     pub(crate) buffer_length: u32,
     pub(crate) md_version: i32,
     pub(crate) gmo: Mqgmo,
-    pub(crate) check: Option<IdCheck>,
+    pub(crate) id_check: Option<IdCheck>,
     /// The MsgId and CorrelId hashes that the next message in logical order must have (2247).
     pub(crate) required_hashes: [Option<u64>; 2],
     /// Only messages after this key match.
@@ -239,12 +239,12 @@ impl QueueManager {
         if action != GetAction::Unlock {
             self.check_get(route)?;
         }
-        let unit = match gmo.options {
+        let syncpoint = match gmo.options {
             options if options.contains(GetOptions::SYNCPOINT) => SyncpointMode::Yes,
             options if options.contains(GetOptions::SYNCPOINT_IF_PERSISTENT) => SyncpointMode::IfPersistent,
             _ => SyncpointMode::No,
         };
-        let (mut criteria, check) = self.match_criteria(route.local_queue, request, matching);
+        let (mut criteria, id_check) = self.match_criteria(route.local_queue, request, matching);
         let (mut required_hashes, mut after) = ([None; 2], None);
         if action == GetAction::BrowseNext {
             after = handle.cursor;
@@ -279,15 +279,15 @@ impl QueueManager {
         Ok(GetPlan {
             handle: request.handle,
             queue: route.local_queue,
-            named: route.named_object,
+            named_object: route.named_object,
             criteria,
             action,
-            unit,
+            syncpoint,
             buffer_length: request.buffer_length,
             md_version: request.md_version,
             gmo: gmo.clone(),
             // Ids are not matched for the message under the cursor.
-            check: check.filter(|_| !action.under_cursor()),
+            id_check: id_check.filter(|_| !action.under_cursor()),
             required_hashes,
             after,
             unmarked_for,
@@ -312,23 +312,26 @@ impl QueueManager {
         request: &GetRequest,
         matching: MatchOptions,
     ) -> (MatchCriteria, Option<IdCheck>) {
-        let on = |option| matching.contains(option);
-        let msg_id = Some(request.msg_id).filter(|id| on(MatchOptions::MSG_ID) && !id.is_none());
-        let correl_id = Some(request.correl_id).filter(|id| on(MatchOptions::CORREL_ID) && !id.is_none());
+        let is_set = |option| matching.contains(option);
+        let msg_id = Some(request.msg_id).filter(|id| is_set(MatchOptions::MSG_ID) && !id.is_none());
+        let correl_id = Some(request.correl_id).filter(|id| is_set(MatchOptions::CORREL_ID) && !id.is_none());
         let criteria = MatchCriteria {
-            at: on(MatchOptions::MSG_TOKEN).then(|| match decode_token(request.gmo.msg_token) {
+            at: is_set(MatchOptions::MSG_TOKEN).then(|| match decode_token(request.gmo.msg_token) {
                 (number, key) if number == queue => key,
                 _ => UNMATCHABLE_KEY,
             }),
             msg_id: msg_id.map(|id| self.hash_id(&id.0)),
             correl_id: correl_id.map(|id| self.hash_id(&id.0)),
-            group_id: Some(request.group_id).filter(|id| on(MatchOptions::GROUP_ID) && !id.is_none()),
-            seq_number: on(MatchOptions::MSG_SEQ_NUMBER).then_some(request.msg_seq_number),
-            offset: on(MatchOptions::OFFSET).then_some(request.offset),
+            group_id: Some(request.group_id).filter(|id| is_set(MatchOptions::GROUP_ID) && !id.is_none()),
+            seq_number: is_set(MatchOptions::MSG_SEQ_NUMBER).then_some(request.msg_seq_number),
+            offset: is_set(MatchOptions::OFFSET).then_some(request.offset),
             ready: None,
         };
-        let check = IdCheck { msg_id, correl_id };
-        (criteria, Some(check).filter(|check| check.msg_id.is_some() || check.correl_id.is_some()))
+        let id_check = IdCheck { msg_id, correl_id };
+        (
+            criteria,
+            Some(id_check).filter(|id_check| id_check.msg_id.is_some() || id_check.correl_id.is_some()),
+        )
     }
 
     /// Finds the requested message, and delivers it if there is one.

@@ -42,8 +42,9 @@ impl QueueManager {
             Target::QueueManager => {
                 ((&self.own_definition, None), position_to_await(self.own_definition_position))
             }
-            Target::Other(space, name) => {
-                let definition = self.others.get(&(*space, *name)).ok_or(Reason::OBJECT_CHANGED)?;
+            Target::Other(namespace, name) => {
+                let definition =
+                    self.other_definitions.get(&(*namespace, *name)).ok_or(Reason::OBJECT_CHANGED)?;
                 ((definition, None), position_to_await(self.own_definition_position))
             }
             Target::Queue(route) => {

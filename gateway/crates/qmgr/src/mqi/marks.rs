@@ -43,8 +43,8 @@ struct MarkSet {
 
 #[derive(Debug, Clone, Copy)]
 struct Mark {
-    by: HandleId,
-    until: Option<Instant>,
+    marked_by: HandleId,
+    expires_at: Option<Instant>,
 }
 
 impl Marks {
@@ -56,16 +56,22 @@ impl Marks {
         self.sets.get(&scope).is_some_and(|set| set.marked.contains_key(&key))
     }
 
-    /// Marks a message for `scope`. A co-operative mark may have an expiry time, `until`.
-    pub(crate) fn mark(&mut self, scope: MarkScope, key: Key, by: HandleId, until: Option<Instant>) {
+    /// Marks a message for `scope`. A co-operative mark may have an expiry time, `expires_at`.
+    pub(crate) fn mark(
+        &mut self,
+        scope: MarkScope,
+        key: Key,
+        marked_by: HandleId,
+        expires_at: Option<Instant>,
+    ) {
         let set = self.sets.entry(scope).or_default();
         set.unmarked.remove(&key);
-        let before = set.marked.insert(key, Mark { by, until });
-        if let Some(until) = before.and_then(|mark| mark.until) {
-            self.by_time.remove(&(until, key));
+        let before = set.marked.insert(key, Mark { marked_by, expires_at });
+        if let Some(expires_at) = before.and_then(|mark| mark.expires_at) {
+            self.by_time.remove(&(expires_at, key));
         }
-        if let Some(until) = until {
-            self.by_time.insert((until, key));
+        if let Some(expires_at) = expires_at {
+            self.by_time.insert((expires_at, key));
         }
     }
 
@@ -73,8 +79,8 @@ impl Marks {
     pub(crate) fn unmark(&mut self, scope: MarkScope, key: Key) -> bool {
         let Some(set) = self.sets.get_mut(&scope) else { return false };
         let Some(mark) = set.marked.remove(&key) else { return false };
-        if let Some(until) = mark.until {
-            self.by_time.remove(&(until, key));
+        if let Some(expires_at) = mark.expires_at {
+            self.by_time.remove(&(expires_at, key));
         }
         if set.up_to.is_some_and(|up_to| key <= up_to) {
             set.unmarked.insert(key);
@@ -99,8 +105,8 @@ impl Marks {
         let by_time = &mut self.by_time;
         self.sets.retain(|_, set| {
             set.unmarked.remove(&key);
-            if let Some(until) = set.marked.remove(&key).and_then(|mark| mark.until) {
-                by_time.remove(&(until, key));
+            if let Some(expires_at) = set.marked.remove(&key).and_then(|mark| mark.expires_at) {
+                by_time.remove(&(expires_at, key));
             }
             !set.marked.is_empty()
         });
@@ -110,7 +116,7 @@ impl Marks {
     /// of those co-operative marks.
     pub(crate) fn close(&mut self, handle_id: HandleId) -> Vec<Key> {
         self.sets.remove(&MarkScope::Handle(handle_id));
-        let made_by_handle = |(key, mark): (&Key, &Mark)| (mark.by == handle_id).then_some(*key);
+        let made_by_handle = |(key, mark): (&Key, &Mark)| (mark.marked_by == handle_id).then_some(*key);
         let co_op = self.sets.get(&MarkScope::CoOp);
         let keys: Vec<Key> =
             co_op.map(|set| set.marked.iter().filter_map(made_by_handle).collect()).unwrap_or_default();
@@ -120,13 +126,17 @@ impl Marks {
 
     /// Returns the earliest expiry time of any mark.
     pub(crate) fn next_expiry(&self) -> Option<Instant> {
-        self.by_time.first().map(|(until, _)| *until)
+        self.by_time.first().map(|(expires_at, _)| *expires_at)
     }
 
     /// Removes the expired marks and returns their keys.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Key> {
-        let expired: Vec<Key> =
-            self.by_time.iter().take_while(|(until, _)| *until <= now).map(|(_, key)| *key).collect();
+        let expired: Vec<Key> = self
+            .by_time
+            .iter()
+            .take_while(|(expires_at, _)| *expires_at <= now)
+            .map(|(_, key)| *key)
+            .collect();
         expired.iter().for_each(|key| _ = self.unmark(MarkScope::CoOp, *key));
         expired
     }
@@ -151,8 +161,11 @@ impl MarkSet {
     fn resume_key(&mut self, index: &Index, key: Key) -> Key {
         match self.up_to {
             Some(up_to) if key <= up_to => {
-                let open = self.unmarked.range((Excluded(key), Unbounded)).next();
-                open.and_then(|open| open.before()).map_or(up_to, |open| open.min(up_to)).max(key)
+                let next_unmarked = self.unmarked.range((Excluded(key), Unbounded)).next();
+                next_unmarked
+                    .and_then(|next_unmarked| next_unmarked.before())
+                    .map_or(up_to, |next_unmarked| next_unmarked.min(up_to))
+                    .max(key)
             }
             up_to => {
                 let next = index.iter_after(up_to).next().map(|(next, _)| next);
@@ -203,9 +216,9 @@ mod tests {
         let (mut marks, index) = (Marks::default(), queue(10_000));
         let mut steps = 0;
         for order in 1..=10_000 {
-            let (found, took) = first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]);
+            let (found, search_steps) = first_unmarked(&mut marks, &index, &[HANDLE_SCOPE]);
             assert_eq!(found, Some(order));
-            steps += took;
+            steps += search_steps;
             marks.mark(HANDLE_SCOPE, key(order), HANDLE, None);
         }
         assert!(steps <= 30_000, "{steps}");

@@ -46,12 +46,12 @@ impl QueueManager {
             self.store_again(now, &got, envelope, body, batch, out);
         }
         let get = GetCall { conn, call, request: &request, extras: &CallExtras::default() };
-        let answer = match self.get(now, get, Some(key), batch, out) {
+        let response = match self.get(now, get, Some(key), batch, out) {
             Ok(None) => return self.finish_step(now, batch, out),
-            Ok(Some(answer)) => answer,
+            Ok(Some(response)) => response,
             Err(reason) => Response::immediate(failure_reply(reason)),
         };
-        out.push(Effect::Answer { conn, call, needs: answer.after_durable, reply: answer.reply });
+        out.push(Effect::Answer { conn, call, needs: response.after_durable, reply: response.reply });
         self.finish_step(now, batch, out);
     }
 
@@ -153,7 +153,7 @@ impl QueueManager {
         if let Some(local) = self.directory.local_mut(queue) {
             local.changed = batch.position();
         }
-        let placed = self.enqueue(now, HeldMessage { queue, key, entry }).into_iter().collect();
-        self.offer(now, placed, batch, out);
+        let enqueued = self.enqueue(now, HeldMessage { queue, key, entry }).into_iter().collect();
+        self.offer(now, enqueued, batch, out);
     }
 }

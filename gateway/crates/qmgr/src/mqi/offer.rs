@@ -38,7 +38,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let mut placed = Vec::with_capacity(puts.len());
+        let mut enqueued = Vec::with_capacity(puts.len());
         for HeldMessage { queue, key, mut entry } in puts {
             self.triggers.resolve(entry.id, true);
             let Some(local) = self.directory.local_mut(queue) else {
@@ -52,10 +52,10 @@ impl QueueManager {
             }
             match self.specials.pending_due_time(&entry, now) {
                 Some(due_ms) => self.delay(now, HeldMessage { queue, key, entry }, due_ms),
-                None => placed.extend(self.enqueue(now, HeldMessage { queue, key, entry })),
+                None => enqueued.extend(self.enqueue(now, HeldMessage { queue, key, entry })),
             }
         }
-        self.offer(now, placed, batch, out);
+        self.offer(now, enqueued, batch, out);
     }
 
     /// Inserts a message into its queue's index. Returns its queue and key, or `None` if the message has
@@ -79,12 +79,12 @@ impl QueueManager {
     pub(crate) fn offer(
         &mut self,
         now: Now,
-        mut placed: Vec<(u64, Key)>,
+        mut enqueued: Vec<(u64, Key)>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        placed.sort_unstable();
-        for (queue, key) in placed {
+        enqueued.sort_unstable();
+        for (queue, key) in enqueued {
             self.offer_one(now, queue, key, batch, out);
             if self.is_watched(queue)
                 && self.directory.local(queue).is_some_and(|local| local.index.get(key).is_some())
@@ -108,7 +108,7 @@ impl QueueManager {
             return;
         };
         let Some(entry) = local.index.get(key) else { return };
-        let group_id = local.index.member(key).map(|(spot, _)| spot.group_id);
+        let group_id = local.index.member(key).map(|(group_position, _)| group_position.group_id);
         for turn in local.waiting.browsers(key, entry, group_id) {
             self.wake(now, queue, turn, None, batch, out);
         }
@@ -238,8 +238,8 @@ impl QueueManager {
         let Some(waiter) = self.remove_wait(queue, turn) else { return };
         let Waiter { conn, call, plan, .. } = waiter;
         self.count(conn, Some(queue), |traffic| traffic.gets.fail());
-        let answer = self.no_message_response(plan, reason);
-        out.push(Effect::Answer { conn, call, needs: answer.after_durable, reply: answer.reply });
+        let response = self.no_message_response(plan, reason);
+        out.push(Effect::Answer { conn, call, needs: response.after_durable, reply: response.reply });
     }
 
     /// Fails all waiting gets on a queue with `reason`.
@@ -267,7 +267,7 @@ impl QueueManager {
         reason: Reason,
         out: &mut Vec<Effect>,
     ) {
-        let mut ending = Vec::new();
+        let mut to_fail = Vec::new();
         for object in self.directory.iter() {
             let Some(local) = object.local.as_deref() else { continue };
             for (turn, waiter) in local.waiting.iter() {
@@ -276,12 +276,12 @@ impl QueueManager {
                 if let Some(Target::Queue(route)) = handle.map(|handle| &handle.target)
                     && predicate(waiter, route)
                 {
-                    ending.push((turn, object.number()));
+                    to_fail.push((turn, object.number()));
                 }
             }
         }
-        ending.sort_unstable();
-        for (turn, number) in ending {
+        to_fail.sort_unstable();
+        for (turn, number) in to_fail {
             self.end_wait(number, turn, reason, out);
         }
     }

@@ -78,7 +78,7 @@ impl QueueManager {
         }
         let mut route = self.route(&od, options, rights)?;
         let mut created_queue = false;
-        let mut needs = self.required_position(route.named_object);
+        let mut after_durable = self.required_position(route.named_object);
         if self
             .directory
             .get(route.local_queue)
@@ -94,7 +94,7 @@ impl QueueManager {
                 self.grant_to_creator(user, name.into(), &mut commit);
                 batch.commit(commit);
             }
-            needs = (!temporary).then(|| batch.position());
+            after_durable = (!temporary).then(|| batch.position());
             route = Route {
                 queue: name,
                 local_queue: number,
@@ -121,7 +121,7 @@ impl QueueManager {
             local.selections.insert((conn, handle), selection);
         }
         let opened = Opened { handle, od, options: effective_options, defaults };
-        Ok(Response::after(needs, Reply::Opened(Box::new(opened))))
+        Ok(Response::after(after_durable, Reply::Opened(Box::new(opened))))
     }
 
     /// Resolves the names in an object descriptor, then checks permissions and options against the result.
@@ -155,14 +155,14 @@ impl QueueManager {
             Some(via) => self.resolver().resolve_via(via, od.object_q_mgr_name, name)?,
             None => self.resolver().resolve(od.object_q_mgr_name, name, &mut ())?,
         };
-        let Resolution { queue, q_mgr, used, kind: how, path } = found;
+        let Resolution { queue, q_mgr, local_queue: used, kind: destination_kind, path } = found;
         if !self.is_this_q_mgr(od.object_q_mgr_name) {
             // A queue manager alias allows only puts, even if it resolves to this queue manager (IBM MQ
             // reference, reasons 2045 and 2057).
             if options.intersects(LOCAL_ONLY | OpenOptions::INQUIRE) {
                 return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
             }
-            if how == DestinationKind::Model {
+            if destination_kind == DestinationKind::Model {
                 return Err(Reason::Q_TYPE_ERROR);
             }
         }
@@ -177,16 +177,16 @@ impl QueueManager {
         self.authorise(rights, access_request(named.definition.name))?;
         if matches!(rights, Rights::Device | Rights::DeviceAs(_)) {
             // Devices may not put commands or raw transmission messages, even through an alias.
-            let raw = how != DestinationKind::Remote
+            let raw = destination_kind != DestinationKind::Remote
                 && self.directory.get(used).is_some_and(|used| used.attrs.transmission);
             // A forged trigger message could make a trigger monitor start any program.
-            let initiates = how != DestinationKind::Remote
+            let is_initiation_queue = destination_kind != DestinationKind::Remote
                 && self.directory.queues_with_init_q(queue).into_iter().next().is_some();
-            if raw || initiates || is_system(queue.into()) {
+            if raw || is_initiation_queue || is_system(queue.into()) {
                 return Err(self.refuse_device(rights, queue.into()));
             }
         }
-        if how == DestinationKind::Remote && options.intersects(LOCAL_ONLY) {
+        if destination_kind == DestinationKind::Remote && options.intersects(LOCAL_ONLY) {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
         let version = |number: &u64| Some((*number, self.directory.get(*number)?.version));
@@ -194,7 +194,7 @@ impl QueueManager {
         Ok(Route {
             queue,
             q_mgr,
-            remote: how == DestinationKind::Remote,
+            remote: destination_kind == DestinationKind::Remote,
             local_queue: used,
             path,
             named_object,
@@ -270,10 +270,13 @@ impl QueueManager {
             (od.resolved_q_name, od.resolved_q_mgr_name) = (ObjectName::BLANK, QMgrName::BLANK);
         }
         let handle = Handle::new(options, Target::QueueManager);
-        let needs = crate::queue::position_to_await(self.own_definition_position);
+        let after_durable = crate::queue::position_to_await(self.own_definition_position);
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.add_handle(handle);
-        Ok(Response::after(needs, Reply::Opened(Box::new(Opened { handle, od, options, defaults: None }))))
+        Ok(Response::after(
+            after_durable,
+            Reply::Opened(Box::new(Opened { handle, od, options, defaults: None })),
+        ))
     }
 
     /// Opens a process or a namelist.
@@ -284,13 +287,13 @@ impl QueueManager {
         options: OpenOptions,
     ) -> Result<Response, Reason> {
         self.check_local(od.object_q_mgr_name)?;
-        let (space, object_type) = match od.object_type {
+        let (namespace, object_type) = match od.object_type {
             ObjectType::PROCESS => (Namespace::Process, Protected::PROCESS),
             ObjectType::NAMELIST => (Namespace::Namelist, Protected::NAMELIST),
             _ => return Err(Reason::OBJECT_TYPE_ERROR),
         };
         let name = Name::from(QName(od.object_name.0));
-        if !self.others.contains_key(&(space, name)) {
+        if !self.other_definitions.contains_key(&(namespace, name)) {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         }
         let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
@@ -305,7 +308,7 @@ impl QueueManager {
             (od.resolved_q_name, od.resolved_q_mgr_name) = (ObjectName::BLANK, QMgrName::BLANK);
         }
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let handle = connection.add_handle(Handle::new(options, Target::Other(space, name)));
+        let handle = connection.add_handle(Handle::new(options, Target::Other(namespace, name)));
         Ok(Response::immediate(Reply::Opened(Box::new(Opened { handle, od, options, defaults: None }))))
     }
 
@@ -332,7 +335,7 @@ impl QueueManager {
         let mut attributes = model.definition.attributes.clone();
         let temporary = !attributes.is(Attribute::DEFTYPE, Keyword::PERMDYN);
         let requested = DynamicName::parse(od.dynamic_q_name)?;
-        if let DynamicName::Given(name) = requested
+        if let DynamicName::Exact(name) = requested
             && self.directory.number(name).is_some()
         {
             return Err(Reason::OBJECT_ALREADY_EXISTS);
@@ -379,18 +382,18 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<Response, Reason> {
         let known = CloseOptions::DELETE | CloseOptions::DELETE_PURGE | CloseOptions::QUIESCE;
-        let both = CloseOptions::DELETE | CloseOptions::DELETE_PURGE;
-        if !known.contains(options) || options.contains(both) {
+        let delete_options = CloseOptions::DELETE | CloseOptions::DELETE_PURGE;
+        if !known.contains(options) || options.contains(delete_options) {
             return Err(Reason::OPTIONS_ERROR);
         }
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.handle(number)?.clone();
-        let mut needs = None;
+        let mut after_durable = None;
         let warning = handle.incomplete_warning();
         // Closing a deleted queue succeeds regardless of the delete options (IBM MQ reference, reason 2052).
-        let gone = |route: &Route| !route.remote && self.directory.get(route.local_queue).is_none();
-        let gone = matches!(&handle.target, Target::Queue(route) if gone(route));
-        if options.intersects(both) && !gone {
+        let is_deleted = |route: &Route| !route.remote && self.directory.get(route.local_queue).is_none();
+        let is_deleted = matches!(&handle.target, Target::Queue(route) if is_deleted(route));
+        if options.intersects(delete_options) && !is_deleted {
             let (purge, rights) = (options.contains(CloseOptions::DELETE_PURGE), connection.rights);
             self.check_delete(&handle, purge)?;
             if let Target::Queue(route) = &handle.target {
@@ -399,7 +402,7 @@ impl QueueManager {
                 }
                 self.remove_handle(now, conn, number, batch, out);
                 self.delete_queue(now, route.local_queue, batch, out);
-                needs = written_position(batch);
+                after_durable = written_position(batch);
             }
         } else {
             self.remove_handle(now, conn, number, batch, out);
@@ -409,7 +412,7 @@ impl QueueManager {
             None => success_reply(),
             Some(reason) => Reply::Plain { cc: CompCode::WARNING, reason },
         };
-        Ok(Response::after(needs, reply))
+        Ok(Response::after(after_durable, reply))
     }
 
     /// Checks that MQCO_DELETE is allowed for the handle. Fails with 2045 or 2055 otherwise.
@@ -517,7 +520,7 @@ impl QueueManager {
 
 /// The requested name of a dynamic queue.
 enum DynamicName {
-    Given(QName),
+    Exact(QName),
     /// A prefix. The trailing `*` is replaced with a unique suffix.
     Generic(String),
 }
@@ -537,13 +540,13 @@ impl DynamicName {
         if generic {
             Ok(Self::Generic(prefix.iter().map(|byte| char::from(*byte)).collect()))
         } else {
-            Ok(Self::Given(requested.into()))
+            Ok(Self::Exact(requested.into()))
         }
     }
 
     fn expand(&self, number: u64, start: u32) -> QName {
         match self {
-            Self::Given(name) => *name,
+            Self::Exact(name) => *name,
             // The prefix has at most 33 characters and the suffix 15. Three bytes of the start counter are
             // enough (see `Id`), and object numbers are never reused.
             Self::Generic(prefix) => QName(Chars::truncated(&format!(
@@ -556,13 +559,13 @@ impl DynamicName {
 }
 
 fn check_options(options: OpenOptions) -> Result<(), Reason> {
-    let at_most_one = |several: OpenOptions| (options & several).bits().count_ones() <= 1;
+    let at_most_one = |mask: OpenOptions| (options & mask).bits().count_ones() <= 1;
     let binding = OpenOptions::BIND_ON_OPEN | OpenOptions::BIND_NOT_FIXED | OpenOptions::BIND_ON_GROUP;
     let access =
         LOCAL_ONLY | OpenOptions::OUTPUT | OpenOptions::INQUIRE | OpenOptions::RESOLVE_NAMES | binding;
-    let ahead = OpenOptions::NO_READ_AHEAD | OpenOptions::READ_AHEAD;
+    let read_ahead = OpenOptions::NO_READ_AHEAD | OpenOptions::READ_AHEAD;
     let known = options.unknown() == 0 && options.intersects(access);
-    let exclusive = at_most_one(INPUT) && at_most_one(binding) && at_most_one(ahead);
+    let exclusive = at_most_one(INPUT) && at_most_one(binding) && at_most_one(read_ahead);
     let context = !options.intersects(CONTEXT) || options.contains(OpenOptions::OUTPUT);
     let save = !options.contains(OpenOptions::SAVE_ALL_CONTEXT) || options.intersects(INPUT);
     let co_op = !options.contains(OpenOptions::CO_OP) || options.contains(OpenOptions::BROWSE);
@@ -613,7 +616,7 @@ fn set_od_output(
     route: &Route,
     options: OpenOptions,
     used: Option<&QueueObject>,
-    this: QMgrName,
+    local_q_mgr: QMgrName,
 ) {
     if od.version >= 2 {
         od.known_dest_count = i32::from(!route.remote);
@@ -624,7 +627,7 @@ fn set_od_output(
         let named = options.intersects(INPUT | OpenOptions::BROWSE | OpenOptions::OUTPUT);
         let used = used.filter(|_| options.contains(OpenOptions::RESOLVE_LOCAL_Q));
         let (queue, q_mgr) =
-            used.map_or((route.queue, route.q_mgr), |object| (object.definition.queue_name(), this));
+            used.map_or((route.queue, route.q_mgr), |object| (object.definition.queue_name(), local_q_mgr));
         od.resolved_q_name = if named { queue.into() } else { ObjectName::BLANK };
         od.resolved_q_mgr_name = if named { q_mgr } else { QMgrName::BLANK };
     }

@@ -46,10 +46,10 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         plan: &GetPlan,
-        want: &MatchCriteria,
+        criteria: &MatchCriteria,
     ) -> VisiblePuts {
         let is_reassembled = plan.has(GetOptions::COMPLETE_MSG);
-        let is_visible = |entry: &Entry, specials: &SpecialsTable| match plan.unit {
+        let is_visible = |entry: &Entry, specials: &SpecialsTable| match plan.syncpoint {
             _ if entry.is_expired(now.wall_ms) || specials.pending_due_time(entry, now).is_some() => false,
             // A browse lock outlasts the unit of work, so only committed messages can be locked.
             _ if plan.browses() => !plan.has(GetOptions::LOCK),
@@ -59,8 +59,8 @@ impl QueueManager {
             unit => unit.applies_to(entry.persistent()),
         };
         let after = plan.after.filter(|_| !plan.action.under_cursor());
-        let needs_all = is_reassembled || plan.needs_search() || want.group_id.is_some();
-        self.show_puts(conn, plan.queue, (!needs_all).then_some((want, after)), is_visible)
+        let needs_all = is_reassembled || plan.needs_search() || criteria.group_id.is_some();
+        self.show_puts(conn, plan.queue, (!needs_all).then_some((criteria, after)), is_visible)
     }
 
     /// Inserts all of the connection's uncommitted puts on a queue, so that its selectors can examine them.
@@ -76,8 +76,8 @@ impl QueueManager {
             if let Some(entry) = local.index.remove(key) {
                 local.uncommitted_puts.increment(entry.priority);
             } else if let Some(connection) = self.connections.get_mut(&conn) {
-                connection.unit.own.available.remove(&(queue, key));
-                connection.unit.own.taken.insert(id);
+                connection.unit.own_puts.available.remove(&(queue, key));
+                connection.unit.own_puts.taken.insert(id);
             }
         }
     }
@@ -85,7 +85,7 @@ impl QueueManager {
     /// Undoes the get of a message that the unit has put. Returns `false` for any other message.
     pub(crate) fn return_own_put(&mut self, conn: ConnId, id: Id) -> bool {
         let Some(connection) = self.connections.get_mut(&conn) else { return false };
-        let own = &mut connection.unit.own;
+        let own = &mut connection.unit.own_puts;
         let Some(held) = self.held.get(id).filter(|_| own.taken.remove(&id)) else { return false };
         own.available.insert((held.queue, held.key), id);
         if let Some(local) = self.directory.local_mut(held.queue) {
@@ -106,9 +106,9 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        let calls = self.reading.range_mut((conn, CallId(0))..=(conn, CallId(u64::MAX)));
+        let calls = self.pending_reads.range_mut((conn, CallId(0))..=(conn, CallId(u64::MAX)));
         let lists = calls.map(|(_, reading)| &mut reading.ids);
-        let affected = lists.filter(|ids| ids.iter().any(|id| connection.unit.own.taken.contains(id)));
+        let affected = lists.filter(|ids| ids.iter().any(|id| connection.unit.own_puts.taken.contains(id)));
         let ids = affected.flat_map(std::mem::take).collect();
         self.requeue_read_messages(now, conn, ids, batch, out);
     }
@@ -117,10 +117,10 @@ impl QueueManager {
     /// discarded like its other puts.
     pub(crate) fn back_out_own_gets(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        for id in connection.unit.own.taken.clone() {
+        for id in connection.unit.own_puts.taken.clone() {
             self.return_own_put(conn, id);
         }
-        let own = self.connections.get(&conn).map(|connection| &connection.unit.own);
+        let own = self.connections.get(&conn).map(|connection| &connection.unit.own_puts);
         for (queue, key) in own.into_iter().flat_map(|own| own.available.keys()) {
             // Drops the selector results and browse marks.
             self.directory.local_mut(*queue).and_then(|local| local.remove(*key));
@@ -137,29 +137,30 @@ impl QueueManager {
         first_match: Option<(&MatchCriteria, Option<Key>)>,
         is_visible: impl Fn(&Entry, &SpecialsTable) -> bool,
     ) -> VisiblePuts {
-        let mut shown = VisiblePuts { conn, queue, messages: Vec::new() };
+        let mut visible = VisiblePuts { conn, queue, messages: Vec::new() };
         let local = self.directory.local_mut(queue).filter(|local| local.uncommitted_puts.total() > 0);
-        let Some((local, connection)) = local.zip(self.connections.get_mut(&conn)) else { return shown };
-        let Unit { puts, own, .. } = &mut connection.unit;
-        let new = puts.iter().skip(own.indexed).filter_map(|id| self.held.get(*id));
-        own.available.extend(new.map(|held| ((held.queue, held.key), held.entry.id)));
-        own.indexed = puts.len();
+        let Some((local, connection)) = local.zip(self.connections.get_mut(&conn)) else { return visible };
+        let Unit { puts, own_puts, .. } = &mut connection.unit;
+        let new = puts.iter().skip(own_puts.indexed).filter_map(|id| self.held.get(*id));
+        own_puts.available.extend(new.map(|held| ((held.queue, held.key), held.entry.id)));
+        own_puts.indexed = puts.len();
         let after = first_match.and_then(|(_, after)| after);
         let start = after.map_or(Included((queue, Key { class: 0, order: 0 })), |key| Excluded((queue, key)));
-        for ((_, key), id) in own.available.range((start, Unbounded)).take_while(|((of, _), _)| *of == queue)
+        for ((_, key), id) in
+            own_puts.available.range((start, Unbounded)).take_while(|((put_queue, _), _)| *put_queue == queue)
         {
             let Some(HeldMessage { entry, .. }) = self.held.get(*id) else { continue };
-            let fits = first_match.is_none_or(|(want, _)| local.index.matches(want, *key, entry));
-            if fits && is_visible(entry, &self.specials) {
+            let is_match = first_match.is_none_or(|(criteria, _)| local.index.matches(criteria, *key, entry));
+            if is_match && is_visible(entry, &self.specials) {
                 local.uncommitted_puts.decrement(entry.priority);
                 local.index.insert(*key, *entry, self.specials.for_entry(entry));
                 local.marks.on_insert(*key);
-                shown.messages.push((*key, *id));
+                visible.messages.push((*key, *id));
                 if first_match.is_some() {
                     break;
                 }
             }
         }
-        shown
+        visible
     }
 }

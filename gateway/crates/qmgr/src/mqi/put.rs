@@ -60,18 +60,18 @@ impl QueueManager {
         }
         check_context(handle, pmo.options)?;
         let (route, put_order) = (route.clone(), handle.put_order.clone());
-        let (in_unit, begun) = (pmo.options.contains(PutOptions::SYNCPOINT), put_order.is_some());
+        let (in_unit, had_put_order) = (pmo.options.contains(PutOptions::SYNCPOINT), put_order.is_some());
         let put = PutArgs { md, pmo, body, properties, file, passed, put_order, is_put1: false, delay_ms };
-        let (answer, order) = self.put_to_route(now, conn, &route, put, batch, out)?;
+        let (response, order) = self.put_to_route(now, conn, &route, put, batch, out)?;
         if let Some(connection) = self.connections.get_mut(&conn) {
-            if in_unit && (begun || order.is_some()) {
+            if in_unit && (had_put_order || order.is_some()) {
                 connection.save_group_state(number);
             }
             if let Some(handle) = connection.handles.get_mut(&number) {
                 handle.put_order = order;
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     pub(crate) fn put1(
@@ -108,7 +108,7 @@ impl QueueManager {
         self.check_not_model(&route)?;
         let put =
             PutArgs { md, pmo, body, properties, file, passed, put_order: None, is_put1: true, delay_ms };
-        self.put_to_route(now, conn, &route, put, batch, out).map(|(answer, _)| answer)
+        self.put_to_route(now, conn, &route, put, batch, out).map(|(response, _)| response)
     }
 
     /// Rejects a put to a model queue with reason 2057.
@@ -166,7 +166,8 @@ impl QueueManager {
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
         let unit = in_unit.then(|| unit_id.unwrap_or_else(|| batch.new_unit()));
-        let (reason, persistent, order) = (prepared.reason, prepared.is_persistent(), prepared.order.take());
+        let (reason, persistent, order) =
+            (prepared.reason, prepared.is_persistent(), prepared.put_order.take());
         let md = returned_descriptor(md, &prepared.md);
         let held = self.write(now, route, prepared, unit, batch)?;
         self.count(conn, Some(route.local_queue), |traffic| {
@@ -184,9 +185,9 @@ impl QueueManager {
         }
         let pmo = self.with_pmo_output(pmo, route);
         let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
-        let needs = (persistent && !in_unit).then(|| batch.position());
+        let after_durable = (persistent && !in_unit).then(|| batch.position());
         let put = PutDone { cc, reason, md, pmo };
-        Ok((Response::after(needs, Reply::Put(Box::new(put))), order))
+        Ok((Response::after(after_durable, Reply::Put(Box::new(put))), order))
     }
 
     /// Sets the output fields of the put options to the resolved destination.

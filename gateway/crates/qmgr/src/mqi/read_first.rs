@@ -30,10 +30,10 @@ pub(crate) struct PendingRead {
 
 impl QueueManager {
     /// Holds the message for the call, and returns the records to read.
-    pub(crate) fn begin_read(&mut self, conn: ConnId, call: CallId, reading: PendingRead) -> Box<ReadFirst> {
-        let got = &reading.got;
+    pub(crate) fn begin_read(&mut self, conn: ConnId, call: CallId, pending: PendingRead) -> Box<ReadFirst> {
+        let got = &pending.got;
         let first = ReadFirst { id: got.id, place: got.place, parts: got.parts.clone() };
-        self.reading.insert((conn, call), reading);
+        self.pending_reads.insert((conn, call), pending);
         Box::new(first)
     }
 
@@ -49,28 +49,28 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let Some(reading) = self.reading.remove(&(conn, call)) else { return };
+        let Some(pending) = self.pending_reads.remove(&(conn, call)) else { return };
         let descriptor = record.as_ref().and_then(|(envelope, _)| descriptor(envelope));
-        let is_mismatch = match (&reading.got.check, &descriptor) {
-            (Some(check), Some(md)) => !check.fits(md),
+        let is_mismatch = match (&pending.got.check, &descriptor) {
+            (Some(check), Some(md)) => !check.matches(md),
             _ => false,
         };
-        let result = if reading.ids.is_empty() {
-            self.run_get(now, conn, call, reading.plan, batch, out)
+        let result = if pending.ids.is_empty() {
+            self.run_get(now, conn, call, pending.plan, batch, out)
         } else if record.is_none() {
             // Leave the message on the queue, so that one unreadable segment does not cause the loss of the
             // others.
-            self.requeue_read_messages(now, conn, reading.ids, batch, out);
+            self.requeue_read_messages(now, conn, pending.ids, batch, out);
             Err(Reason::OBJECT_DAMAGED)
         } else if is_mismatch {
             // The hashes match but the ids do not, so the get continues after this message.
-            let mut plan = reading.plan;
-            plan.after = Some(decode_token(reading.got.token).1);
-            self.requeue_read_messages(now, conn, reading.ids, batch, out);
+            let mut plan = pending.plan;
+            plan.after = Some(decode_token(pending.got.token).1);
+            self.requeue_read_messages(now, conn, pending.ids, batch, out);
             self.run_get(now, conn, call, plan, batch, out)
         } else {
-            let record = record.filter(|_| reading.cod);
-            Ok(Some(self.deliver(now, conn, reading, record, batch, out)))
+            let record = record.filter(|_| pending.cod);
+            Ok(Some(self.deliver(now, conn, pending, record, batch, out)))
         };
         match result {
             Ok(None) => {}
@@ -88,12 +88,12 @@ impl QueueManager {
         &mut self,
         now: Now,
         conn: ConnId,
-        reading: PendingRead,
+        pending: PendingRead,
         record: Option<(Bytes, Bytes)>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Response {
-        let PendingRead { ids, in_unit, mut got, after_durable, .. } = reading;
+        let PendingRead { ids, in_unit, mut got, after_durable, .. } = pending;
         let all: Vec<HeldMessage> = ids.iter().filter_map(|id| self.held.get(*id).copied()).collect();
         // Compaction may have moved the records during the read.
         if let Some((first, rest)) = all.split_first() {
@@ -101,7 +101,7 @@ impl QueueManager {
             got.parts = rest.iter().map(to_part).collect();
         }
         let expiry = all.first().map_or(-1, |held| remaining_expiry(now, &held.entry));
-        let mut end = Commit::default();
+        let mut commit = Commit::default();
         let mut survives = false;
         if in_unit {
             if let Some(connection) = self.connections.get_mut(&conn) {
@@ -110,7 +110,7 @@ impl QueueManager {
             }
         } else {
             for held in self.held.take_all(ids) {
-                delete_message(&held.entry, &mut end);
+                delete_message(&held.entry, &mut commit);
                 self.specials.remove(&held.entry);
                 survives |= held.entry.survives_restart();
                 if let Some(local) = self.directory.local_mut(held.queue) {
@@ -131,7 +131,7 @@ impl QueueManager {
             (stored, body)
         });
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
-        survives |= self.report_cod(now, conn, in_unit, record, expiry, end, batch, out);
+        survives |= self.report_cod(now, conn, in_unit, record, expiry, commit, batch, out);
         Response::after(after_durable.max(survives.then(|| batch.position())), Reply::Got(got))
     }
 
@@ -146,19 +146,19 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         ids.retain(|id| !self.return_own_put(conn, *id));
-        let uncount =
+        let decrement_gets =
             |local: &mut LocalQueue, _| local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-        self.restore_held(now, ids, uncount, batch, out);
+        self.restore_held(now, ids, decrement_gets, batch, out);
     }
 
     /// Requeues the messages held for the calls of a closed connection, without increasing their backout
     /// counts.
     pub(crate) fn cancel_reads(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let calls = self.reading.range((conn, CallId(0))..=(conn, CallId(u64::MAX)));
+        let calls = self.pending_reads.range((conn, CallId(0))..=(conn, CallId(u64::MAX)));
         let calls: Vec<(ConnId, CallId)> = calls.map(|(call_key, _)| *call_key).collect();
         for call_key in calls {
-            if let Some(reading) = self.reading.remove(&call_key) {
-                self.requeue_read_messages(now, conn, reading.ids, batch, out);
+            if let Some(pending) = self.pending_reads.remove(&call_key) {
+                self.requeue_read_messages(now, conn, pending.ids, batch, out);
             }
         }
     }
@@ -174,8 +174,8 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
-        if let Some(end) = self.expired.finish_read(id, &mut self.directory, &mut self.specials, batch) {
-            self.report_expiration(now, record, end, batch, out);
+        if let Some(commit) = self.expired.finish_read(id, &mut self.directory, &mut self.specials, batch) {
+            self.report_expiration(now, record, commit, batch, out);
         }
         self.finish_step(now, batch, out);
     }

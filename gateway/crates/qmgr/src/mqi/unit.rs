@@ -32,8 +32,8 @@ impl QueueManager {
         }
         let mut commit = Commit { unit: unit.id.filter(|_| !unit.puts.is_empty()), ..Commit::default() };
         // A message that the unit has both put and retrieved is stored and deleted by one commit record.
-        unit.puts.retain(|id| !unit.own.taken.contains(id));
-        for id in &unit.own.taken {
+        unit.puts.retain(|id| !unit.own_puts.taken.contains(id));
+        for id in &unit.own_puts.taken {
             self.triggers.resolve(*id, true);
         }
         let unit = self.held.take_unit(unit);
@@ -146,7 +146,7 @@ impl QueueManager {
             requeued.push(held);
         }
         batch.commit(commit);
-        let placed = requeued.into_iter().filter_map(|held| self.enqueue(now, held)).collect();
-        self.offer(now, placed, batch, out);
+        let enqueued = requeued.into_iter().filter_map(|held| self.enqueue(now, held)).collect();
+        self.offer(now, enqueued, batch, out);
     }
 }

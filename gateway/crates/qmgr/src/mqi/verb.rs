@@ -258,7 +258,7 @@ pub struct Context {
 
 impl Context {
     /// Copies the context fields of a descriptor.
-    pub fn of(md: &Mqmd) -> Self {
+    pub fn from_descriptor(md: &Mqmd) -> Self {
         Self {
             user_identifier: md.user_identifier,
             accounting_token: md.accounting_token,
@@ -496,7 +496,7 @@ pub struct IdCheck {
 
 impl IdCheck {
     /// Returns `true` if the descriptor has the required ids.
-    pub fn fits(&self, md: &Mqmd) -> bool {
+    pub fn matches(&self, md: &Mqmd) -> bool {
         self.msg_id.is_none_or(|id| id == md.msg_id) && self.correl_id.is_none_or(|id| id == md.correl_id)
     }
 }

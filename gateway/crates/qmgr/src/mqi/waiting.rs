@@ -57,21 +57,21 @@ impl WaitList {
     }
 
     pub(crate) fn add(&mut self, turn: Turn, waiter: Waiter) {
-        let (select, _) = waiter.plan.criteria.match_key();
+        let (match_key, _) = waiter.plan.criteria.match_key();
         let set = match (waiter.plan.needs_search(), waiter.plan.is_exclusive()) {
             (true, _) => &mut self.searchers,
             (false, true) => &mut self.consumers,
             (false, false) => &mut self.browsers,
         };
-        set.insert((select, turn));
+        set.insert((match_key, turn));
         self.waiters.insert(turn, waiter);
     }
 
     pub(crate) fn remove(&mut self, turn: Turn) -> Option<Waiter> {
         let waiter = self.waiters.remove(&turn)?;
-        let (select, _) = waiter.plan.criteria.match_key();
+        let (match_key, _) = waiter.plan.criteria.match_key();
         for set in [&mut self.consumers, &mut self.browsers, &mut self.searchers] {
-            set.remove(&(select, turn));
+            set.remove(&(match_key, turn));
         }
         self.scanning.remove(&turn);
         Some(waiter)
@@ -110,17 +110,17 @@ impl WaitList {
         after: Option<Turn>,
     ) -> Option<Candidate> {
         let from = after.map_or(0, |turn| turn + 1);
-        let first = |set: &BTreeSet<(MatchKey, Turn)>, select| {
-            set.range((select, from)..=(select, Turn::MAX)).next().map(|(_, turn)| *turn)
+        let first = |set: &BTreeSet<(MatchKey, Turn)>, match_key| {
+            set.range((match_key, from)..=(match_key, Turn::MAX)).next().map(|(_, turn)| *turn)
         };
         let consumer = MatchKey::all_matching(key, entry, group_id)
-            .filter_map(|select| first(&self.consumers, select))
+            .filter_map(|match_key| first(&self.consumers, match_key))
             .min();
         if self.searchers.is_empty() {
             return consumer.map(Candidate::Matches);
         }
         let searcher = MatchKey::all_matching(key, entry, group_id)
-            .filter_map(|select| first(&self.searchers, select))
+            .filter_map(|match_key| first(&self.searchers, match_key))
             .min();
         match (consumer, searcher) {
             (Some(consumer), Some(searcher)) if searcher < consumer => Some(Candidate::MustSearch(searcher)),
@@ -135,7 +135,9 @@ impl WaitList {
             return Vec::new();
         }
         let mut turns: Vec<Turn> = MatchKey::all_matching(key, entry, group_id)
-            .flat_map(|select| self.browsers.range((select, 0)..=(select, Turn::MAX)).map(|(_, turn)| *turn))
+            .flat_map(|match_key| {
+                self.browsers.range((match_key, 0)..=(match_key, Turn::MAX)).map(|(_, turn)| *turn)
+            })
             .collect();
         turns.sort_unstable();
         turns

@@ -100,16 +100,18 @@ const ADDED_IN_V4: &[(ObjectKind, &str)] = &[
 
 /// Returns the attributes in which an object of [`ADDED_IN_V4`] differs from the defaults for its kind.
 fn v4_attributes(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
-    let word = |attribute, keyword| (attribute, Value::Keyword(keyword));
+    let keyword_attribute = |attribute, keyword| (attribute, Value::Keyword(keyword));
     let names = |names: &[&str]| {
         let names = names.iter().map(|name| Value::Name(QName(Chars::truncated(name)).into()));
         vec![(Attribute::NAMES, Value::List(names.collect()))]
     };
-    let (transmits, permanent) =
-        (word(Attribute::USAGE, Keyword::XMITQ), word(Attribute::DEFTYPE, Keyword::PERMDYN));
+    let (xmitq_usage, permanent) = (
+        keyword_attribute(Attribute::USAGE, Keyword::XMITQ),
+        keyword_attribute(Attribute::DEFTYPE, Keyword::PERMDYN),
+    );
     match name {
-        "CLUSTER.TRANSMIT.QUEUE" => vec![transmits],
-        "CLUSTER.TRANSMIT.MODEL.QUEUE" => vec![transmits, permanent],
+        "CLUSTER.TRANSMIT.QUEUE" => vec![xmitq_usage],
+        "CLUSTER.TRANSMIT.MODEL.QUEUE" => vec![xmitq_usage, permanent],
         "DURABLE.MODEL.QUEUE" | "NDURABLE.MODEL.QUEUE" => vec![permanent],
         "JMS.TEMPQ.MODEL" => shared_input().to_vec(),
         "DDELAY.LOCAL.QUEUE" => max_limits().to_vec(),
@@ -117,7 +119,7 @@ fn v4_attributes(kind: ObjectKind, name: &str) -> Vec<(Attribute, Value)> {
         "QPUBSUB.SUBPOINT.NAMELIST" => names(&["SYSTEM.BROKER.DEFAULT.SUBPOINT"]),
         _ if kind == ObjectKind::Listener => {
             let transport = name.rsplit('.').next().and_then(Keyword::from_word);
-            transport.map(|transport| word(Attribute::TRPTYPE, transport)).into_iter().collect()
+            transport.map(|transport| keyword_attribute(Attribute::TRPTYPE, transport)).into_iter().collect()
         }
         _ => Vec::new(),
     }

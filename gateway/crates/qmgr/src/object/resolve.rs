@@ -19,7 +19,7 @@ pub(crate) struct Resolution {
     pub(crate) q_mgr: QMgrName,
     /// The object number of the queue that is used on this queue manager: the destination itself, a
     /// transmission queue, or a model queue.
-    pub(crate) used: u64,
+    pub(crate) local_queue: u64,
     pub(crate) kind: DestinationKind,
     /// The object numbers of all definitions involved, from the named one to the used one.
     pub(crate) path: Vec<u64>,
@@ -89,8 +89,8 @@ impl Resolver<'_> {
         });
         let Some(object) = self.find(QName(q_mgr.0)) else {
             trace.note(|| format!("There is no queue {q_mgr}."));
-            let used = self.default_xmitq(trace)?;
-            return Ok(remote_resolution(queue, q_mgr, used, Vec::new()));
+            let local_queue = self.default_xmitq(trace)?;
+            return Ok(remote_resolution(queue, q_mgr, local_queue, Vec::new()));
         };
         match object.definition.kind {
             ObjectKind::LocalQueue if object.attrs.transmission => {
@@ -108,8 +108,8 @@ impl Resolver<'_> {
                     return self.resolve_local(queue, vec![object.number()], trace);
                 }
                 trace.note(|| format!("{q_mgr} is a queue manager alias of {replacement}."));
-                let used = self.transmission_queue(object.attrs.xmitq, replacement, trace)?;
-                Ok(remote_resolution(queue, replacement, used, vec![object.number()]))
+                let local_queue = self.transmission_queue(object.attrs.xmitq, replacement, trace)?;
+                Ok(remote_resolution(queue, replacement, local_queue, vec![object.number()]))
             }
             kind => {
                 trace.note(|| match kind {
@@ -135,8 +135,8 @@ impl Resolver<'_> {
         q_mgr: QMgrName,
         queue: QName,
     ) -> Result<Resolution, Reason> {
-        let used = self.transmission_queue(via, q_mgr, &mut ())?;
-        Ok(remote_resolution(queue, q_mgr, used, Vec::new()))
+        let local_queue = self.transmission_queue(via, q_mgr, &mut ())?;
+        Ok(remote_resolution(queue, q_mgr, local_queue, Vec::new()))
     }
 
     fn resolve_local(
@@ -147,8 +147,8 @@ impl Resolver<'_> {
     ) -> Result<Resolution, Reason> {
         // IBM's clients check this queue for message security policies before they open a queue. It is
         // visible only to MQSC.
-        let is_policies = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
-        let Some(mut object) = self.find(queue).filter(|_| !is_policies) else {
+        let is_policy_queue = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
+        let Some(mut object) = self.find(queue).filter(|_| !is_policy_queue) else {
             trace.note(|| format!("There is no queue '{queue}'."));
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
@@ -171,7 +171,7 @@ impl Resolver<'_> {
             path.push(object.number());
         }
         let queue = object.definition.queue_name();
-        let how = match object.definition.kind {
+        let destination_kind = match object.definition.kind {
             ObjectKind::RemoteQueue => return self.resolve_remote_definition(object, path, trace),
             ObjectKind::ModelQueue => {
                 trace.note(|| format!("{queue} is a model queue: MQOPEN creates a dynamic queue from it."));
@@ -187,7 +187,13 @@ impl Resolver<'_> {
                 DestinationKind::Local
             }
         };
-        Ok(Resolution { queue, q_mgr: self.local_q_mgr, used: object.number(), kind: how, path })
+        Ok(Resolution {
+            queue,
+            q_mgr: self.local_q_mgr,
+            local_queue: object.number(),
+            kind: destination_kind,
+            path,
+        })
     }
 
     /// Resolves a local definition of a remote queue.
@@ -197,21 +203,21 @@ impl Resolver<'_> {
         path: Vec<u64>,
         trace: &mut impl Trace,
     ) -> Result<Resolution, Reason> {
-        let (facts, name) = (&object.attrs, object.definition.queue_name());
-        let q_mgr = QMgrName(facts.rqmname.0);
-        if facts.rname.is_blank() {
+        let (attrs, name) = (&object.attrs, object.definition.queue_name());
+        let q_mgr = QMgrName(attrs.rqmname.0);
+        if attrs.rname.is_blank() {
             trace.note(|| {
                 format!("{name} is a remote queue without an RNAME, so it cannot be opened as a queue.")
             });
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
-        trace.note(|| format!("{name} is a remote queue: {} at '{q_mgr}'.", facts.rname));
+        trace.note(|| format!("{name} is a remote queue: {} at '{q_mgr}'.", attrs.rname));
         if self.is_local(q_mgr) {
             trace.note(|| "Its RQMNAME does not name another queue manager.".to_owned());
             return Err(Reason::UNKNOWN_REMOTE_Q_MGR);
         }
-        let used = self.transmission_queue(facts.xmitq, q_mgr, trace)?;
-        Ok(remote_resolution(facts.rname, q_mgr, used, path))
+        let local_queue = self.transmission_queue(attrs.xmitq, q_mgr, trace)?;
+        Ok(remote_resolution(attrs.rname, q_mgr, local_queue, path))
     }
 
     /// Returns the transmission queue for a definition: its XMITQ if set, otherwise the queue named after the
@@ -299,7 +305,7 @@ fn describe_kind(kind: ObjectKind) -> &'static str {
     }
 }
 
-fn remote_resolution(queue: QName, q_mgr: QMgrName, used: u64, mut path: Vec<u64>) -> Resolution {
-    path.push(used);
-    Resolution { queue, q_mgr, used, kind: DestinationKind::Remote, path }
+fn remote_resolution(queue: QName, q_mgr: QMgrName, local_queue: u64, mut path: Vec<u64>) -> Resolution {
+    path.push(local_queue);
+    Resolution { queue, q_mgr, local_queue, kind: DestinationKind::Remote, path }
 }

@@ -86,14 +86,14 @@ impl QueueManager {
                 steps.push(format!("{name} has PUT(DISABLED): until it is altered, a put fails with 2051."));
             }
         }
-        let used = self.directory.get(found.used).map(|object| object.definition.queue_name());
+        let local_queue = self.directory.get(found.local_queue).map(|object| object.definition.queue_name());
         let outcome = match found.kind {
             DestinationKind::Local => RouteOutcome::Local { queue: found.queue },
             DestinationKind::Model => RouteOutcome::Model { queue: found.queue },
             DestinationKind::Remote => RouteOutcome::Remote {
                 queue: found.queue,
                 q_mgr: found.q_mgr,
-                transmission_queue: used.unwrap_or_default(),
+                transmission_queue: local_queue.unwrap_or_default(),
             },
         };
         RouteExplanation { steps, outcome }

@@ -47,8 +47,8 @@ impl Ages {
     }
 
     fn time(&self, instant: Instant) -> u64 {
-        let passed = instant.saturating_duration_since(self.instant);
-        self.wall.saturating_add(u64::try_from(passed.as_micros()).unwrap_or(u64::MAX))
+        let elapsed = instant.saturating_duration_since(self.instant);
+        self.wall.saturating_add(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Records the arrival of a message.
@@ -111,10 +111,10 @@ impl Ages {
 fn thin_samples(samples: &[Sample], now: u64, precision: u64) -> Vec<Sample> {
     let mut kept: Vec<Sample> = Vec::new();
     for (at, sample) in samples.iter().enumerate().rev() {
-        let near = now.saturating_sub(sample.at) / precision;
+        let min_gap = now.saturating_sub(sample.at) / precision;
         let older = at.checked_sub(1).and_then(|older| samples.get(older));
         let is_needed = match (kept.last(), older) {
-            (Some(newer), Some(older)) => newer.at - older.at > near,
+            (Some(newer), Some(older)) => newer.at - older.at > min_gap,
             _ => true,
         };
         if is_needed {
@@ -154,9 +154,9 @@ mod tests {
         assert!(record.len() < 5_000, "{}", record.len());
         assert_eq!(ages.encode_if_due(now), None, "once a minute");
         let restart = Now { wall_ms: start.wall_ms + 600_000, instant: start.instant };
-        let mut again = Ages::new(restart);
-        again.recover(b"qt", &record.into()).unwrap();
-        let age = again.age(restart, Id::new(1, 1)).unwrap();
+        let mut recovered = Ages::new(restart);
+        recovered.recover(b"qt", &record.into()).unwrap();
+        let age = recovered.age(restart, Id::new(1, 1)).unwrap();
         assert!((600_000_000 - 700..=690_000_000).contains(&age), "{age}");
     }
 }

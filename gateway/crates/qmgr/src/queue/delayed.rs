@@ -42,7 +42,7 @@ impl QueueManager {
 
     /// Makes the due messages available, and evaluates triggers as if they had just been put.
     pub(crate) fn release_due(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let mut placed = Vec::new();
+        let mut enqueued = Vec::new();
         for _ in 0..RELEASES_MAX {
             let Some(first) = self.delayed.by_time.first().copied().filter(|(due, _)| *due <= now.wall_ms)
             else {
@@ -54,15 +54,15 @@ impl QueueManager {
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.delayed -= 1;
             }
-            let place = self.enqueue(now, held);
-            if let Some(before) = before.filter(|_| place.is_some()) {
+            let inserted = self.enqueue(now, held);
+            if let Some(before) = before.filter(|_| inserted.is_some()) {
                 self.evaluate_put_trigger(now, &held, before, 1, batch);
                 self.triggers.resolve(held.entry.id, true);
             }
-            placed.extend(place);
+            enqueued.extend(inserted);
         }
         self.delayed.schedule(now);
-        self.offer(now, placed, batch, out);
+        self.offer(now, enqueued, batch, out);
     }
 
     /// Moves the delayed messages of a queue into its index, which is about to be discarded.

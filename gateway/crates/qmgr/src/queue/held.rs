@@ -59,9 +59,9 @@ impl HeldTable {
     }
 
     /// Updates a message's location after compaction. Returns `true` if the message was found.
-    pub(crate) fn set_location(&mut self, id: Id, place: Location) -> bool {
+    pub(crate) fn set_location(&mut self, id: Id, location: Location) -> bool {
         let Some(held) = self.0.get_mut(&id) else { return false };
-        held.entry.place = place;
+        held.entry.place = location;
         true
     }
 }

@@ -168,15 +168,19 @@ impl MatchCriteria {
     /// criteria. Only a new message that matches the key can satisfy the get. If the key is not exact, the
     /// get must search again, because the new message may make a different one eligible.
     pub(crate) fn match_key(&self) -> (MatchKey, bool) {
-        let rest = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
+        let has_other_criteria = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
         match (self.at, self.msg_id, self.correl_id, self.group_id) {
-            (None, None, None, None) => (MatchKey::Any, !rest),
-            (None, Some(msg_id), None, None) if !rest => (MatchKey::MsgId(msg_id), true),
-            (None, None, Some(correl_id), None) if !rest => (MatchKey::CorrelId(correl_id), true),
-            (None, Some(msg_id), Some(correl_id), None) if !rest => (MatchKey::Both(msg_id, correl_id), true),
-            (Some(key), None, None, None) if !rest => (MatchKey::At(key), true),
+            (None, None, None, None) => (MatchKey::Any, !has_other_criteria),
+            (None, Some(msg_id), None, None) if !has_other_criteria => (MatchKey::MsgId(msg_id), true),
+            (None, None, Some(correl_id), None) if !has_other_criteria => {
+                (MatchKey::CorrelId(correl_id), true)
+            }
+            (None, Some(msg_id), Some(correl_id), None) if !has_other_criteria => {
+                (MatchKey::Both(msg_id, correl_id), true)
+            }
+            (Some(key), None, None, None) if !has_other_criteria => (MatchKey::At(key), true),
             (at, msg_id, correl_id, Some(group_id)) => {
-                let all = !rest && at.is_none() && msg_id.is_none() && correl_id.is_none();
+                let all = !has_other_criteria && at.is_none() && msg_id.is_none() && correl_id.is_none();
                 (MatchKey::Group(group_id), all)
             }
             _ => (MatchKey::Any, false),
@@ -230,7 +234,7 @@ impl Index {
 
     /// Returns the keys of up to `messages_max` expired messages.
     pub(crate) fn expired(&self, wall_ms: u64, messages_max: usize) -> Vec<Key> {
-        let of_class = |(class, entries): &(u8, Chunks)| {
+        let expired_in_class = |(class, entries): &(u8, Chunks)| {
             let class = *class;
             entries
                 .expired(wall_ms)
@@ -238,7 +242,7 @@ impl Index {
                 .take(messages_max)
                 .collect::<Vec<_>>()
         };
-        self.classes.iter().flat_map(of_class).take(messages_max).collect()
+        self.classes.iter().flat_map(expired_in_class).take(messages_max).collect()
     }
 
     pub(crate) fn get(&self, key: Key) -> Option<&Entry> {
@@ -247,13 +251,13 @@ impl Index {
 
     /// Updates the location of the message at `key` after compaction. Returns `false` if no message with this
     /// id is at `key`.
-    pub(crate) fn set_location(&mut self, key: Key, id: Id, place: Location) -> bool {
+    pub(crate) fn set_location(&mut self, key: Key, id: Id, location: Location) -> bool {
         let class = self.class_mut(key.class);
         let Some(entry) = class.and_then(|class| class.get_mut(key.order)).filter(|entry| entry.id == id)
         else {
             return false;
         };
-        entry.place = place;
+        entry.place = location;
         true
     }
 
@@ -280,7 +284,7 @@ impl Index {
             (Some((group, properties)), _) => {
                 self.groups.insert(key, &group, entry.body_length, properties);
             }
-            (None, Some(plain)) => _ = plain.insert(key),
+            (None, Some(ungrouped)) => _ = ungrouped.insert(key),
             (None, None) => {}
         }
     }
@@ -307,8 +311,8 @@ impl Index {
         if let Some(index) = &mut self.by_correl_id {
             index.remove(&(entry.tags[1], key));
         }
-        if let Some(plain) = &mut self.ungrouped {
-            plain.remove(&key);
+        if let Some(ungrouped) = &mut self.ungrouped {
+            ungrouped.remove(&key);
         }
         if !self.groups.is_empty() {
             self.groups.remove(key);
@@ -450,9 +454,10 @@ impl Index {
             MatchCriteria { seq_number, offset, ready, .. } => {
                 let grouped = self.groups.next_ready(ready, after);
                 // An ungrouped message counts as the first message of its own group.
-                let alone = seq_number.is_none_or(|number| number == 1) && offset.is_none_or(|at| at == 0);
-                let plain = if alone { self.next_ungrouped(after) } else { None };
-                [grouped, plain].into_iter().flatten().min()
+                let ungrouped_can_match =
+                    seq_number.is_none_or(|number| number == 1) && offset.is_none_or(|at| at == 0);
+                let ungrouped = if ungrouped_can_match { self.next_ungrouped(after) } else { None };
+                [grouped, ungrouped].into_iter().flatten().min()
             }
         }
     }

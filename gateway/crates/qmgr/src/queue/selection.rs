@@ -48,7 +48,7 @@ impl Selection {
     }
 
     pub(crate) fn on_insert(&mut self, key: Key) {
-        if self.scanned_up_to(key.class).is_some_and(|reached| key.order <= reached) {
+        if self.scanned_up_to(key.class).is_some_and(|scanned| key.order <= scanned) {
             self.matching.remove(&key);
             self.unknown.insert(key);
         }
@@ -62,10 +62,10 @@ impl Selection {
     /// Returns the first position at or after `key` that is not known to be rejected. It is in the same class
     /// as `key`.
     pub(crate) fn next_possible_match(&self, key: Key) -> PossibleMatch {
-        let Some(reached) = self.scanned_up_to(key.class).filter(|reached| key.order <= *reached) else {
+        let Some(scanned) = self.scanned_up_to(key.class).filter(|scanned| key.order <= *scanned) else {
             return PossibleMatch { key, is_match: false };
         };
-        let end = Key { order: reached + 1, ..key };
+        let end = Key { order: scanned + 1, ..key };
         let first = |set: &BTreeSet<Key>| set.range(key..end).next().copied().unwrap_or(end);
         let (matching, unknown) = (first(&self.matching), first(&self.unknown));
         PossibleMatch { key: matching.min(unknown), is_match: matching < unknown }

@@ -68,10 +68,10 @@ impl SpecialAttributes {
         if !ReportKind::Expiration.is_wanted(md) {
             report.remove(ReportOptions::EXPIRATION_WITH_FULL_DATA);
         }
-        let wanted = ReportOptions::COD_WITH_FULL_DATA | ReportOptions::EXPIRATION_WITH_FULL_DATA;
+        let requested = ReportOptions::COD_WITH_FULL_DATA | ReportOptions::EXPIRATION_WITH_FULL_DATA;
         let special = Self { report, properties, group: GroupFields::from_descriptor(md), due_ms };
         let plain =
-            !report.intersects(wanted) && properties == Properties::default() && special.group.is_none();
+            !report.intersects(requested) && properties == Properties::default() && special.group.is_none();
         (!plain || due_ms > 0).then_some(special)
     }
 
@@ -110,24 +110,24 @@ impl SpecialAttributes {
 
     /// Decodes the attributes from a record.
     pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Self, RecordError> {
-        let shown = || String::from_utf8_lossy(key).into_owned();
+        let key_text = || String::from_utf8_lossy(key).into_owned();
         if let Some(version) = value.first().copied().filter(|version| *version != VERSION) {
-            return Err(RecordError::Version { key: shown(), version });
+            return Err(RecordError::Version { key: key_text(), version });
         }
         let damaged =
-            || RecordError::Damaged { key: shown(), what: "it is too short or contains invalid data" };
+            || RecordError::Damaged { key: key_text(), what: "it is too short or contains invalid data" };
         Self::decode_fields(value).ok_or_else(damaged)
     }
 
     fn decode_fields(value: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(u32::from_le_bytes(value.get(at..at + 4)?.try_into().ok()?));
-        let is = |at: usize| match value.get(at)? {
+        let is_set = |at: usize| match value.get(at)? {
             0 => Some(false),
             1 => Some(true),
             _ => None,
         };
-        let properties = Properties { length: number(5)?, compatible: is(9)? };
-        let group = match is(10)? {
+        let properties = Properties { length: number(5)?, compatible: is_set(9)? };
+        let group = match is_set(10)? {
             false => None,
             true => Some(GroupFields {
                 group_id: GroupId(value.get(11..35)?.try_into().ok()?),
@@ -154,8 +154,8 @@ impl GroupFields {
             | MessageFlags::LAST_SEGMENT
             | MessageFlags::MSG_IN_GROUP
             | MessageFlags::LAST_MSG_IN_GROUP;
-        let is = md.version >= 2 && (md.msg_flags.intersects(grouped) || !md.group_id.is_none());
-        is.then_some(Self {
+        let is_set = md.version >= 2 && (md.msg_flags.intersects(grouped) || !md.group_id.is_none());
+        is_set.then_some(Self {
             group_id: md.group_id,
             seq_number: md.msg_seq_number,
             offset: md.offset,

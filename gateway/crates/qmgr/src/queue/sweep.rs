@@ -62,8 +62,8 @@ impl QueueManager {
     /// Runs one sweep step, which removes up to `sweep_messages_max` expired messages. Schedules the next
     /// step if any message can still expire, immediately if one already has.
     pub(crate) fn sweep(&mut self, now: Now) {
-        let mut left = self.settings.limits.sweep_messages_max;
-        while left > 0
+        let mut remaining = self.settings.limits.sweep_messages_max;
+        while remaining > 0
             && let Some((at, number)) = self.sweep.due.first().copied()
         {
             let local = self.directory.local_mut(number);
@@ -73,10 +73,10 @@ impl QueueManager {
             }
             self.sweep.due.remove(&(at, number));
             self.sweep.steps += 1;
-            left -= 1;
+            remaining -= 1;
             if let Some(local) = local {
-                let keys = local.index.expired(now.wall_ms, left);
-                left -= keys.len();
+                let keys = local.index.expired(now.wall_ms, remaining);
+                remaining -= keys.len();
                 self.sweep.steps += keys.len() as u64;
                 self.expired.expire(number, local, &keys);
                 local.next_expiry = None;

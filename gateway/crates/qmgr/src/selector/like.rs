@@ -44,14 +44,14 @@ impl Pattern {
         let Some((last, inner)) = others.split_last() else { return rest.is_empty() };
         let Some(rest) = inner.iter().try_fold(rest, |rest, part| search(part, rest)) else { return false };
         let mut end = rest.chars().rev();
-        last.iter().rev().all(|wanted| char_matches(*wanted, end.next()))
+        last.iter().rev().all(|expected| char_matches(*expected, end.next()))
     }
 }
 
 /// Returns the rest of `text` if it starts with `part`.
 fn strip_part<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
     let mut chars = text.chars();
-    part.iter().all(|wanted| char_matches(*wanted, chars.next())).then_some(chars.as_str())
+    part.iter().all(|expected| char_matches(*expected, chars.next())).then_some(chars.as_str())
 }
 
 /// Returns the text after the first occurrence of the part.
@@ -62,6 +62,6 @@ fn search<'a>(part: &Part, text: &'a str) -> Option<&'a str> {
     }
 }
 
-fn char_matches(wanted: Option<char>, found: Option<char>) -> bool {
-    found.is_some() && (wanted.is_none() || wanted == found)
+fn char_matches(expected: Option<char>, found: Option<char>) -> bool {
+    found.is_some() && (expected.is_none() || expected == found)
 }

@@ -249,13 +249,13 @@ impl<'a> Parser<'a> {
     }
 
     fn numeric(&self, start: usize, expr: Expr) -> Parsed {
-        let fits = expr.is_number() || matches!(expr, Expr::Field(_));
-        if fits { Ok(expr) } else { Err(self.expected_at(start, "a number")) }
+        let is_valid = expr.is_number() || matches!(expr, Expr::Field(_));
+        if is_valid { Ok(expr) } else { Err(self.expected_at(start, "a number")) }
     }
 
     fn boolean(&self, start: usize, expr: Expr) -> Parsed {
-        let fits = !expr.is_number() && !matches!(expr, Expr::Literal(Value::Text(_)));
-        if fits { Ok(expr) } else { Err(self.expected_at(start, "a condition")) }
+        let is_valid = !expr.is_number() && !matches!(expr, Expr::Literal(Value::Text(_)));
+        if is_valid { Ok(expr) } else { Err(self.expected_at(start, "a condition")) }
     }
 
     fn field(&self, start: usize, expr: Expr) -> Result<Field, SelectorError> {

@@ -177,8 +177,8 @@ fn reference_like(pattern: &[char], text: &[char]) -> bool {
     match (pattern, text) {
         ([], _) => text.is_empty(),
         (['%', rest @ ..], _) => (0..=text.len()).any(|skip| reference_like(rest, &text[skip..])),
-        ([wanted, rest @ ..], [found, text @ ..]) => {
-            (*wanted == '_' || wanted == found) && reference_like(rest, text)
+        ([expected, rest @ ..], [found, text @ ..]) => {
+            (*expected == '_' || expected == found) && reference_like(rest, text)
         }
         _ => false,
     }
@@ -201,10 +201,11 @@ fn number() -> impl Strategy<Value = (String, Option<(f64, bool)>)> {
     ];
     leaf.prop_recursive(3, 8, 2, |inner| {
         (inner.clone(), 0..4_usize, inner).prop_map(|((left, a), operator, (right, b))| {
-            let value = a.zip(b).and_then(|((a, a_whole), (b, b_whole))| {
-                let (exact, whole) = ([a + b, a - b, a * b, a / b][operator], a_whole && b_whole);
+            let value = a.zip(b).and_then(|((a, a_is_integer), (b, b_is_integer))| {
+                let (exact, is_integer) =
+                    ([a + b, a - b, a * b, a / b][operator], a_is_integer && b_is_integer);
                 // Adding zero removes a negative zero, which integers do not have.
-                if whole {
+                if is_integer {
                     exact.is_finite().then_some((exact.trunc() + 0.0, true))
                 } else {
                     Some((exact, false))

@@ -29,7 +29,7 @@ fn descriptor() -> impl Strategy<Value = Mqmd> {
     let numbers = proptest::collection::vec(number(), 9);
     let usual = (any::<bool>(), any::<bool>(), 0..2_u8, format(), any::<[u8; 24]>());
     (numbers, usual, proptest::sample::select(vec!["", "R", "A", "NOQ", "SYSTEM.ADMIN.COMMAND.QUEUE"]))
-        .prop_map(|(numbers, (good, native, zeros, format, id), reply)| {
+        .prop_map(|(numbers, (is_valid, native, zeros, format, id), reply)| {
             let mut md = Mqmd {
                 version: 1 + (numbers[0] & 1),
                 format,
@@ -40,7 +40,7 @@ fn descriptor() -> impl Strategy<Value = Mqmd> {
                 report: ReportOptions::from_bits_retain(numbers[2].cast_unsigned()),
                 ..persistent()
             };
-            if good {
+            if is_valid {
                 md.msg_flags = MessageFlags::from_bits_retain(md.msg_flags.bits() & 0x1F);
                 md.report = ReportOptions::from_bits_retain(md.report.bits() & 0x0FE0_7FC3);
                 return md;
@@ -85,12 +85,12 @@ proptest! {
         let conn = qm.connect();
         let handles = ["Q", "AWAY", "A"].map(|queue| qm.open(conn, queue, OpenOptions::OUTPUT));
         let depths = |qm: &Qm| ["Q", "R", "QM2", "DEV.DEAD.LETTER.QUEUE"].map(|queue| qm.depth(queue));
-        for (md, options, sync, body, which) in puts {
+        for (md, options, sync, body, queue_index) in puts {
             let mut options = PutOptions::from_bits_retain(options.cast_unsigned());
             options.set(PutOptions::SYNCPOINT, sync);
             let before = depths(&qm);
             let (pmo, properties) = (Mqpmo { options, ..Mqpmo::default() }, crate::Properties::default());
-            let request = PutRequest { handle: handles[which], md, pmo, body, passed: None, properties };
+            let request = PutRequest { handle: handles[queue_index], md, pmo, body, passed: None, properties };
             let reply = qm.call(conn, Verb::Put(Box::new(request))).reply;
             let after = depths(&qm);
             match &reply {

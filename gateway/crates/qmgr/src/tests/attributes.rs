@@ -93,7 +93,10 @@ fn mqset_validates_and_persists_attributes() {
     assert_eq!(set(&mut qm, &[2023], &[], "short").0, 2006);
     assert_eq!(set(&mut qm, &[28], &[9], "").0, 2078);
     let qm = qm.restart();
-    assert!(!qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().attrs.put_enabled, "the change survives a restart");
+    assert!(
+        !qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().attrs.put_enabled,
+        "the change survives a restart"
+    );
 }
 
 #[test]
@@ -189,8 +192,8 @@ fn advisory_attributes_are_reported() {
     qm.script("DEFINE QLOCAL(Q) DEFPRESP(ASYNC) DEFREADA(YES) RETINTVL(7) BOTHRESH(3) BOQNAME(POISON)");
     let conn = qm.connect();
     let od = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
-    let this = qm.open_od(conn, od, OpenOptions::INQUIRE).unwrap().handle;
-    assert_eq!(inquire(&mut qm, conn, this, &[2]).unwrap().integers, [1208]);
+    let q_mgr_handle = qm.open_od(conn, od, OpenOptions::INQUIRE).unwrap().handle;
+    assert_eq!(inquire(&mut qm, conn, q_mgr_handle, &[2]).unwrap().integers, [1208]);
     let opened = qm.try_open(conn, "", "Q", OpenOptions::INQUIRE | OpenOptions::OUTPUT).unwrap();
     assert_eq!(opened.defaults.unwrap().put_response, 2);
     let inquired = inquire(&mut qm, conn, opened.handle, &[188, 21, 22, 2019]).unwrap();

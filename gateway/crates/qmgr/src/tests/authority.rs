@@ -82,8 +82,8 @@ fn check_table(name: &str, mut run_row: impl FnMut(&mut Qm, &Row) -> String) {
             failures.push(format!("{id}: {found} ({logged}), not {outcome} ({rule})"));
             continue;
         }
-        if let Err(why) = try_remedy(&mut qm, &row, &found, &mut run_row) {
-            failures.push(format!("{id}: {why}"));
+        if let Err(error) = try_remedy(&mut qm, &row, &found, &mut run_row) {
+            failures.push(format!("{id}: {error}"));
         }
     }
     assert!(ids.len() > 10, "{}", ids.len());
@@ -99,7 +99,8 @@ fn try_remedy(
 ) -> Result<(), Box<dyn Error>> {
     let (mut found, mut tried) = (found.to_owned(), Vec::new());
     while found == "2035" {
-        let remedy = qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("no refusal was logged")?;
+        let remedy =
+            qm.refused.last().map(|refused| refused.remedy.clone()).ok_or("no refusal was logged")?;
         // Other remedies, such as supplying a password or using another name, are not commands.
         if !remedy.starts_with("SET ") {
             return Ok(());
@@ -125,14 +126,14 @@ fn connect_client(qm: &mut Qm, row: &Row) -> Result<ConnId, Reason> {
         "wrong" => Login::Wrong,
         other => panic!("{other}"),
     };
-    let arrival = ConnectionOrigin {
+    let origin = ConnectionOrigin {
         channel: ChannelName::new(row.get("channel")).unwrap(),
         address: row.get("address").parse().unwrap(),
         login,
         exposed: row.get("listener") == "exposed",
         exit_user: None,
     };
-    qm.try_connect(row.get("user"), ConnectionKind::Channel(arrival))
+    qm.try_connect(row.get("user"), ConnectionKind::Channel(origin))
 }
 
 #[test]
@@ -152,14 +153,14 @@ fn authorev_enables_not_authorized_events() {
             qm.try_open(conn, "", "DEV.QUEUE.1", OpenOptions::OUTPUT).unwrap_err(),
             Reason::NOT_AUTHORIZED
         );
-        let arrival = ConnectionOrigin {
+        let origin = ConnectionOrigin {
             channel: ChannelName::new("SYSTEM.DEF.SVRCONN").unwrap(),
             address: [127, 0, 0, 1].into(),
             login: Login::None,
             exposed: false,
             exit_user: None,
         };
-        qm.try_connect("eve", ConnectionKind::Channel(arrival)).unwrap_err();
+        qm.try_connect("eve", ConnectionKind::Channel(origin)).unwrap_err();
         let command = mqsc::read_command("CLEAR QLOCAL(DEV.QUEUE.1)").unwrap();
         qm.turn(|qm, now, batch, out| qm.run_as(Chars::truncated("bob"), now, &command, batch, out));
         qm.advance(0);
@@ -222,14 +223,14 @@ fn display_shows_and_evaluates_rules() {
          SET AUTHREC PROFILE('SHOP.**') OBJTYPE(QUEUE) PRINCIPAL('ann') GROUP('orders') AUTHADD(PUT)",
     );
     let mut check = |command: &str, present: &[&str], absent: &[&str]| {
-        let shown = mqsc::print_outcome(&qm.mqsc(command));
+        let output = mqsc::print_outcome(&qm.mqsc(command));
         // Normalize whitespace, because column widths vary.
-        let shown = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+        let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in present {
-            assert!(shown.contains(part), "{command}: {part} in\n{shown}");
+            assert!(output.contains(part), "{command}: {part} in\n{output}");
         }
         for part in absent {
-            assert!(!shown.contains(part), "{command}: {part} in\n{shown}");
+            assert!(!output.contains(part), "{command}: {part} in\n{output}");
         }
     };
     check(

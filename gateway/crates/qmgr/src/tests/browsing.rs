@@ -56,7 +56,11 @@ fn message_under_cursor_is_consumed_once() {
     assert_eq!(taken.unwrap(), "b");
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::MSG_UNDER_CURSOR), none);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_MSG_UNDER_CURSOR), none);
-    assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "c", "the cursor keeps its position");
+    assert_eq!(
+        browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(),
+        "c",
+        "the cursor keeps its position"
+    );
     qm.backout(conn);
     assert_eq!(qm.drain(conn, handle), ["a", "b", "c"]);
 }
@@ -82,10 +86,10 @@ fn browse_matches_by_correl_id() {
         qm.put_md(conn, handle, md, PutOptions::empty(), body);
         qm.put(conn, handle, "between");
     }
-    let mut wanted = request(handle, GetOptions::BROWSE_NEXT, 0);
-    wanted.correl_id = CorrelId(id(5));
+    let mut by_correl_id = request(handle, GetOptions::BROWSE_NEXT, 0);
+    by_correl_id.correl_id = CorrelId(id(5));
     let mut found = Vec::new();
-    while let Ok(taken) = qm.get_with(conn, wanted.clone()) {
+    while let Ok(taken) = qm.get_with(conn, by_correl_id.clone()) {
         found.push(text(&taken.body));
     }
     assert_eq!(found, ["x", "y"]);

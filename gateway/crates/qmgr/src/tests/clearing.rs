@@ -78,15 +78,15 @@ fn large_queue_is_cleared_in_steps() {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "Q");
     qm.put(conn, handle, "new");
-    let mut left = MANY;
+    let mut remaining = MANY;
     for _ in 0..STEPS {
         assert_eq!(
             (qm.qm.clearing(), stored_messages(&qm), clearing_records(&qm)),
-            (left as u64, left + 1, 1)
+            (remaining as u64, remaining + 1, 1)
         );
         qm.compact();
         step(&mut qm);
-        left = left.saturating_sub(STEP_MESSAGES_MAX);
+        remaining = remaining.saturating_sub(STEP_MESSAGES_MAX);
     }
     assert_eq!(
         (qm.qm.clearing(), stored_messages(&qm), clearing_records(&qm)),
@@ -188,7 +188,11 @@ fn closed_dynamic_queues_are_purged_in_steps() {
         }
     }
     assert_eq!(qm.close(conn, temporary, CloseOptions::empty()), Reason::NONE);
-    assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (0, MANY), "a temporary queue needs no clearing record");
+    assert_eq!(
+        (clearing_records(&qm), qm.qm.clearing() as usize),
+        (0, MANY),
+        "a temporary queue needs no clearing record"
+    );
     assert_eq!(qm.close(conn, permanent, CloseOptions::DELETE_PURGE), Reason::NONE);
     assert_eq!((clearing_records(&qm), qm.qm.clearing() as usize), (1, 2 * MANY));
     for _ in 0..2 * STEPS {

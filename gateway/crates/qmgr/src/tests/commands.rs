@@ -176,7 +176,11 @@ fn large_display_is_paginated() {
     assert_eq!((lengths.iter().max(), names.len()), (Some(&4), 2_500 + start));
     assert!(names.is_sorted());
     assert_eq!(names, display_lines(&mut qm, "DISPLAY QUEUE(*)"));
-    assert_eq!(steps(&qm, "DISPLAY QMODEL(Q.*)").0, [0, 0, 0], "queues of other kinds count towards the step limit");
+    assert_eq!(
+        steps(&qm, "DISPLAY QMODEL(Q.*)").0,
+        [0, 0, 0],
+        "queues of other kinds count towards the step limit"
+    );
     let (_, names) = steps(&qm, "DISPLAY QLOCAL(Q.*)");
     assert_eq!(names.len(), 1_250);
     assert_eq!((names.first().unwrap().as_str(), names.last().unwrap().as_str()), ("Q.0000", "Q.2498"));

@@ -29,7 +29,11 @@ fn low_space_refuses_puts_but_allows_gets() {
     assert_eq!(qm.put(conn, handle, "x"), Reason::STORAGE_MEDIUM_FULL);
     let response = qm.put_md(conn, handle, Mqmd::default(), PutOptions::SYNCPOINT, "x");
     let failed = Reply::Plain { cc: CompCode::FAILED, reason: Reason::STORAGE_MEDIUM_FULL };
-    assert_eq!(format!("{:?}", response.reply), format!("{failed:?}"), "non-persistent puts are also refused");
+    assert_eq!(
+        format!("{:?}", response.reply),
+        format!("{failed:?}"),
+        "non-persistent puts are also refused"
+    );
     let put1 = qm.put1(conn, "GATE1", "ANY", PutOptions::empty(), Mqmd::default());
     assert_eq!(put1.map(|_| ()), Err(Reason::STORAGE_MEDIUM_FULL));
     let invalid_md = Mqmd { msg_type: MsgType(0), ..persistent() };

@@ -27,7 +27,7 @@ pub(super) fn drain_events(qm: &mut Qm, class: &str) -> Vec<String> {
     let lines = taken.map(|taken| {
         assert_eq!(taken.md.format, FormatName::EVENT);
         assert_eq!(taken.md.put_appl_type, ApplType::QMGR);
-        let message = Message::decode(Coding::of(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap();
+        let message = Message::decode(Coding::new(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap();
         let mut line = message.header.reason.0.to_string();
         let mut parameters = message.parameters.iter().map(format_parameter);
         assert_eq!(parameters.next().as_deref(), Some(" 2015=QM1"));

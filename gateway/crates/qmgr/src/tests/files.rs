@@ -69,8 +69,8 @@ fn transmission_header_keeps_file_reference() {
     };
     let response = qm.call(conn, Verb::Put1(Box::new(request)).with_file(Some(file.clone())));
     assert_eq!(reason(&response.reply), Reason::NONE);
-    let (named, stored) = only_message(&qm);
-    assert_eq!((named, stored.len()), (Some(file), 3_000 + Mqxqh::LENGTH));
+    let (referenced, stored) = only_message(&qm);
+    assert_eq!((referenced, stored.len()), (Some(file), 3_000 + Mqxqh::LENGTH));
     assert_eq!(stored[Mqxqh::LENGTH..], body);
 }
 
@@ -79,7 +79,7 @@ fn put_in_unit_references_body_file() {
     let mut qm = Qm::new();
     let body = Bytes::from(vec![7; 3_000]);
     let file = qm.store().body_files().write(&body).unwrap();
-    let named = file.clone();
+    let referenced = file.clone();
     qm.turn(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -96,7 +96,7 @@ fn put_in_unit_references_body_file() {
         batch.commit(commit);
         qm.on_commit(now, unit, batch, out);
     });
-    assert_eq!(only_message(&qm).0, Some(named));
+    assert_eq!(only_message(&qm).0, Some(referenced));
     assert_eq!(qm.depth("DEV.QUEUE.1"), 1);
 }
 

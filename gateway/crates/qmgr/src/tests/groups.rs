@@ -148,7 +148,11 @@ fn logical_order_returns_one_group_at_a_time() {
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_FIRST).unwrap(), "b1");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(), "b2");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_MSG_UNDER_CURSOR).unwrap(), "b2");
-    assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(), "alone", "browsing under the cursor does not move it");
+    assert_eq!(
+        browse(&mut qm, GetOptions::BROWSE_NEXT).unwrap(),
+        "alone",
+        "browsing under the cursor does not move it"
+    );
     assert_eq!(get(&mut qm, conn, handle, GetOptions::BROWSE_NEXT), Err(2259));
     assert_eq!(get(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap(), "a2");
     assert_eq!(browse(&mut qm, GetOptions::BROWSE_NEXT), Err(2259));
@@ -219,7 +223,11 @@ fn all_available_options_require_every_member() {
     qm.put_md(conn, handle, last, PutOptions::SYNCPOINT, "3");
     assert!(qm.responses.is_empty(), "not committed");
     qm.commit(conn);
-    assert_eq!(text(&qm.get_result(call).unwrap().body), "1", "the get returns the first member, not the one that arrived");
+    assert_eq!(
+        text(&qm.get_result(call).unwrap().body),
+        "1",
+        "the get returns the first member, not the one that arrived"
+    );
     assert_eq!(get(&mut qm, conn, handle, ALL | LOGICAL), Err(2033), "another handle has started the group");
     assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "2");
     assert_eq!(get(&mut qm, other, other_handle, ALL | LOGICAL).unwrap(), "3");
@@ -229,7 +237,11 @@ fn all_available_options_require_every_member() {
     put(&mut qm, conn, handle, member(7, 1, 8, LAST_SEGMENT), "cc");
     assert_eq!(get(&mut qm, conn, handle, segments | GetOptions::SYNCPOINT).unwrap(), "aaaa");
     qm.backout(conn);
-    assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "aaaa", "the backout restores every segment");
+    assert_eq!(
+        get(&mut qm, conn, handle, segments | LOGICAL).unwrap(),
+        "aaaa",
+        "the backout restores every segment"
+    );
     assert_eq!(get(&mut qm, conn, handle, segments | LOGICAL).unwrap(), "bbbb");
 }
 

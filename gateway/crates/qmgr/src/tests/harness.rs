@@ -39,7 +39,7 @@ pub(super) struct Qm {
 /// A record read that the queue manager has requested.
 #[derive(Debug)]
 pub(super) enum PendingRead {
-    Got(ConnId, CallId, Box<ReadFirst>),
+    Get(ConnId, CallId, Box<ReadFirst>),
     Expired(Id, Location),
 }
 
@@ -85,8 +85,8 @@ impl Qm {
         let qm = QueueManager::new(settings, &recovered, now, &mut batch).unwrap();
         store.submit(batch);
         let found = store.recovered().messages.into_iter().map(|message| {
-            let store::RecoveredMessage { id, owner, order, priority, place, .. } = message;
-            (id, Moved { id, owner, order, priority, from: place, to: place })
+            let store::RecoveredMessage { id, owner, order, priority, place: location, .. } = message;
+            (id, Moved { id, owner, order, priority, from: location, to: location })
         });
         let live = found.collect();
         let (responses, arrived, runs, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
@@ -138,16 +138,21 @@ impl Qm {
         for effect in out {
             match effect {
                 Effect::Answer { conn, call, reply: Reply::ReadFirst(first), .. } if !self.defer_reads => {
-                    pending.push(PendingRead::Got(conn, call, first));
+                    pending.push(PendingRead::Get(conn, call, first));
                 }
-                Effect::ReadExpired { id, place } => pending.push(PendingRead::Expired(id, place)),
+                Effect::ReadExpired { id, place: location } => {
+                    pending.push(PendingRead::Expired(id, location))
+                }
                 Effect::Answer { call, needs, reply, .. } => {
-                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} is past the last submitted batch");
+                    assert!(
+                        needs.is_none_or(|needs| needs <= position),
+                        "{needs:?} is past the last submitted batch"
+                    );
                     let before = self.responses.insert(call, Response { after_durable: needs, reply });
                     assert!(before.is_none(), "two responses to one call");
                 }
                 Effect::Run(request) => self.runs.push(*request),
-                Effect::Warn(what) => self.warnings.push(what),
+                Effect::Warn(warning) => self.warnings.push(warning),
                 Effect::Channel(request) => self.channels.push(*request),
                 Effect::Refused(refused) => self.refused.push(*refused),
                 Effect::Arrived { queue } => self.arrived.push(queue.to_string()),
@@ -164,25 +169,25 @@ impl Qm {
     /// Performs a requested read and passes the record to the queue manager.
     pub(super) fn complete_read(&mut self, pending: PendingRead) {
         match pending {
-            PendingRead::Got(conn, call, first) => {
+            PendingRead::Get(conn, call, first) => {
                 let record = self.read_records(first.id, first.place, &first.parts);
                 self.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
             }
-            PendingRead::Expired(id, place) => {
-                let record = self.read_records(id, place, &[]);
+            PendingRead::Expired(id, location) => {
+                let record = self.read_records(id, location, &[]);
                 self.turn(|qm, now, batch, out| qm.expired_read(now, id, Some(record), batch, out));
             }
         }
     }
 
     /// Returns the envelope of the first record, and its body joined with the bodies of `parts`.
-    fn read_records(&self, id: Id, place: Location, parts: &[Part]) -> (Bytes, Bytes) {
-        let record = self.store().body(id, place).read().unwrap();
+    fn read_records(&self, id: Id, location: Location, parts: &[Part]) -> (Bytes, Bytes) {
+        let record = self.store().body(id, location).read().unwrap();
         let mut body = record.body.to_vec();
         for part in parts {
-            let further = self.store().body(part.id, part.place).read().unwrap();
-            assert_eq!(further.body.len(), part.body_length as usize);
-            body.extend_from_slice(&further.body);
+            let part_record = self.store().body(part.id, part.place).read().unwrap();
+            assert_eq!(part_record.body.len(), part.body_length as usize);
+            body.extend_from_slice(&part_record.body);
         }
         (record.envelope, body.into())
     }
@@ -234,7 +239,7 @@ impl Qm {
         self.try_connect("app", ConnectionKind::Owner(rights)).unwrap()
     }
 
-    pub(super) fn try_connect(&mut self, user: &str, entrance: ConnectionKind) -> Result<ConnId, Reason> {
+    pub(super) fn try_connect(&mut self, user: &str, kind: ConnectionKind) -> Result<ConnId, Reason> {
         self.next += 1;
         let conn = ConnId(self.next);
         let connect = Connect {
@@ -242,7 +247,7 @@ impl Qm {
             user: Chars::truncated(user),
             appl_name: Chars::truncated("test"),
             appl_type: ApplType::UNIX,
-            entrance,
+            entrance: kind,
         };
         match self.call(conn, Verb::Connect(Box::new(connect))).reply {
             Reply::Connected(_) => Ok(conn),
@@ -438,9 +443,9 @@ fn assert_current_locations(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
 fn track_op(live: &mut BTreeMap<Id, Moved>, op: &Op) {
     let deletions: &[Deletion] = match op {
         Op::Message(stored, message) => {
-            let (id, order, place) = (stored.id, stored.order, stored.place);
+            let (id, order, location) = (stored.id, stored.order, stored.place);
             let (owner, priority) = (message.owner, message.priority);
-            live.insert(id, Moved { id, owner, order, priority, from: place, to: place });
+            live.insert(id, Moved { id, owner, order, priority, from: location, to: location });
             &[]
         }
         Op::Commit(commit) => &commit.kills,

@@ -202,9 +202,9 @@ fn only_same_user_can_interrupt_get() {
     let call = fixture.get(consumer, -1, CallExtras::default());
     let stranger =
         fixture.qm.try_connect("stranger", crate::ConnectionKind::Owner(crate::Rights::Admin)).unwrap();
-    for (by, ended) in [(stranger, 0), (fixture.producer.conn, 1)] {
-        fixture.qm.turn(|qm, _, _, out| qm.interrupt(by, consumer.conn, out));
-        assert_eq!(fixture.qm.responses.len(), ended);
+    for (caller, response_count) in [(stranger, 0), (fixture.producer.conn, 1)] {
+        fixture.qm.turn(|qm, _, _, out| qm.interrupt(caller, consumer.conn, out));
+        assert_eq!(fixture.qm.responses.len(), response_count);
     }
     assert_eq!(fixture.outcome(call), Err(Reason::XWAIT_CANCELED));
 }
@@ -265,7 +265,7 @@ proptest! {
     #[test]
     fn get_always_returns_first_match(steps in prop::collection::vec((0..7, 0..3_i32), 1..80)) {
         let mut fixture = Fixture::new();
-        let consumers = [0, 1].map(|rest| fixture.consumer(&format!("{NUMBER_EXPR} - ({NUMBER_EXPR}) / 2 * 2 = {rest}")));
+        let consumers = [0, 1].map(|remainder| fixture.consumer(&format!("{NUMBER_EXPR} - ({NUMBER_EXPR}) / 2 * 2 = {remainder}")));
         // Each entry is (negated priority, number), which sorts in queue order.
         let (mut visible, mut uncommitted, mut taken) = (Vec::new(), Vec::new(), [Vec::new(), Vec::new()]);
         for (number, (step, choice)) in (0..).zip(steps) {

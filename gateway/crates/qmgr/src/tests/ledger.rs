@@ -129,8 +129,8 @@ impl Run {
                 let options = if sync { PutOptions::SYNCPOINT } else { PutOptions::NO_SYNCPOINT };
                 // Record the message first, because outside syncpoint a waiting get can receive it before the
                 // put returns.
-                let into = if sync { &mut self.apps[app].puts } else { &mut self.committed };
-                into.insert(number);
+                let target = if sync { &mut self.apps[app].puts } else { &mut self.committed };
+                target.insert(number);
                 let put = self.qm().put_md(conn, handle, md, options, &number.to_string());
                 assert_eq!(reason(&put.reply), Reason::NONE);
             }
@@ -210,7 +210,7 @@ impl Run {
         if committed {
             self.committed.insert(number);
         }
-        let before: Vec<u32> = ids.iter().map(|id| self.stored_number(*id)).collect();
+        let numbers: Vec<u32> = ids.iter().map(|id| self.stored_number(*id)).collect();
         let taken = self.qm().turn(|qm, now, batch, out| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -236,7 +236,7 @@ impl Run {
         });
         assert!(taken.iter().all(|taken| *taken), "every lock is still held");
         if committed {
-            before.into_iter().for_each(|number| self.mark_consumed(number));
+            numbers.into_iter().for_each(|number| self.mark_consumed(number));
         }
     }
 

@@ -120,7 +120,10 @@ fn take_without_unit_is_immediately_final() {
     let conn = qm.connect();
     let handle = qm.open_all(conn, "GATE1");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
-    assert!(qm.take_response(call).after_durable.is_some(), "a get that finds no message waits for the deletion");
+    assert!(
+        qm.take_response(call).after_durable.is_some(),
+        "a get that finds no message waits for the deletion"
+    );
     assert_eq!(qm.restart().depth("GATE1"), 0);
 }
 
@@ -365,5 +368,9 @@ fn locking_skips_expired_messages() {
     qm.compact();
     qm.compact();
     qm.advance(0);
-    assert_eq!(qm.store().recovered().messages.len(), 1, "the expired message is deleted at the next timeout");
+    assert_eq!(
+        qm.store().recovered().messages.len(),
+        1,
+        "the expired message is deleted at the next timeout"
+    );
 }

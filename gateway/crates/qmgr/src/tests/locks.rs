@@ -39,10 +39,18 @@ fn unlock(qm: &mut Qm, conn: ConnId, handle: i32) -> (CompCode, u32) {
 fn locked_message_is_hidden_from_others() {
     let (mut qm, [me, other], [my_handle, other_handle]) = start();
     assert_eq!(get(&mut qm, me, my_handle, FIRST | LOCK).unwrap(), "a");
-    assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 0), "a locked message counts towards the depth");
+    assert_eq!(
+        (qm.depth("Q"), qm.view("Q").uncommitted),
+        (3, 0),
+        "a locked message counts towards the depth"
+    );
     assert_eq!(get(&mut qm, other, other_handle, FIRST).unwrap(), "b");
     assert_eq!(get(&mut qm, other, other_handle, FIRST | LOCK).unwrap(), "b");
-    assert_eq!(get(&mut qm, other, other_handle, GetOptions::empty()).unwrap(), "b", "a handle can get the message that it locked");
+    assert_eq!(
+        get(&mut qm, other, other_handle, GetOptions::empty()).unwrap(),
+        "b",
+        "a handle can get the message that it locked"
+    );
     assert_eq!(get(&mut qm, me, my_handle, BROWSE_CURSOR | LOCK).unwrap(), "a");
     qm.compact();
     assert_eq!(get(&mut qm, me, my_handle, GET_CURSOR | GetOptions::SYNCPOINT).unwrap(), "a");
@@ -80,9 +88,9 @@ fn unlock_browse_and_close_release_lock() {
     assert_eq!(first(&mut qm), "b", "2080 keeps the lock");
     assert_eq!(get(&mut qm, me, my_handle, FIRST | NEXT), Err(2046));
     assert_eq!(first(&mut qm), "b", "a failed call keeps the lock");
-    let mut none = request(my_handle, FIRST | LOCK, 0);
-    none.msg_id = MsgId(id(9));
-    assert_eq!(qm.get_with(me, none).unwrap_err(), Reason::NO_MSG_AVAILABLE);
+    let mut no_match = request(my_handle, FIRST | LOCK, 0);
+    no_match.msg_id = MsgId(id(9));
+    assert_eq!(qm.get_with(me, no_match).unwrap_err(), Reason::NO_MSG_AVAILABLE);
     assert_eq!(first(&mut qm), "a", "2033 releases the lock");
     lock(&mut qm);
     let another = qm.open_all(me, "Q");
@@ -139,20 +147,20 @@ fn unlock_wakes_waiting_get() {
 #[test]
 fn handle_marks_are_private_to_handle() {
     let (mut qm, [me, other], [my_handle, other_handle]) = start();
-    let once = GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
+    let mark_next = GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
     for expected in [Ok("a"), Ok("b"), Ok("c"), Err(2033)] {
-        assert_eq!(get(&mut qm, me, my_handle, once), expected.map(str::to_owned));
+        assert_eq!(get(&mut qm, me, my_handle, mark_next), expected.map(str::to_owned));
     }
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "each handle has its own marks");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next).unwrap(), "a", "each handle has its own marks");
     assert_eq!(get(&mut qm, me, my_handle, FIRST).unwrap(), "a");
     assert_eq!(get(&mut qm, me, my_handle, BROWSE_CURSOR | GetOptions::UNMARK_BROWSE_HANDLE).unwrap(), "a");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a");
     assert_eq!(get(&mut qm, other, other_handle, GetOptions::SYNCPOINT).unwrap(), "a");
     qm.backout(other);
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a", "a get removes the mark");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a", "a get removes the mark");
     qm.close(me, my_handle, CloseOptions::empty());
     let my_handle = qm.open_all(me, "Q");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a");
     let unmark = GetOptions::UNMARK_BROWSE_HANDLE | GetOptions::MARK_BROWSE_HANDLE;
     assert_eq!(get(&mut qm, me, my_handle, FIRST | unmark), Err(2046));
     assert_eq!(
@@ -165,15 +173,19 @@ fn handle_marks_are_private_to_handle() {
 #[test]
 fn cooperative_marks_are_shared_and_expire() {
     let (mut qm, [me, other], [my_handle, other_handle]) = start();
-    let once = GetOptions::MARK_BROWSE_CO_OP | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "b");
+    let mark_next = GetOptions::MARK_BROWSE_CO_OP | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next).unwrap(), "b");
     assert_eq!(get(&mut qm, other, other_handle, FIRST | GetOptions::MARK_BROWSE_CO_OP), Err(2200));
-    let alone = qm.open_all(me, "Q");
+    let plain_handle = qm.open_all(me, "Q");
     let unmarked = FIRST | GetOptions::UNMARKED_BROWSE_MSG;
-    assert_eq!(get(&mut qm, me, alone, unmarked).unwrap(), "a", "a handle without CO_OP ignores cooperative marks");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "c");
-    let call = qm.send(other, Verb::Get(Box::new(request(other_handle, once | GetOptions::WAIT, -1))));
+    assert_eq!(
+        get(&mut qm, me, plain_handle, unmarked).unwrap(),
+        "a",
+        "a handle without CO_OP ignores cooperative marks"
+    );
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "c");
+    let call = qm.send(other, Verb::Get(Box::new(request(other_handle, mark_next | GetOptions::WAIT, -1))));
     assert!(qm.responses.is_empty());
     // The marks expire after MARKINT, which defaults to five seconds.
     qm.advance(4_999);
@@ -182,16 +194,20 @@ fn cooperative_marks_are_shared_and_expire() {
     assert_eq!(text(&qm.get_result(call).unwrap().body), "a");
     let unmark = FIRST | GetOptions::UNMARK_BROWSE_CO_OP;
     assert_eq!(get(&mut qm, me, my_handle, unmark).unwrap(), "a");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a");
     qm.close(me, my_handle, CloseOptions::empty());
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a", "closing a handle removes its marks");
+    assert_eq!(
+        get(&mut qm, other, other_handle, mark_next).unwrap(),
+        "a",
+        "closing a handle removes its marks"
+    );
     qm.script("ALTER QMGR MARKINT(NOLIMIT)");
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "b");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next).unwrap(), "b");
     qm.advance(1_000_000);
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "a");
-    assert_eq!(get(&mut qm, other, other_handle, once).unwrap(), "c");
-    assert_eq!(get(&mut qm, other, other_handle, once), Err(2033));
-    assert_eq!(qm.drain(me, alone), ["a", "b", "c"], "marks are for browsing only");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next).unwrap(), "a");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next).unwrap(), "c");
+    assert_eq!(get(&mut qm, other, other_handle, mark_next), Err(2033));
+    assert_eq!(qm.drain(me, plain_handle), ["a", "b", "c"], "marks are for browsing only");
 }
 
 #[test]
@@ -228,7 +244,11 @@ fn locked_message_expires_on_next_get() {
     long.gmo.match_options = MatchOptions::MSG_ID;
     long.msg_id = MsgId(id(9));
     assert_eq!(qm.get_with(me, long).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-    assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 1), "the message expires even if the get does not match it");
+    assert_eq!(
+        (qm.depth("Q"), qm.depth("REPORTS")),
+        (1, 1),
+        "the message expires even if the get does not match it"
+    );
     assert_eq!(unlock(&mut qm, me, my_handle), (CompCode::WARNING, 2209));
     assert_eq!(get(&mut qm, me, my_handle, GET_CURSOR), Err(2034));
     assert_eq!(qm.drain(other, other_handle), ["long"]);
@@ -238,11 +258,11 @@ fn locked_message_expires_on_next_get() {
 #[test]
 fn skipped_locked_message_stays_unmarked() {
     let (mut qm, [me, other], [my_handle, other_handle]) = start();
-    let once = GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
+    let mark_next = GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARKED_BROWSE_MSG | FIRST;
     assert_eq!(get(&mut qm, other, other_handle, FIRST | LOCK).unwrap(), "a");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "b");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "c");
-    assert_eq!(get(&mut qm, me, my_handle, once), Err(2033));
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "b");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "c");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next), Err(2033));
     assert_eq!(get(&mut qm, other, other_handle, NEXT).unwrap(), "b", "this browse releases the lock");
-    assert_eq!(get(&mut qm, me, my_handle, once).unwrap(), "a");
+    assert_eq!(get(&mut qm, me, my_handle, mark_next).unwrap(), "a");
 }

@@ -57,8 +57,8 @@ fn altering_msgdlvsq_reorders_existing_messages() {
     body("a")(&mut qm, 0);
     body("b")(&mut qm, 5);
     let other = qm.connect();
-    let held = qm.open_all(other, "Q");
-    assert_eq!(text(&qm.get(other, held, GetOptions::SYNCPOINT).unwrap().body), "b");
+    let other_handle = qm.open_all(other, "Q");
+    assert_eq!(text(&qm.get(other, other_handle, GetOptions::SYNCPOINT).unwrap().body), "b");
     qm.script("ALTER QLOCAL(Q) MSGDLVSQ(FIFO)");
     body("c")(&mut qm, 9);
     qm.backout(other);
@@ -87,7 +87,7 @@ fn get_matches_msg_id_and_correl_id() {
         (get_request.gmo.version, get_request.gmo.match_options) = (version, match_options);
         (get_request.msg_id, get_request.correl_id) = (MsgId(id(msg)), CorrelId(id(correl)));
         qm.get_with(conn, get_request).map(|taken| {
-            assert!(taken.got.check.is_none_or(|check| check.fits(&taken.md)));
+            assert!(taken.got.check.is_none_or(|check| check.matches(&taken.md)));
             text(&taken.body)
         })
     };
@@ -149,9 +149,9 @@ fn maxdepth_counts_uncommitted_puts() {
     }
     assert_eq!(qm.put(conn, handle, "6"), Reason::Q_FULL);
     let other = qm.connect();
-    let taking = qm.open_all(other, "Q");
+    let other_handle = qm.open_all(other, "Q");
     for _ in 0..5 {
-        qm.get(other, taking, GetOptions::SYNCPOINT).unwrap();
+        qm.get(other, other_handle, GetOptions::SYNCPOINT).unwrap();
     }
     for body in ["6", "7", "8", "9", "10"] {
         assert_eq!(qm.put_sync(conn, handle, body), Reason::NONE);
@@ -178,7 +178,11 @@ fn put_enforces_maxmsgl() {
     qm.script("DEFINE QLOCAL(X) USAGE(XMITQ) MAXMSGL(5000)");
     let remote = qm.try_open(conn, "X", "ANY", OpenOptions::OUTPUT).unwrap().handle;
     assert_eq!(qm.put(conn, remote, &long(1_000)), Reason::NONE);
-    assert_eq!(qm.put(conn, remote, &long(1_001)), Reason::MSG_TOO_BIG_FOR_Q, "4000 bytes are reserved for headers");
+    assert_eq!(
+        qm.put(conn, remote, &long(1_001)),
+        Reason::MSG_TOO_BIG_FOR_Q,
+        "4000 bytes are reserved for headers"
+    );
 }
 
 #[test]
@@ -258,7 +262,7 @@ fn put_sets_context_according_to_options() {
         appl_origin_data: Chars::truncated("orig"),
         ..persistent()
     };
-    let own = Context {
+    let default_context = Context {
         user_identifier: Chars::truncated("app"),
         put_appl_type: ApplType::UNIX,
         put_appl_name: Chars::truncated("test"),
@@ -266,12 +270,12 @@ fn put_sets_context_according_to_options() {
         put_time: Chars::truncated("00000000"),
         ..Context::default()
     };
-    let set = Context::of(&given);
+    let set = Context::from_descriptor(&given);
     let identity = Context {
         user_identifier: set.user_identifier,
         accounting_token: set.accounting_token,
         appl_identity_data: set.appl_identity_data,
-        ..own.clone()
+        ..default_context.clone()
     };
     let mut check = |to, options, passed: Option<&Context>, expected: &Context| {
         let pmo = Mqpmo { options, context: saving, ..Mqpmo::default() };
@@ -289,12 +293,12 @@ fn put_sets_context_according_to_options() {
         );
         let Reply::Put(put) = response.reply else { return reason(&response.reply) };
         let md = qm.get(conn, handle, GetOptions::empty()).unwrap().md;
-        assert_eq!(&Context::of(&md), expected, "{options:?}");
-        assert_eq!(Context::of(&put.md), *expected, "the put returns the context");
+        assert_eq!(&Context::from_descriptor(&md), expected, "{options:?}");
+        assert_eq!(Context::from_descriptor(&put.md), *expected, "the put returns the context");
         Reason::NONE
     };
-    check(handle, PutOptions::empty(), None, &own);
-    check(handle, PutOptions::DEFAULT_CONTEXT, None, &own);
+    check(handle, PutOptions::empty(), None, &default_context);
+    check(handle, PutOptions::DEFAULT_CONTEXT, None, &default_context);
     check(handle, PutOptions::NO_CONTEXT, None, &Context::default());
     check(setting, PutOptions::SET_IDENTITY_CONTEXT, None, &identity);
     check(setting, PutOptions::SET_ALL_CONTEXT, None, &set);
@@ -313,7 +317,7 @@ fn put_sets_context_according_to_options() {
         if reason != Reason::NONE {
             return Err(reason);
         }
-        Ok(Context::of(&qm.get(conn, handle, GetOptions::empty()).unwrap().md))
+        Ok(Context::from_descriptor(&qm.get(conn, handle, GetOptions::empty()).unwrap().md))
     };
     assert_eq!(pass(PutOptions::PASS_ALL_CONTEXT, Some(&set)), Ok(set.clone()));
     assert_eq!(pass(PutOptions::PASS_IDENTITY_CONTEXT, Some(&set)), Ok(identity));
@@ -333,9 +337,9 @@ fn generated_ids_are_unique_across_restarts() {
         assert_eq!(&md.msg_id.0[..16], b"AMQ QM1         ");
         assert!(seen.insert(md.msg_id.0));
     }
-    let mine = Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..Mqmd::default() };
-    assert_eq!(put(&mut qm, conn, handle, PutOptions::empty(), mine.clone()).msg_id.0, id(1));
-    let md = put(&mut qm, conn, handle, PutOptions::NEW_MSG_ID | PutOptions::NEW_CORREL_ID, mine);
+    let preset = Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..Mqmd::default() };
+    assert_eq!(put(&mut qm, conn, handle, PutOptions::empty(), preset.clone()).msg_id.0, id(1));
+    let md = put(&mut qm, conn, handle, PutOptions::NEW_MSG_ID | PutOptions::NEW_CORREL_ID, preset);
     assert!(seen.insert(md.msg_id.0) && seen.insert(md.correl_id.0));
     let mut qm = qm.restart();
     let conn = qm.connect();
@@ -355,7 +359,11 @@ fn expired_message_is_not_delivered() {
     assert_eq!(qm.put(conn, handle, "d"), Reason::Q_FULL);
     // The first message has now expired. The sweep has not run yet, but the message must not block a put.
     qm.now.wall_ms += 1_000;
-    assert_eq!(qm.put(conn, handle, "d"), Reason::NONE, "expired messages are removed before the depth check");
+    assert_eq!(
+        qm.put(conn, handle, "d"),
+        Reason::NONE,
+        "expired messages are removed before the depth check"
+    );
     let browsed = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     assert_eq!((text(&browsed.body).as_str(), browsed.got.expiry), ("b", 40));
     qm.now.wall_ms += 4_000;
@@ -385,12 +393,12 @@ fn expiry_sweep_runs_in_bounded_steps() {
     assert_eq!(depths(&qm), (3_500, 1), "the sweep has not run yet");
     qm.now.wall_ms += 1;
     qm.now.instant += std::time::Duration::from_millis(1);
-    let (mut left, mut steps) = (3_501, 0);
+    let (mut remaining, mut steps) = (3_501, 0);
     while qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant) {
         qm.turn(QueueManager::handle_timeout);
         let (depth, other) = depths(&qm);
-        assert!(left - (depth + other) <= 1_000, "a step is bounded");
-        (left, steps) = (depth + other, steps + 1);
+        assert!(remaining - (depth + other) <= 1_000, "a step is bounded");
+        (remaining, steps) = (depth + other, steps + 1);
     }
     assert_eq!((depths(&qm), steps), ((1_750, 0), 2), "the next step runs immediately");
     assert_eq!(qm.store().recovered().messages.len(), 1_750);
@@ -451,7 +459,11 @@ fn expiry_deletions_are_written_in_steps() {
     qm.compact();
     assert_eq!(qm.store().recovered().messages.len(), 1_500);
     let mut qm = qm.restart();
-    assert_eq!((qm.depth("Q"), qm.view("Q").expired), (1_500, 1_000), "unwritten expiries are undone by a restart");
+    assert_eq!(
+        (qm.depth("Q"), qm.view("Q").expired),
+        (1_500, 1_000),
+        "unwritten expiries are undone by a restart"
+    );
     qm.advance(0);
     assert_eq!((qm.depth("Q"), qm.view("Q").expired), (0, 2_500));
     assert!(qm.store().recovered().messages.is_empty());
@@ -469,10 +481,18 @@ fn responses_wait_for_writes_they_depend_on() {
     let browse = get(&mut qm, GetOptions::BROWSE_FIRST);
     assert!(browse.is_some(), "a browse waits for the put to be durable");
     assert_eq!(get(&mut qm, GetOptions::SYNCPOINT), browse);
-    assert_eq!(get(&mut qm, GetOptions::empty()), browse, "a get that finds no message waits for earlier writes");
+    assert_eq!(
+        get(&mut qm, GetOptions::empty()),
+        browse,
+        "a get that finds no message waits for earlier writes"
+    );
     let committed = qm.commit(conn).after_durable;
     assert!(committed > browse);
-    assert_eq!(get(&mut qm, GetOptions::empty()), committed, "a get that finds no message waits for the deletion");
+    assert_eq!(
+        get(&mut qm, GetOptions::empty()),
+        committed,
+        "a get that finds no message waits for the deletion"
+    );
     assert_eq!(qm.commit(conn).after_durable, None, "an empty unit waits for no write");
     assert_eq!(put(&mut qm, persistent(), PutOptions::SYNCPOINT), None);
     qm.backout(conn);

@@ -79,9 +79,9 @@ impl Model {
 
     /// Applies a get, and returns the expected message's number and backout count.
     fn get(&mut self, conn: usize, sync: bool, match_priority: Option<u8>) -> Option<(u32, i32)> {
-        let fits = |message: &Message| match_priority.is_none_or(|priority| priority == message.priority);
+        let is_match = |message: &Message| match_priority.is_none_or(|priority| priority == message.priority);
         let visible = self.queue.iter().chain(self.puts[conn].iter().filter(|_| sync));
-        let key = visible.filter(|(_, message)| fits(message)).map(|(key, _)| *key).min()?;
+        let key = visible.filter(|(_, message)| is_match(message)).map(|(key, _)| *key).min()?;
         if self.puts[conn].remove(&key).is_some() {
             self.own_gets[conn] += 1;
             return Some((key.1, 0));
@@ -146,8 +146,8 @@ impl Run {
                 let put = self.qm().put_md(id, handle, md, options, &number.to_string());
                 assert_eq!(reason(&put.reply), Reason::NONE);
                 let message = Message { priority, persistent, backouts: 0 };
-                let into = if sync { &mut self.model.puts[conn] } else { &mut self.model.queue };
-                into.insert((9 - priority, number), message);
+                let target = if sync { &mut self.model.puts[conn] } else { &mut self.model.queue };
+                target.insert((9 - priority, number), message);
             }
             Step::Get { conn, sync } => {
                 let expected = self.model.get(conn, sync, None);
@@ -239,9 +239,9 @@ proptest! {
         // Finally, the queue must hold exactly the model's messages.
         run.step(Step::Restart);
         let (conn, handle) = run.conns[0];
-        let left = run.qm().drain(conn, handle);
+        let remaining = run.qm().drain(conn, handle);
         let expected: Vec<_> = run.model.queue.keys().map(|(_, number)| number.to_string()).collect();
-        prop_assert_eq!(left, expected);
+        prop_assert_eq!(remaining, expected);
         prop_assert!(run.qm().store().recovered().messages.is_empty());
     }
 }

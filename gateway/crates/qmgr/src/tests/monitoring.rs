@@ -112,7 +112,11 @@ fn monq_enables_qstatus_ages_and_dates() {
     qm.script("ALTER QLOCAL(Q) MONQ(OFF)");
     assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()");
     qm.script("ALTER QLOCAL(Q) MONQ(HIGH)\nALTER QMGR MONQ(NONE)");
-    assert_eq!(display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"), "MSGAGE()", "NONE overrides the queue's setting");
+    assert_eq!(
+        display_one(&mut qm, "DISPLAY QSTATUS(Q) MSGAGE"),
+        "MSGAGE()",
+        "NONE overrides the queue's setting"
+    );
 }
 
 #[test]
@@ -120,9 +124,9 @@ fn stop_conn_backs_out_and_breaks_the_connection() {
     let mut qm = Qm::new();
     let (conn, other) = (qm.connect(), qm.connect());
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
-    let waits = qm.open_all(other, "DEV.QUEUE.1");
+    let waiter_handle = qm.open_all(other, "DEV.QUEUE.1");
     qm.put_sync(conn, handle, "never");
-    let wait = qm.send(other, Verb::Get(Box::new(request(waits, GetOptions::WAIT, -1))));
+    let wait = qm.send(other, Verb::Get(Box::new(request(waiter_handle, GetOptions::WAIT, -1))));
     assert!(display_one(&mut qm, "DISPLAY CONN(*) TYPE(HANDLE) WHERE(HSTATE EQ ACTIVE)").contains("ACTIVE"));
     assert!(matches!(qm.mqsc("STOP CONN(00000000000000FF)"), Outcome::Failed(_)));
     for conn in [conn, other] {
@@ -142,7 +146,7 @@ pub(super) fn drain_records(qm: &mut Qm, queue: &str) -> Vec<Message> {
     let taken = std::iter::from_fn(|| qm.get(conn, queue, GetOptions::NO_SYNCPOINT).ok());
     let messages = taken.map(|taken| {
         assert_eq!(taken.md.format, FormatName::ADMIN);
-        Message::decode(Coding::of(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap()
+        Message::decode(Coding::new(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap()
     });
     let messages = messages.collect();
     qm.closed(conn);
@@ -193,17 +197,17 @@ fn statistics_are_written_every_statint_seconds() {
         (calls.header.command, queues.header.command),
         (CommandId::STATISTICS_MQI, CommandId::STATISTICS_Q)
     );
-    let of_calls = |id| int_values(&calls.parameters, id);
-    assert_eq!(of_calls(ParameterId::IAMO_PUTS), [0, 2]);
-    assert_eq!(of_calls(ParameterId::IAMO_PUT1S), [1, 0]);
-    assert_eq!(of_calls(ParameterId::IAMO_PUTS_FAILED), [1]);
-    assert_eq!(of_calls(ParameterId::IAMO64_PUT_BYTES), [4, 8]);
-    assert_eq!(of_calls(ParameterId::IAMO_GETS), [1, 2]);
-    assert_eq!(of_calls(ParameterId::IAMO_GETS_FAILED), [1]);
-    assert_eq!(of_calls(ParameterId::IAMO_BROWSES), [0, 1]);
-    assert_eq!(of_calls(ParameterId::IAMO_COMMITS), [1]);
-    assert_eq!(of_calls(ParameterId::IAMO_OPENS), [0, 1, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(of_calls(ParameterId::IAMO_DISCS), [1, 0, 0]);
+    let mqi_values = |id| int_values(&calls.parameters, id);
+    assert_eq!(mqi_values(ParameterId::IAMO_PUTS), [0, 2]);
+    assert_eq!(mqi_values(ParameterId::IAMO_PUT1S), [1, 0]);
+    assert_eq!(mqi_values(ParameterId::IAMO_PUTS_FAILED), [1]);
+    assert_eq!(mqi_values(ParameterId::IAMO64_PUT_BYTES), [4, 8]);
+    assert_eq!(mqi_values(ParameterId::IAMO_GETS), [1, 2]);
+    assert_eq!(mqi_values(ParameterId::IAMO_GETS_FAILED), [1]);
+    assert_eq!(mqi_values(ParameterId::IAMO_BROWSES), [0, 1]);
+    assert_eq!(mqi_values(ParameterId::IAMO_COMMITS), [1]);
+    assert_eq!(mqi_values(ParameterId::IAMO_OPENS), [0, 1, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(mqi_values(ParameterId::IAMO_DISCS), [1, 0, 0]);
     let Some(ParameterValue::Group(queue)) = queues.value(ParameterId::GACF_Q_STATISTICS_DATA) else {
         panic!()
     };
@@ -255,11 +259,11 @@ fn accounting_is_written_on_disconnect_and_interval() {
 fn display_shows_client_channel_and_address() {
     let mut qm = Qm::new();
     let (channel, address) = (ChannelName::new("DEV.APP.SVRCONN").unwrap(), [127, 0, 0, 1].into());
-    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
-    let conn = qm.try_connect("app", ConnectionKind::Channel(arrival)).unwrap();
+    let origin = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
+    let conn = qm.try_connect("app", ConnectionKind::Channel(origin)).unwrap();
     qm.open(conn, "DEV.QUEUE.1", OpenOptions::OUTPUT);
-    for of in ["CONN(*)", "QSTATUS(DEV.QUEUE.1) TYPE(HANDLE)"] {
-        let from = display_one(&mut qm, &format!("DISPLAY {of} CHANNEL CONNAME"));
-        assert_eq!(from, "CHANNEL(DEV.APP.SVRCONN) CONNAME(127.0.0.1)", "{of}");
+    for target in ["CONN(*)", "QSTATUS(DEV.QUEUE.1) TYPE(HANDLE)"] {
+        let displayed = display_one(&mut qm, &format!("DISPLAY {target} CHANNEL CONNAME"));
+        assert_eq!(displayed, "CHANNEL(DEV.APP.SVRCONN) CONNAME(127.0.0.1)", "{target}");
     }
 }

@@ -25,13 +25,20 @@ fn validates_open_option_combinations() {
         };
         assert_eq!(reason, if valid { Reason::NONE } else { Reason::OPTIONS_ERROR }, "{options:?}");
     };
-    let alone = [O::INPUT_AS_Q_DEF, O::INPUT_SHARED, O::INPUT_EXCLUSIVE, O::BROWSE, O::OUTPUT, O::INQUIRE];
-    let more = [O::SET, O::BIND_ON_OPEN, O::BIND_NOT_FIXED, O::BIND_ON_GROUP];
-    alone.into_iter().chain(more).for_each(|option| check(&[option], true));
-    let not = [O::empty(), O::SAVE_ALL_CONTEXT, O::PASS_ALL_CONTEXT, O::SET_IDENTITY_CONTEXT, O::CO_OP];
-    let nor = [O::ALTERNATE_USER_AUTHORITY, O::FAIL_IF_QUIESCING, O::RESOLVE_LOCAL_Q, O::READ_AHEAD];
-    let these = [O::NO_MULTICAST, O::from_bits_retain(0x200_0000)];
-    not.into_iter().chain(nor).chain(these).for_each(|option| check(&[option], false));
+    let access_options =
+        [O::INPUT_AS_Q_DEF, O::INPUT_SHARED, O::INPUT_EXCLUSIVE, O::BROWSE, O::OUTPUT, O::INQUIRE];
+    let other_valid = [O::SET, O::BIND_ON_OPEN, O::BIND_NOT_FIXED, O::BIND_ON_GROUP];
+    access_options.into_iter().chain(other_valid).for_each(|option| check(&[option], true));
+    let invalid_context =
+        [O::empty(), O::SAVE_ALL_CONTEXT, O::PASS_ALL_CONTEXT, O::SET_IDENTITY_CONTEXT, O::CO_OP];
+    let invalid_modifiers =
+        [O::ALTERNATE_USER_AUTHORITY, O::FAIL_IF_QUIESCING, O::RESOLVE_LOCAL_Q, O::READ_AHEAD];
+    let other_invalid = [O::NO_MULTICAST, O::from_bits_retain(0x200_0000)];
+    invalid_context
+        .into_iter()
+        .chain(invalid_modifiers)
+        .chain(other_invalid)
+        .for_each(|option| check(&[option], false));
     check(&[O::INPUT_SHARED, O::INPUT_EXCLUSIVE], false);
     check(&[O::OUTPUT, O::BIND_ON_OPEN, O::BIND_NOT_FIXED], false);
     check(&[O::INPUT_SHARED, O::READ_AHEAD, O::NO_READ_AHEAD], false);
@@ -108,12 +115,12 @@ fn maxhands_limits_handles_per_connection() {
 fn only_creator_can_delete_temporary_queue() {
     let (mut qm, conn) = start();
     let other = qm.connect();
-    let make = |qm: &mut Qm, model: &str| {
+    let create = |qm: &mut Qm, model: &str| {
         let od = Mqod { dynamic_q_name: ObjectName(Chars::truncated("DYN.*")), ..od("", model) };
         let opened = qm.open_od(conn, od, IO).unwrap();
         (opened.handle, opened.od.object_name.to_string())
     };
-    let (my_handle, name) = make(&mut qm, "SYSTEM.DEFAULT.MODEL.QUEUE");
+    let (my_handle, name) = create(&mut qm, "SYSTEM.DEFAULT.MODEL.QUEUE");
     let other_handle = qm.open(other, &name, OpenOptions::OUTPUT);
     for options in [CloseOptions::DELETE, CloseOptions::DELETE_PURGE] {
         assert_eq!(qm.close(other, other_handle, options), Reason::OPTION_NOT_VALID_FOR_TYPE);
@@ -122,9 +129,13 @@ fn only_creator_can_delete_temporary_queue() {
     assert_eq!(qm.put(other, other_handle, "x"), Reason::Q_DELETED);
     assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE);
     qm.script("DEFINE QMODEL(PERM) DEFTYPE(PERMDYN) SHARE DEFSOPT(SHARED)");
-    let (my_handle, name) = make(&mut qm, "PERM");
+    let (my_handle, name) = create(&mut qm, "PERM");
     let other_handle = qm.open(other, &name, IO);
-    assert_eq!(qm.close(other, other_handle, CloseOptions::DELETE), Reason::NONE, "any open handle can delete a permanent dynamic queue");
+    assert_eq!(
+        qm.close(other, other_handle, CloseOptions::DELETE),
+        Reason::NONE,
+        "any open handle can delete a permanent dynamic queue"
+    );
     assert_eq!(qm.put(conn, my_handle, "x"), Reason::Q_DELETED);
     assert_eq!(qm.close(conn, my_handle, CloseOptions::DELETE_PURGE), Reason::NONE);
 }
@@ -148,8 +159,8 @@ fn npmclass_high_messages_survive_restart() {
     let conn = qm.connect();
     assert_eq!((qm.depth("Q"), qm.depth("HIGH")), (1, 3));
     let handle = qm.open_all(conn, "HIGH");
-    let whole = qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap();
-    assert_eq!((text(&whole.body).as_str(), whole.md.persistence.0), ("texttext", 0));
+    let reassembled = qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap();
+    assert_eq!((text(&reassembled.body).as_str(), reassembled.md.persistence.0), ("texttext", 0));
     assert_eq!(qm.drain(conn, handle), ["persistent"]);
     assert_eq!(qm.restart().store().recovered().messages.len(), 1);
 }

@@ -61,24 +61,24 @@ fn put_errors_are_reported_in_order() {
     let invalid = PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT;
     let pass = PutOptions::PASS_ALL_CONTEXT;
     let bad = Mqmd { expiry: 0, ..Mqmd::default() };
-    let find = |qm: &mut Qm, handle, options_given, md: &Mqmd, body: &'static str| {
-        put(qm, conn, handle, md.clone(), pmo_with(options_given), body).unwrap_err().0
+    let error_code = |qm: &mut Qm, handle, options, md: &Mqmd, body: &'static str| {
+        put(qm, conn, handle, md.clone(), pmo_with(options), body).unwrap_err().0
     };
-    assert_eq!(find(&mut qm, 999, invalid, &bad, "long"), 2019);
-    assert_eq!(find(&mut qm, input, invalid, &bad, "long"), 2046);
-    assert_eq!(find(&mut qm, input, pass, &bad, "long"), 2039);
-    assert_eq!(find(&mut qm, output, pass, &bad, "long"), 2093);
-    assert_eq!(find(&mut qm, passing, pass, &bad, "long"), 2097);
-    assert_eq!(find(&mut qm, output, PutOptions::empty(), &bad, "long"), 2013);
-    assert_eq!(find(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "long"), 2051);
+    assert_eq!(error_code(&mut qm, 999, invalid, &bad, "long"), 2019);
+    assert_eq!(error_code(&mut qm, input, invalid, &bad, "long"), 2046);
+    assert_eq!(error_code(&mut qm, input, pass, &bad, "long"), 2039);
+    assert_eq!(error_code(&mut qm, output, pass, &bad, "long"), 2093);
+    assert_eq!(error_code(&mut qm, passing, pass, &bad, "long"), 2097);
+    assert_eq!(error_code(&mut qm, output, PutOptions::empty(), &bad, "long"), 2013);
+    assert_eq!(error_code(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "long"), 2051);
     qm.script("ALTER QLOCAL(Q) PUT(ENABLED)");
-    assert_eq!(find(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "long"), 2030);
-    assert_eq!(find(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "x"), 2053);
+    assert_eq!(error_code(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "long"), 2030);
+    assert_eq!(error_code(&mut qm, output, PutOptions::empty(), &Mqmd::default(), "x"), 2053);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(2)");
     qm.script("ALTER QMGR MAXUMSGS(1)");
     put(&mut qm, conn, output, persistent(), pmo_with(PutOptions::SYNCPOINT), "x").unwrap();
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(9)");
-    assert_eq!(find(&mut qm, output, PutOptions::SYNCPOINT, &Mqmd::default(), "x"), 2024);
+    assert_eq!(error_code(&mut qm, output, PutOptions::SYNCPOINT, &Mqmd::default(), "x"), 2024);
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn group_fields_are_returned_and_stored() {
     assert_ne!(other.md.group_id, first.md.group_id, "the put without LOGICAL_ORDER reset the group state");
     assert_eq!(other.md.msg_flags, last.msg_flags, "implied flags are not returned");
     put(&mut qm, conn, handle, member.clone(), logical.clone(), "e").unwrap();
-    let alone = md_with_flags(MessageFlags::empty());
-    let refused = put(&mut qm, conn, handle, alone, logical.clone(), "f").unwrap_err();
+    let ungrouped = md_with_flags(MessageFlags::empty());
+    let refused = put(&mut qm, conn, handle, ungrouped, logical.clone(), "f").unwrap_err();
     assert_eq!(refused, Reason::INCOMPLETE_GROUP);
     let refused = put(&mut qm, conn, handle, persistent(), logical, "f").unwrap_err();
     assert_eq!(refused, Reason::WRONG_MD_VERSION);
@@ -169,8 +169,8 @@ fn failed_put_does_not_advance_group() {
 fn long_message_is_segmented_if_allowed() {
     let (mut qm, conn, handle) = with_queue("MAXMSGL(1000)");
     let body = Bytes::from((0..2_500).map(|byte| byte as u8).collect::<Vec<_>>());
-    let whole = put(&mut qm, conn, handle, persistent(), Mqpmo::default(), body.clone());
-    assert_eq!(whole.unwrap_err(), Reason::MSG_TOO_BIG_FOR_Q);
+    let unsegmented = put(&mut qm, conn, handle, persistent(), Mqpmo::default(), body.clone());
+    assert_eq!(unsegmented.unwrap_err(), Reason::MSG_TOO_BIG_FOR_Q);
     let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
     let done = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), body.clone()).unwrap();
     assert_eq!((done.reason, qm.depth("Q"), done.md.offset), (Reason::NONE, 3, 0));
@@ -200,24 +200,28 @@ fn long_message_is_segmented_if_allowed() {
 fn segmented_put_is_atomic() {
     let (mut qm, conn, handle) = with_queue("MAXMSGL(100) MAXDEPTH(4)");
     let segmentable = md_with_flags(MessageFlags::SEGMENTATION_ALLOWED);
-    let three = "x".repeat(250);
+    let three_segments = "x".repeat(250);
     let sync = pmo_with(PutOptions::SYNCPOINT);
-    put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three.clone()).unwrap();
+    put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three_segments.clone()).unwrap();
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 3));
-    let full = put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three.clone()).unwrap_err();
+    let full =
+        put(&mut qm, conn, handle, segmentable.clone(), sync.clone(), three_segments.clone()).unwrap_err();
     assert_eq!((full, qm.depth("Q")), (Reason::Q_FULL, 3));
-    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three.clone()).unwrap_err();
+    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three_segments.clone())
+        .unwrap_err();
     assert_eq!(other, Reason::Q_FULL);
     qm.script("ALTER QLOCAL(Q) MAXDEPTH(9)");
-    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three.clone()).unwrap_err();
+    let other = put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), three_segments.clone())
+        .unwrap_err();
     assert_eq!(other, Reason::UOW_NOT_AVAILABLE, "the segments would need a second unit of work");
     put(&mut qm, conn, handle, segmentable.clone(), Mqpmo::default(), "short").unwrap();
     qm.backout(conn);
     assert_eq!(qm.depth("Q"), 1);
     qm.script("ALTER QMGR MAXUMSGS(2)");
-    let many = put(&mut qm, conn, handle, segmentable.clone(), sync, three.clone()).unwrap_err();
-    assert_eq!(many, Reason::SYNCPOINT_LIMIT_REACHED);
-    put(&mut qm, conn, handle, segmentable, Mqpmo::default(), three).unwrap();
+    let over_limit =
+        put(&mut qm, conn, handle, segmentable.clone(), sync, three_segments.clone()).unwrap_err();
+    assert_eq!(over_limit, Reason::SYNCPOINT_LIMIT_REACHED);
+    put(&mut qm, conn, handle, segmentable, Mqpmo::default(), three_segments).unwrap();
     assert_eq!((qm.depth("Q"), qm.restart().depth("Q")), (4, 4));
 }
 
@@ -270,7 +274,7 @@ fn body_with_mqmde(change: impl FnOnce(&mut Mqmde)) -> Bytes {
 fn leading_mqmde_is_merged_into_descriptor() {
     let (mut qm, conn, handle) = with_queue("");
     let plain = Mqmd { format: FormatName::MD_EXTENSION, ..persistent() };
-    let same = body_with_mqmde(|_| ());
+    let mqmde_body = body_with_mqmde(|_| ());
     for (md, is_merged) in [
         (plain.clone(), true),
         (Mqmd { ccsid: Ccsid::LATIN_1, ..plain.clone() }, true),
@@ -280,21 +284,25 @@ fn leading_mqmde_is_merged_into_descriptor() {
         (Mqmd { ccsid: Ccsid(500), ..plain.clone() }, false),
         (Mqmd { format: FormatName::STRING, ..plain.clone() }, false),
     ] {
-        put(&mut qm, conn, handle, md.clone(), Mqpmo::default(), same.clone()).unwrap();
+        put(&mut qm, conn, handle, md.clone(), Mqpmo::default(), mqmde_body.clone()).unwrap();
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
         if is_merged {
             let found = (taken.md.group_id.0, taken.md.msg_seq_number, taken.md.msg_flags.bits());
             assert_eq!(found, (id(9), 5, 8), "{md:?}");
-            let form = (taken.md.format, taken.md.ccsid, taken.md.encoding);
-            assert_eq!(form, (FormatName::STRING, Ccsid::UTF_8, Encoding::BIG), "{md:?}");
+            let data_format = (taken.md.format, taken.md.ccsid, taken.md.encoding);
+            assert_eq!(data_format, (FormatName::STRING, Ccsid::UTF_8, Encoding::BIG), "{md:?}");
             assert_eq!(text(&taken.body), "text");
         } else {
-            assert_eq!((taken.body, taken.md.format), (same.clone(), md.format), "the MQMDE is treated as data");
+            assert_eq!(
+                (taken.body, taken.md.format),
+                (mqmde_body.clone(), md.format),
+                "the MQMDE is treated as data"
+            );
         }
     }
     let mut refused = |body: Bytes| put(&mut qm, conn, handle, plain.clone(), Mqpmo::default(), body).err();
     for length in 0..72 {
-        assert_eq!(refused(same.slice(..length)), Some(Reason::MDE_ERROR), "{length}");
+        assert_eq!(refused(mqmde_body.slice(..length)), Some(Reason::MDE_ERROR), "{length}");
     }
     for invalid in [
         body_with_mqmde(|extension| extension.struc_length = 60),
@@ -331,14 +339,22 @@ fn put_returns_one_of_several_warnings() {
     let unknown = Mqmd { version: 2, report, ..persistent() };
     let done = put(&mut qm, conn, handle, unknown.clone(), Mqpmo::default(), "x").unwrap();
     assert_eq!((done.cc, done.reason.0), (CompCode::WARNING, 2104));
-    assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap().md.report, report, "the unknown report option is stored");
+    assert_eq!(
+        qm.get(conn, handle, GetOptions::empty()).unwrap().md.report,
+        report,
+        "the unknown report option is stored"
+    );
     let both = Mqmd { priority: 10, ..unknown };
     let done = put(&mut qm, conn, handle, both, Mqpmo::default(), "x").unwrap();
     assert_eq!((done.cc, done.reason), (CompCode::WARNING, Reason::PRIORITY_EXCEEDS_MAXIMUM));
     assert_eq!(done.md.priority, 10, "the returned descriptor keeps its priority");
     put(&mut qm, conn, handle, Mqmd { priority: 9, ..persistent() }, Mqpmo::default(), "y").unwrap();
     let first = qm.get(conn, handle, GetOptions::empty()).unwrap();
-    assert_eq!((text(&first.body).as_str(), first.md.priority), ("x", 10), "the priority is stored as 10 but sorts as 9");
+    assert_eq!(
+        (text(&first.body).as_str(), first.md.priority),
+        ("x", 10),
+        "the priority is stored as 10 but sorts as 9"
+    );
 }
 
 /// Expects reason 2478, as in the IBM MQ reference.

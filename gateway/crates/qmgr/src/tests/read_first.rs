@@ -35,12 +35,20 @@ fn cod_report_commits_with_get() {
     small.buffer_length = 0;
     assert_eq!(qm.get_with(conn, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
-    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "a truncated get or a browse is not a delivery");
+    assert_eq!(
+        get_report(&mut qm, conn, reports),
+        Err(Reason::NO_MSG_AVAILABLE),
+        "a truncated get or a browse is not a delivery"
+    );
     let taken = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.taken), ("x", true));
     assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "not yet");
     qm.backout(conn);
-    assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "a backout discards the report");
+    assert_eq!(
+        get_report(&mut qm, conn, reports),
+        Err(Reason::NO_MSG_AVAILABLE),
+        "a backout discards the report"
+    );
     qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     qm.commit(conn);
     assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, "x".to_owned())));
@@ -79,7 +87,11 @@ fn message_is_reserved_during_read() {
         qm.complete_read(pending);
     }
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 0), "the message is restored without counting a backout");
+    assert_eq!(
+        (text(&taken.body).as_str(), taken.got.backout_count),
+        ("x", 0),
+        "the message is restored without counting a backout"
+    );
     assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
     assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "once");
 }
@@ -209,7 +221,11 @@ fn propctl_and_options_control_property_stripping() {
     let input = qm.open_all(conn, "Q");
     let mut exact = request(input, GetOptions::NO_PROPERTIES, 0);
     exact.buffer_length = 4;
-    assert_eq!(text(&qm.get_with(conn, exact).unwrap().body), "data", "stripped properties need no buffer space");
+    assert_eq!(
+        text(&qm.get_with(conn, exact).unwrap().body),
+        "data",
+        "stripped properties need no buffer space"
+    );
     let in_handle = request(input, GetOptions::PROPERTIES_IN_HANDLE, 0);
     assert_eq!(qm.get_with(conn, in_handle).unwrap_err().0, 2460);
 }
@@ -235,9 +251,11 @@ fn segment_ids_are_verified_before_removal() {
     let md = Mqmd { version: 2, msg_id: MsgId(id(8)), ..persistent() };
     let record = (message::envelope::encode_envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
     qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
-    let Reply::ReadFirst(next_read) = qm.take_response(call).reply else { panic!("the get did not continue with the next candidate") };
+    let Reply::ReadFirst(next_read) = qm.take_response(call).reply else {
+        panic!("the get did not continue with the next candidate")
+    };
     qm.defer_reads = false;
-    qm.complete_read(PendingRead::Got(conn, call, next_read));
+    qm.complete_read(PendingRead::Get(conn, call, next_read));
     assert_eq!(text(&qm.get_result(call).unwrap().body), "otherother");
     assert_eq!(qm.depth("Q"), 2);
     let rest = qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap();

@@ -293,7 +293,7 @@ fn undeliverable_report_is_dead_lettered() {
     qm.script("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
     qm.script("DEFINE QLOCAL(CLOSED) PUT(DISABLED)");
     qm.script("DEFINE QLOCAL(SHORT) MAXMSGL(3)");
-    let dead = qm.open_all(conn, "DEV.DEAD.LETTER.QUEUE");
+    let dlq = qm.open_all(conn, "DEV.DEAD.LETTER.QUEUE");
     for (queue, q_mgr, expected_reason) in [
         ("FULL", "", 2053),
         ("CLOSED", "", 2051),
@@ -311,7 +311,7 @@ fn undeliverable_report_is_dead_lettered() {
             ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
         };
         put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
-        let taken = qm.get(conn, dead, GetOptions::empty()).unwrap();
+        let taken = qm.get(conn, dlq, GetOptions::empty()).unwrap();
         let header = dead_letter_header(&taken);
         assert_eq!((header.reason.0, header.dest_q_name.to_string().as_str()), (expected_reason, queue));
         let expected = if q_mgr.is_empty() { "QM1" } else { q_mgr };
@@ -331,7 +331,7 @@ fn undeliverable_report_is_dead_lettered() {
         ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
     };
     put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
-    let taken = qm.get(conn, dead, GetOptions::empty()).unwrap();
+    let taken = qm.get(conn, dlq, GetOptions::empty()).unwrap();
     assert_eq!((dead_letter_header(&taken).format, taken.md.msg_seq_number), (FormatName::MD_EXTENSION, 1));
     assert_eq!(taken.body[172 + 72..], *b"data");
 }
@@ -339,17 +339,17 @@ fn undeliverable_report_is_dead_lettered() {
 #[test]
 fn dropped_report_is_counted_and_put_succeeds() {
     let (mut qm, conn, handle, _) = start();
-    let nowhere = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..requesting_report(COA) };
+    let undeliverable = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..requesting_report(COA) };
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG;
-    let discard = Mqmd { report: COA | passed, ..nowhere.clone() };
+    let discard = Mqmd { report: COA | passed, ..undeliverable.clone() };
     put(&mut qm, conn, handle, discard, PutOptions::empty(), "x");
     assert_eq!((qm.qm.reports_dropped(), qm.depth("DEV.DEAD.LETTER.QUEUE")), (1, 0), "it is discarded");
     qm.script("ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) PUT(DISABLED)");
-    put(&mut qm, conn, handle, nowhere.clone(), PutOptions::empty(), "x");
+    put(&mut qm, conn, handle, undeliverable.clone(), PutOptions::empty(), "x");
     qm.script("ALTER QMGR DEADQ(' ')");
-    put(&mut qm, conn, handle, nowhere.clone(), PutOptions::SYNCPOINT, "x");
+    put(&mut qm, conn, handle, undeliverable.clone(), PutOptions::SYNCPOINT, "x");
     qm.backout(conn);
-    put(&mut qm, conn, handle, nowhere, PutOptions::SYNCPOINT, "x");
+    put(&mut qm, conn, handle, undeliverable, PutOptions::SYNCPOINT, "x");
     assert_eq!(qm.qm.reports_dropped(), 2, "a report dropped in a unit of work is counted on commit");
     qm.commit(conn);
     assert_eq!((qm.qm.reports_dropped(), qm.depth("Q")), (3, 3));
@@ -394,10 +394,10 @@ fn each_segment_gets_coa_report() {
     let handle = qm.open_all(conn, "S");
     let msg_flags = MessageFlags::SEGMENTATION_ALLOWED;
     let md = Mqmd { msg_flags, ..requesting_report(ReportOptions::COA_WITH_DATA) };
-    let back = put(&mut qm, conn, handle, md, PutOptions::empty(), &"x".repeat(500));
+    let returned_md = put(&mut qm, conn, handle, md, PutOptions::empty(), &"x".repeat(500));
     let mut found = Vec::new();
     while let Ok(report) = qm.get(conn, reports, GetOptions::empty()) {
-        assert_eq!(report.md.group_id, back.group_id);
+        assert_eq!(report.md.group_id, returned_md.group_id);
         assert!(report.md.msg_flags.contains(MessageFlags::SEGMENT));
         found.push((report.md.offset, report.body.len(), report.md.original_length));
     }
@@ -476,9 +476,9 @@ fn xmitq_expiry_is_reported_after_restart() {
     let (mut qm, conn, _, _) = start();
     qm.script("DEFINE QLOCAL(XQ) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(FAR) RNAME(FAR) RQMNAME(QM2) XMITQ(XQ)");
-    let far = qm.open(conn, "FAR", OpenOptions::OUTPUT);
+    let remote = qm.open(conn, "FAR", OpenOptions::OUTPUT);
     let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION) };
-    put(&mut qm, conn, far, md, PutOptions::empty(), "x");
+    put(&mut qm, conn, remote, md, PutOptions::empty(), "x");
     let mut qm = qm.restart();
     qm.advance(5_000);
     assert_eq!((qm.depth("XQ"), qm.depth("REPORTS")), (0, 1));
@@ -488,19 +488,19 @@ fn xmitq_expiry_is_reported_after_restart() {
 /// If a queue is deleted while a unit of work has messages for it, their extra attributes are discarded too.
 #[test]
 fn deleted_queue_leaves_no_message_state() {
-    let (mut qm, maker, _, _) = start();
+    let (mut qm, creator, _, _) = start();
     let od = Mqod {
         dynamic_q_name: ObjectName(Chars::truncated("DYN.*")),
         ..od("", "SYSTEM.DEFAULT.MODEL.QUEUE")
     };
-    let opened = qm.open_od(maker, od, OpenOptions::INPUT_EXCLUSIVE).unwrap();
+    let opened = qm.open_od(creator, od, OpenOptions::INPUT_EXCLUSIVE).unwrap();
     let conn = qm.connect();
     let handle = qm.open(conn, &opened.od.object_name.to_string(), OpenOptions::OUTPUT);
     let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..requesting_report(COD) };
     put(&mut qm, conn, handle, md, PutOptions::SYNCPOINT, "x");
-    let kept = |qm: &mut Qm| qm.turn(|qm, _, _, _| format!("{:?}", qm.specials));
-    assert_ne!(kept(&mut qm), "Specials({})");
-    qm.close(maker, opened.handle, CloseOptions::empty());
+    let message_state = |qm: &mut Qm| qm.turn(|qm, _, _, _| format!("{:?}", qm.specials));
+    assert_ne!(message_state(&mut qm), "Specials({})");
+    qm.close(creator, opened.handle, CloseOptions::empty());
     qm.commit(conn);
-    assert_eq!(kept(&mut qm), "Specials({})");
+    assert_eq!(message_state(&mut qm), "Specials({})");
 }

@@ -45,10 +45,10 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
     let local = qm.try_open(conn, q_mgr, queue, OpenOptions::OUTPUT | OpenOptions::RESOLVE_LOCAL_Q);
     let found = match (opened, local) {
         (Ok(opened), Ok(local)) => {
-            let (od, used) = (opened.od, local.od.resolved_q_name);
+            let (od, local_queue) = (opened.od, local.od.resolved_q_name);
             match od.resolved_q_mgr_name.to_string().as_str() {
                 "QM1" => format!("local {}", od.resolved_q_name),
-                q_mgr => format!("{} at {q_mgr} via {used}", od.resolved_q_name),
+                q_mgr => format!("{} at {q_mgr} via {local_queue}", od.resolved_q_name),
             }
         }
         (Err(reason), Err(_)) => reason.0.to_string(),

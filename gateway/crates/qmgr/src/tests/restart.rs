@@ -105,14 +105,14 @@ fn queue_numbers_stay_unique_after_refused_open() {
         let conn = qm.connect();
         qm.open_od(conn, dynamic(refused), IO).unwrap_err();
         qm.script("DEFINE QLOCAL(Q)");
-        let given = queue_number(&qm, "Q");
+        let allocated = queue_number(&qm, "Q");
         let handle = qm.open_all(conn, "Q");
         qm.put(conn, handle, "mine");
         let mut qm = qm.restart();
         qm.script("DEFINE QLOCAL(R)");
         qm.script("DEFINE QLOCAL(S)");
         let later = [queue_number(&qm, "R"), queue_number(&qm, "S")];
-        assert!(later.iter().all(|later| *later > given), "{given}, then {later:?}");
+        assert!(later.iter().all(|later| *later > allocated), "{allocated}, then {later:?}");
         let mut qm = qm.restart();
         assert_eq!([qm.depth("Q"), qm.depth("R"), qm.depth("S")], [1, 0, 0]);
         // The number of a deleted queue is not reused either.

@@ -217,12 +217,12 @@ fn inquires_every_selector_on_every_object_type() {
             let inquired = world.inquire(handle, &[*selector], capacity.0, capacity.1).unwrap();
             let found = (inquired.integers.len(), inquired.characters.len());
             assert_eq!(found, (usize::from(*length == 0), *length), "{kind} {selector}");
-            let has = kinds.contains(kind);
-            let expected = if has { Reason::NONE } else { Reason::SELECTOR_NOT_FOR_TYPE };
+            let applies = kinds.contains(kind);
+            let expected = if applies { Reason::NONE } else { Reason::SELECTOR_NOT_FOR_TYPE };
             assert_eq!(inquired.reason, expected, "{kind} {selector}");
-            if !has {
-                let none = inquired.integers == [-1] || inquired.characters == vec![b'*'; *length];
-                assert!(none, "{kind} {selector}: {inquired:?}");
+            if !applies {
+                let is_placeholder = inquired.integers == [-1] || inquired.characters == vec![b'*'; *length];
+                assert!(is_placeholder, "{kind} {selector}: {inquired:?}");
             }
             inquiries += 1;
         }
@@ -294,7 +294,11 @@ fn inquire_omits_values_that_do_not_fit() {
     check(&mut world, (2, 63), Reason::CHAR_ATTRS_TOO_SHORT, 2, 0);
     check(&mut world, (0, 0), Reason::INT_ATTR_COUNT_TOO_SMALL, 0, 0);
     let inquired = world.inquire(local, &[2018, 15, 2013], 0, 0).unwrap();
-    assert_eq!(inquired.reason, Reason::SELECTOR_NOT_FOR_TYPE, "this warning takes precedence over the two buffer warnings");
+    assert_eq!(
+        inquired.reason,
+        Reason::SELECTOR_NOT_FOR_TYPE,
+        "this warning takes precedence over the two buffer warnings"
+    );
     assert_eq!(world.inquire(local, &[], 0, 0).unwrap().reason, Reason::NONE);
     assert_eq!(world.inquire(local, &[15; 256], 256, 0).unwrap().integers.len(), 256);
     let refused = world.inquire(local, &[15; 257], 257, 0).unwrap_err();
@@ -349,9 +353,17 @@ fn set_accepts_only_settable_attributes() {
     }
     assert_eq!(world.set(alias, &[9, 10], &[1, 1], ""), 0);
     for selector in [24, 34, 2023] {
-        assert_eq!(world.set(alias, &[selector], &[0], &" ".repeat(64)), 2067, "an alias does not have this attribute");
+        assert_eq!(
+            world.set(alias, &[selector], &[0], &" ".repeat(64)),
+            2067,
+            "an alias does not have this attribute"
+        );
     }
-    assert_eq!(world.inquire(local, &[9], 1, 0).unwrap().integers, [0], "setting an alias does not change its target");
+    assert_eq!(
+        world.inquire(local, &[9], 1, 0).unwrap().integers,
+        [0],
+        "setting an alias does not change its target"
+    );
     assert_eq!(world.set(world.remote, &[10], &[1], ""), 2040);
     assert_eq!(world.set(world.q_mgr, &[10], &[1], ""), 2040);
 }

@@ -27,10 +27,10 @@ fn uncommitted_put_is_invisible_outside_its_unit() {
 
 #[test]
 fn unit_gets_its_own_put() {
-    type End = fn(&mut Qm, ConnId);
-    let ends: [(End, &[&str]); 3] =
+    type EndUnit = fn(&mut Qm, ConnId);
+    let cases: [(EndUnit, &[&str]); 3] =
         [(|qm, conn| drop(qm.commit(conn)), &["b"]), (Qm::backout, &["old"]), (|_, _| {}, &["old"])];
-    for (end, left) in ends {
+    for (end_unit, remaining) in cases {
         let (mut qm, (one, handle), (other, reader)) = two_connections();
         qm.put(one, handle, "old");
         qm.put_sync(one, handle, "a");
@@ -43,11 +43,11 @@ fn unit_gets_its_own_put() {
         assert_eq!(get(GetOptions::BROWSE_NEXT).unwrap(), "b");
         assert_eq!(qm.get(other, reader, GetOptions::SYNCPOINT).unwrap_err(), Reason::NO_MSG_AVAILABLE);
         assert_eq!(qm.depth("Q"), 1);
-        end(&mut qm, one);
+        end_unit(&mut qm, one);
         let mut qm = qm.restart();
         let conn = qm.connect();
         let handle = qm.open_all(conn, "Q");
-        assert_eq!(qm.drain(conn, handle), left);
+        assert_eq!(qm.drain(conn, handle), remaining);
     }
 }
 
@@ -58,9 +58,9 @@ fn unit_reassembles_its_own_segments() {
         let md = Mqmd { version: 2, msg_flags, ..persistent() };
         qm.put_md(one, handle, md, PutOptions::SYNCPOINT | PutOptions::LOGICAL_ORDER, body);
     }
-    let mut whole = request(handle, GetOptions::SYNCPOINT | GetOptions::COMPLETE_MSG, 0);
-    (whole.md_version, whole.gmo.version) = (2, 2);
-    assert_eq!(text(&qm.get_with(one, whole).unwrap().body), "ab");
+    let mut get_request = request(handle, GetOptions::SYNCPOINT | GetOptions::COMPLETE_MSG, 0);
+    (get_request.md_version, get_request.gmo.version) = (2, 2);
+    assert_eq!(text(&qm.get_with(one, get_request).unwrap().body), "ab");
     qm.commit(one);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (0, 0));
     assert!(qm.restart().store().recovered().messages.is_empty());

@@ -129,7 +129,10 @@ fn commit_and_backout_wake_waiting_gets() {
     qm.closed(other);
     let taken = qm.get_result(next).unwrap();
     assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 1));
-    assert!(qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")), "the stored backout count is deleted");
+    assert!(
+        qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")),
+        "the stored backout count is deleted"
+    );
 }
 
 #[test]
@@ -166,7 +169,11 @@ fn quiescing_ends_waits_and_refuses_new_calls() {
     let failing = reason(&qm.put_md(conn, handle, persistent(), PutOptions::FAIL_IF_QUIESCING, "y").reply);
     assert_eq!(failing, Reason::Q_MGR_QUIESCING);
     assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE, "a unit of work in progress can still commit");
-    assert_eq!(text(&qm.get_result(other).unwrap().body), "x", "a get without FAIL_IF_QUIESCING keeps waiting");
+    assert_eq!(
+        text(&qm.get_result(other).unwrap().body),
+        "x",
+        "a get without FAIL_IF_QUIESCING keeps waiting"
+    );
     assert_eq!(qm.next(conn, handle).unwrap(), "z");
     let last = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.put_sync(conn, handle, "lost");
@@ -182,13 +189,13 @@ fn quiescing_one_connection_leaves_others_running() {
     let other = qm.connect();
     let (handle, other_handle) = (qm.open_all(conn, "Q"), qm.open_all(other, "Q"));
     let call = wait(&mut qm, conn, handle, GetOptions::FAIL_IF_QUIESCING, -1);
-    let waits = wait(&mut qm, other, other_handle, GetOptions::FAIL_IF_QUIESCING, -1);
+    let other_call = wait(&mut qm, other, other_handle, GetOptions::FAIL_IF_QUIESCING, -1);
     qm.turn(|qm, _, _, out| qm.quiesce_connection(conn, out));
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::CONNECTION_QUIESCING);
     let failing = reason(&qm.put_md(conn, handle, persistent(), PutOptions::FAIL_IF_QUIESCING, "y").reply);
     assert_eq!(failing, Reason::CONNECTION_QUIESCING);
     assert_eq!(qm.put(conn, handle, "x"), Reason::NONE);
-    assert_eq!(text(&qm.get_result(waits).unwrap().body), "x");
+    assert_eq!(text(&qm.get_result(other_call).unwrap().body), "x");
 }
 
 #[test]

@@ -218,7 +218,7 @@ impl<'a> TriggerContext<'a> {
     pub(crate) fn process(&self) -> Process<'a> {
         let attrs = &self.object.attrs;
         if attrs.trigger.process != Name::BLANK {
-            let found = self.manager.others.get(&(Namespace::Process, attrs.trigger.process));
+            let found = self.manager.other_definitions.get(&(Namespace::Process, attrs.trigger.process));
             return found.map_or(Process::Missing, Process::Found);
         }
         if attrs.transmission { Process::Channel } else { Process::Blank }

@@ -59,7 +59,7 @@ impl fmt::Display for Condition {
 impl QueueManager {
     /// Explains whether the next message put to `name` would trigger, and why.
     pub fn explain_trigger(&mut self, now: Now, name: QName) -> Result<TriggerExplanation, Reason> {
-        let number = self.resolver().resolve(QMgrName::BLANK, name, &mut ())?.used;
+        let number = self.resolver().resolve(QMgrName::BLANK, name, &mut ())?.local_queue;
         let before = self.trigger_depth_before_put(now, number).unwrap_or_default();
         let object = self.directory.get(number).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
         let event = TriggerEvent::Put { priority: object.attrs.def_priority, before, messages: 1 };
@@ -89,7 +89,7 @@ impl TriggerContext<'_> {
     fn describe(&self, condition: Condition) -> (String, String) {
         let (queue, attrs) = (self.object.definition.queue_name(), &self.object.attrs);
         let trigger = &attrs.trigger;
-        let alter = |what: &str| format!("ALTER QLOCAL({queue}) {what}");
+        let alter = |attribute: &str| format!("ALTER QLOCAL({queue}) {attribute}");
         match condition {
             Condition::LocalQueue => (
                 format!("{queue} is a {}", self.object.definition.kind),
@@ -146,11 +146,11 @@ impl TriggerContext<'_> {
             }
             Condition::TriggerOn => {
                 let found = if trigger.on { "TRIGGER" } else { "NOTRIGGER" };
-                let why = match trigger.kind {
+                let note = match trigger.kind {
                     TriggerType::Depth => "; this is needed each time TRIGTYPE(DEPTH) has triggered",
                     _ => "",
                 };
-                (found.to_owned(), format!("{}{why}", alter("TRIGGER")))
+                (found.to_owned(), format!("{}{note}", alter("TRIGGER")))
             }
             Condition::TriggerType => {
                 let found = match trigger.kind {
@@ -166,26 +166,26 @@ impl TriggerContext<'_> {
 
     fn describe_count(&self) -> (String, String) {
         let (queue, trigger) = (self.object.definition.queue_name(), &self.object.attrs.trigger);
-        let counted = self.object.trigger_depth();
-        let again = format!("ALTER QLOCAL({queue}) NOTRIGGER, then ALTER QLOCAL({queue}) TRIGGER");
+        let qualifying = self.object.trigger_depth();
+        let retrigger = format!("ALTER QLOCAL({queue}) NOTRIGGER, then ALTER QLOCAL({queue}) TRIGGER");
         match trigger.kind {
             TriggerType::Depth => {
-                let found = format!("{counted} messages qualify, and TRIGDPTH is {}", trigger.depth);
+                let found = format!("{qualifying} messages qualify, and TRIGDPTH is {}", trigger.depth);
                 (found, "wait for more messages, or lower TRIGDPTH".to_owned())
             }
-            TriggerType::First if counted > 0 => {
+            TriggerType::First if qualifying > 0 => {
                 let interval = self.manager.trigger_interval();
-                let left = interval.saturating_sub(self.time_since_last_trigger());
+                let remaining = interval.saturating_sub(self.time_since_last_trigger());
                 let found = format!(
-                    "{counted} messages are already on the queue, and FIRST triggers only on the first"
+                    "{qualifying} messages are already on the queue, and FIRST triggers only on the first"
                 );
                 let advice = format!(
-                    "let a program empty the queue; or trigger now: {again}; or wait: TRIGINT expires in {} s",
-                    left.as_secs()
+                    "let a program empty the queue; or trigger now: {retrigger}; or wait: TRIGINT expires in {} s",
+                    remaining.as_secs()
                 );
                 (found, advice)
             }
-            _ => (format!("{counted} messages count"), String::new()),
+            _ => (format!("{qualifying} messages count"), String::new()),
         }
     }
 
@@ -195,7 +195,8 @@ impl TriggerContext<'_> {
         // Naming the process in TRIGDATA instead of PROCESS is a common error.
         let data = self.object.definition.attributes.text(Attribute::TRIGDATA).unwrap_or_default();
         let data = QName::new(data).ok().map(Name::from);
-        let data = data.filter(|name| self.manager.others.contains_key(&(Namespace::Process, *name)));
+        let data =
+            data.filter(|name| self.manager.other_definitions.contains_key(&(Namespace::Process, *name)));
         match self.process() {
             Process::Found(_) => (format!("PROCESS({process}) exists"), String::new()),
             Process::Channel => {

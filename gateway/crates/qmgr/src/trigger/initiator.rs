@@ -54,8 +54,8 @@ impl QueueManager {
             return Ok(Name::from(ChannelName(Chars::truncated(name))));
         }
         let queue = message.q_name;
-        let senders = self.others.iter().filter(|((space, _), definition)| {
-            *space == Namespace::Channel
+        let senders = self.other_definitions.iter().filter(|((namespace, _), definition)| {
+            *namespace == Namespace::Channel
                 && matches!(definition.kind, ObjectKind::Sender | ObjectKind::Server)
                 && definition.attributes.name(Attribute::XMITQ) == Some(queue.into())
         });
@@ -77,7 +77,7 @@ impl QueueManager {
     }
 
     fn initiators(&self) -> impl Iterator<Item = Name> {
-        self.running.keys().filter(|(space, _)| *space == Namespace::Queue).map(|(_, name)| *name)
+        self.running.keys().filter(|(namespace, _)| *namespace == Namespace::Queue).map(|(_, name)| *name)
     }
 
     /// Runs START CHINIT.

@@ -43,7 +43,7 @@ pub(crate) fn is_dead_lettered_trigger_for(queue: QName, md: &Mqmd, data: &[u8])
         return false;
     }
     let headers = Headers::parse(md, data);
-    let coding = |trigger| Coding::of_header(headers.encoding, headers.ccsid, trigger);
+    let coding = |trigger| Coding::detect(headers.encoding, headers.ccsid, trigger);
     let trigger = data.get(headers.length..).filter(|_| headers.format == FormatName::TRIGGER);
     let trigger = trigger.and_then(|trigger| Mqtm::decode(&mut Reader::new(trigger, coding(trigger))).ok());
     trigger.is_some_and(|trigger| trigger.q_name == queue)
@@ -54,7 +54,7 @@ fn text<const N: usize>(definition: &Definition, attribute: Attribute) -> Chars<
 }
 
 /// Returns the trigger message's descriptor, which uses the initiation queue's default priority.
-pub(super) fn descriptor(now: Now, this: QMgrName, ccsid: Ccsid, msg_id: MsgId) -> Mqmd {
+pub(super) fn descriptor(now: Now, q_mgr: QMgrName, ccsid: Ccsid, msg_id: MsgId) -> Mqmd {
     let (put_date, put_time) = put_date_time(now.wall_ms);
     Mqmd {
         msg_type: MsgType::DATAGRAM,
@@ -63,9 +63,9 @@ pub(super) fn descriptor(now: Now, this: QMgrName, ccsid: Ccsid, msg_id: MsgId) 
         priority: -1,
         persistence: Persistence::NOT_PERSISTENT,
         msg_id,
-        reply_to_q_mgr: this,
+        reply_to_q_mgr: q_mgr,
         put_appl_type: ApplType::QMGR,
-        put_appl_name: Chars::truncated(&this.0.text()),
+        put_appl_name: Chars::truncated(&q_mgr.0.text()),
         put_date,
         put_time,
         ..Mqmd::default()

@@ -146,9 +146,12 @@ impl Engine {
                     let locations = std::iter::once((read.id, read.place)).chain(parts).collect();
                     reads.push((Some((conn, call)), locations));
                 }
-                Effect::ReadExpired { id, place } => reads.push((None, vec![(id, place)])),
+                Effect::ReadExpired { id, place: location } => reads.push((None, vec![(id, location)])),
                 Effect::Answer { call, needs, reply, .. } => {
-                    assert!(needs.is_none_or(|needs| needs <= position), "{needs:?} is past the last submitted batch");
+                    assert!(
+                        needs.is_none_or(|needs| needs <= position),
+                        "{needs:?} is past the last submitted batch"
+                    );
                     let before = self.responses.insert(call, reply);
                     assert!(before.is_none(), "two responses to one call");
                 }
@@ -166,7 +169,8 @@ impl Engine {
     /// Reads the records that the queue manager requested, for the get in `call` or else for an expired
     /// message.
     fn read_first(&mut self, call: Option<(ConnId, CallId)>, locations: &[(Id, Location)]) {
-        let records: Vec<_> = locations.iter().map(|(id, place)| self.read_record(*id, *place)).collect();
+        let records: Vec<_> =
+            locations.iter().map(|(id, location)| self.read_record(*id, *location)).collect();
         let body: Vec<u8> = records.iter().flat_map(|record| record.body.to_vec()).collect();
         let record = Some((records[0].envelope.clone(), Bytes::from(body)));
         match call {
@@ -181,9 +185,9 @@ impl Engine {
     }
 
     /// Reads a record, and asserts that `location` is its current location.
-    fn read_record(&self, id: Id, place: Location) -> Record {
+    fn read_record(&self, id: Id, location: Location) -> Record {
         let store = self.store.as_ref().expect("a store");
-        store.body(id, self.locations.actual_location(id, place)).read().expect("a record")
+        store.body(id, self.locations.actual_location(id, location)).read().expect("a record")
     }
 
     /// Simulates a compaction that moves half of the messages.
@@ -194,7 +198,7 @@ impl Engine {
 
     /// Runs `call` if it is an administrative command. Returns the refusal code if the command was refused.
     fn run_command(&mut self, call: &Call) -> Option<i32> {
-        let done = match call {
+        let result = match call {
             Call::Clear { name } => {
                 let name = QName(Chars::truncated(self.names.queue(name)));
                 self.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out))
@@ -210,7 +214,7 @@ impl Engine {
             }
             _ => return None,
         };
-        done.err().map(|refusal| match refusal {
+        result.err().map(|refusal| match refusal {
             Refusal::InUse { .. } => REFUSED_IN_USE,
             Refusal::NotEmpty { .. } => REFUSED_NOT_EMPTY,
             Refusal::NotFound { .. } => REFUSED_NOT_FOUND,
@@ -221,7 +225,7 @@ impl Engine {
     /// Applies a call. `expected` is used only to map generated names, ids and tokens to those of the model.
     pub(crate) fn apply(&mut self, call: &Call, expected: &Step) -> Step {
         let refused = self.run_command(call);
-        let own = match call {
+        let own_call = match call {
             Call::Crash => {
                 let store = self.store.take().expect("a store");
                 self.settings.hash_key = [7, 7];
@@ -266,7 +270,7 @@ impl Engine {
             call => self.to_verb(call).map(|(conn, hobj, verb)| self.send(conn, hobj, verb)),
         };
         self.handle_timeouts();
-        let mut step = self.outcomes(own, call, expected);
+        let mut step = self.outcomes(own_call, call, expected);
         if let Some(reason) = refused {
             step.outcome = Outcome::failed(reason);
         }
@@ -285,13 +289,13 @@ impl Engine {
     }
 
     /// Collects the outcomes of the call itself and of the waiting calls that it completed.
-    fn outcomes(&mut self, own: Option<CallId>, call: &Call, expected: &Step) -> Step {
-        let mut outcome = Outcome::ok(if own.is_some() { Output::Waiting } else { Output::Nothing });
+    fn outcomes(&mut self, own_call: Option<CallId>, call: &Call, expected: &Step) -> Step {
+        let mut outcome = Outcome::ok(if own_call.is_some() { Output::Waiting } else { Output::Nothing });
         let mut woken = Vec::new();
         let responses = std::mem::take(&mut self.responses);
         for (id, reply) in responses {
             let Some(pending) = self.pending.remove(&id) else { continue };
-            if Some(id) == own {
+            if Some(id) == own_call {
                 outcome = self.outcome(&pending, id, reply, &expected.outcome, call);
             } else {
                 let other = expected.woken.iter().find(|(conn, _)| *conn == pending.conn);

@@ -371,7 +371,7 @@ pub(crate) enum Call {
 
 /// The result of an MQGET.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Got {
+pub(crate) struct Retrieved {
     pub(crate) md: Md,
     pub(crate) data: Data,
     /// The number of bytes written to the buffer.
@@ -404,7 +404,7 @@ pub(crate) enum Output {
         seq: i32,
         offset: i32,
     },
-    Got(Box<Got>),
+    Retrieved(Box<Retrieved>),
     Values(Vec<i32>),
 }
 

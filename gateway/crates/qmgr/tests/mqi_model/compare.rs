@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use crate::adapter::Engine;
 use crate::calls::value::*;
-use crate::calls::{Call, Gmo, Got, NO_ID, Outcome, Output, Step};
+use crate::calls::{Call, Gmo, NO_ID, Outcome, Output, Retrieved, Step};
 use crate::generate::{self, Features, Generator};
 use crate::model::{Kind, Model};
 
@@ -137,7 +137,7 @@ fn normalize(mut step: Step) -> Step {
     step.woken.sort_by_key(|(conn, _)| *conn);
     for outcome in step.woken.iter_mut().map(|(_, outcome)| outcome).chain([&mut step.outcome]) {
         match &mut outcome.output {
-            Output::Got(got) => normalize_got(got),
+            Output::Retrieved(got) => normalize_got(got),
             // For an ungrouped message, these fields only echo the input.
             Output::Put { group_id, seq, offset, .. } if *group_id == NO_ID => (*seq, *offset) = (1, 0),
             _ => {}
@@ -146,7 +146,7 @@ fn normalize(mut step: Step) -> Step {
     step
 }
 
-fn normalize_got(got: &mut Got) {
+fn normalize_got(got: &mut Retrieved) {
     let header = got.data.header_length();
     if got.returned < header {
         got.data.header = None;
@@ -177,7 +177,7 @@ impl std::fmt::Debug for Brief<'_> {
 fn fmt_outcome(f: &mut std::fmt::Formatter<'_>, outcome: &Outcome) -> std::fmt::Result {
     write!(f, "{}/{} ", outcome.cc, outcome.reason)?;
     match &outcome.output {
-        Output::Got(got) => {
+        Output::Retrieved(got) => {
             write!(f, "{:?} of {} {:?} token {}", got.data.bytes, got.length, got.md, got.token)
         }
         Output::Put { msg_id, group_id, seq, offset, .. } => {

@@ -121,8 +121,8 @@ impl Generator {
         let unused: Vec<usize> = all.iter().copied().filter(|at| !model.is_in_use(*at)).collect();
         let at = if unused.is_empty() || self.random.percent(10) { &all } else { &unused };
         let def = &model.objects[self.random.pick(at)].def;
-        let (name, made) = (def.name.clone(), def.dynamic == PERMANENT);
-        if made && self.random.percent(60) {
+        let (name, dynamic) = (def.name.clone(), def.dynamic == PERMANENT);
+        if dynamic && self.random.percent(60) {
             return Call::Delete { name, purge: self.random.percent(50) };
         }
         Call::Clear { name }
@@ -145,8 +145,9 @@ impl Generator {
             0..10 if self.features.aliases => "ALIAS.A".to_owned(),
             10..16 if self.features.remotes => "XMIT".to_owned(),
             16..22 if self.features.dynamic => {
-                let made = model.objects.iter().filter(|o| o.def.dynamic != 0 && o.def.kind == Kind::Local);
-                let names: Vec<&str> = made.map(|o| o.def.name.as_str()).collect();
+                let dynamic =
+                    model.objects.iter().filter(|o| o.def.dynamic != 0 && o.def.kind == Kind::Local);
+                let names: Vec<&str> = dynamic.map(|o| o.def.name.as_str()).collect();
                 names.last().map_or_else(|| "Q.A".to_owned(), |_| self.random.pick(&names).to_owned())
             }
             _ => self.random.pick(&locals).to_owned(),

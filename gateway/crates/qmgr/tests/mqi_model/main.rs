@@ -23,7 +23,7 @@ mod generate;
 mod model;
 
 use calls::value::SEL_DEPTH;
-use calls::{Call, Got, Outcome, Output, Step};
+use calls::{Call, Outcome, Output, Retrieved, Step};
 use compare::{Pair, env_number};
 use generate::{Features, Generator};
 use model::Model;
@@ -57,9 +57,9 @@ fn seeds() -> std::ops::RangeInclusive<u64> {
     first..=first + count - 1
 }
 
-/// Returns `Features::NOW` with the changes from `MQI_MODEL_FEATURES`.
+/// Returns `Features::IMPLEMENTED` with the changes from `MQI_MODEL_FEATURES`.
 fn features() -> Features {
-    Features::NOW.changed(&std::env::var("MQI_MODEL_FEATURES").unwrap_or_default())
+    Features::IMPLEMENTED.changed(&std::env::var("MQI_MODEL_FEATURES").unwrap_or_default())
 }
 
 #[test]
@@ -81,11 +81,11 @@ type FaultInjector = Box<dyn FnMut(&Call, &mut Step) -> bool>;
 /// applies.
 #[test]
 fn comparison_detects_injected_faults() {
-    let mut plants: Vec<(&str, FaultInjector)> = vec![
+    let mut injectors: Vec<(&str, FaultInjector)> = vec![
         (
             "a message is lost",
             Box::new(|_, step| match &step.outcome.output {
-                Output::Got(_) => {
+                Output::Retrieved(_) => {
                     step.outcome = Outcome::failed(2033);
                     true
                 }
@@ -169,12 +169,12 @@ fn comparison_detects_injected_faults() {
             }),
         ),
     ];
-    for (what, plant) in &mut plants {
-        let mut planted = false;
-        let mut fault = |call: &Call, step: &mut Step| planted = planted || plant(call, step);
-        let found = Pair::new(1, Features::NOW).run(5000, &mut fault);
-        assert!(planted, "{what}: the fault was never injected");
-        let text = found.expect_err(what).to_string();
+    for (description, inject) in &mut injectors {
+        let mut injected = false;
+        let mut fault = |call: &Call, step: &mut Step| injected = injected || inject(call, step);
+        let found = Pair::new(1, Features::IMPLEMENTED).run(5000, &mut fault);
+        assert!(injected, "{description}: the fault was never injected");
+        let text = found.expect_err(description).to_string();
         assert!(
             text.starts_with("seed 1 step ") && text.contains("\nexpected ") && text.contains("\ncame "),
             "{text}"
@@ -182,6 +182,6 @@ fn comparison_detects_injected_faults() {
     }
 }
 
-fn modify_got(step: &mut Step, change: impl FnOnce(&mut Got) -> bool) -> bool {
-    if let Output::Got(got) = &mut step.outcome.output { change(got) } else { false }
+fn modify_got(step: &mut Step, change: impl FnOnce(&mut Retrieved) -> bool) -> bool {
+    if let Output::Retrieved(got) = &mut step.outcome.output { change(got) } else { false }
 }

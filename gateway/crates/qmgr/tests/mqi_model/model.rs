@@ -264,10 +264,10 @@ impl Model {
         }
         let def = &self.objects[index].def;
         let opens = |bits: i32| {
-            let on_it = |h: &&Handle| {
+            let is_open_on_queue = |h: &&Handle| {
                 h.resolved.object == index && h.resolved.remote.is_none() && h.options & bits != 0
             };
-            self.handles.values().filter(on_it).count()
+            self.handles.values().filter(is_open_on_queue).count()
         };
         let mut values = Vec::new();
         for selector in selectors {
@@ -278,12 +278,12 @@ impl Model {
                 SEL_DEPTH => self.depth(index) as i32,
                 SEL_OPEN_INPUT => opens(OO_INPUT_ANY) as i32,
                 SEL_OPEN_OUTPUT => {
-                    let through = |h: &&Handle| {
+                    let routes_through_queue = |h: &&Handle| {
                         h.resolved.object == index
                             && h.resolved.remote.is_some()
                             && h.options & OO_OUTPUT != 0
                     };
-                    (opens(OO_OUTPUT) + self.handles.values().filter(through).count()) as i32
+                    (opens(OO_OUTPUT) + self.handles.values().filter(routes_through_queue).count()) as i32
                 }
                 _ => return Err(2067),
             });

@@ -74,7 +74,7 @@ impl Driver {
         self.next += 1;
         let call = CallId(self.next);
         self.turn(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
-        let at = self.replies.iter().position(|(of, _)| *of == call).expect("a response");
+        let at = self.replies.iter().position(|(id, _)| *id == call).expect("a response");
         self.replies.remove(at).1
     }
 
@@ -201,7 +201,7 @@ impl Driver {
                         triggered.extend(QUEUES.iter().position(|name| *name == tm.q_name.to_string()));
                     }
                 }
-                Reply::NotGot(not) => break not.reason == Reason::GET_INHIBITED,
+                Reply::NotGot(not_got) => break not_got.reason == Reason::GET_INHIBITED,
                 Reply::Plain { reason, .. } => break reason == Reason::GET_INHIBITED,
                 other => panic!("{other:?}"),
             }
@@ -225,13 +225,13 @@ impl Driver {
 
     /// Returns, for each queue, whether TRIGGER is set.
     pub(crate) fn trigger_flags(&mut self) -> Vec<bool> {
-        let armed = |name: &&str| {
+        let is_trigger_on = |name: &&str| {
             let Outcome::Displayed(objects) = self.mqsc(&format!("DISPLAY QLOCAL({name}) TRIGGER")) else {
                 panic!()
             };
             objects[0].attributes.iter().any(|(_, value)| *value == Value::Flag(true))
         };
-        QUEUES.iter().map(armed).collect()
+        QUEUES.iter().map(is_trigger_on).collect()
     }
 }
 

@@ -96,12 +96,12 @@ struct Message {
     priority: u8,
     state: State,
     /// For a trigger message, the queue that caused it.
-    about: Option<usize>,
+    trigger_for: Option<usize>,
 }
 
 impl Message {
-    fn about(queue: usize) -> Self {
-        Self { priority: 0, state: State::Available, about: Some(queue) }
+    fn trigger_for(queue: usize) -> Self {
+        Self { priority: 0, state: State::Available, trigger_for: Some(queue) }
     }
 }
 
@@ -124,7 +124,7 @@ struct Queue {
 #[derive(Debug, Clone, Copy)]
 struct Pending {
     conn: usize,
-    about: usize,
+    trigger_for: usize,
     init_q: usize,
     every: bool,
 }
@@ -180,7 +180,7 @@ impl Model {
     pub(crate) fn trigger_messages(&self) -> Vec<Vec<usize>> {
         let is_available = |message: &&Message| message.state == State::Available;
         let triggered_queues = |queue: &Queue| {
-            queue.messages.iter().filter(is_available).filter_map(|message| message.about).collect()
+            queue.messages.iter().filter(is_available).filter_map(|message| message.trigger_for).collect()
         };
         [INIT1, INIT2, DEAD].into_iter().map(|queue| triggered_queues(&self.queues[queue])).collect()
     }
@@ -254,7 +254,7 @@ impl Model {
             Step::Restart => {
                 for queue in &mut self.queues {
                     queue.messages.retain(|message| {
-                        message.about.is_none() && !matches!(message.state, State::PutBy(_))
+                        message.trigger_for.is_none() && !matches!(message.state, State::PutBy(_))
                     });
                     queue.messages.iter_mut().for_each(|message| message.state = State::Available);
                     queue.last_triggered = None;
@@ -273,7 +273,7 @@ impl Model {
             self.pending.iter().partition(|pending| pending.conn == conn);
         self.pending = others;
         let due = ended.into_iter().filter(|pending| committed || !pending.every);
-        self.deliver(due.map(|pending| (pending.about, pending.init_q)));
+        self.deliver(due.map(|pending| (pending.trigger_for, pending.init_q)));
     }
 
     fn back_out(&mut self, conn: usize) {
@@ -301,13 +301,13 @@ impl Model {
             return false;
         }
         let state = if in_unit { State::PutBy(conn) } else { State::Available };
-        let (before, after) = self.add(queue, Message { priority, state, about: None });
+        let (before, after) = self.add(queue, Message { priority, state, trigger_for: None });
         let fires = self.put_fires(queue, priority, before, after);
         if let (true, Some(init_q)) = (fires, self.queues[queue].init_q) {
             let every = self.queues[queue].kind == Type::Every;
             self.record_trigger(queue);
             if in_unit {
-                self.pending.push(Pending { conn, about: queue, init_q, every });
+                self.pending.push(Pending { conn, trigger_for: queue, init_q, every });
             } else {
                 self.deliver([(queue, init_q)]);
             }
@@ -380,7 +380,7 @@ impl Model {
     /// remaining conditions.
     fn put_fires(&self, number: usize, priority: u8, before: u64, after: u64) -> bool {
         let queue = &self.queues[number];
-        let count = match queue.kind {
+        let count_ok = match queue.kind {
             Type::None => false,
             Type::Every => true,
             Type::First => {
@@ -390,7 +390,7 @@ impl Model {
             Type::Depth => after >= queue.depth,
         };
         priority >= queue.priority
-            && count
+            && count_ok
             && self.readers_allow_trigger(number)
             && self.get_setting_allows_trigger(number)
             && self.is_ready_to_trigger(number)
@@ -416,8 +416,8 @@ impl Model {
     }
 
     fn has_enough_messages(&self, queue: usize) -> bool {
-        let least = if self.queues[queue].kind == Type::Depth { self.queues[queue].depth } else { 1 };
-        self.qualifying_count(queue) >= least
+        let minimum = if self.queues[queue].kind == Type::Depth { self.queues[queue].depth } else { 1 };
+        self.qualifying_count(queue) >= minimum
     }
 
     /// Evaluates an event other than a put. It generates at most one trigger message, however many messages
@@ -450,13 +450,13 @@ impl Model {
     /// generated, so they precede any that their dead letters cause.
     fn deliver(&mut self, generated: impl IntoIterator<Item = (usize, usize)>) {
         let mut follow_ups = Vec::new();
-        for (about, init_q) in generated {
-            if self.put_trigger_message(about, init_q) || !self.queues[DEAD].put {
+        for (triggered_queue, init_q) in generated {
+            if self.put_trigger_message(triggered_queue, init_q) || !self.queues[DEAD].put {
                 continue;
             }
             // Dead-letter the trigger message. This can trigger the dead-letter queue, but does not recurse
             // further.
-            let (before, after) = self.add(DEAD, Message::about(about));
+            let (before, after) = self.add(DEAD, Message::trigger_for(triggered_queue));
             if self.put_fires(DEAD, 0, before, after) {
                 self.record_trigger(DEAD);
                 follow_ups.extend(self.queues[DEAD].init_q);
@@ -468,12 +468,12 @@ impl Model {
     }
 
     /// Puts a trigger message on an initiation queue, and returns whether it was accepted.
-    fn put_trigger_message(&mut self, about: usize, init_q: usize) -> bool {
+    fn put_trigger_message(&mut self, triggered_queue: usize, init_q: usize) -> bool {
         let full = init_q == INIT2 && self.current_depth(init_q) >= INIT2_MAX_DEPTH;
-        let takes = self.queues[init_q].put && !full;
-        if takes {
-            self.queues[init_q].messages.push(Message::about(about));
+        let accepted = self.queues[init_q].put && !full;
+        if accepted {
+            self.queues[init_q].messages.push(Message::trigger_for(triggered_queue));
         }
-        takes
+        accepted
     }
 }

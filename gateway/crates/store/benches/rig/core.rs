@@ -59,7 +59,7 @@ impl Watch for Watcher {
 pub(crate) struct Core {
     pub(crate) store: Box<dyn Store>,
     watcher: Arc<Watcher>,
-    begun: Instant,
+    started: Instant,
     maintained_ms: u64,
     /// The location of each message written since the store was opened, indexed by the counter of its id.
     locations: Vec<Location>,
@@ -72,15 +72,15 @@ impl Core {
         let watch = Arc::clone(&watcher) as Arc<dyn Watch>;
         let (journal, recovered) = Journal::open(OpenOptions::new(directory, watch)).unwrap();
         let locations = vec![Location::default()];
-        let begun = Instant::now();
-        (Self { store: Box::new(journal), watcher, begun, maintained_ms: 0, locations }, recovered)
+        let started = Instant::now();
+        (Self { store: Box::new(journal), watcher, started, maintained_ms: 0, locations }, recovered)
     }
 
     /// Runs one turn: fills a batch, runs any maintenance and compaction that is due, and submits the batch.
     pub(crate) fn turn(&mut self, fill: impl FnOnce(&mut BatchBuilder<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut BatchBuilder { batch: &mut batch, locations: &mut self.locations });
-        let now_ms = self.begun.elapsed().as_millis() as u64;
+        let now_ms = self.started.elapsed().as_millis() as u64;
         let maintain = now_ms >= self.maintained_ms + MAINTAIN_EVERY_MS;
         if maintain {
             self.maintain();
@@ -100,7 +100,7 @@ impl Core {
 
     /// Runs the store's periodic maintenance.
     pub(crate) fn maintain(&mut self) {
-        self.maintained_ms = self.begun.elapsed().as_millis() as u64;
+        self.maintained_ms = self.started.elapsed().as_millis() as u64;
         self.store.maintain(self.maintained_ms);
     }
 
@@ -114,9 +114,9 @@ impl Core {
 
     /// Waits until fewer than `in_flight_max` batches are in flight. `position` is that of the newest batch.
     pub(crate) fn wait(&self, position: Position, in_flight_max: u64) {
-        let least = Position { batch: (position.batch + 1).saturating_sub(in_flight_max), ..position };
+        let required = Position { batch: (position.batch + 1).saturating_sub(in_flight_max), ..position };
         let mut state = self.watcher.state();
-        while state.durable < least {
+        while state.durable < required {
             assert!(state.failed.is_none(), "{:?}", state.failed);
             state = self.watcher.wake.wait(state).unwrap();
         }
@@ -126,18 +126,18 @@ impl Core {
     pub(crate) fn idle(&mut self, span: Duration) {
         let until = Instant::now() + span;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = until.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return;
             }
             self.turn(|_| {});
             let next = Duration::from_millis(
                 (self.maintained_ms + MAINTAIN_EVERY_MS)
-                    .saturating_sub(self.begun.elapsed().as_millis() as u64),
+                    .saturating_sub(self.started.elapsed().as_millis() as u64),
             );
             let state = self.watcher.state();
             if !state.turn_wanted {
-                drop(self.watcher.wake.wait_timeout(state, left.min(next)).unwrap());
+                drop(self.watcher.wake.wait_timeout(state, remaining.min(next)).unwrap());
             }
         }
     }
@@ -147,11 +147,11 @@ impl Core {
         let until = Instant::now() + Duration::from_millis(200);
         let mut state = self.watcher.state();
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = until.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return;
             }
-            state = self.watcher.wake.wait_timeout(state, left).unwrap().0;
+            state = self.watcher.wake.wait_timeout(state, remaining).unwrap().0;
         }
     }
 
@@ -175,8 +175,8 @@ impl Core {
     /// Deletes messages in batches.
     pub(crate) fn delete_all(&mut self, ids: &[Id]) {
         let mut last = Position::default();
-        for some in ids.chunks(1000) {
-            last = self.turn(|builder| builder.delete(some));
+        for chunk in ids.chunks(1000) {
+            last = self.turn(|builder| builder.delete(chunk));
             self.wait(last, 4);
         }
         self.wait(last, 1);

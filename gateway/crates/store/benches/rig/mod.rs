@@ -20,7 +20,7 @@ pub(crate) const ENVELOPE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Args {
     /// A scratch directory, which is removed on drop.
-    folder: PathBuf,
+    scratch_directory: PathBuf,
     /// The number of runs from which the median is taken.
     pub(crate) runs: usize,
     /// Whether to do fewer and smaller runs, only to check that the benchmark works.
@@ -33,31 +33,29 @@ impl Args {
     /// Parses `[--short] [--long] [--runs N] [--directory PATH]`. Prints the reason and returns `None` if the
     /// directory is in memory.
     pub(crate) fn parse(bench: &str) -> Option<Self> {
-        let words: Vec<String> = std::env::args().skip(1).collect();
-        let has = |word: &str| words.iter().any(|w| w == word);
-        let value = |word: &str| words.iter().skip_while(|w| *w != word).nth(1);
+        let arguments: Vec<String> = std::env::args().skip(1).collect();
+        let has = |flag: &str| arguments.iter().any(|w| w == flag);
+        let value = |flag: &str| arguments.iter().skip_while(|w| *w != flag).nth(1);
         let short = has("--short");
         let runs = value("--runs").map_or(if short { 3 } else { 9 }, |runs| runs.parse().unwrap());
         let target = option_env!("CARGO_TARGET_TMPDIR").unwrap_or(".");
         let directory = value("--directory").map_or(target, String::as_str);
         if in_memory(Path::new(directory)) {
-            println!(
-                "{directory} is in memory, where a sync costs nothing: choose another with --directory"
-            );
+            println!("{directory} is in memory, where a sync costs nothing: choose another with --directory");
             return None;
         }
-        let folder = Path::new(directory).join(format!("{bench}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let scratch_directory = Path::new(directory).join(format!("{bench}-{}", std::process::id()));
+        std::fs::create_dir_all(&scratch_directory).unwrap();
         println!(
             "{bench}: medians of {runs} runs, in {directory}{}",
             if short { ", short: not for comparison" } else { "" }
         );
-        Some(Self { folder, runs, short, long: has("--long") })
+        Some(Self { scratch_directory, runs, short, long: has("--long") })
     }
 
     /// Returns a path in the scratch directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.scratch_directory.join(name)
     }
 
     /// Returns `short` in a short run, and otherwise `usual`.
@@ -68,8 +66,8 @@ impl Args {
 
 impl Drop for Args {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            eprintln!("cannot remove {}: {error}", self.folder.display());
+        if let Err(error) = std::fs::remove_dir_all(&self.scratch_directory) {
+            eprintln!("cannot remove {}: {error}", self.scratch_directory.display());
         }
     }
 }

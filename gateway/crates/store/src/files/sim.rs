@@ -435,7 +435,10 @@ impl Files for SimFiles {
         if state.sync_fails() {
             return state.failed_sync_result();
         }
-        if state.sync_fault.is_some_and(|fault| matches!(fault, SyncFault::Directory(of) if of == path)) {
+        if state
+            .sync_fault
+            .is_some_and(|fault| matches!(fault, SyncFault::Directory(unsynced) if unsynced == path))
+        {
             return Ok(());
         }
         let directory = state.directory(path);
@@ -497,8 +500,8 @@ impl File for SimFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let state = &mut *self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        let stops = state.tick("write", &name)?;
-        let count = if stops { state.random.below(bytes.len() as u32 + 1) as usize } else { bytes.len() };
+        let crashes = state.tick("write", &name)?;
+        let count = if crashes { state.random.below(bytes.len() as u32 + 1) as usize } else { bytes.len() };
         let inode = &mut state.inodes[self.inode];
         let begin = offset as usize;
         if count > 0 {
@@ -506,13 +509,13 @@ impl File for SimFile {
                 inode.cache.resize(begin + count, 0);
                 inode.length_dirty = true;
             }
-            let again = inode.written.iter().any(|(from, to)| *from < begin + count && begin < *to);
-            assert!(!again, "{name} is written again at {begin} (store.md#records-units-and-groups)");
+            let overlaps = inode.written.iter().any(|(from, to)| *from < begin + count && begin < *to);
+            assert!(!overlaps, "{name} is written again at {begin} (store.md#records-units-and-groups)");
             inode.written.push((begin, begin + count));
             inode.cache[begin..begin + count].copy_from_slice(&bytes[..count]);
             inode.dirty.extend(begin / SECTOR..=(begin + count - 1) / SECTOR);
         }
-        if stops { Err(io::Error::other("the simulated host has crashed")) } else { Ok(()) }
+        if crashes { Err(io::Error::other("the simulated host has crashed")) } else { Ok(()) }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -562,9 +565,9 @@ impl File for SimFile {
         }
         state.tick_atomic("reserve", &name)?;
         let left = state.free_space.map(|free| free.checked_sub(more as u64));
-        let got = if left == Some(None) { state.random.below(more as u32) as usize } else { more };
+        let allocated = if left == Some(None) { state.random.below(more as u32) as usize } else { more };
         let inode = &mut state.inodes[self.inode];
-        inode.cache.resize(present + got, 0);
+        inode.cache.resize(present + allocated, 0);
         inode.length_dirty = true;
         match left {
             Some(None) => Err(io::ErrorKind::StorageFull.into()),

@@ -59,8 +59,8 @@ impl Checkpoint {
         self.segments.get(self.segments.binary_search_by_key(&number, |entry| entry.number).ok()?)
     }
 
-    pub(crate) fn is_live(&self, place: Location) -> bool {
-        self.segment(place.segment).is_some_and(|entry| !entry.is_dead(place.record))
+    pub(crate) fn is_live(&self, location: Location) -> bool {
+        self.segment(location.segment).is_some_and(|entry| !entry.is_dead(location.record))
     }
 
     /// Returns whether a unit is open or prepared.

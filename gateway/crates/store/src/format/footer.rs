@@ -57,7 +57,7 @@ impl Trailer {
     }
 
     /// Verifies that `bytes` are the footer lines that this trailer describes.
-    pub(crate) fn lines(&self, bytes: Vec<u8>) -> Option<Lines> {
+    pub(crate) fn verify_lines(&self, bytes: Vec<u8>) -> Option<Lines> {
         if bytes.len() != self.lines_length as usize || crc32fast::hash(&bytes) != self.lines_checksum {
             return None;
         }
@@ -65,8 +65,8 @@ impl Trailer {
             return None;
         }
         let mut cursor = Cursor::new(&bytes);
-        let is_whole = (0..self.records).all(|_| Head::read_line(&mut cursor).is_some());
-        (is_whole && cursor.remaining() == 0).then_some(Lines(bytes))
+        let is_complete = (0..self.records).all(|_| Head::read_line(&mut cursor).is_some());
+        (is_complete && cursor.remaining() == 0).then_some(Lines(bytes))
     }
 }
 

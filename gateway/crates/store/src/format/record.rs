@@ -131,10 +131,10 @@ impl Head {
 
     /// Returns the index entry of a message, or `None` for other records and inconsistent lengths. The body
     /// length excludes the part in a body file, which [`body_file_ref`] provides.
-    pub(crate) fn to_entry(&self, place: Location) -> Option<RecoveredMessage> {
+    pub(crate) fn to_entry(&self, location: Location) -> Option<RecoveredMessage> {
         let message = self.message?;
-        let name = if self.has_file() { BODY_FILE_REF } else { 0 };
-        let rest = u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + name)?;
+        let file_ref = if self.has_file() { BODY_FILE_REF } else { 0 };
+        let rest = u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + file_ref)?;
         Some(RecoveredMessage {
             id: message.id,
             owner: message.owner,
@@ -143,7 +143,7 @@ impl Head {
             persistent: self.flags & PERSISTENT != 0,
             expiry_ms: message.expiry_ms,
             tags: message.tags,
-            place,
+            place: location,
             envelope_length: self.count,
             body_length: rest as u32,
         })
@@ -187,13 +187,13 @@ pub(crate) struct ParsedCopy {
 
 /// Returns the encoded length of a message record.
 pub(crate) fn message_length(message: &NewMessage) -> u64 {
-    let name = if message.file.is_some() { BODY_FILE_REF } else { 0 };
-    MESSAGE_HEAD + message.envelope.len() as u64 + inline_body(message).len() as u64 + name
+    let file_ref = if message.file.is_some() { BODY_FILE_REF } else { 0 };
+    MESSAGE_HEAD + message.envelope.len() as u64 + inline_body(message).len() as u64 + file_ref
 }
 
 /// Returns the part of the body that is stored in the record rather than in a body file.
 fn inline_body(message: &NewMessage) -> &[u8] {
-    let in_file = message.file.as_ref().map_or(0, |file| file.name.length as usize);
+    let in_file = message.file.as_ref().map_or(0, |file| file.reference.length as usize);
     &message.body[..message.body.len().saturating_sub(in_file)]
 }
 
@@ -208,11 +208,14 @@ pub(crate) fn moved_lines_length(moved: &[MovedRecord]) -> u64 {
     SHORT_LINE + moved.iter().map(line).sum::<u64>()
 }
 
-/// Returns the locations of the copies within the moved record at `place`.
-pub(crate) fn moved_locations(moved: &[MovedRecord], place: Location) -> impl Iterator<Item = Location> + '_ {
-    let mut offset = place.offset + (LONG_HEAD + OLD_LOCATION * moved.len() as u64) as u32;
+/// Returns the locations of the copies within the moved record at `location`.
+pub(crate) fn moved_locations(
+    moved: &[MovedRecord],
+    location: Location,
+) -> impl Iterator<Item = Location> + '_ {
+    let mut offset = location.offset + (LONG_HEAD + OLD_LOCATION * moved.len() as u64) as u32;
     moved.iter().zip(1..).map(move |(copy, number)| {
-        let at = Location { segment: place.segment, offset, record: place.record + number };
+        let at = Location { segment: location.segment, offset, record: location.record + number };
         offset += copy.bytes.len() as u32;
         at
     })
@@ -243,11 +246,11 @@ pub(crate) fn prepare_length(prepare: &Prepare) -> u64 {
     LONG_HEAD + 8 * prepare.kills.len() as u64 + prepare.note.len() as u64
 }
 
-/// Returns the locations of the changes within the commit record at `place`, in order.
-pub(crate) fn change_locations(commit: &Commit, place: Location) -> impl Iterator<Item = Location> + '_ {
-    let mut offset = place.offset + (LONG_HEAD as u32) + 8 * commit.kills.len() as u32;
+/// Returns the locations of the changes within the commit record at `location`, in order.
+pub(crate) fn change_locations(commit: &Commit, location: Location) -> impl Iterator<Item = Location> + '_ {
+    let mut offset = location.offset + (LONG_HEAD as u32) + 8 * commit.kills.len() as u32;
     commit.changes.iter().zip(1..).map(move |(change, number)| {
-        let at = Location { segment: place.segment, offset, record: place.record + number };
+        let at = Location { segment: location.segment, offset, record: location.record + number };
         offset += keyed_length(change) as u32;
         at
     })
@@ -299,9 +302,9 @@ pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMes
     out.extend_from_slice(&message.envelope);
     out.extend_from_slice(inline_body(message));
     if let Some(file) = &message.file {
-        out.put_u64(file.name.number);
-        out.put_u64(file.name.length);
-        out.put_u32(file.name.checksum);
+        out.put_u64(file.reference.number);
+        out.put_u64(file.reference.length);
+        out.put_u32(file.reference.checksum);
         out.put_u32(0);
     }
     finish_record(out, at);
@@ -387,13 +390,13 @@ pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 
 /// Returns the records nested in a verified commit or moved record, with their offsets. Other kinds have
 /// none.
 fn nested_records(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let each = match record.get(CHECKED_FROM).copied().and_then(Kind::from_byte) {
+    let entry_bytes = match record.get(CHECKED_FROM).copied().and_then(Kind::from_byte) {
         Some(Kind::Commit) => Some(8),
         Some(Kind::Moved) => Some(OLD_LOCATION),
         _ => None,
     };
     let count = record.get(12..16).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
-    let mut at = each.map(|each| (LONG_HEAD + each * u64::from(count)) as usize);
+    let mut at = entry_bytes.map(|entry_bytes| (LONG_HEAD + entry_bytes * u64::from(count)) as usize);
     std::iter::from_fn(move || {
         let begin = at?;
         let rest = record.get(begin..)?;
@@ -422,19 +425,19 @@ pub(crate) fn head(record: &[u8]) -> Option<Head> {
     Head::read(record.len() as u32, &mut Cursor::new(record.get(CHECKED_FROM..)?))
 }
 
-/// Decodes a record returned by [`first_verified`]. `place` is the record's location.
-pub(crate) fn parse(record: &[u8], place: Location) -> Option<ParsedRecord> {
+/// Decodes a record returned by [`first_verified`]. `location` is the record's location.
+pub(crate) fn parse(record: &[u8], location: Location) -> Option<ParsedRecord> {
     let head = head(record)?;
     let mut cursor = Cursor::new(record);
     match head.kind {
         Kind::Message => {
-            let mut entry = head.to_entry(place)?;
-            let name = head.has_file().then(|| body_file_ref(record));
-            if let Some(name) = name {
-                let whole = u64::from(entry.body_length).checked_add(name?.length)?;
+            let mut entry = head.to_entry(location)?;
+            let file_ref = head.has_file().then(|| body_file_ref(record));
+            if let Some(file_ref) = file_ref {
+                let whole = u64::from(entry.body_length).checked_add(file_ref?.length)?;
                 entry.body_length = u32::try_from(whole).ok()?;
             }
-            Some(ParsedRecord::Message(entry, head.unit, name.flatten()))
+            Some(ParsedRecord::Message(entry, head.unit, file_ref.flatten()))
         }
         Kind::Keyed => {
             cursor.bytes(SHORT_HEAD as usize)?;
@@ -451,9 +454,9 @@ pub(crate) fn parse(record: &[u8], place: Location) -> Option<ParsedRecord> {
             let mut changes = Vec::new();
             for ((at, change), number) in nested_records(record).zip(1..) {
                 let at = Location {
-                    segment: place.segment,
-                    offset: place.offset.checked_add(at as u32)?,
-                    record: place.record.checked_add(number)?,
+                    segment: location.segment,
+                    offset: location.offset.checked_add(at as u32)?,
+                    record: location.record.checked_add(number)?,
                 };
                 let Some(ParsedRecord::Keyed(None, change)) = parse(first_verified(change)?, at) else {
                     return None;
@@ -482,17 +485,17 @@ pub(crate) fn parse(record: &[u8], place: Location) -> Option<ParsedRecord> {
                 let from = Location { segment: cursor.u32()?, offset: cursor.u32()?, record: cursor.u32()? };
                 let undecided = cursor.u32()? & UNDECIDED != 0;
                 let to = Location {
-                    segment: place.segment,
-                    offset: place.offset.checked_add(at as u32)?,
-                    record: place.record.checked_add(number)?,
+                    segment: location.segment,
+                    offset: location.offset.checked_add(at as u32)?,
+                    record: location.record.checked_add(number)?,
                 };
                 let parsed = parse(first_verified(copy)?, to)?;
-                let plain = matches!(
+                let is_copyable = matches!(
                     parsed,
                     ParsedRecord::Message(..) | ParsedRecord::Keyed(..) | ParsedRecord::Prepare { .. }
                 );
                 let bytes = copy.len() as u64;
-                copies.push(plain.then_some(ParsedCopy { from, to, bytes, undecided, parsed })?);
+                copies.push(is_copyable.then_some(ParsedCopy { from, to, bytes, undecided, parsed })?);
             }
             (copies.len() == head.count as usize).then_some(ParsedRecord::Moved(copies))
         }

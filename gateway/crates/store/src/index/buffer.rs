@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
 use super::lookup::Query;
-use super::row::{AT_START, Row};
+use super::row::{Row, STARTUP_KEY};
 use crate::format::record::{self, ParsedRecord};
 use crate::{Location, Op, OwnerId};
 
@@ -23,20 +23,20 @@ impl Buffer {
     }
 
     pub(crate) fn is_indexed(&self, owner: OwnerId) -> bool {
-        self.owners.contains(&owner.0) && owner.0 != AT_START
+        self.owners.contains(&owner.0) && owner.0 != STARTUP_KEY
     }
 
     pub(crate) fn add(&mut self, row: Row) {
-        let (owned, at_start) = row.keyed_copies(&self.owners);
+        let (owned, startup_copy) = row.keyed_copies(&self.owners);
         if let Some(row) = owned {
             let previous = self.newest.insert(row.key(), self.rows.len() as u32);
             self.rows.push((row, previous));
         }
-        self.rows.extend(at_start.map(|row| (row, None)));
+        self.rows.extend(startup_copy.map(|row| (row, None)));
     }
 
     /// Adds the rows of an operation that is being submitted.
-    pub(super) fn add_op(&mut self, op: &Op, place: Location) {
+    pub(super) fn add_op(&mut self, op: &Op, location: Location) {
         match op {
             Op::Message(stored, message) => {
                 let length = record::message_length(message) as u32;
@@ -48,18 +48,24 @@ impl Buffer {
                 ));
             }
             Op::Keyed(unit, change) => {
-                self.add(Row::from_record(place, record::keyed_length(change) as u32, *unit));
+                self.add(Row::from_record(location, record::keyed_length(change) as u32, *unit));
             }
             Op::Commit(commit) => {
-                for (change, place) in commit.changes.iter().zip(record::change_locations(commit, place)) {
-                    self.add(Row::from_record(place, record::keyed_length(change) as u32, None));
+                for (change, location) in
+                    commit.changes.iter().zip(record::change_locations(commit, location))
+                {
+                    self.add(Row::from_record(location, record::keyed_length(change) as u32, None));
                 }
             }
             Op::Prepare(prepare) => {
-                self.add(Row::from_record(place, record::prepare_length(prepare) as u32, Some(prepare.unit)));
+                self.add(Row::from_record(
+                    location,
+                    record::prepare_length(prepare) as u32,
+                    Some(prepare.unit),
+                ));
             }
             Op::Moved(copies) => {
-                for (copy, to) in copies.iter().zip(record::moved_locations(copies, place)) {
+                for (copy, to) in copies.iter().zip(record::moved_locations(copies, location)) {
                     if let Some(parsed) = record::parse(&copy.bytes, to) {
                         self.add_parsed(&parsed, to, copy.bytes.len() as u32);
                     }
@@ -70,18 +76,18 @@ impl Buffer {
     }
 
     /// Adds the rows for a decoded record.
-    pub(crate) fn add_parsed(&mut self, parsed: &ParsedRecord, place: Location, length: u32) {
+    pub(crate) fn add_parsed(&mut self, parsed: &ParsedRecord, location: Location, length: u32) {
         match parsed {
             ParsedRecord::Message(message, unit, file) => {
                 self.add(Row::from_message(message, length, *unit, file.is_some()));
             }
-            ParsedRecord::Keyed(unit, _) => self.add(Row::from_record(place, length, *unit)),
+            ParsedRecord::Keyed(unit, _) => self.add(Row::from_record(location, length, *unit)),
             ParsedRecord::Commit { changes, .. } => {
-                for (change, place) in changes {
-                    self.add(Row::from_record(*place, record::keyed_length(change) as u32, None));
+                for (change, location) in changes {
+                    self.add(Row::from_record(*location, record::keyed_length(change) as u32, None));
                 }
             }
-            ParsedRecord::Prepare { unit, .. } => self.add(Row::from_record(place, length, Some(*unit))),
+            ParsedRecord::Prepare { unit, .. } => self.add(Row::from_record(location, length, Some(*unit))),
             ParsedRecord::Moved(copies) => {
                 copies.iter().for_each(|copy| self.add_parsed(&copy.parsed, copy.to, copy.bytes as u32));
             }

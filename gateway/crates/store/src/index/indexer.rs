@@ -189,7 +189,7 @@ impl Worker {
 
 #[derive(Debug)]
 pub(super) struct Indexer {
-    setup: IndexConfig,
+    config: IndexConfig,
     shared: Arc<Shared>,
     /// Whether the runs and the unsaved rows together cover every live record.
     is_complete: bool,
@@ -207,10 +207,10 @@ pub(super) struct Indexer {
 }
 
 impl Indexer {
-    pub(super) fn new(setup: &IndexConfig, saved: Option<SavedIndex>) -> Self {
+    pub(super) fn new(config: &IndexConfig, saved: Option<SavedIndex>) -> Self {
         let reopened = saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, 1)).collect();
         let shared = Shared {
-            folder: Arc::clone(&setup.folder),
+            folder: Arc::clone(&config.folder),
             published: Mutex::default(),
             reopened: Mutex::new(reopened),
             is_damaged: AtomicBool::new(saved.is_none()),
@@ -218,7 +218,7 @@ impl Indexer {
             entries_read: AtomicU64::new(0),
         };
         let mut indexer = Self {
-            setup: setup.clone(),
+            config: config.clone(),
             shared: Arc::new(shared),
             is_complete: saved.is_some(),
             table: None,
@@ -275,7 +275,7 @@ impl Indexer {
         self.publish(flush.epoch, self.is_complete && !is_saved);
         if is_saved {
             self.remove_retired();
-            self.stat.write_note(&*self.setup.folder);
+            self.stat.write_note(&*self.config.folder);
         }
     }
 
@@ -339,8 +339,8 @@ impl Indexer {
         if let Some(table) = &self.table {
             return Ok(Arc::clone(table));
         }
-        let number = self.setup.folder.tables().last().map_or(1, |last| last.wrapping_add(1).max(1));
-        let table = self.setup.folder.open(number).inspect_err(|_| self.setup.folder.delete(number))?;
+        let number = self.config.folder.tables().last().map_or(1, |last| last.wrapping_add(1).max(1));
+        let table = self.config.folder.open(number).inspect_err(|_| self.config.folder.delete(number))?;
         let copy = |runs: &[Arc<Run>]| -> Result<Vec<_>, _> {
             let copies = runs.iter().map(|run| Run::write(&table, run.cursor(), run.info.end, run.info.live));
             copies.collect::<Result<_, TableError>>().inspect_err(|_| table.discard())
@@ -356,7 +356,7 @@ impl Indexer {
         let manifest = Manifest {
             nonce: flush.checkpoint.nonce,
             position,
-            owners: self.setup.owners.clone().into_inner(),
+            owners: self.config.owners.clone().into_inner(),
             segments: flush
                 .segments
                 .iter()

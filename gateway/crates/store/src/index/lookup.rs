@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::indexer::{Shared, View};
-use super::row::{AT_START, Row};
+use super::row::{Row, STARTUP_KEY};
 use crate::table::TableError;
 use crate::{Id, RecoveredMessage};
 
@@ -18,7 +18,7 @@ impl Query {
     pub(super) fn matches(self, row: &Row) -> bool {
         match self {
             Self::Owner(owner) => row.key() == owner,
-            Self::Id(id) => row.key() != AT_START && row.id() == id.as_u64(),
+            Self::Id(id) => row.key() != STARTUP_KEY && row.id() == id.as_u64(),
         }
     }
 }

@@ -75,8 +75,8 @@ impl Manifest {
                     (manifest.nonce, manifest.position) = (nonce, JournalOffset { segment, offset });
                     manifest.owners = (first, last);
                 }
-                [SEGMENT, place, nonce, messages, message_bytes, ..] => {
-                    let ((number, records), messages) = (split(place), messages as u32);
+                [SEGMENT, number_and_records, nonce, messages, message_bytes, ..] => {
+                    let ((number, records), messages) = (split(number_and_records), messages as u32);
                     manifest.segments.push(IndexedSegment {
                         number,
                         nonce,

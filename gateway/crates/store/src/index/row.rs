@@ -10,7 +10,7 @@ use crate::{Id, Location, OwnerId, RecoveredMessage, StoreError, UnitId};
 pub(super) const WORDS: usize = 12;
 /// The key of the rows that are always read at startup: keyed state, prepared units, messages of unindexed
 /// owners, and messages with a body file.
-pub(super) const AT_START: u64 = u64::MAX;
+pub(super) const STARTUP_KEY: u64 = u64::MAX;
 
 const MESSAGE: u32 = 1;
 const PERSISTENT: u32 = 2;
@@ -30,12 +30,12 @@ pub(super) fn split(word: u64) -> (u32, u32) {
 
 impl Row {
     /// Creates the row for a record that is not a message.
-    pub(crate) fn from_record(place: Location, length: u32, unit: Option<UnitId>) -> Self {
+    pub(crate) fn from_record(location: Location, length: u32, unit: Option<UnitId>) -> Self {
         let mut words = [0; WORDS];
         words[..4].copy_from_slice(&[
-            AT_START,
-            join(place.segment, place.record),
-            join(place.offset, length),
+            STARTUP_KEY,
+            join(location.segment, location.record),
+            join(location.offset, length),
             unit.map_or(0, |unit| unit.0.as_u64()),
         ]);
         Self(words)
@@ -66,17 +66,21 @@ impl Row {
 
     /// Creates the row for a record from its head. A message with a body file is read from disk, because only
     /// the full record has the body length.
-    pub(crate) fn from_head(segment: &SegmentFile, place: Location, head: &Head) -> Result<Self, StoreError> {
+    pub(crate) fn from_head(
+        segment: &SegmentFile,
+        location: Location,
+        head: &Head,
+    ) -> Result<Self, StoreError> {
         let message = match head.has_file() {
-            false => head.to_entry(place),
-            true => match record::parse(&segment.record(place.offset)?, place) {
+            false => head.to_entry(location),
+            true => match record::parse(&segment.record(location.offset)?, location) {
                 Some(ParsedRecord::Message(message, ..)) => Some(message),
                 _ => None,
             },
         };
         Ok(match message {
             Some(message) => Self::from_message(&message, head.length, head.unit, head.has_file()),
-            None => Self::from_record(place, head.length, head.unit),
+            None => Self::from_record(location, head.length, head.unit),
         })
     }
 
@@ -97,10 +101,10 @@ impl Row {
     }
 
     /// Returns the copies of this row to index: one keyed by its owner, if that is in `owners`, and one keyed
-    /// by [`AT_START`], if startup must always read it.
+    /// by [`STARTUP_KEY`], if startup must always read it.
     pub(super) fn keyed_copies(self, owners: &RangeInclusive<u64>) -> (Option<Self>, Option<Self>) {
         let owner = self.message().map(|message| message.owner.0);
-        let owned = owner.filter(|owner| owners.contains(owner) && *owner != AT_START).map(|owner| {
+        let owned = owner.filter(|owner| owners.contains(owner) && *owner != STARTUP_KEY).map(|owner| {
             let mut row = self;
             row.0[0] = owner;
             row

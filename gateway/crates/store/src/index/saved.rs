@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::manifest::{IndexedSegment, Manifest};
-use super::row::{AT_START, Row};
+use super::row::{Row, STARTUP_KEY};
 use super::run::{self, Run};
 use super::{IndexConfig, Summary};
 use crate::StoreError;
@@ -55,8 +55,8 @@ pub(crate) struct SavedIndex {
 }
 
 impl SavedIndex {
-    pub(crate) fn open(setup: &IndexConfig, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
-        let folder = &setup.folder;
+    pub(crate) fn open(config: &IndexConfig, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
+        let folder = &config.folder;
         if !folder.read_note(OPENING_NOTE).is_empty() {
             folder.tables().into_iter().for_each(|number| folder.delete(number));
             folder.write_note(OPENING_NOTE, b"");
@@ -67,7 +67,7 @@ impl SavedIndex {
         // The newest database has no manifest if the process exited while copying the index into it.
         for number in folder.tables().into_iter().rev() {
             if saved.is_err() {
-                saved = Self::open_table(setup, number, checkpoint);
+                saved = Self::open_table(config, number, checkpoint);
                 if saved.is_ok() {
                     continue;
                 }
@@ -79,35 +79,35 @@ impl SavedIndex {
     }
 
     /// Deletes an index whose summaries do not match the journal.
-    pub(crate) fn discard(setup: &IndexConfig) -> Result<Self, UnusableIndex> {
-        setup.folder.tables().into_iter().for_each(|number| setup.folder.delete(number));
+    pub(crate) fn discard(config: &IndexConfig) -> Result<Self, UnusableIndex> {
+        config.folder.tables().into_iter().for_each(|number| config.folder.delete(number));
         #[cfg(test)]
         super::STALE_INDEXES.set(super::STALE_INDEXES.get() + 1);
         Err(UnusableIndex::Stale)
     }
 
-    fn open_table(setup: &IndexConfig, number: u32, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
-        let table = setup.folder.open(number)?;
+    fn open_table(config: &IndexConfig, number: u32, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
+        let table = config.folder.open(number)?;
         let manifest = Manifest::read(&*table)?;
-        if manifest.owners != setup.owners.clone().into_inner() || !matches_checkpoint(&manifest, checkpoint)
+        if manifest.owners != config.owners.clone().into_inner() || !matches_checkpoint(&manifest, checkpoint)
         {
             return Err(UnusableIndex::Foreign);
         }
-        Self::read(setup, table, manifest, checkpoint)
+        Self::read(config, table, manifest, checkpoint)
     }
 
     /// Reads an index that was just built for this checkpoint.
     pub(super) fn from_rebuilt(
-        setup: &IndexConfig,
+        config: &IndexConfig,
         table: Arc<dyn Table>,
         checkpoint: &Checkpoint,
     ) -> Result<Self, UnusableIndex> {
         let manifest = Manifest::read(&*table)?;
-        Ok(Self { is_rebuilt: true, ..Self::read(setup, table, manifest, checkpoint)? })
+        Ok(Self { is_rebuilt: true, ..Self::read(config, table, manifest, checkpoint)? })
     }
 
     fn read(
-        setup: &IndexConfig,
+        config: &IndexConfig,
         table: Arc<dyn Table>,
         manifest: Manifest,
         checkpoint: &Checkpoint,
@@ -116,9 +116,9 @@ impl SavedIndex {
             runs.iter().map(|info| Run::open(&table, *info)).collect::<Result<Vec<_>, _>>()
         };
         let (entry_runs, summary_runs) = (open(&manifest.entry_runs)?, open(&manifest.summary_runs)?);
-        let note = setup.folder.read_note(REOPENED_NOTE);
+        let note = config.folder.read_note(REOPENED_NOTE);
         let reopened = note.as_chunks().0.iter().map(|owner| u64::from_le_bytes(*owner));
-        let reopened: BTreeSet<u64> = reopened.filter(|owner| setup.owners.contains(owner)).collect();
+        let reopened: BTreeSet<u64> = reopened.filter(|owner| config.owners.contains(owner)).collect();
         let mut summaries = HashMap::new();
         for row in run::newest(&summary_runs) {
             let row = row?;
@@ -144,17 +144,17 @@ impl SavedIndex {
     /// file.
     fn rows_to_restore(&self, checkpoint: &Checkpoint) -> Result<Vec<Row>, TableError> {
         let keys: BTreeSet<u64> =
-            self.manifest.open.iter().chain(&self.reopened).copied().chain([AT_START]).collect();
+            self.manifest.open.iter().chain(&self.reopened).copied().chain([STARTUP_KEY]).collect();
         let covered = |key| self.summaries.get(key).map_or(0, |summary| summary.last.as_u64());
         let keys: Vec<(u64, u64)> = keys.iter().map(|key| (*key, covered(key))).collect();
         let mut rows = Vec::new();
         for run in &self.entry_runs {
             let mut cursor = run.cursor();
             for (key, covered) in
-                keys.iter().filter(|(key, covered)| *key == AT_START || run.info.last_id > *covered)
+                keys.iter().filter(|(key, covered)| *key == STARTUP_KEY || run.info.last_id > *covered)
             {
                 cursor.visit(*key, |row| {
-                    let is_needed = *key == AT_START || (row.id() > *covered && !row.has_file());
+                    let is_needed = *key == STARTUP_KEY || (row.id() > *covered && !row.has_file());
                     rows.extend((is_needed && checkpoint.is_live(row.location())).then_some(row));
                 })?;
             }

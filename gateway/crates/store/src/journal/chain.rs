@@ -87,9 +87,9 @@ impl JournalView {
             (Some(found), None) => Ok(found),
             (Some(found), Some(listed)) if found == listed => Ok(found),
             (Some(_), Some(_)) => {
-                let what =
+                let problem =
                     "the segment is not the one that the checkpoint lists: it belongs to another store";
-                Err(self.damaged(at, what.to_owned()))
+                Err(self.damaged(at, problem.to_owned()))
             }
         }
     }
@@ -125,35 +125,40 @@ impl JournalView {
             return Ok(None);
         }
         let payload = segment.read(begin, header.payload_length as usize)?;
-        let whole = payload.len() == header.payload_length as usize
+        let is_valid = payload.len() == header.payload_length as usize
             && crc32fast::hash(&payload) == header.payload_checksum;
-        Ok(whole.then_some((VerifiedGroup { header, checksum }, payload)))
+        Ok(is_valid.then_some((VerifiedGroup { header, checksum }, payload)))
     }
 
     fn verified_group(&self, at: JournalOffset) -> Result<Option<VerifiedGroup>, StoreError> {
         Ok(self.group(at)?.map(|g| g.0))
     }
 
-    fn damaged(&self, at: JournalOffset, what: String) -> StoreError {
+    fn damaged(&self, at: JournalOffset, problem: String) -> StoreError {
         match self.segments.get(&at.segment) {
-            Some((segment, _)) => segment.damaged(at.offset, what),
+            Some((segment, _)) => segment.damaged(at.offset, problem),
             None => StoreError::Damaged {
                 path: super::reader::path_of(at.segment),
                 offset: u64::from(at.offset),
-                what,
+                what: problem,
             },
         }
     }
 
-    /// Splits the journal after `p` into pieces, and returns them oldest first. The search runs backwards,
+    /// Splits the journal after `checkpoint_at` into pieces, and returns them oldest first. The search runs backwards,
     /// because each start group records where the previous piece ends.
-    fn pieces(&self, p: JournalOffset) -> Result<Vec<Piece>, StoreError> {
+    fn pieces(&self, checkpoint_at: JournalOffset) -> Result<Vec<Piece>, StoreError> {
         let mut pieces = Vec::new();
         let mut limit: Option<JournalOffset> = None;
         loop {
             let newest = limit.map_or(u32::MAX, |l| l.segment);
             let mut found = None;
-            for number in self.segments.range(..=newest).rev().map(|(n, _)| *n).take_while(|n| *n > p.segment)
+            for number in self
+                .segments
+                .range(..=newest)
+                .rev()
+                .map(|(n, _)| *n)
+                .take_while(|n| *n > checkpoint_at.segment)
             {
                 let group = self.verified_group(JournalOffset { segment: number, offset: 0 })?;
                 if let Some(VerifiedGroup {
@@ -167,25 +172,27 @@ impl JournalView {
             }
             let Some((number, from)) = found else { break };
             let begin = JournalOffset { segment: number, offset: 0 };
-            if from < p || from.segment >= number {
-                let what = format!("its start group continues from {from}, but the checkpoint is at {p}");
-                return Err(self.damaged(begin, what));
+            if from < checkpoint_at || from.segment >= number {
+                let problem = format!(
+                    "its start group continues from {from}, but the checkpoint is at {checkpoint_at}"
+                );
+                return Err(self.damaged(begin, problem));
             }
             pieces.push(Piece { begin, limit });
             limit = Some(from);
         }
-        pieces.push(Piece { begin: p, limit });
+        pieces.push(Piece { begin: checkpoint_at, limit });
         pieces.reverse();
         Ok(pieces)
     }
 
-    /// Returns the beginning of the segment in which the journal continues after `at`, if any. `last` is the
+    /// Returns the beginning of the segment in which the journal continues after `at`, if any. `last_checksum` is the
     /// checksum of the previous group.
     fn next_segment(
         &self,
         at: JournalOffset,
         limit: Option<JournalOffset>,
-        last: u32,
+        last_checksum: u32,
     ) -> Result<Option<JournalOffset>, StoreError> {
         let newest = limit.map_or(u32::MAX, |l| l.segment);
         if at.segment >= newest {
@@ -194,7 +201,7 @@ impl JournalView {
         for (number, _) in self.segments.range(at.segment + 1..=newest) {
             let next = JournalOffset { segment: *number, offset: 0 };
             let Some((header, _)) = self.header(next)? else { continue };
-            if header.previous == last && !header.is_start() {
+            if header.previous == last_checksum && !header.is_start() {
                 let is_valid = limit.is_some_and(|l| l > next) || self.verified_group(next)?.is_some();
                 return Ok(is_valid.then_some(next));
             }
@@ -211,36 +218,37 @@ impl JournalView {
         checkpoint: &Checkpoint,
         truncate_at: Option<JournalOffset>,
     ) -> Result<Chain, StoreError> {
-        let p = checkpoint.position;
-        let (mut groups, mut claim, mut last) = (Vec::new(), p, checkpoint.previous);
-        let mut end = p;
-        for Piece { begin, limit } in self.pieces(p)? {
+        let checkpoint_at = checkpoint.position;
+        let (mut groups, mut claim, mut last_checksum) = (Vec::new(), checkpoint_at, checkpoint.previous);
+        let mut end = checkpoint_at;
+        for Piece { begin, limit } in self.pieces(checkpoint_at)? {
             end = begin;
-            let mut fresh = begin != p;
+            let mut expects_start_group = begin != checkpoint_at;
             while limit != Some(end) {
                 let found = self.verified_group(end)?.filter(|g| {
-                    (fresh || !g.header.is_start())
-                        && g.header.previous == last
+                    (expects_start_group || !g.header.is_start())
+                        && g.header.previous == last_checksum
                         && limit.is_none_or(|l| g.header.end() <= l || l.segment > end.segment)
                 });
                 if truncate_at.is_some_and(|truncate_at| end >= truncate_at) {
                     break;
                 }
-                if fresh && found.is_none() {
-                    let what = "its start group does not continue from the previous group".to_owned();
-                    return Err(self.damaged(end, what));
+                if expects_start_group && found.is_none() {
+                    let problem = "its start group does not continue from the previous group".to_owned();
+                    return Err(self.damaged(end, problem));
                 }
                 if let Some(found) = found {
                     groups.push(found);
-                    last = found.checksum;
-                    fresh = false;
+                    last_checksum = found.checksum;
+                    expects_start_group = false;
                     claim = claim.max(found.header.claim);
                     end = found.header.end();
-                } else if let Some(next) = self.next_segment(end, limit, last)? {
+                } else if let Some(next) = self.next_segment(end, limit, last_checksum)? {
                     end = next;
                 } else if let Some(limit) = limit {
-                    let what = format!("the group does not verify, and the journal continues from {limit}");
-                    return Err(self.damaged(end, what));
+                    let problem =
+                        format!("the group does not verify, and the journal continues from {limit}");
+                    return Err(self.damaged(end, problem));
                 } else {
                     break;
                 }
@@ -248,17 +256,17 @@ impl JournalView {
         }
         if let Some(truncate_at) = truncate_at {
             if end != truncate_at {
-                let what =
+                let problem =
                     format!("the group does not verify, and the journal was synced up to {truncate_at}");
-                return Err(self.damaged(end, what));
+                return Err(self.damaged(end, problem));
             }
             return Ok(Chain { groups, claim: truncate_at });
         }
         self.for_each_header(end, |header| {
             if header.claim > end && !is_planted(Bug::ClaimsIgnored) {
-                let what =
+                let problem =
                     format!("the group does not verify, and {} claims that it was synced", header.position);
-                return Err(self.damaged(end, what));
+                return Err(self.damaged(end, problem));
             }
             claim = claim.max(header.claim);
             Ok(())

@@ -64,17 +64,20 @@ pub(crate) fn write(
 /// Reads the checkpoint, and syncs it again before anything is deleted because of it. The page cache may hold
 /// data that never reached the disk.
 pub(crate) fn read(files: &dyn Files) -> Result<Checkpoint, StoreError> {
-    let damaged =
-        |what: &str| StoreError::Damaged { path: files.display_path(NAME), offset: 0, what: what.to_owned() };
+    let damaged = |problem: &str| StoreError::Damaged {
+        path: files.display_path(NAME),
+        offset: 0,
+        what: problem.to_owned(),
+    };
     let file = files.open(NAME).map_err(failed(files, "open", NAME))?;
     let file = file.ok_or_else(|| damaged("it is missing"))?;
     let length = file.length().map_err(failed(files, "read", NAME))?;
     let mut bytes = vec![0; usize::try_from(length).map_err(|_| damaged("it is too long"))?];
     let read = file.read_at(&mut bytes, 0).map_err(failed(files, "read", NAME))?;
-    let Some((checkpoint, whole)) = Checkpoint::decode(&bytes[..read]) else {
+    let Some((checkpoint, both_copies_valid)) = Checkpoint::decode(&bytes[..read]) else {
         return Err(damaged("the checkpoint does not verify"));
     };
-    if !whole {
+    if !both_copies_valid {
         tracing::warn!(path = files.display_path(NAME), "one of the checkpoint's two copies is damaged");
     }
     if is_planted(Bug::CheckpointNotResynced) {

@@ -96,7 +96,7 @@ impl Committer {
                     self.flush()?;
                     check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
                     self.writer.roll(number, 0, 0)?;
-                    self.writer.mark(self.writer.written)?;
+                    self.writer.append_mark(self.writer.written)?;
                     self.flush()?;
                 }
             }
@@ -113,10 +113,10 @@ impl Committer {
     /// (store.md#records-units-and-groups), unless an open batch or a pending checkpoint has reserved the end
     /// of the journal.
     pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
-        if self.writer.is_unclaimed()
+        if self.writer.has_unclaimed_records()
             && let Some(position) = self.shared.head.take_mark(self.writer.written)
         {
-            self.writer.mark(position)?;
+            self.writer.append_mark(position)?;
             self.flush()?;
         }
         self.check_disk_space();
@@ -126,7 +126,7 @@ impl Committer {
 
     /// Returns whether [`Committer::idle`] has work to do.
     pub(crate) fn has_idle_work(&self) -> bool {
-        self.writer.is_unclaimed()
+        self.writer.has_unclaimed_records()
             || self.checkpoint.is_some()
             || self.is_low_on_space()
             || !self.lingering.is_empty()
@@ -159,7 +159,7 @@ impl Committer {
         }
         let waiting = self.unacknowledged.map_or(0, |u| u.1);
         self.unacknowledged = Some((batch.position, waiting + 1));
-        self.submitted_at.push(submitted.since);
+        self.submitted_at.push(submitted.submitted_at);
         Ok(())
     }
 
@@ -172,12 +172,12 @@ impl Committer {
             self.writer.roll(plan.position.segment, payload, lines)?;
         }
         self.writer.begin_group(plan.position, plan.first_record)?;
-        for (op, place) in ops.iter().zip(&batch.locations[plan.first_op..end]) {
+        for (op, location) in ops.iter().zip(&batch.locations[plan.first_op..end]) {
             let (bytes, _) = sizes(op);
             if bytes > record::LENGTH_MAX {
                 return Err(StoreError::TooLarge { bytes });
             }
-            self.writer.record(*place, |out| match op {
+            self.writer.append_record(*location, |out| match op {
                 Op::Message(stored, message) => record::write_message(out, stored, message),
                 Op::Keyed(unit, change) => record::write_keyed(out, *unit, change),
                 Op::Commit(commit) => record::write_commit(out, commit),
@@ -212,20 +212,20 @@ impl Committer {
     fn accept_checkpoint(&mut self, mut pending: PendingCheckpoint) {
         self.shared.head.unpin();
         if pending.checkpoint.position == self.writer.synced {
-            pending.checkpoint.previous = self.writer.last;
+            pending.checkpoint.previous = self.writer.last_checksum;
             self.checkpoint = Some(pending);
         } else {
             let position = pending.checkpoint.position;
             tracing::error!(%position, "internal error: a checkpoint was taken inside a group");
             self.unconfirmed.extend(pending.dead_bodies);
-            self.shared.checkpointed(None);
+            self.shared.set_checkpoint_result(None);
         }
     }
 
     /// Like `accept_checkpoint`, without checking that the journal is synced. Used only for a planted bug.
     fn accept_checkpoint_unchecked(&mut self, mut pending: PendingCheckpoint) {
         self.shared.head.unpin();
-        pending.checkpoint.previous = self.writer.last;
+        pending.checkpoint.previous = self.writer.last_checksum;
         self.checkpoint = Some(pending);
     }
 
@@ -241,7 +241,7 @@ impl Committer {
         match outcome {
             Ok(()) => {
                 self.remove_unneeded_files(&mut pending);
-                self.shared.checkpointed(Some(pending));
+                self.shared.set_checkpoint_result(Some(pending));
                 Ok(())
             }
             Err(WriteError::Abandoned(error)) => {
@@ -250,7 +250,7 @@ impl Committer {
                     request.complete(Err(error));
                 }
                 self.unconfirmed.extend(pending.dead_bodies);
-                self.shared.checkpointed(None);
+                self.shared.set_checkpoint_result(None);
                 Ok(())
             }
             Err(WriteError::Unknown(error)) => Err(error),

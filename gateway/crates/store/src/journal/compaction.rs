@@ -72,7 +72,7 @@ impl Compactor {
             // once the thread has exited.
             Self::Thread { work, .. } => drop(work.try_send((segment, entry))),
             #[cfg(test)]
-            Self::Inline(reading) => *reading = Some(SegmentReader::new(segment, entry)),
+            Self::Inline(reader) => *reader = Some(SegmentReader::new(segment, entry)),
         }
     }
 
@@ -81,10 +81,10 @@ impl Compactor {
         match self {
             Self::Thread { progress, .. } => progress.try_recv().ok(),
             #[cfg(test)]
-            Self::Inline(reading) => {
-                let next = reading.as_mut()?.next();
+            Self::Inline(reader) => {
+                let next = reader.as_mut()?.next();
                 if !matches!(next, Progress::Records(_)) {
-                    *reading = None;
+                    *reader = None;
                 }
                 Some(next)
             }
@@ -114,9 +114,9 @@ impl Drop for Compactor {
 fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender<Progress>, shared: &Shared) {
     let _guard = super::PanicGuard(shared);
     while let Ok((segment, entry)) = queue.recv() {
-        let mut reading = SegmentReader::new(segment, entry);
+        let mut reader = SegmentReader::new(segment, entry);
         loop {
-            let next = reading.next();
+            let next = reader.next();
             let more = matches!(next, Progress::Records(_));
             if progress.send(next).is_err() {
                 return;
@@ -136,12 +136,12 @@ pub(crate) struct SegmentReader {
     entry: SegmentEntry,
     /// The locations and lengths of the remaining live records, in order. `None` until the first read.
     live: Option<std::vec::IntoIter<(Location, u32)>>,
-    window: ReadAhead,
+    read_ahead: ReadAhead,
 }
 
 impl SegmentReader {
     pub(crate) fn new(segment: Arc<SegmentFile>, entry: SegmentEntry) -> Self {
-        Self { segment, entry, live: None, window: ReadAhead::default() }
+        Self { segment, entry, live: None, read_ahead: ReadAhead::default() }
     }
 
     fn next(&mut self) -> Progress {
@@ -161,7 +161,7 @@ impl SegmentReader {
         while bytes < CHUNK_BYTES
             && let Some((from, length)) = live.next()
         {
-            let record = self.window.record(&self.segment, from.offset, length)?;
+            let record = self.read_ahead.record(&self.segment, from.offset, length)?;
             bytes += record.len();
             records.push(Candidate { from, bytes: record });
         }
@@ -172,9 +172,9 @@ impl SegmentReader {
 /// Returns the location and length of each live record.
 fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Location, u32)>, StoreError> {
     let mut live = Vec::new();
-    visit_records(segment, Some(entry.end), |place, head| {
-        if place.offset < entry.end && !entry.is_dead(place.record) {
-            live.push((place, head.length));
+    visit_records(segment, Some(entry.end), |location, head| {
+        if location.offset < entry.end && !entry.is_dead(location.record) {
+            live.push((location, head.length));
         }
         Ok(())
     })?;

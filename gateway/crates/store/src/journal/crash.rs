@@ -51,7 +51,7 @@ fn run(seed: u64, fault: Option<SyncFault>) -> (CheckResult, Coverage) {
 }
 
 fn run_in(mut world: World, seed: u64) -> (CheckResult, Coverage) {
-    world.caller = index::IndexClient::new(!seed.is_multiple_of(3));
+    world.index_client = index::IndexClient::new(!seed.is_multiple_of(3));
     // Some seeds run longer, so that there is something to compact.
     let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };
     if seed % 6 == 1 {
@@ -68,30 +68,30 @@ fn env_number(name: &str, default: u64) -> u64 {
 #[test]
 fn crashes_lose_no_acknowledged_data() {
     let (first, seeds) = (env_number("STORE_CRASH_FROM", 1), env_number("STORE_CRASH_SEEDS", 60));
-    let mut all = Coverage::default();
+    let mut total = Coverage::default();
     // A stale index is rare and depends on when sled flushes, so further seeds run until every case has
     // occurred.
     for seed in first..first + 10 * seeds {
-        if seed >= first + seeds && (seeds < 50 || all.is_complete()) {
+        if seed >= first + seeds && (seeds < 50 || total.is_complete()) {
             break;
         }
-        let (checked, coverage) = run(seed, None);
-        if let Err(error) = checked {
+        let (result, coverage) = run(seed, None);
+        if let Err(error) = result {
             panic!("seed {seed}: {error}");
         }
-        all.add(coverage);
+        total.add(coverage);
     }
-    println!("{all:?}");
+    println!("{total:?}");
     // Every situation must have occurred, or it was not tested.
-    assert!(seeds < 50 || all.is_complete(), "{all:?}");
+    assert!(seeds < 50 || total.is_complete(), "{total:?}");
 }
 
 /// Each bug must be found within 2,000 seeds. Set `PLANTED` to a bug's name to test only that bug.
 #[test]
 fn each_planted_bug_is_found() {
-    let wanted = std::env::var("PLANTED").ok();
+    let selected = std::env::var("PLANTED").ok();
     let bugs = Bug::ALL.iter().chain(&Bug::MIRROR_BUGS);
-    let bugs = bugs.filter(|bug| wanted.as_ref().is_none_or(|name| format!("{bug:?}") == *name));
+    let bugs = bugs.filter(|bug| selected.as_ref().is_none_or(|name| format!("{bug:?}") == *name));
     let mut missed = Vec::new();
     for bug in bugs {
         match seed_that_finds(*bug) {
@@ -150,7 +150,7 @@ fn flipped_bit_is_reported_or_harmless() {
 fn check_bit_flips(seed: u64) -> CheckResult {
     let mut world = World::new(seed);
     world.run_until_claimed()?;
-    let base = world.acknowledged.clone();
+    let expected = world.acknowledged.clone();
     world.journal = None;
     for flip in 0..12 {
         let files = world.files.fork(flip);
@@ -159,12 +159,14 @@ fn check_bit_flips(seed: u64) -> CheckResult {
         let watch = Arc::new(RecordingWatch::default());
         let options = OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", watch) };
         let Ok((journal, recovered)) = Journal::open_inline(Arc::new(files), &options) else { continue };
-        if to_state(&recovered) != base {
-            return Err(format!("{path} at {offset}: {:?} instead of {base:?}", to_state(&recovered)).into());
+        if to_state(&recovered) != expected {
+            return Err(
+                format!("{path} at {offset}: {:?} instead of {expected:?}", to_state(&recovered)).into()
+            );
         }
         for message in &recovered.messages {
             match journal.body(message.id, message.place).read() {
-                Ok(record) if record.body == make_body(world.content(message.id)) => {}
+                Ok(record) if record.body == make_body(world.body_seed(message.id)) => {}
                 Err(StoreError::Damaged { .. } | StoreError::NotThere { .. }) => {}
                 other => return Err(format!("{path} at {offset}: {} is {other:?}", message.id).into()),
             }

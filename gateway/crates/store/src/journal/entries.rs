@@ -34,37 +34,37 @@ impl EntriesTicket {
         for (entry, slot) in &self.segments {
             // A segment that has not been created yet has no records on disk.
             let Some(segment) = slot.get() else { continue };
-            visit_records(segment, None, |place, head| {
-                if !head.is_message_of(OwnerId(self.owner)) || entry.is_dead(place.record) {
+            visit_records(segment, None, |location, head| {
+                if !head.is_message_of(OwnerId(self.owner)) || entry.is_dead(location.record) {
                     return Ok(());
                 }
                 let entry = if head.has_file() {
-                    match record::parse(&segment.record(place.offset)?, place) {
+                    match record::parse(&segment.record(location.offset)?, location) {
                         Some(ParsedRecord::Message(entry, ..)) => Some(entry),
                         _ => None,
                     }
                 } else {
-                    head.to_entry(place)
+                    head.to_entry(location)
                 };
                 self.collect(entry, head.unit, &mut found);
                 Ok(())
             })?;
         }
         for batch in &self.batches {
-            for (op, place) in batch.ops.iter().zip(&batch.locations) {
-                self.collect_op(op, *place, &mut found);
+            for (op, location) in batch.ops.iter().zip(&batch.locations) {
+                self.collect_op(op, *location, &mut found);
             }
         }
         Ok(found.into_values().collect())
     }
 
-    fn collect_op(&self, op: &Op, place: Location, found: &mut BTreeMap<Id, RecoveredMessage>) {
+    fn collect_op(&self, op: &Op, location: Location, found: &mut BTreeMap<Id, RecoveredMessage>) {
         match op {
-            Op::Message(stored, message) if message.owner.0 == self.owner && self.is_live(place) => {
+            Op::Message(stored, message) if message.owner.0 == self.owner && self.is_live(location) => {
                 self.collect(Some(message.recovered(stored)), message.unit, found);
             }
             Op::Moved(copies) => {
-                for (copy, to) in copies.iter().zip(record::moved_locations(copies, place)) {
+                for (copy, to) in copies.iter().zip(record::moved_locations(copies, location)) {
                     if let Some(ParsedRecord::Message(entry, unit, _)) = record::parse(&copy.bytes, to)
                         && entry.owner.0 == self.owner
                         && self.is_live(to)
@@ -77,9 +77,9 @@ impl EntriesTicket {
         }
     }
 
-    fn is_live(&self, place: Location) -> bool {
-        let entry = self.segments.iter().find(|(entry, _)| entry.number == place.segment);
-        entry.is_some_and(|(entry, _)| !entry.is_dead(place.record))
+    fn is_live(&self, location: Location) -> bool {
+        let entry = self.segments.iter().find(|(entry, _)| entry.number == location.segment);
+        entry.is_some_and(|(entry, _)| !entry.is_dead(location.record))
     }
 
     fn collect(

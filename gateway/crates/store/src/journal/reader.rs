@@ -67,32 +67,32 @@ impl SegmentFile {
         }
     }
 
-    /// Reads and verifies the message `id` at `place`. `file` must be its body file, if it has one.
+    /// Reads and verifies the message `id` at `location`. `file` must be its body file, if it has one.
     pub(crate) fn read_message(
         &self,
         id: Id,
-        place: Location,
+        location: Location,
         file: Option<&BodyFile>,
     ) -> Result<Record, StoreError> {
-        self.decode_message(self.record(place.offset)?.into(), id, place, file)
+        self.decode_message(self.record(location.offset)?.into(), id, location, file)
     }
 
     /// Reads a small message that has no body file from the page cache, without blocking.
-    fn read_cached(&self, id: Id, place: Location) -> Option<Record> {
-        let (mut first, offset) = ([0; FIRST_CACHED_BYTES], u64::from(place.offset));
+    fn read_cached(&self, id: Id, location: Location) -> Option<Record> {
+        let (mut first, offset) = ([0; FIRST_CACHED_BYTES], u64::from(location.offset));
         let read = self.file.read_cached_at(&mut first, offset)?;
         let length = u32::from_le_bytes(*first[..read].first_chunk()?) as usize;
         let bytes = match first[..read].get(..length) {
-            Some(whole) => whole.to_vec(),
+            Some(full_record) => full_record.to_vec(),
             None if length > CACHED_BYTES_MAX => return None,
             None => {
-                let mut whole = vec![0; length];
-                self.file.read_cached_at(&mut whole, offset).filter(|read| *read == length)?;
-                whole
+                let mut full_record = vec![0; length];
+                self.file.read_cached_at(&mut full_record, offset).filter(|read| *read == length)?;
+                full_record
             }
         };
         record::first_verified(&bytes)?;
-        self.decode_message(bytes.into(), id, place, None).ok()
+        self.decode_message(bytes.into(), id, location, None).ok()
     }
 
     /// Decodes a verified message record, and reads its body file if it has one.
@@ -100,13 +100,13 @@ impl SegmentFile {
         &self,
         bytes: Bytes,
         id: Id,
-        place: Location,
+        location: Location,
         file: Option<&BodyFile>,
     ) -> Result<Record, StoreError> {
         let head = record::head(&bytes);
-        let entry = head.and_then(|head| head.to_entry(place)).filter(|entry| entry.id == id);
+        let entry = head.and_then(|head| head.to_entry(location)).filter(|entry| entry.id == id);
         let (Some(head), Some(entry)) = (head, entry) else {
-            return Err(StoreError::NotThere { id, place, what: "another record" });
+            return Err(StoreError::NotThere { id, place: location, what: "another record" });
         };
         let begin = record::MESSAGE_HEAD as usize + entry.envelope_length as usize;
         let inline = bytes.slice(begin..begin + entry.body_length as usize);
@@ -114,14 +114,18 @@ impl SegmentFile {
         if !head.has_file() {
             return Ok(Record { owner: entry.owner, envelope, body: inline, file: None });
         }
-        let file = file.filter(|file| record::body_file_ref(&bytes) == Some(file.name));
-        let file = file.ok_or_else(|| self.damaged(place.offset, "its body file is unknown"))?;
+        let file = file.filter(|file| record::body_file_ref(&bytes) == Some(file.reference));
+        let file = file.ok_or_else(|| self.damaged(location.offset, "its body file is unknown"))?;
         let body = Bytes::from([&inline, file.read()?.as_slice()].concat());
         Ok(Record { owner: entry.owner, envelope, body, file: Some(file.clone()) })
     }
 
-    pub(crate) fn damaged(&self, offset: u32, what: impl Into<String>) -> StoreError {
-        StoreError::Damaged { path: self.display_path.clone(), offset: u64::from(offset), what: what.into() }
+    pub(crate) fn damaged(&self, offset: u32, problem: impl Into<String>) -> StoreError {
+        StoreError::Damaged {
+            path: self.display_path.clone(),
+            offset: u64::from(offset),
+            what: problem.into(),
+        }
     }
 
     fn io_error(&self, action: &'static str, error: &std::io::Error) -> StoreError {
@@ -174,10 +178,10 @@ pub(crate) struct SegmentSource {
 }
 
 impl ReadRecord for SegmentSource {
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
         match self.segment.get() {
-            Some(segment) => segment.read_message(id, place, self.file.as_ref()),
-            None => MissingSource.read(id, place),
+            Some(segment) => segment.read_message(id, location, self.file.as_ref()),
+            None => MissingSource.read(id, location),
         }
     }
 
@@ -185,16 +189,16 @@ impl ReadRecord for SegmentSource {
         false
     }
 
-    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
-        self.segment.get()?.read_cached(id, place)
+    fn try_read(&self, id: Id, location: Location) -> Option<Record> {
+        self.segment.get()?.read_cached(id, location)
     }
 }
 
 /// Reads from a batch in memory, which is either not yet written or still cached.
 impl ReadRecord for Batch {
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
-        let Some((_, message)) = self.find(id).filter(|(stored, _)| stored.place == place) else {
-            return Err(StoreError::NotThere { id, place, what: "another record" });
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
+        let Some((_, message)) = self.find(id).filter(|(stored, _)| stored.place == location) else {
+            return Err(StoreError::NotThere { id, place: location, what: "another record" });
         };
         Ok(Record {
             owner: message.owner,
@@ -225,14 +229,14 @@ impl CachedSource {
 }
 
 impl ReadRecord for CachedSource {
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
         if let Some(batch) = self.batch.upgrade() {
-            return batch.read(id, place);
+            return batch.read(id, location);
         }
         match self.segment.get() {
-            Some(segment) => segment.read_message(id, place, self.file.as_ref()),
+            Some(segment) => segment.read_message(id, location, self.file.as_ref()),
             // The store stopped before the batch was written.
-            None => MissingSource.read(id, place),
+            None => MissingSource.read(id, location),
         }
     }
 
@@ -240,10 +244,10 @@ impl ReadRecord for CachedSource {
         self.batch.strong_count() > 0
     }
 
-    fn try_read(&self, id: Id, place: Location) -> Option<Record> {
+    fn try_read(&self, id: Id, location: Location) -> Option<Record> {
         match self.batch.upgrade() {
-            Some(batch) => batch.read(id, place).ok(),
-            None => self.segment.get()?.read_cached(id, place),
+            Some(batch) => batch.read(id, location).ok(),
+            None => self.segment.get()?.read_cached(id, location),
         }
     }
 }
@@ -253,8 +257,8 @@ impl ReadRecord for CachedSource {
 pub(crate) struct MissingSource;
 
 impl ReadRecord for MissingSource {
-    fn read(&self, id: Id, place: Location) -> Result<Record, StoreError> {
-        Err(StoreError::NotThere { id, place, what: "no such segment" })
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
+        Err(StoreError::NotThere { id, place: location, what: "no such segment" })
     }
 
     fn is_cached(&self, _place: Location) -> bool {
@@ -269,7 +273,7 @@ pub(crate) type Slot = OnceLock<Arc<SegmentFile>>;
 /// The readable segments, shared by the core and the committer.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
-    open: Mutex<SegmentTable>,
+    table: Mutex<SegmentTable>,
 }
 
 #[derive(Debug, Default)]
@@ -286,23 +290,23 @@ impl Segments {
 
     /// Returns the slot of an existing or future segment, or `None` if the segment was removed.
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
-        let mut open = self.lock();
-        if number > open.newest {
-            return Some(Arc::clone(open.slots.entry(number).or_default()));
+        let mut table = self.lock();
+        if number > table.newest {
+            return Some(Arc::clone(table.slots.entry(number).or_default()));
         }
-        open.slots.get(&number).cloned()
+        table.slots.get(&number).cloned()
     }
 
     pub(crate) fn insert(&self, segment: Arc<SegmentFile>) {
-        let mut open = self.lock();
-        open.newest = open.newest.max(segment.number);
-        open.slots.entry(segment.number).or_default().get_or_init(|| segment);
+        let mut table = self.lock();
+        table.newest = table.newest.max(segment.number);
+        table.slots.entry(segment.number).or_default().get_or_init(|| segment);
     }
 
     /// Returns the number of segments and their total size in bytes.
     pub(crate) fn sizes(&self) -> (u64, u64) {
-        let open = self.lock();
-        let files = || open.slots.values().filter_map(|slot| slot.get());
+        let table = self.lock();
+        let files = || table.slots.values().filter_map(|slot| slot.get());
         (files().count() as u64, files().filter_map(|segment| segment.length().ok()).sum())
     }
 
@@ -313,7 +317,7 @@ impl Segments {
     }
 
     fn lock(&self) -> MutexGuard<'_, SegmentTable> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

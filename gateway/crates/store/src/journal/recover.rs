@@ -49,7 +49,7 @@ pub(crate) struct OpenedJournal {
 /// The outcome of one recovery attempt.
 #[derive(Debug)]
 pub(crate) enum Attempt {
-    OpenedJournal(Box<OpenedJournal>),
+    Opened(Box<OpenedJournal>),
     /// The index's summaries do not match the journal, so recovery must be repeated without them. If the
     /// attempt has written its start group, it is treated as a start that crashed.
     IndexIsStale {
@@ -102,7 +102,7 @@ pub(crate) fn open(
             index_plan,
         };
         match recover(files, lock, space, &params)? {
-            Attempt::OpenedJournal(opened) => return Ok((*opened, nonce)),
+            Attempt::Opened(opened) => return Ok((*opened, nonce)),
             // A start group already records the truncation point, so the next attempt does not need it.
             Attempt::IndexIsStale { has_written, next } => {
                 (truncate_at, index_plan) = (truncate_at.filter(|_| !has_written), next);
@@ -135,8 +135,8 @@ pub(crate) fn prepare_directory(
     // The format file is written last, so a store without it was never used.
     let names = files.list(DIRECTORY).map_err(failed(files, "list", DIRECTORY))?;
     if names.iter().any(|name| parse_segment_number(name).is_some()) {
-        let what = "it is missing, but there is a journal".to_owned();
-        return Err(StoreError::Damaged { path: files.display_path(FORMAT), offset: 0, what });
+        let problem = "it is missing, but there is a journal".to_owned();
+        return Err(StoreError::Damaged { path: files.display_path(FORMAT), offset: 0, what: problem });
     }
     checkpoints::write(files, lock, space, &Checkpoint::default())
         .map_err(checkpoints::WriteError::into_error)?;
@@ -191,10 +191,10 @@ fn open_index(
     segments: &BTreeMap<u32, Arc<SegmentFile>>,
     tail: impl Iterator<Item = JournalOffset>,
 ) -> Result<Option<SavedIndex>, StoreError> {
-    let Some(setup) = &params.index else { return Ok(None) };
+    let Some(config) = &params.index else { return Ok(None) };
     let saved = match params.index_plan {
-        IndexPlan::Reuse => SavedIndex::open(setup, checkpoint),
-        IndexPlan::Rebuild | IndexPlan::Postpone => SavedIndex::discard(setup),
+        IndexPlan::Reuse => SavedIndex::open(config, checkpoint),
+        IndexPlan::Rebuild | IndexPlan::Postpone => SavedIndex::discard(config),
     };
     let reason = match saved {
         Ok(saved) => return Ok(Some(saved)),
@@ -212,7 +212,7 @@ fn open_index(
     let records = checkpoint.live_between(0, 0, u32::MAX, 0);
     tracing::info!(%reason, records, "rebuilding the queue index from the journal");
     let segments: Vec<_> = segments.values().cloned().collect();
-    let rebuilt = rebuild_at_start(setup, checkpoint, &segments, deleted_by(view, tail)?);
+    let rebuilt = rebuild_at_start(config, checkpoint, &segments, deleted_by(view, tail)?);
     let rebuilt = rebuilt.inspect_err(|error| {
         let mebibytes = (records * RESTORED_RECORD_BYTES).div_ceil(1 << 20);
         tracing::warn!(%error, "cannot build the queue index; this start needs about {mebibytes} MiB more memory");
@@ -229,8 +229,8 @@ fn deleted_by(
     for position in groups {
         let Some((_, payload)) = view.group(position)? else { continue };
         // Only the ids are used, so the location of each record does not matter.
-        let place = Location { segment: position.segment, offset: 0, record: 0 };
-        for parsed in split_records(&payload).filter_map(|record| record::parse(record, place)) {
+        let location = Location { segment: position.segment, offset: 0, record: 0 };
+        for parsed in split_records(&payload).filter_map(|record| record::parse(record, location)) {
             if let ParsedRecord::Commit { deletions, .. } | ParsedRecord::Prepare { deletions, .. } = parsed {
                 deleted.extend(deletions);
             }
@@ -247,14 +247,14 @@ pub(crate) fn recover(
     params: &RecoveryParams,
 ) -> Result<Attempt, StoreError> {
     let checkpoint = checkpoints::read(files.as_ref())?;
-    let p = checkpoint.position;
+    let checkpoint_at = checkpoint.position;
     let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
     let present: Vec<u32> = names.iter().filter_map(|name| parse_segment_number(name)).collect();
     let found = open_segments(files.as_ref(), &checkpoint, &present)?;
     let view = JournalView::new(&found, &checkpoint)?;
     let start = view.newest_start().max(checkpoint.start).saturating_add(1);
     if start >= STARTS_MAX {
-        return Err(damaged(&view, p, "it has an invalid start number"));
+        return Err(damaged(&view, checkpoint_at, "it has an invalid start number"));
     }
     let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start));
     let Chain { groups, claim } = view.chain(&checkpoint, params.truncate_at)?;
@@ -267,7 +267,7 @@ pub(crate) fn recover(
     let is_rebuilt = saved.as_ref().is_some_and(|saved| saved.is_rebuilt);
     let next = if is_rebuilt { IndexPlan::Postpone } else { IndexPlan::Rebuild };
     replay.buffer =
-        params.index.as_ref().filter(|_| saved.is_some()).map(|setup| Buffer::new(setup.owners.clone()));
+        params.index.as_ref().filter(|_| saved.is_some()).map(|config| Buffer::new(config.owners.clone()));
     let rows = saved.as_mut().map(|saved| std::mem::take(&mut saved.rows)).unwrap_or_default();
     for entry in &checkpoint.segments {
         let from = rows.partition_point(|row| row.location().segment < entry.number);
@@ -305,7 +305,7 @@ pub(crate) fn recover(
     if is_stale(&replay) {
         return Ok(Attempt::IndexIsStale { has_written: false, next });
     }
-    let highest = present.iter().copied().chain([p.segment, claim.segment]).max().unwrap_or(0);
+    let highest = present.iter().copied().chain([checkpoint_at.segment, claim.segment]).max().unwrap_or(0);
     let number = highest.checked_add(1).ok_or_else(|| damaged(&view, claim, "no segment number is left"))?;
     let segments = Arc::new(Segments::default());
     for segment in found.values() {
@@ -336,9 +336,9 @@ pub(crate) fn recover(
     }
     let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
-    let index = params.index.as_ref().map(|setup| resume_index(setup, saved, buffer, &mut recovered));
+    let index = params.index.as_ref().map(|config| resume_index(config, saved, buffer, &mut recovered));
     let checkpoint = build_checkpoint(&ledger, start, params.nonce, writer.written, 1, 1);
-    let checkpoint = Checkpoint { previous: writer.last, ..checkpoint };
+    let checkpoint = Checkpoint { previous: writer.last_checksum, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
         .map_err(checkpoints::WriteError::into_error)?;
     if params.version != VERSION {
@@ -358,12 +358,12 @@ pub(crate) fn recover(
     writer.space.refill();
     writer.space.keep_for_next_start();
     recovered.restored = files.open(RESTORED).map_err(failed(files.as_ref(), "open", RESTORED))?.is_some();
-    Ok(Attempt::OpenedJournal(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
+    Ok(Attempt::Opened(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
 }
 
 /// Removes the messages that summaries cover from `recovered`, and returns the index's initial state.
 fn resume_index(
-    setup: &IndexConfig,
+    config: &IndexConfig,
     saved: Option<SavedIndex>,
     buffer: Option<Buffer>,
     recovered: &mut Recovered,
@@ -371,7 +371,7 @@ fn resume_index(
     if let Some(saved) = &saved {
         recovered.messages.retain(|message| !is_covered(&saved.summaries, message));
     }
-    let buffer = buffer.unwrap_or_else(|| Buffer::new(setup.owners.clone()));
+    let buffer = buffer.unwrap_or_else(|| Buffer::new(config.owners.clone()));
     let messages = recovered.messages.iter().chain(recovered.prepared.iter().flat_map(|unit| &unit.messages));
     let open =
         messages.filter(|message| buffer.is_indexed(message.owner)).map(|message| message.owner.0).collect();
@@ -424,8 +424,12 @@ fn open_segments(
         match files.open(&path).map_err(failed(files, "open", &path))? {
             Some(file) => found.insert(number, Arc::new(SegmentFile::new(files, number, file))),
             None => {
-                let what = "the checkpoint needs this segment, and it is missing".to_owned();
-                return Err(StoreError::Damaged { path: files.display_path(&path), offset: 0, what });
+                let problem = "the checkpoint needs this segment, and it is missing".to_owned();
+                return Err(StoreError::Damaged {
+                    path: files.display_path(&path),
+                    offset: 0,
+                    what: problem,
+                });
             }
         };
     }
@@ -443,23 +447,25 @@ fn restore_segment(
 ) -> Result<(), StoreError> {
     let Some(segment) = view.segment(entry.number) else { return Ok(()) };
     replay.restore(entry, view.segment_nonce(entry)?);
-    let mut window = ReadAhead::default();
+    let mut read_ahead = ReadAhead::default();
     let mut restore = |row: &Row, replay: &mut Replay| {
         let unit = row.unit().filter(|unit| checkpoint.is_undecided(*unit));
-        let (place, length) = (row.location(), row.length());
+        let (location, length) = (row.location(), row.length());
         if let Some(message) = row.message().filter(|_| !row.has_file()) {
             replay.restore_message(message, unit, length.into(), None);
             return Ok(());
         }
-        match record::parse(&window.record(segment, place.offset, length)?, place) {
-            Some(ParsedRecord::Keyed(_, change)) => replay.restore_keyed(unit, change, place),
+        match record::parse(&read_ahead.record(segment, location.offset, length)?, location) {
+            Some(ParsedRecord::Keyed(_, change)) => replay.restore_keyed(unit, change, location),
             Some(ParsedRecord::Prepare { unit, deletions, note }) => {
-                replay.restore_prepare(unit, deletions, note, place)
+                replay.restore_prepare(unit, deletions, note, location)
             }
             Some(ParsedRecord::Message(message, _, name)) => {
                 replay.restore_message(message, unit, length.into(), name);
             }
-            _ => return Err(segment.damaged(place.offset, "a live record does not match its footer entry")),
+            _ => {
+                return Err(segment.damaged(location.offset, "a live record does not match its footer entry"));
+            }
         }
         Ok(())
     };
@@ -475,17 +481,17 @@ fn restore_segment(
             return Ok(());
         }
     }
-    let mut live = |place: Location, head: &Head| {
-        if place.offset >= entry.end || place.record < first_record {
+    let mut restore_if_live = |location: Location, head: &Head| {
+        if location.offset >= entry.end || location.record < first_record {
             return Ok(());
         }
-        if entry.is_dead(place.record) {
+        if entry.is_dead(location.record) {
             if head.kind == Kind::Message {
-                replay.ledger.restore_dead_message(place.segment, u64::from(head.length));
+                replay.ledger.restore_dead_message(location.segment, u64::from(head.length));
             }
             return Ok(());
         }
-        let row = Row::from_head(segment, place, head)?;
+        let row = Row::from_head(segment, location, head)?;
         if let Some(buffer) = &mut replay.buffer {
             buffer.add(row);
         }
@@ -493,7 +499,7 @@ fn restore_segment(
     };
     if let Some(lines) = read_footer(segment)? {
         for ((offset, head), record) in lines.iter().zip(0..) {
-            live(Location { segment: entry.number, offset, record }, &head)?;
+            restore_if_live(Location { segment: entry.number, offset, record }, &head)?;
         }
         return Ok(());
     }
@@ -510,7 +516,7 @@ fn restore_segment(
                 return Err(segment
                     .damaged(header.position.offset, "a group has fewer records than its header declares"));
             };
-            live(Location { segment: entry.number, offset, record }, &head)?;
+            restore_if_live(Location { segment: entry.number, offset, record }, &head)?;
         }
         Ok(())
     })
@@ -531,27 +537,27 @@ pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>
         return Ok(None);
     }
     let lines = segment.read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.lines(lines))
+    Ok(trailer.verify_lines(lines))
 }
 
-/// Replays the records in a group's payload. `place` is the location of the first record.
+/// Replays the records in a group's payload. `location` is the location of the first record.
 fn apply_all(
     view: &JournalView,
     payload: &[u8],
-    mut place: Location,
+    mut location: Location,
     replay: &mut Replay,
 ) -> Result<(), StoreError> {
-    let position = JournalOffset { segment: place.segment, offset: place.offset };
+    let position = JournalOffset { segment: location.segment, offset: location.offset };
     let mut rest = payload;
     while !rest.is_empty() {
-        let parsed = record::first_verified(rest).and_then(|r| Some((r.len(), record::parse(r, place)?)));
+        let parsed = record::first_verified(rest).and_then(|r| Some((r.len(), record::parse(r, location)?)));
         let Some((length, parsed)) = parsed else {
             return Err(damaged(view, position, "a group that verifies contains an invalid record"));
         };
         let records = record::record_count(&parsed);
-        replay.apply(parsed, place, length as u64);
-        place.offset += length as u32;
-        place.record += records;
+        replay.apply(parsed, location, length as u64);
+        location.offset += length as u32;
+        location.record += records;
         rest = &rest[length..];
     }
     Ok(())
@@ -566,13 +572,13 @@ pub(crate) fn split_records(mut payload: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn damaged(view: &JournalView, position: JournalOffset, what: &str) -> StoreError {
+fn damaged(view: &JournalView, position: JournalOffset, problem: &str) -> StoreError {
     match view.segment(position.segment) {
-        Some(segment) => segment.damaged(position.offset, what),
+        Some(segment) => segment.damaged(position.offset, problem),
         None => StoreError::Damaged {
             path: path_of(position.segment),
             offset: u64::from(position.offset),
-            what: what.to_owned(),
+            what: problem.to_owned(),
         },
     }
 }

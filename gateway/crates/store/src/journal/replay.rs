@@ -18,7 +18,7 @@ use crate::{Deletion, Id, KeyedChange, Location, PreparedUnit, Recovered, Recove
 pub(crate) struct Replay {
     pub(crate) ledger: Ledger,
     messages: Messages,
-    written: HashMap<UnitId, Vec<Id>>,
+    unit_messages: HashMap<UnitId, Vec<Id>>,
     prepared: HashMap<UnitId, (Vec<Id>, Bytes)>,
     keyed: BTreeMap<Vec<u8>, (Bytes, Location)>,
     files: BodyFiles,
@@ -40,17 +40,17 @@ struct Messages {
 struct Entry {
     message: RecoveredMessage,
     is_committed: bool,
-    is_alive: bool,
+    is_live: bool,
 }
 
 impl Messages {
     fn insert(&mut self, message: RecoveredMessage, is_committed: bool) {
         let index = self.entries.len() as u32;
-        self.entries.push(Entry { message, is_committed, is_alive: true });
+        self.entries.push(Entry { message, is_committed, is_live: true });
         if let Some(older) = self.by_id.insert(message.id, index)
             && let Some(entry) = self.entries.get_mut(older as usize)
         {
-            entry.is_alive = false;
+            entry.is_live = false;
         }
     }
 
@@ -65,13 +65,13 @@ impl Messages {
     fn remove(&mut self, id: Id) -> Option<RecoveredMessage> {
         let index = self.by_id.remove(&id)?;
         let entry = self.entries.get_mut(index as usize)?;
-        entry.is_alive = false;
+        entry.is_live = false;
         Some(entry.message)
     }
 
     /// Returns the live, committed messages, sorted by id.
     fn into_committed(self) -> Vec<RecoveredMessage> {
-        let committed = self.entries.into_iter().filter(|entry| entry.is_alive && entry.is_committed);
+        let committed = self.entries.into_iter().filter(|entry| entry.is_live && entry.is_committed);
         let mut committed: Vec<RecoveredMessage> = committed.map(|entry| entry.message).collect();
         if !committed.is_sorted_by_key(|message| message.id) {
             committed.sort_unstable_by_key(|message| message.id);
@@ -90,7 +90,7 @@ impl Replay {
         Self {
             ledger: Ledger::default(),
             messages: Messages::default(),
-            written: HashMap::new(),
+            unit_messages: HashMap::new(),
             prepared: HashMap::new(),
             keyed: BTreeMap::new(),
             files,
@@ -102,18 +102,18 @@ impl Replay {
     /// Returns whether the summaries and the restored messages together account for exactly the live
     /// messages.
     pub(crate) fn matches_summaries(&self, summaries: &HashMap<u64, Summary>) -> bool {
-        let alive = self.messages.entries.iter().filter(|entry| entry.is_alive);
-        let restored = alive.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
+        let live = self.messages.entries.iter().filter(|entry| entry.is_live);
+        let restored = live.filter(|entry| !is_covered(summaries, &entry.message)).count() as u64;
         let summed: u64 = summaries.values().map(|summary| summary.messages).sum();
         // A prepared unit has not deleted anything yet, so the count cannot show whether the messages that it
         // will delete were restored. Check them individually.
         let is_restored =
             |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
-        let has_prepared_deletions =
+        let prepared_deletions_restored =
             self.prepared.values().flat_map(|(deletions, _)| deletions).all(is_restored);
         is_planted(Bug::SummariesUncounted)
             || (!self.has_unmatched_deletion
-                && has_prepared_deletions
+                && prepared_deletions_restored
                 && restored + summed == self.ledger.messages())
     }
 
@@ -128,43 +128,51 @@ impl Replay {
         entry: RecoveredMessage,
         unit: Option<UnitId>,
         bytes: u64,
-        name: Option<BodyFileRef>,
+        file_ref: Option<BodyFileRef>,
     ) {
-        let file = self.body_file(name);
+        let file = self.body_file(file_ref);
         self.ledger.restore_message(unit, entry.place, bytes, file.as_ref());
         self.insert_message(entry, unit);
     }
 
     /// Restores a keyed record that is live in the checkpoint.
-    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, place: Location) {
+    pub(crate) fn restore_keyed(&mut self, unit: Option<UnitId>, change: KeyedChange, location: Location) {
         if unit.is_none() {
-            let value = change.value.clone().map(|v| (v, place));
+            let value = change.value.clone().map(|v| (v, location));
             self.apply_key_change(CommittedChange { key: change.key.clone(), value });
         }
-        self.ledger.restore_keyed(unit, change, place);
+        self.ledger.restore_keyed(unit, change, location);
     }
 
     /// Restores a prepare record that is live in the checkpoint.
-    pub(crate) fn restore_prepare(&mut self, unit: UnitId, deletions: Vec<Id>, note: Bytes, place: Location) {
+    pub(crate) fn restore_prepare(
+        &mut self,
+        unit: UnitId,
+        deletions: Vec<Id>,
+        note: Bytes,
+        location: Location,
+    ) {
         self.prepared.insert(unit, (deletions, note));
-        self.ledger.restore_prepare(unit, place);
+        self.ledger.restore_prepare(unit, location);
     }
 
     /// Applies the next journal record, which is `bytes` long.
-    pub(crate) fn apply(&mut self, parsed: ParsedRecord, place: Location, bytes: u64) {
+    pub(crate) fn apply(&mut self, parsed: ParsedRecord, location: Location, bytes: u64) {
         if let Some(buffer) = &mut self.buffer {
-            buffer.add_parsed(&parsed, place, bytes as u32);
+            buffer.add_parsed(&parsed, location, bytes as u32);
         }
         let mut committed = Vec::new();
         match parsed {
-            ParsedRecord::Message(entry, unit, name) => {
-                let file = self.body_file(name);
-                self.ledger.add_message(unit, place, bytes, file.as_ref());
+            ParsedRecord::Message(entry, unit, file_ref) => {
+                let file = self.body_file(file_ref);
+                self.ledger.add_message(unit, location, bytes, file.as_ref());
                 self.insert_message(entry, unit);
             }
-            ParsedRecord::Keyed(unit, change) => self.ledger.add_keyed(unit, change, place, &mut committed),
+            ParsedRecord::Keyed(unit, change) => {
+                self.ledger.add_keyed(unit, change, location, &mut committed)
+            }
             ParsedRecord::Commit { unit, deletions, changes } => {
-                for id in unit.and_then(|u| self.written.remove(&u)).unwrap_or_default() {
+                for id in unit.and_then(|u| self.unit_messages.remove(&u)).unwrap_or_default() {
                     if let Some(entry) = self.messages.get_mut(id) {
                         entry.is_committed = true;
                     }
@@ -175,12 +183,12 @@ impl Replay {
                 let found: Vec<Deletion> =
                     deletions.iter().filter_map(|id| self.remove_message(*id)).collect();
                 self.has_unmatched_deletion |= found.len() < deletions.len();
-                self.ledger.commit(unit, place, found, changes, &mut committed);
+                self.ledger.commit(unit, location, found, changes, &mut committed);
             }
-            ParsedRecord::BackOut(unit) => self.back_out(unit, Some(place)),
+            ParsedRecord::BackOut(unit) => self.back_out(unit, Some(location)),
             ParsedRecord::Prepare { unit, deletions, note } => {
                 self.prepared.insert(unit, (deletions, note));
-                self.ledger.prepare(unit, place);
+                self.ledger.prepare(unit, location);
             }
             ParsedRecord::Moved(copies) => {
                 for copy in &copies {
@@ -190,13 +198,13 @@ impl Replay {
                         entry.message.place = to;
                     }
                     if let ParsedRecord::Keyed(_, change) = &copy.parsed
-                        && let Some((_, place)) = self.keyed.get_mut(&change.key)
-                        && *place == copy.from
+                        && let Some((_, location)) = self.keyed.get_mut(&change.key)
+                        && *location == copy.from
                     {
-                        *place = copy.to;
+                        *location = copy.to;
                     }
                 }
-                self.ledger.add_dead(place);
+                self.ledger.add_dead(location);
             }
         }
         for change in committed {
@@ -204,13 +212,15 @@ impl Replay {
         }
     }
 
-    fn body_file(&self, name: Option<BodyFileRef>) -> Option<BodyFile> {
-        name.map(|name| self.ledger.body_file(name.number).unwrap_or_else(|| self.files.handle(name)))
+    fn body_file(&self, file_ref: Option<BodyFileRef>) -> Option<BodyFile> {
+        file_ref.map(|file_ref| {
+            self.ledger.body_file(file_ref.number).unwrap_or_else(|| self.files.handle(file_ref))
+        })
     }
 
     fn insert_message(&mut self, entry: RecoveredMessage, unit: Option<UnitId>) {
         if let Some(unit) = unit {
-            self.written.entry(unit).or_default().push(entry.id);
+            self.unit_messages.entry(unit).or_default().push(entry.id);
         }
         self.messages.insert(entry, unit.is_none());
     }
@@ -226,12 +236,12 @@ impl Replay {
         };
     }
 
-    fn back_out(&mut self, unit: UnitId, place: Option<Location>) {
-        for id in self.written.remove(&unit).unwrap_or_default() {
+    fn back_out(&mut self, unit: UnitId, location: Option<Location>) {
+        for id in self.unit_messages.remove(&unit).unwrap_or_default() {
             self.remove_message(id);
         }
         self.prepared.remove(&unit);
-        self.ledger.back_out(unit, place, &[]);
+        self.ledger.back_out(unit, location, &[]);
     }
 
     /// Backs out the units that the crash left open, and returns the ledger and the store's contents.
@@ -247,7 +257,7 @@ impl Replay {
         prepared.sort_unstable_by_key(|(unit, _)| *unit);
         for (unit, (deletions, note)) in prepared {
             let to_deletion = |id| self.messages.get(id).map(|entry| Deletion { id, place: entry.place });
-            let mut written = self.written.remove(&unit).unwrap_or_default();
+            let mut written = self.unit_messages.remove(&unit).unwrap_or_default();
             // Sort by id to restore the write order, because compaction may have moved some of the messages.
             written.sort_unstable();
             recovered.prepared.push(PreparedUnit {

@@ -21,7 +21,7 @@ const TURN_JOBS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct SubmittedBatch {
     pub(crate) batch: Arc<Batch>,
-    pub(crate) since: Instant,
+    pub(crate) submitted_at: Instant,
 }
 
 /// A checkpoint captured by the core, with the files that can be removed once it is durable.
@@ -73,7 +73,7 @@ struct Queue {
     jobs: VecDeque<Job>,
     stop: bool,
     failed: Option<StoreError>,
-    checkpointed: Option<Option<PendingCheckpoint>>,
+    checkpoint_result: Option<Option<PendingCheckpoint>>,
     stats: CommitterStats,
     synced: Option<JournalOffset>,
 }
@@ -187,17 +187,17 @@ impl Shared {
     }
 
     /// Records the result of a checkpoint: `Some` if it is durable, or `None` if it was abandoned.
-    pub(crate) fn checkpointed(&self, outcome: Option<PendingCheckpoint>) {
-        self.lock().checkpointed = Some(outcome);
+    pub(crate) fn set_checkpoint_result(&self, outcome: Option<PendingCheckpoint>) {
+        self.lock().checkpoint_result = Some(outcome);
     }
 
     /// Takes the result of the last checkpoint, if the committer has finished it.
-    pub(crate) fn take_checkpointed(&self) -> Option<Option<PendingCheckpoint>> {
-        self.lock().checkpointed.take()
+    pub(crate) fn take_checkpoint_result(&self) -> Option<Option<PendingCheckpoint>> {
+        self.lock().checkpoint_result.take()
     }
 
     /// Publishes the writer's statistics, synced offset and disk space state. Called after each flush.
-    pub(crate) fn publish_stats(&self, writer: &Writer, waited: impl Iterator<Item = Instant>) {
+    pub(crate) fn publish_stats(&self, writer: &Writer, submission_times: impl Iterator<Item = Instant>) {
         let mut queue = self.lock();
         let before = queue.synced.replace(writer.synced);
         let is_sealed = before.is_some_and(|before| before.segment != writer.synced.segment);
@@ -206,12 +206,12 @@ impl Shared {
         stats.recycled = writer.space.recycled;
         stats.reserved_bytes = writer.space.bytes();
         stats.usable_reserve_bytes = writer.space.usable_reserve();
-        for since in waited {
+        for since in submission_times {
             stats.wait_us.add(u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX));
         }
         drop(queue);
-        let short = writer.space.is_low_on_space();
-        if self.low_on_space.swap(short, Ordering::AcqRel) != short || is_sealed {
+        let is_low = writer.space.is_low_on_space();
+        if self.low_on_space.swap(is_low, Ordering::AcqRel) != is_low || is_sealed {
             self.watch.turn_wanted();
         }
     }

@@ -60,7 +60,7 @@ impl Drop for Request {
 
 impl SnapshotTicket {
     /// Waits until the checkpoint is durable. This blocks, so the core must not call it.
-    pub(crate) fn parts(self) -> Result<SnapshotFiles, StoreError> {
+    pub(crate) fn wait(self) -> Result<SnapshotFiles, StoreError> {
         let mut slot = self.slot.outcome.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             if let Some(outcome) = slot.take() {

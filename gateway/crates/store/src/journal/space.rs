@@ -36,7 +36,7 @@ pub(crate) struct Space {
     reserve: Option<Arc<dyn File>>,
     /// The current size of the reserve in bytes.
     reserve_bytes: u64,
-    part: u64,
+    part_bytes: u64,
     low_on_space: bool,
     /// The paths and sizes of the spare segments.
     spares: Vec<(String, u64)>,
@@ -69,7 +69,7 @@ impl Space {
             files: Arc::clone(files),
             reserve: files.open(RESERVE).map_err(failed(files.as_ref(), "open", RESERVE))?,
             reserve_bytes: 0,
-            part: RESERVE_PART_BYTES.min(segment_bytes),
+            part_bytes: RESERVE_PART_BYTES.min(segment_bytes),
             low_on_space: false,
             spares: Vec::new(),
             next_spare: 1,
@@ -112,7 +112,7 @@ impl Space {
 
     /// Protects the last part of the reserve for the next start. Called once the current start is complete.
     pub(crate) fn keep_for_next_start(&mut self) {
-        self.floor = self.part;
+        self.floor = self.part_bytes;
     }
 
     /// Returns the part of the reserve that the running service may still use.
@@ -127,11 +127,11 @@ impl Space {
 
     /// Restores the reserve to its full size. The low-space state ends if there is also some headroom.
     pub(crate) fn refill(&mut self) {
-        let full_size = self.part * RESERVE_PARTS;
+        let full_size = self.part_bytes * RESERVE_PARTS;
         if !self.low_on_space && self.reserve_bytes >= full_size {
             return;
         }
-        match self.grow(full_size, if self.low_on_space { self.part * HEADROOM_PARTS } else { 0 }) {
+        match self.grow(full_size, if self.low_on_space { self.part_bytes * HEADROOM_PARTS } else { 0 }) {
             Ok(()) => self.low_on_space = false,
             Err(error) if is_full(&error) => self.low_on_space = true,
             Err(error) => {
@@ -157,7 +157,7 @@ impl Space {
         if outcome.is_err() {
             // Leave some of the disk free, because another process that is starting also needs to write a
             // file.
-            reached = reached.saturating_sub(self.part / 8).max(self.reserve_bytes.min(reached));
+            reached = reached.saturating_sub(self.part_bytes / 8).max(self.reserve_bytes.min(reached));
         }
         file.set_length(reached)?;
         self.reserve_bytes = reached;
@@ -179,7 +179,7 @@ impl Space {
             return false;
         }
         // Release an eighth of a part at a time, so that some is left for later writes.
-        let left = self.reserve_bytes.saturating_sub((self.part / 8).max(1)).max(self.floor);
+        let left = self.reserve_bytes.saturating_sub((self.part_bytes / 8).max(1)).max(self.floor);
         if let Err(error) = file.set_length(left) {
             tracing::warn!(%error, path = self.files.display_path(RESERVE), "cannot release the disk reserve");
             return false;

@@ -73,8 +73,8 @@ impl Rig {
     }
 
     fn delete(&mut self, stored: &Stored) {
-        let kills = vec![Deletion { id: stored.id, place: stored.place }];
-        self.write(|batch| batch.commit(Commit { kills, ..Commit::default() }));
+        let deletions = vec![Deletion { id: stored.id, place: stored.place }];
+        self.write(|batch| batch.commit(Commit { kills: deletions, ..Commit::default() }));
     }
 
     /// Advances the clock until a checkpoint is due, and writes it.

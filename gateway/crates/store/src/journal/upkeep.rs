@@ -54,7 +54,7 @@ const MOVE_BUDGET_MAX: u64 = 32 << 20;
 pub(crate) struct Upkeep {
     compactor: Compactor,
     /// The segment that the compactor is reading.
-    reading: Option<u32>,
+    compacting: Option<u32>,
     /// The number of the last batch that contains moves. No segment is selected until it is submitted,
     /// because the ledger does not reflect those moves yet and the same records would be moved twice.
     last_move_batch: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Upkeep {
     pub(super) compacted: u64,
     pub(super) damaged: Vec<String>,
     /// Whether a batch was submitted since the last call to [`Journal::run_upkeep`].
-    touched: bool,
+    batch_submitted: bool,
     idle_since_ms: Option<u64>,
     spares_dropped: bool,
     checkpoint_at: Instant,
@@ -85,7 +85,7 @@ impl Upkeep {
     pub(super) fn new(compactor: Compactor) -> Self {
         Self {
             compactor,
-            reading: None,
+            compacting: None,
             last_move_batch: 0,
             needs_selection: false,
             uncompactable: BTreeSet::new(),
@@ -94,7 +94,7 @@ impl Upkeep {
             written_before: 0,
             compacted: 0,
             damaged: Vec::new(),
-            touched: true,
+            batch_submitted: true,
             idle_since_ms: None,
             spares_dropped: false,
             checkpoint_at: Instant::now(),
@@ -106,8 +106,8 @@ impl Upkeep {
 
     /// Records that a batch was submitted. Returns whether the core should soon select another segment to
     /// compact.
-    pub(super) fn touched(&mut self) -> bool {
-        self.touched = true;
+    pub(super) fn batch_submitted(&mut self) -> bool {
+        self.batch_submitted = true;
         self.needs_selection
     }
 }
@@ -198,17 +198,17 @@ impl Journal {
         let moved = written.by_kind.last().copied().unwrap_or_default();
         let by_others = written.bytes.saturating_sub(moved);
         let upkeep = &mut self.upkeep;
-        let passed = monotonic_ms.saturating_sub(upkeep.budget_at_ms);
-        let more = MOVE_BYTES_PER_SECOND.saturating_mul(passed) / 1000
+        let elapsed_ms = monotonic_ms.saturating_sub(upkeep.budget_at_ms);
+        let refill = MOVE_BYTES_PER_SECOND.saturating_mul(elapsed_ms) / 1000
             + by_others.saturating_sub(upkeep.written_before) / 2;
-        upkeep.budget = upkeep.budget.saturating_add(more).min(MOVE_BUDGET_MAX);
+        upkeep.budget = upkeep.budget.saturating_add(refill).min(MOVE_BUDGET_MAX);
         (upkeep.budget_at_ms, upkeep.written_before) = (monotonic_ms, by_others);
     }
 
     /// Releases resources while the store is idle: cached batches, spare segments, and a current segment with
     /// much dead data.
     fn release_if_idle(&mut self, monotonic_ms: u64) {
-        if std::mem::take(&mut self.upkeep.touched) {
+        if std::mem::take(&mut self.upkeep.batch_submitted) {
             self.upkeep.idle_since_ms = None;
             self.upkeep.spares_dropped = false;
         }
@@ -216,7 +216,7 @@ impl Journal {
         if monotonic_ms > since {
             // Cached batches keep deleted body files on disk, and the page cache has the same data.
             self.trim_recent_to(0);
-            self.ledger.release_last_bodies();
+            self.ledger.release_recent_bodies();
         }
         if monotonic_ms.saturating_sub(since) < IDLE_AFTER_MS || self.shared.in_flight() > 0 {
             return;
@@ -260,14 +260,16 @@ impl Journal {
     /// Starts compacting the next segment, if one qualifies.
     fn start_next_compaction(&mut self) {
         let upkeep = &self.upkeep;
-        if upkeep.reading.is_some() || upkeep.last_move_batch > self.batch || self.shared.failure().is_some()
+        if upkeep.compacting.is_some()
+            || upkeep.last_move_batch > self.batch
+            || self.shared.failure().is_some()
         {
             return;
         }
         let Some(number) = self.select_segment() else { return };
         let Some(segment) = self.segments.get(number) else { return };
         if let Some(entry) = self.ledger.entry(number) {
-            self.upkeep.reading = Some(number);
+            self.upkeep.compacting = Some(number);
             self.upkeep.compactor.begin(segment, entry);
         }
     }
@@ -283,9 +285,10 @@ impl Journal {
         let (bytes, live) = sealed().fold((0, 0), |(bytes, live), (_, segment)| {
             (bytes + u64::from(segment.end), live + segment.live_bytes())
         });
-        let usual = self.options.segment_bytes;
-        if bytes > live * EXCESS_PERCENT / 100 + usual / 2 {
-            let share = |segment: &Segment| segment.live_bytes() * 1000 / u64::from(segment.end).max(1);
+        let segment_bytes = self.options.segment_bytes;
+        if bytes > live * EXCESS_PERCENT / 100 + segment_bytes / 2 {
+            let live_permille =
+                |segment: &Segment| segment.live_bytes() * 1000 / u64::from(segment.end).max(1);
             let stable = |number: u32, segment: &Segment| {
                 self.upkeep.live_counts.get(&number).is_some_and(|(live, since)| {
                     *live == segment.live() && self.upkeep.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
@@ -293,28 +296,28 @@ impl Journal {
             };
             // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
             // space is low, both must fit in the reserve.
-            let fits = match self.shared.disk_space() {
+            let live_bytes_max = match self.shared.disk_space() {
                 DiskSpace::Enough => u64::MAX,
                 DiskSpace::Short => {
                     self.shared.stats().usable_reserve_bytes.saturating_sub(CHECKPOINT_SPACE_BYTES) / 2
                 }
             };
             let candidates = sealed().filter(|(number, segment)| {
-                let share = share(segment);
-                if segment.live_bytes() > fits {
+                let live_permille = live_permille(segment);
+                if segment.live_bytes() > live_bytes_max {
                     return false;
                 }
-                let is_young = number + YOUNG_SEGMENTS >= synced && fits == u64::MAX;
-                (share < LIVE_PERCENT_MAX * 10 && !is_young)
-                    || (share < STABLE_LIVE_PERCENT_MAX * 10 && stable(*number, segment))
+                let is_young = number + YOUNG_SEGMENTS >= synced && live_bytes_max == u64::MAX;
+                (live_permille < LIVE_PERCENT_MAX * 10 && !is_young)
+                    || (live_permille < STABLE_LIVE_PERCENT_MAX * 10 && stable(*number, segment))
             });
-            if let Some((number, _)) = candidates.min_by_key(|(_, segment)| share(segment)) {
+            if let Some((number, _)) = candidates.min_by_key(|(_, segment)| live_permille(segment)) {
                 return Some(number);
             }
         }
-        let short = || sealed().filter(|(_, segment)| u64::from(segment.end) < usual / 4);
-        if short().count() > SHORT_SEGMENTS_MAX {
-            return short().min_by_key(|(_, segment)| segment.end).map(|(number, _)| number);
+        let small_segments = || sealed().filter(|(_, segment)| u64::from(segment.end) < segment_bytes / 4);
+        if small_segments().count() > SHORT_SEGMENTS_MAX {
+            return small_segments().min_by_key(|(_, segment)| segment.end).map(|(number, _)| number);
         }
         None
     }
@@ -342,13 +345,13 @@ impl Journal {
             }
             Some(Progress::Done) => {
                 self.upkeep.compacted += 1;
-                self.upkeep.reading = None;
+                self.upkeep.compacting = None;
                 self.upkeep.needs_selection = true;
                 self.shared.request_turn();
             }
             Some(Progress::Failed(number, error)) => {
                 self.mark_uncompactable(number, &error);
-                self.upkeep.reading = None;
+                self.upkeep.compacting = None;
             }
         }
     }
@@ -408,12 +411,12 @@ impl Journal {
         if copies.is_empty() {
             return Ok(());
         }
-        let places = batch.add_moved(copies);
-        let mut from_places = HashMap::new();
+        let locations = batch.add_moved(copies);
+        let mut old_locations = HashMap::new();
         let Some(Op::Moved(copies)) = batch.ops.last_mut() else { return Ok(()) };
         for (index, entry) in messages {
-            let (Some(copy), Some(to)) = (copies.get_mut(index), places.get(index)) else { continue };
-            from_places.insert(entry.id, copy.from);
+            let (Some(copy), Some(to)) = (copies.get_mut(index), locations.get(index)) else { continue };
+            old_locations.insert(entry.id, copy.from);
             let is_updated = moved(&Moved {
                 id: entry.id,
                 owner: entry.owner,
@@ -427,7 +430,7 @@ impl Journal {
             }
         }
         self.upkeep.last_move_batch = batch.position.batch;
-        self.moving.push_back((batch.position, from_places));
+        self.pending_moves.push_back((batch.position, old_locations));
         Ok(())
     }
 
@@ -447,9 +450,9 @@ impl Journal {
 /// record.
 fn has_unit_changes(batch: &Batch, unit: UnitId) -> bool {
     batch.ops.iter().any(|op| match op {
-        Op::Keyed(of, _) => *of == Some(unit),
+        Op::Keyed(op_unit, _) => *op_unit == Some(unit),
         Op::Moved(copies) => {
-            copies.iter().any(|copy| matches!(copy.kind, MovedKind::UnitRecord(of) if of == unit))
+            copies.iter().any(|copy| matches!(copy.kind, MovedKind::UnitRecord(op_unit) if op_unit == unit))
         }
         _ => false,
     })

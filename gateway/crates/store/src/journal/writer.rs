@@ -38,7 +38,7 @@ pub(crate) struct Writer {
     reserved: u64,
     limit: u64,
     /// The checksum of the last group.
-    pub(crate) last: u32,
+    pub(crate) last_checksum: u32,
     /// The offset of the next group.
     pub(crate) written: JournalOffset,
     /// The offset up to which the journal is durable.
@@ -103,9 +103,9 @@ impl Writer {
         let payload: u64 = copies.iter().map(|c| c.len() as u64).sum();
         // A record's footer line is never longer than the record. The extra block is for the mark after the
         // start group.
-        let need = required_segment_size(align(group::HEADER + payload) + crate::format::BLOCK, payload);
-        let limit = need.max(segment_bytes);
-        let reserved = preallocation_length(need, segment_bytes, limit);
+        let required = required_segment_size(align(group::HEADER + payload) + crate::format::BLOCK, payload);
+        let limit = required.max(segment_bytes);
+        let reserved = preallocation_length(required, segment_bytes, limit);
         let (segment, reserved) = create_segment(files.as_ref(), &segments, &mut space, number, reserved)?;
         let mut writer = Self {
             files,
@@ -116,7 +116,7 @@ impl Writer {
             segment,
             reserved,
             limit,
-            last: from.checksum,
+            last_checksum: from.checksum,
             written: JournalOffset { segment: number, offset: 0 },
             synced: from.position,
             claimed: from.position,
@@ -132,7 +132,7 @@ impl Writer {
         };
         writer.begin_group(writer.written, 0)?;
         for copy in copies {
-            writer.record(writer.next_location(), |out| out.extend_from_slice(copy))?;
+            writer.append_record(writer.next_location(), |out| out.extend_from_slice(copy))?;
         }
         writer.end_group(GroupKind::Start { from: from.position })?;
         if is_planted(Bug::StartNotDurable) {
@@ -141,7 +141,7 @@ impl Writer {
         }
         writer.flush()?;
         writer.sync_directory()?;
-        writer.mark(writer.written)?;
+        writer.append_mark(writer.written)?;
         writer.flush()?;
         Ok(writer)
     }
@@ -185,21 +185,21 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a record to the open group. `place` must match the location that the layout assigned.
-    pub(crate) fn record(
+    /// Adds a record to the open group. `location` must match the location that the layout assigned.
+    pub(crate) fn append_record(
         &mut self,
-        place: Location,
+        location: Location,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), StoreError> {
-        if place != self.next_location() {
+        if location != self.next_location() {
             return Err(self
                 .segment
-                .damaged(place.offset, "internal error: a record was laid out at the wrong offset"));
+                .damaged(location.offset, "internal error: a record was laid out at the wrong offset"));
         }
         let at = self.buffer.len();
         write(&mut self.buffer);
         let written = &self.buffer[at..];
-        let count = record::write_lines(&mut self.lines, place.offset, written);
+        let count = record::write_lines(&mut self.lines, location.offset, written);
         self.records += count;
         self.stats.records += u64::from(count);
         if let Some(bytes) = record::kind_index(written).and_then(|k| self.stats.by_kind.get_mut(k)) {
@@ -216,7 +216,7 @@ impl Writer {
             start: self.start,
             position: self.written,
             nonce: self.nonce,
-            previous: self.last,
+            previous: self.last_checksum,
             payload_checksum: crc32fast::hash(payload),
             payload_length: u32::try_from(payload.len())
                 .map_err(|_| StoreError::TooLarge { bytes: payload.len() as u64 })?,
@@ -226,7 +226,7 @@ impl Writer {
         };
         let bytes = header.encode();
         self.buffer[self.group_at..self.group_at + bytes.len()].copy_from_slice(&bytes);
-        self.last = GroupHeader::checksum(&bytes);
+        self.last_checksum = GroupHeader::checksum(&bytes);
         self.written = header.end();
         if kind != GroupKind::Mark {
             self.records_end = self.written;
@@ -237,12 +237,12 @@ impl Writer {
     }
 
     /// Returns whether some durable records are not yet covered by the sync claim of a durable header.
-    pub(crate) fn is_unclaimed(&self) -> bool {
+    pub(crate) fn has_unclaimed_records(&self) -> bool {
         self.claimed < self.records_end && self.records_end <= self.synced
     }
 
     /// Appends a mark group, which has no records and only carries a sync claim.
-    pub(crate) fn mark(&mut self, position: JournalOffset) -> Result<(), StoreError> {
+    pub(crate) fn append_mark(&mut self, position: JournalOffset) -> Result<(), StoreError> {
         self.begin_group(position, self.records)?;
         self.end_group(GroupKind::Mark)
     }
@@ -292,9 +292,9 @@ impl Writer {
     /// entry is synced before anything is written to it.
     pub(crate) fn roll(&mut self, number: u32, payload: u64, lines: u64) -> Result<(), StoreError> {
         self.seal()?;
-        let need = required_segment_size(group::HEADER + payload, lines);
-        self.limit = need.max(self.segment_bytes);
-        let reserved = preallocation_length(need, self.segment_bytes, self.limit);
+        let required = required_segment_size(group::HEADER + payload, lines);
+        self.limit = required.max(self.segment_bytes);
+        let reserved = preallocation_length(required, self.segment_bytes, self.limit);
         (self.segment, self.reserved) =
             create_segment(self.files.as_ref(), &self.segments, &mut self.space, number, reserved)?;
         self.sync_directory()?;
@@ -307,7 +307,7 @@ impl Writer {
     /// Seals the segment by appending a mark group and the footer, and syncs it.
     pub(crate) fn seal(&mut self) -> Result<(), StoreError> {
         self.flush()?;
-        self.mark(self.written)?;
+        self.append_mark(self.written)?;
         self.flush()?;
         let trailer = Trailer {
             segment: self.segment.number,
@@ -342,14 +342,14 @@ impl Writer {
     /// old and the new, but loses no acknowledged data.
     fn reserve(&mut self) -> Result<(), StoreError> {
         let end = u64::from(self.buffer_at) + self.buffer.len() as u64;
-        let need = match self.records_end {
+        let required = match self.records_end {
             JournalOffset { segment, offset } if segment == self.written.segment => {
                 required_segment_size(u64::from(offset), self.lines_length()).max(end)
             }
             _ => end,
         };
-        if need > self.reserved {
-            let length = preallocation_length(need, self.segment_bytes, self.limit);
+        if required > self.reserved {
+            let length = preallocation_length(required, self.segment_bytes, self.limit);
             let segment = &self.segment;
             self.space.retry_if_full(|_| segment.file.reserve(length)).map_err(failed(
                 self.files.as_ref(),
@@ -384,10 +384,10 @@ impl Writer {
     }
 }
 
-/// Rounds `need` up to the next preallocation step. The result exceeds `limit` only if `need` does.
-fn preallocation_length(need: u64, segment_bytes: u64, limit: u64) -> u64 {
+/// Rounds `required` up to the next preallocation step. The result exceeds `limit` only if `required` does.
+fn preallocation_length(required: u64, segment_bytes: u64, limit: u64) -> u64 {
     let step = align(STEP_BYTES.min(segment_bytes / 2)).max(crate::format::BLOCK);
-    need.next_multiple_of(step).min(limit).max(need)
+    required.next_multiple_of(step).min(limit).max(required)
 }
 
 /// Creates a segment, recycling a spare if there is one. Returns the segment and its length.

@@ -17,23 +17,23 @@ pub(super) struct Bodies {
     recently_released: HashMap<(u32, u32), BodyFile>,
 }
 
-fn key(place: Location) -> (u32, u32) {
-    (place.segment, place.record)
+fn key(location: Location) -> (u32, u32) {
+    (location.segment, location.record)
 }
 
 impl Bodies {
-    /// Records that the message at `place` refers to `file`.
-    pub(super) fn add_reference(&mut self, place: Location, file: &BodyFile) {
+    /// Records that the message at `location` refers to `file`.
+    pub(super) fn add_reference(&mut self, location: Location, file: &BodyFile) {
         file.guard.mark_referenced();
-        self.uses.entry(file.name.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
-        self.at.insert(key(place), file.name.number);
+        self.uses.entry(file.reference.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
+        self.at.insert(key(location), file.reference.number);
     }
 
-    /// Records that the message at `place` was deleted.
-    pub(super) fn remove_reference(&mut self, place: Location) {
-        let Some(number) = self.at.remove(&key(place)) else { return };
+    /// Records that the message at `location` was deleted.
+    pub(super) fn remove_reference(&mut self, location: Location) {
+        let Some(number) = self.at.remove(&key(location)) else { return };
         if let Some((file, _)) = self.uses.get(&number) {
-            self.recently_released.insert(key(place), file.clone());
+            self.recently_released.insert(key(location), file.clone());
         }
         if let Some((_, uses)) = self.uses.get_mut(&number) {
             *uses -= 1;
@@ -57,13 +57,14 @@ impl Bodies {
         }
     }
 
-    pub(super) fn at(&self, place: Location) -> Option<BodyFile> {
-        let now = self.at.get(&key(place)).and_then(|number| self.uses.get(number)).map(|(file, _)| file);
-        now.or_else(|| self.recently_released.get(&key(place))).cloned()
+    pub(super) fn at(&self, location: Location) -> Option<BodyFile> {
+        let current =
+            self.at.get(&key(location)).and_then(|number| self.uses.get(number)).map(|(file, _)| file);
+        current.or_else(|| self.recently_released.get(&key(location))).cloned()
     }
 
     /// Drops the references kept for the previous batch's deleted and moved messages.
-    pub(super) fn next_batch(&mut self) {
+    pub(super) fn clear_recently_released(&mut self) {
         self.recently_released.clear();
     }
 
@@ -78,11 +79,11 @@ impl Bodies {
     /// Takes the list of files that became unused, omitting those that a newer message has reused.
     pub(super) fn take_dead(&mut self) -> Vec<BodyFile> {
         let dead = std::mem::take(&mut self.dead);
-        dead.into_iter().filter(|file| !self.uses.contains_key(&file.name.number)).collect()
+        dead.into_iter().filter(|file| !self.uses.contains_key(&file.reference.number)).collect()
     }
 
     pub(super) fn stats(&self) -> (u64, u64) {
-        (self.uses.len() as u64, self.uses.values().map(|(file, _)| file.name.length).sum())
+        (self.uses.len() as u64, self.uses.values().map(|(file, _)| file.reference.length).sum())
     }
 
     pub(super) fn all(&self) -> Vec<BodyFile> {

@@ -48,8 +48,8 @@ impl Keys {
     }
 
     /// Sets the location of a key's value, and returns the previous location.
-    pub(super) fn insert(&mut self, key: &[u8], place: Location) -> Option<Location> {
-        self.locations.insert(self.hash(key), place)
+    pub(super) fn insert(&mut self, key: &[u8], location: Location) -> Option<Location> {
+        self.locations.insert(self.hash(key), location)
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Location> {

@@ -78,8 +78,8 @@ impl Segment {
     /// Restores all live records that the index covers, counting them as messages. Returns their number.
     pub(super) fn restore_indexed(&mut self, entry: &SegmentEntry, indexed: &IndexedSegment) -> u32 {
         let records = indexed.records.min(entry.records);
-        let whole = records as usize / 8;
-        self.dead[..whole].copy_from_slice(&entry.dead[..whole]);
+        let full_bytes = records as usize / 8;
+        self.dead[..full_bytes].copy_from_slice(&entry.dead[..full_bytes]);
         (records & !7..records)
             .filter(|record| !entry.is_dead(*record))
             .for_each(|record| self.clear_dead_bit(record));

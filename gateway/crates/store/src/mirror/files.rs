@@ -52,7 +52,7 @@ impl Files for MirroredFiles {
     }
 
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
-        let file = self.lease.on_disk(|| self.local.create(path, reserve))??;
+        let file = self.lease.run_disk_operation(|| self.local.create(path, reserve))??;
         if is_mirrored(path) {
             self.lease.with_pending(|pending| pending.create(path));
         }
@@ -64,7 +64,7 @@ impl Files for MirroredFiles {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.lease.on_disk(|| self.local.rename(from, to))??;
+        self.lease.run_disk_operation(|| self.local.rename(from, to))??;
         self.lease.with_pending(|pending| match (is_mirrored(from), is_mirrored(to)) {
             (true, true) => pending.rename(from, to),
             // A segment becomes a spare, or a spare a new segment. Its old content does not matter.
@@ -76,13 +76,13 @@ impl Files for MirroredFiles {
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.lease.on_disk(|| self.local.remove(path))??;
+        self.lease.run_disk_operation(|| self.local.remove(path))??;
         self.lease.with_pending(|pending| pending.remove(path));
         Ok(())
     }
 
     fn sync_directory(&self, path: &str) -> io::Result<()> {
-        self.lease.on_disk(|| self.local.sync_directory(path))??;
+        self.lease.run_disk_operation(|| self.local.sync_directory(path))??;
         Ok(self.lease.flush(None, &mut || {})?)
     }
 
@@ -130,7 +130,7 @@ impl File for MirroredFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.lease.on_disk(|| self.local.write_at(bytes, offset))??;
+        self.lease.run_disk_operation(|| self.local.write_at(bytes, offset))??;
         let bytes = BytesMut::from(bytes);
         self.lease.with_pending(|pending| pending.append(self.id, offset, bytes))
     }
@@ -138,7 +138,7 @@ impl File for MirroredFile {
     fn sync(&self) -> io::Result<()> {
         let mut synced = None;
         let mut sync_locally = || {
-            synced.get_or_insert_with(|| self.lease.on_disk(|| self.local.sync()));
+            synced.get_or_insert_with(|| self.lease.run_disk_operation(|| self.local.sync()));
         };
         // Sync a segment concurrently with its step. Sync other files first, because a large body would delay
         // all other steps.
@@ -155,7 +155,7 @@ impl File for MirroredFile {
     }
 
     fn reserve(&self, length: u64) -> io::Result<()> {
-        self.lease.on_disk(|| self.local.reserve(length))?
+        self.lease.run_disk_operation(|| self.local.reserve(length))?
     }
 
     /// Truncates the file. Only preallocated space can be removed, because mirrored files are append-only.
@@ -163,6 +163,6 @@ impl File for MirroredFile {
         if self.lease.with_pending(|pending| pending.length_of(self.id)) != Some(length) {
             return Err(not_an_append());
         }
-        self.lease.on_disk(|| self.local.set_length(length))?
+        self.lease.run_disk_operation(|| self.local.set_length(length))?
     }
 }

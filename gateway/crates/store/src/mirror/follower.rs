@@ -135,14 +135,14 @@ impl Follower {
     /// Returns the length of a file's verified prefix. Forgets the prefix if the file was modified externally
     /// or replaced in the mirror.
     fn verified_length(&mut self, entry: &FileEntry) -> Result<Option<u64>, StoreError> {
-        let Some(known) = self.verified.get(&entry.path) else { return Ok(None) };
+        let Some(prefix) = self.verified.get(&entry.path) else { return Ok(None) };
         let file = self.files.open(&entry.path).map_err(failed(self.files.as_ref(), "open", &entry.path))?;
         let is_untouched = file.is_some_and(|file| {
-            file.length().is_ok_and(|length| length == known.length) && file.modified() == known.modified
+            file.length().is_ok_and(|length| length == prefix.length) && file.modified() == prefix.modified
         });
-        let is_prefix = known.length < entry.length || known.checksum == entry.checksum;
-        if is_untouched && known.id == entry.id && is_prefix {
-            return Ok(Some(known.length));
+        let is_prefix = prefix.length < entry.length || prefix.checksum == entry.checksum;
+        if is_untouched && prefix.id == entry.id && is_prefix {
+            return Ok(Some(prefix.length));
         }
         self.verified.remove(&entry.path);
         Ok(None)
@@ -161,31 +161,31 @@ impl Follower {
             Some(file) => file,
             None => files.create(path, 0).map_err(failure("create"))?,
         };
-        let mut known = self
+        let mut prefix = self
             .verified
             .remove(path)
             .unwrap_or(VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() });
         let mut local_length = file.length().map_err(failure("read"))?.min(entry.length);
         loop {
             let reuses_local = local_length > 0;
-            while known.length < entry.length {
-                let chunk = if known.length < local_length {
-                    read(file.as_ref(), known.length, local_length).map_err(failure("read"))?
+            while prefix.length < entry.length {
+                let chunk = if prefix.length < local_length {
+                    read(file.as_ref(), prefix.length, local_length).map_err(failure("read"))?
                 } else {
-                    let chunk = fetch(mirror, entry, known.length)?;
-                    file.write_at(&chunk, known.length).map_err(failure("write"))?;
+                    let chunk = fetch(mirror, entry, prefix.length)?;
+                    file.write_at(&chunk, prefix.length).map_err(failure("write"))?;
                     chunk
                 };
                 if chunk.is_empty() {
                     return Ok(PassOutcome::Missing(entry.path.clone()));
                 }
-                known.hasher.write(&chunk);
-                known.length += chunk.len() as u64;
+                prefix.hasher.write(&chunk);
+                prefix.length += chunk.len() as u64;
                 if advance(chunk.len() as u64).is_break() {
                     return Ok(PassOutcome::Stopped);
                 }
             }
-            if known.hasher.finish() == entry.checksum {
+            if prefix.hasher.finish() == entry.checksum {
                 break;
             }
             if !reuses_local {
@@ -196,15 +196,15 @@ impl Follower {
                 "a local file differs from the database; fetching it again"
             );
             file.set_length(0).map_err(failure("shorten"))?;
-            (known, local_length) = (VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() }, 0);
+            (prefix, local_length) = (VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() }, 0);
         }
         // A former lease holder may have written more locally than the mirror received.
         if file.length().map_err(failure("read"))? > entry.length {
             file.set_length(entry.length).map_err(failure("shorten"))?;
         }
         file.sync().map_err(failure("sync"))?;
-        let known = VerifiedPrefix { checksum: entry.checksum, modified: file.modified(), ..known };
-        self.verified.insert(entry.path.clone(), known);
+        let prefix = VerifiedPrefix { checksum: entry.checksum, modified: file.modified(), ..prefix };
+        self.verified.insert(entry.path.clone(), prefix);
         Ok(PassOutcome::Complete)
     }
 
@@ -217,9 +217,9 @@ impl Follower {
         file.sync()?;
         self.files.rename(TEMPORARY, &entry.path)?;
         let &FileEntry { id, length, checksum, .. } = entry;
-        let known =
+        let prefix =
             VerifiedPrefix { id, length, checksum, modified: file.modified(), ..VerifiedPrefix::default() };
-        self.verified.insert(entry.path.clone(), known);
+        self.verified.insert(entry.path.clone(), prefix);
         Ok(())
     }
 

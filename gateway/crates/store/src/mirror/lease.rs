@@ -12,7 +12,7 @@ use crate::StoreError;
 use crate::planted::{Bug, is_planted};
 
 /// The delay before a failed step is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
+const RETRY_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
 
 /// The settings of a lease.
 #[derive(Debug, Clone, Copy)]
@@ -59,12 +59,12 @@ pub struct Lease {
     holder: u64,
     options: LeaseOptions,
     marker: Option<Marker>,
-    state: Mutex<Progress>,
+    state: Mutex<LeaseState>,
     step_finished: Condvar,
 }
 
 #[derive(Debug)]
-struct Progress {
+struct LeaseState {
     pending: PendingChanges,
     /// The sequence number of the last durable step.
     seq: u64,
@@ -81,7 +81,7 @@ struct Progress {
 impl Lease {
     /// Returns the lease that `head` grants. It has no heartbeat yet.
     pub(crate) fn new(mirror: Arc<dyn Mirror>, head: &Head, options: LeaseOptions) -> Self {
-        let progress = Progress {
+        let progress = LeaseState {
             pending: PendingChanges::new(head.epoch),
             seq: head.seq,
             is_sending: false,
@@ -174,7 +174,7 @@ impl Lease {
     }
 
     /// Runs an operation on the local disk. If it hangs, the lease ends so that a healthy node can take over.
-    pub(super) fn on_disk<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEnd> {
+    pub(super) fn run_disk_operation<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEnd> {
         let number = {
             let mut state = self.lock();
             self.check(&mut state)?;
@@ -188,12 +188,12 @@ impl Lease {
     }
 
     /// Blocks until the mirror has all creations, renames and removals, and the content of `file`.
-    pub(super) fn flush(&self, file: Option<u64>, meanwhile: &mut dyn FnMut()) -> Result<(), LeaseEnd> {
+    pub(super) fn flush(&self, file: Option<u64>, while_in_flight: &mut dyn FnMut()) -> Result<(), LeaseEnd> {
         let mut state = self.lock();
         file.into_iter().for_each(|file| state.pending.make_due(file));
         if state.is_sending || state.pending.has_changes() || file.is_some_and(|id| state.pending.is_due(id))
         {
-            return self.send(state, file, meanwhile);
+            return self.send(state, file, while_in_flight);
         }
         self.check(&mut state)
     }
@@ -202,9 +202,9 @@ impl Lease {
     /// A thread that finds no step in flight sends the next one for all waiting threads.
     fn send<'a>(
         &'a self,
-        mut state: MutexGuard<'a, Progress>,
+        mut state: MutexGuard<'a, LeaseState>,
         file: Option<u64>,
-        meanwhile: &mut dyn FnMut(),
+        while_in_flight: &mut dyn FnMut(),
     ) -> Result<(), LeaseEnd> {
         let needed = state.seq + 1 + u64::from(state.is_sending);
         loop {
@@ -220,16 +220,18 @@ impl Lease {
             state.is_sending = true;
             let (seq, changes) = (state.seq + 1, state.pending.next_step());
             drop(state);
-            let outcome = self
-                .send_with_retries(&Step { epoch: self.epoch, holder: self.holder, seq, changes }, meanwhile);
+            let outcome = self.send_with_retries(
+                &Step { epoch: self.epoch, holder: self.holder, seq, changes },
+                while_in_flight,
+            );
             if let (Ok(_), Some(marker)) = (&outcome, &self.marker) {
                 marker.advance(seq);
             }
             state = self.lock();
             state.is_sending = false;
             match outcome {
-                Ok(hand_over) => {
-                    (state.seq, state.handover_requested) = (seq, hand_over);
+                Ok(handover_requested) => {
+                    (state.seq, state.handover_requested) = (seq, handover_requested);
                     (state.succeeded_at, state.error) = (Instant::now(), None);
                     state.pending.confirm();
                 }
@@ -240,10 +242,10 @@ impl Lease {
     }
 
     /// Retries a step until its outcome is known or the lease ends. Returns whether a handover is requested.
-    fn send_with_retries(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
+    fn send_with_retries(&self, step: &Step, while_in_flight: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
         loop {
-            let error = match self.mirror.append(step, meanwhile) {
-                Ok(Receipt::Applied { hand_over }) => return Ok(hand_over),
+            let error = match self.mirror.append(step, while_in_flight) {
+                Ok(Receipt::Applied { hand_over: handover_requested }) => return Ok(handover_requested),
                 Ok(Receipt::Fenced) => return Err(LeaseEnd::Fenced),
                 Err(MirrorError::Unconfirmed(_)) if is_planted(Bug::WarningIgnored) => return Ok(false),
                 Err(error) => error,
@@ -259,11 +261,11 @@ impl Lease {
             state.error = Some(error);
             self.check(&mut state)?;
             drop(state);
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
-    fn check(&self, state: &mut Progress) -> Result<(), LeaseEnd> {
+    fn check(&self, state: &mut LeaseState) -> Result<(), LeaseEnd> {
         if state.end.is_none() {
             let limit = self.options.time / 2;
             // The sender syncs its file during a step, so a hanging disk also looks like a slow database.
@@ -280,7 +282,7 @@ impl Lease {
         state.end.clone().map_or(Ok(()), Err)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Progress> {
+    fn lock(&self) -> MutexGuard<'_, LeaseState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

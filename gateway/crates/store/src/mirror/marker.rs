@@ -20,8 +20,10 @@ pub fn is_replica(directory: &Path) -> bool {
 /// `head`.
 #[doc(hidden)]
 pub fn step_seen_in(directory: &Path, head: &Head) -> Result<Option<u64>, StoreError> {
-    let is_of_head = |known: &MarkerState| (known.store, known.restored_at) == (head.store, head.restored_at);
-    Ok(MarkerState::read(directory)?.filter(is_of_head).map(|known| known.seq))
+    let matches_head = |marker_state: &MarkerState| {
+        (marker_state.store, marker_state.restored_at) == (head.store, head.restored_at)
+    };
+    Ok(MarkerState::read(directory)?.filter(matches_head).map(|marker_state| marker_state.seq))
 }
 
 /// The content of the marker file: one line of five numbers with 20 digits each.

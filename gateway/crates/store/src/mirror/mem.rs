@@ -149,9 +149,9 @@ impl Mirror for MemMirror {
         })
     }
 
-    fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
+    fn append(&self, step: &Step, while_in_flight: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
         if step.seq.is_multiple_of(2) {
-            meanwhile();
+            while_in_flight();
         }
         self.write(|database| {
             let head = &mut database.head;

@@ -41,8 +41,8 @@ pub fn import(
 ) -> Result<Option<Copied>, ReplicaError> {
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
-    let (known, seen) = (MarkerState::read(directory)?, mirror.head()?);
-    match plan_import(known, &seen)? {
+    let (marker_state, seen) = (MarkerState::read(directory)?, mirror.head()?);
+    match plan_import(marker_state, &seen)? {
         ImportPlan::Complete => return Ok(None),
         ImportPlan::AsRestore => mark_as_restored(&files)?,
         ImportPlan::Unchanged => {}
@@ -62,7 +62,7 @@ pub fn import(
     lease.flush(None, &mut || {})?;
     before_live()?;
     // A former replica may have a stale index. Recording epoch 0 makes the next takeover discard it.
-    let epoch = if known.is_some() { 0 } else { head.epoch };
+    let epoch = if marker_state.is_some() { 0 } else { head.epoch };
     MarkerState { seq: lease.seq(), epoch, ..MarkerState::for_store(&head) }.write(directory)?;
     lease.release()?;
     set_state(mirror.as_ref(), &head, State::Live)?;
@@ -95,12 +95,14 @@ enum ImportPlan {
     AsRestore,
 }
 
-fn plan_import(known: Option<MarkerState>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
-    let is_same_store = known.is_some_and(|known| known.store == seen.store);
+fn plan_import(marker_state: Option<MarkerState>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
+    let is_same_store = marker_state.is_some_and(|marker_state| marker_state.store == seen.store);
     match seen.state {
         // The directory is a replica of another mirror, or is ahead of this one. A directory marked by an
         // interrupted import is still the only copy, so it does not count as a restore.
-        State::Importing if known.is_some_and(|known| !is_same_store || known.seq > seen.seq) => {
+        State::Importing
+            if marker_state.is_some_and(|marker_state| !is_same_store || marker_state.seq > seen.seq) =>
+        {
             Ok(ImportPlan::AsRestore)
         }
         State::Importing => Ok(ImportPlan::Unchanged),
@@ -120,7 +122,7 @@ pub fn export(
     let resumed = check_export(directory, &seen)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
     let _lock = journal::lock_directory(files.as_ref())?;
-    let holder = resumed.map_or_else(random_token, |known| Ok(known.holder))?;
+    let holder = resumed.map_or_else(random_token, |marker_state| Ok(marker_state.holder))?;
     MarkerState { holder, ..MarkerState::for_store(&seen) }.write(directory)?;
     let head = take(mirror, &seen, holder)?;
     set_state(mirror, &head, State::Retired)?;
@@ -148,16 +150,18 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<MarkerState>, Re
             matches!(entry.file_name().to_str(), Some("lock" | "mirror.new" | crate::tools::LOST_AND_FOUND))
         })
     };
-    let known = MarkerState::read(directory)?;
+    let marker_state = MarkerState::read(directory)?;
     // Only an export writes a marker that has a lease token but no epoch.
-    let resumed = known.filter(|known| known.store == seen.store && known.epoch == 0 && known.holder != 0);
+    let resumed = marker_state.filter(|marker_state| {
+        marker_state.store == seen.store && marker_state.epoch == 0 && marker_state.holder != 0
+    });
     if resumed.is_none() && !std::fs::read_dir(directory).map_or(true, is_empty) {
         let occupied = ReplicaError::Refused(format!("{} is not empty", directory.display()));
         return Err(if seen.state == State::Retired { ReplicaError::Retired } else { occupied });
     }
     match seen.state {
         State::Live => {}
-        State::Retired if resumed.is_some_and(|known| Some(known.holder) == seen.holder) => {}
+        State::Retired if resumed.is_some_and(|marker_state| Some(marker_state.holder) == seen.holder) => {}
         State::Retired => return Err(ReplicaError::Retired),
         State::Importing => return Err(ReplicaError::Importing),
         State::RolledBack => return Err(ReplicaError::RolledBack("a node has recorded this".to_owned())),

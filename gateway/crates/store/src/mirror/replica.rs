@@ -91,7 +91,8 @@ impl Replica {
     /// Returns whether this node holds the lease in `head`, from an earlier run or from an attempt with an
     /// unknown outcome. Such a lease is not in use, so there is no need to wait for it to expire.
     pub fn holds_lease(&self, head: &Head) -> bool {
-        let earlier = MarkerState::read(&self.directory).ok().flatten().map(|known| known.holder);
+        let earlier =
+            MarkerState::read(&self.directory).ok().flatten().map(|marker_state| marker_state.holder);
         head.holder.is_some_and(|holder| holder == self.holder || Some(holder) == earlier)
     }
 
@@ -148,20 +149,21 @@ impl Replica {
     /// changing any file.
     fn check(&mut self, head: &Head) -> Result<MarkerState, ReplicaError> {
         let recorded = MarkerState::read(&self.directory)?;
-        if recorded.is_some_and(|known| known.store != head.store) {
+        if recorded.is_some_and(|marker_state| marker_state.store != head.store) {
             return Err(ReplicaError::OtherStore { directory: self.files.display_path("") });
         }
-        let current = recorded.filter(|known| known.restored_at >= head.restored_at);
-        let known = current.unwrap_or(MarkerState::for_store(head));
-        let steps =
-            || format!("this node has seen step {}, and the database is at step {}", known.seq, head.seq);
+        let current = recorded.filter(|marker_state| marker_state.restored_at >= head.restored_at);
+        let marker_state = current.unwrap_or(MarkerState::for_store(head));
+        let steps = || {
+            format!("this node has seen step {}, and the database is at step {}", marker_state.seq, head.seq)
+        };
         match head.state {
             State::Importing => return Err(ReplicaError::Importing),
             State::Retired => return Err(ReplicaError::Retired),
             State::RolledBack => return Err(ReplicaError::RolledBack(steps())),
             State::Live => {}
         }
-        if head.seq < known.seq || head.restored_at < known.restored_at {
+        if head.seq < marker_state.seq || head.restored_at < marker_state.restored_at {
             // Record the rollback in the database, so that nodes that have seen fewer steps do not serve
             // either.
             if let Err(error) = self.mirror.set_state(head, State::RolledBack) {
@@ -170,12 +172,13 @@ impl Replica {
             return Err(ReplicaError::RolledBack(steps()));
         }
         // The last step may be visible before it is replicated, but the previous step was acknowledged.
-        let known = MarkerState { seq: known.seq.max(head.seq.saturating_sub(1)), ..known };
+        let marker_state =
+            MarkerState { seq: marker_state.seq.max(head.seq.saturating_sub(1)), ..marker_state };
         match &self.marker {
-            Some(marker) if current.is_some() => marker.advance(known.seq),
-            _ => self.marker = Some(known.write(&self.directory)?),
+            Some(marker) if current.is_some() => marker.advance(marker_state.seq),
+            _ => self.marker = Some(marker_state.write(&self.directory)?),
         }
-        Ok(known)
+        Ok(marker_state)
     }
 
     fn remove_index(&self) -> Result<(), StoreError> {

@@ -265,33 +265,33 @@ fn backed_out_unit_leaves_nothing() {
 
 /// Prepares a unit. Returns the unit, the message that it will delete, and the message that it wrote.
 fn prepare_one(subject: &mut TestStore) -> (UnitId, Stored, Stored) {
-    let held = subject.write(|batch| put(batch, "held"));
+    let locked = subject.write(|batch| put(batch, "held"));
     subject.write(|batch| {
         let unit = batch.new_unit();
         let written = batch.message(message(Some(unit), "written"));
         batch.keyed(Some(unit), set("k", "v"));
         let note = Bytes::from_static(b"xid");
-        batch.prepare(Prepare { unit, kills: vec![deletion_for(&held)], note });
-        (unit, held, written)
+        batch.prepare(Prepare { unit, kills: vec![deletion_for(&locked)], note });
+        (unit, locked, written)
     })
 }
 
 #[test]
 fn prepared_unit_survives_restart() {
     for_each_store(|subject| {
-        let (unit, held, written) = prepare_one(subject);
+        let (unit, locked, written) = prepare_one(subject);
         for _ in 0..3 {
             let recovered = subject.restart();
-            assert_eq!(ids(&recovered), [held.id]);
+            assert_eq!(ids(&recovered), [locked.id]);
             assert_eq!(keyed(&recovered), []);
             let [prepared] = &recovered.prepared[..] else { panic!("{recovered:?}") };
             assert_eq!(prepared.unit, unit);
             assert_eq!(prepared.messages.iter().map(|m| m.id).collect::<Vec<_>>(), [written.id]);
-            assert_eq!(prepared.kills, [Deletion { id: held.id, place: recovered.messages[0].place }]);
+            assert_eq!(prepared.kills, [Deletion { id: locked.id, place: recovered.messages[0].place }]);
             assert_eq!(prepared.changes, [set("k", "v")]);
             assert_eq!(prepared.note, "xid");
-            let place = prepared.messages[0].place;
-            assert_eq!(subject.store().body(written.id, place).read().unwrap().body, "written");
+            let location = prepared.messages[0].place;
+            assert_eq!(subject.store().body(written.id, location).read().unwrap().body, "written");
         }
     });
 }
@@ -300,18 +300,19 @@ fn prepared_unit_survives_restart() {
 fn prepared_unit_is_resolvable_after_restart() {
     for_each_store(|subject| {
         let (unit, _, written) = prepare_one(subject);
-        let kills = subject.restart().prepared.remove(0).kills;
-        subject.write(|batch| batch.commit(Commit { unit: Some(unit), kills, changes: Vec::new() }));
+        let deletions = subject.restart().prepared.remove(0).kills;
+        subject
+            .write(|batch| batch.commit(Commit { unit: Some(unit), kills: deletions, changes: Vec::new() }));
         let recovered = subject.restart();
         assert_eq!(ids(&recovered), [written.id]);
         assert_eq!((keyed(&recovered), recovered.prepared.len()), (vec![("k", "v")], 0));
     });
     for_each_store(|subject| {
-        let (unit, held, _) = prepare_one(subject);
+        let (unit, locked, _) = prepare_one(subject);
         subject.restart();
         subject.write(|batch| batch.back_out(unit, Vec::new()));
         let recovered = subject.restart();
-        assert_eq!(ids(&recovered), [held.id]);
+        assert_eq!(ids(&recovered), [locked.id]);
         assert_eq!((keyed(&recovered), recovered.prepared.len()), (vec![], 0));
     });
 }
@@ -416,8 +417,8 @@ fn memory_and_journal_agree() {
                 for entry in recovered.prepared.iter_mut().flat_map(|p| &mut p.messages) {
                     entry.place = crate::Location::default();
                 }
-                for kill in recovered.prepared.iter_mut().flat_map(|p| &mut p.kills) {
-                    kill.place = crate::Location::default();
+                for deletion in recovered.prepared.iter_mut().flat_map(|p| &mut p.kills) {
+                    deletion.place = crate::Location::default();
                 }
                 recovered.messages.iter_mut().for_each(|m| m.place = crate::Location::default());
             }
@@ -437,7 +438,7 @@ struct Workload {
 struct UnitWork {
     unit: UnitId,
     written: Vec<Deletion>,
-    kills: Vec<Deletion>,
+    deletions: Vec<Deletion>,
 }
 
 impl Workload {
@@ -453,33 +454,34 @@ impl Workload {
                     let unit = batch.new_unit();
                     let stored = batch.message(message(Some(unit), "in a unit"));
                     batch.keyed(Some(unit), set(&format!("k{}", pick % 7), &pick.to_string()));
-                    let kills = self.free.pop_first().map(|f| f.1).into_iter().collect();
-                    self.open.push(UnitWork { unit, written: vec![deletion_for(&stored)], kills });
+                    let deletions = self.free.pop_first().map(|f| f.1).into_iter().collect();
+                    self.open.push(UnitWork { unit, written: vec![deletion_for(&stored)], deletions });
                 }
                 4 | 5 if !self.open.is_empty() => {
                     let work = self.open.remove(pick % self.open.len());
-                    let mut commit = Commit { unit: Some(work.unit), kills: work.kills, ..Commit::default() };
+                    let mut commit =
+                        Commit { unit: Some(work.unit), kills: work.deletions, ..Commit::default() };
                     commit.set(format!("k{}", pick % 5), pick.to_string());
                     batch.commit(commit);
-                    self.free.extend(work.written.into_iter().map(|kill| (kill.id, kill)));
+                    self.free.extend(work.written.into_iter().map(|deletion| (deletion.id, deletion)));
                 }
                 6 if !self.open.is_empty() => {
                     let work = self.open.remove(pick % self.open.len());
                     batch.back_out(work.unit, work.written);
-                    self.free.extend(work.kills.into_iter().map(|kill| (kill.id, kill)));
+                    self.free.extend(work.deletions.into_iter().map(|deletion| (deletion.id, deletion)));
                 }
                 7 if !self.open.is_empty() && self.prepared.len() < 3 => {
                     let work = self.open.remove(pick % self.open.len());
-                    self.prepared.push((work.unit, work.kills.clone()));
-                    batch.prepare(Prepare { unit: work.unit, kills: work.kills, note: Bytes::new() });
+                    self.prepared.push((work.unit, work.deletions.clone()));
+                    batch.prepare(Prepare { unit: work.unit, kills: work.deletions, note: Bytes::new() });
                 }
                 8 if !self.prepared.is_empty() => {
-                    let (unit, kills) = self.prepared.remove(pick % self.prepared.len());
-                    batch.commit(Commit { unit: Some(unit), kills, changes: Vec::new() });
+                    let (unit, deletions) = self.prepared.remove(pick % self.prepared.len());
+                    batch.commit(Commit { unit: Some(unit), kills: deletions, changes: Vec::new() });
                 }
                 _ => {
-                    if let Some((_, kill)) = self.free.pop_first() {
-                        batch.commit(Commit { kills: vec![kill], ..Commit::default() });
+                    if let Some((_, deletion)) = self.free.pop_first() {
+                        batch.commit(Commit { kills: vec![deletion], ..Commit::default() });
                     }
                     batch.keyed(None, KeyedChange { key: format!("k{}", pick % 7).into(), value: None });
                 }
@@ -490,8 +492,8 @@ impl Workload {
     fn after_restart(&mut self, recovered: &Recovered) {
         self.open.clear();
         self.prepared = recovered.prepared.iter().map(|p| (p.unit, p.kills.clone())).collect();
-        let held: Vec<Id> = self.prepared.iter().flat_map(|p| &p.1).map(|k| k.id).collect();
-        let free = recovered.messages.iter().filter(|m| !held.contains(&m.id));
+        let locked: Vec<Id> = self.prepared.iter().flat_map(|p| &p.1).map(|k| k.id).collect();
+        let free = recovered.messages.iter().filter(|m| !locked.contains(&m.id));
         self.free = free.map(|m| (m.id, Deletion { id: m.id, place: m.place })).collect();
     }
 }

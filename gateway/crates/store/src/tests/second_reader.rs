@@ -58,7 +58,7 @@ pub(crate) struct Prepared {
     /// The key changes in the order in which they were written. A value of `None` removes the key.
     pub(crate) changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The ids of the existing messages that the commit will delete.
-    pub(crate) kills: Vec<u64>,
+    pub(crate) deletions: Vec<u64>,
     pub(crate) note: Vec<u8>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum ReadError {
     Damaged {
         path: String,
         offset: u64,
-        what: String,
+        description: String,
     },
 }
 
@@ -87,13 +87,13 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
         .read("checkpoint")
         .ok_or("it is missing".into())
         .and_then(|file| checkpoint::read(&file))
-        .map_err(|what| damaged("checkpoint", 0, what))?;
+        .map_err(|description| damaged("checkpoint", 0, description))?;
 
     // Leftover segments are not read, not even to identify starts.
-    let wanted: BTreeSet<u32> = checkpoint.segments.iter().map(|listed| listed.number).collect();
+    let listed_numbers: BTreeSet<u32> = checkpoint.segments.iter().map(|listed| listed.number).collect();
     let files = numbers
         .into_iter()
-        .filter(|number| *number >= checkpoint.position.segment || wanted.contains(number))
+        .filter(|number| *number >= checkpoint.position.segment || listed_numbers.contains(number))
         .filter_map(|number| Some((number, source.read(&segment_path(number))?)))
         .collect();
     let segments = Segments::new(files, checkpoint.start, checkpoint.bits);
@@ -102,7 +102,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     for listed in &checkpoint.segments {
         load_listed_segment(&segments, listed, &checkpoint, &mut state)?;
     }
-    state.check_prepared(&checkpoint).map_err(|what| damaged("checkpoint", 0, what))?;
+    state.check_prepared(&checkpoint).map_err(|description| damaged("checkpoint", 0, description))?;
 
     let mut journal = JournalCursor::from_checkpoint(&segments, &checkpoint);
     let mut end = checkpoint.position;
@@ -134,7 +134,8 @@ fn load_listed_segment<'a>(
         let lines: Vec<_> = footer.lines.iter().filter(|line| line.offset < listed.end).collect();
         for (number, line) in lines.iter().enumerate().filter(|(number, _)| !listed.is_dead(*number)) {
             // Interpretation: this reader also verifies the record itself, although startup need not.
-            let record = footer.record(file, line).map_err(|what| damaged(&path, line.offset, what))?;
+            let record =
+                footer.record(file, line).map_err(|description| damaged(&path, line.offset, description))?;
             live.push((number, record));
         }
         lines.len()
@@ -145,13 +146,13 @@ fn load_listed_segment<'a>(
         found
     };
     if u32::try_from(found) != Ok(listed.records) {
-        let what =
+        let description =
             format!("{found} records before the end that the checkpoint lists, not {}", listed.records);
-        return Err(damaged(&path, listed.end, what));
+        return Err(damaged(&path, listed.end, description));
     }
     for (_, record) in live {
         let offset = record.offset;
-        state.add_listed(record, checkpoint).map_err(|what| damaged(&path, offset, what))?;
+        state.add_listed(record, checkpoint).map_err(|description| damaged(&path, offset, description))?;
     }
     Ok(())
 }
@@ -161,18 +162,18 @@ fn load_listed_segment<'a>(
 fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record<'a>>, ReadError> {
     let mut all = Vec::new();
     let mut numbering = Some(0);
-    let mut spot = JournalOffset { segment: listed.number, offset: 0 };
-    while spot.offset < listed.end {
-        let Some(group) = segments.verified_group(spot) else {
-            return Err(damaged_at(spot, "a group before the listed end does not verify"));
+    let mut location = JournalOffset { segment: listed.number, offset: 0 };
+    while location.offset < listed.end {
+        let Some(group) = segments.verified_group(location) else {
+            return Err(damaged_at(location, "a group before the listed end does not verify"));
         };
         if group.next.offset > listed.end {
-            return Err(damaged_at(spot, "a group extends past the listed end"));
+            return Err(damaged_at(location, "a group extends past the listed end"));
         }
         for record in parse_group_records(&group, &mut numbering)? {
             all.extend(record.flattened());
         }
-        spot = group.next;
+        location = group.next;
     }
     Ok(all)
 }
@@ -191,16 +192,19 @@ fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec
     let mut pieces = Vec::new();
     let mut limit = None;
     let mut highest = u32::MAX;
-    while let Some((spot, continues_from)) = segments.highest_start_group(position.segment, highest) {
+    while let Some((location, continues_from)) = segments.highest_start_group(position.segment, highest) {
         if continues_from < position {
-            return Err(damaged_at(spot, "a start group continues from before the checkpoint's position"));
+            return Err(damaged_at(
+                location,
+                "a start group continues from before the checkpoint's position",
+            ));
         }
         // A start group cannot continue from itself or a later offset. This also ensures that the search
         // terminates.
-        if continues_from >= spot {
-            return Err(damaged_at(spot, "a start group continues from itself or a later offset"));
+        if continues_from >= location {
+            return Err(damaged_at(location, "a start group continues from itself or a later offset"));
         }
-        pieces.push(Piece { from: spot, begins_with_start_group: true, limit });
+        pieces.push(Piece { from: location, begins_with_start_group: true, limit });
         limit = Some(continues_from);
         highest = continues_from.segment;
     }
@@ -236,42 +240,46 @@ impl<'a> JournalCursor<'a> {
 
     /// Applies the groups of a piece, and returns the offset at which it ends.
     fn read(&mut self, piece: Piece, state: &mut State<'a>) -> Result<JournalOffset, ReadError> {
-        let mut spot = piece.from;
+        let mut location = piece.from;
         let mut start_group = piece.begins_with_start_group;
-        while piece.limit != Some(spot) {
-            if piece.limit.is_some_and(|limit| spot > limit) {
-                return Err(damaged_at(spot, "a group extends past the limit that a start group sets"));
+        while piece.limit != Some(location) {
+            if piece.limit.is_some_and(|limit| location > limit) {
+                return Err(damaged_at(location, "a group extends past the limit that a start group sets"));
             }
-            let group = match self.next(spot, start_group, piece.limit)? {
+            let group = match self.next(location, start_group, piece.limit)? {
                 Next::Group(group) => group,
                 Next::Limit(limit) => return Ok(limit),
-                Next::None if piece.limit.is_none() => return Ok(spot),
+                Next::None if piece.limit.is_none() => return Ok(location),
                 Next::None => {
-                    return Err(damaged_at(spot, "a group is missing before the limit that a start group sets"));
+                    return Err(damaged_at(
+                        location,
+                        "a group is missing before the limit that a start group sets",
+                    ));
                 }
             };
             start_group = false;
-            if group.header.spot.offset == 0 {
+            if group.header.location.offset == 0 {
                 self.next_record = Some(0);
             }
             for record in parse_group_records(&group, &mut self.next_record)? {
-                let place = JournalOffset { segment: group.header.spot.segment, offset: record.offset };
-                state.apply(record).map_err(|what| damaged_at(place, what))?;
+                let record_location =
+                    JournalOffset { segment: group.header.location.segment, offset: record.offset };
+                state.apply(record).map_err(|description| damaged_at(record_location, description))?;
             }
             self.previous_checksum = group.header.checksum;
-            spot = group.next;
+            location = group.next;
         }
-        Ok(spot)
+        Ok(location)
     }
 
     fn next(
         &self,
-        spot: JournalOffset,
+        location: JournalOffset,
         start_group: bool,
         limit: Option<JournalOffset>,
     ) -> Result<Next<'a>, ReadError> {
-        let here = self.segments.verified_group(spot);
-        if let Some(group) = here
+        let candidate = self.segments.verified_group(location);
+        if let Some(group) = candidate
             && group.header.previous_checksum == self.previous_checksum
             && group.header.is_start_group() == start_group
         {
@@ -280,10 +288,11 @@ impl<'a> JournalCursor<'a> {
         if start_group {
             // This is damage, because a start group claims the data from which it continues. Treating it as
             // the end of the journal would silently discard everything after the start group's limit.
-            return Err(damaged_at(spot, "a start group names the wrong previous group"));
+            return Err(damaged_at(location, "a start group names the wrong previous group"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
-        let Some(rolled) = self.segments.next_segment(spot.segment, highest, self.previous_checksum) else {
+        let Some(rolled) = self.segments.next_segment(location.segment, highest, self.previous_checksum)
+        else {
             return Ok(Next::None);
         };
         if limit == Some(rolled) {
@@ -302,12 +311,12 @@ fn check_claims(segments: &Segments, end: JournalOffset) -> Result<(), ReadError
     match segments.valid_headers_from(end).find(|header| header.claim > end) {
         None => Ok(()),
         Some(header) => {
-            let (JournalOffset { segment, offset }, claim) = (header.spot, header.claim);
-            let what = format!(
+            let (JournalOffset { segment, offset }, claim) = (header.location, header.claim);
+            let description = format!(
                 "the journal ends here, but the group at {segment}:{offset} claims up to {}:{}",
                 claim.segment, claim.offset
             );
-            Err(damaged_at(end, what))
+            Err(damaged_at(end, description))
         }
     }
 }
@@ -320,26 +329,26 @@ fn parse_group_records<'a>(
     numbering: &mut Option<u32>,
 ) -> Result<Vec<Record<'a>>, ReadError> {
     let header = &group.header;
-    let JournalOffset { segment, offset } = header.spot;
+    let JournalOffset { segment, offset } = header.location;
     if header.is_mark() {
         return match group.payload {
             [] => Ok(Vec::new()),
-            _ => Err(damaged_at(header.spot, "a mark with a payload")),
+            _ => Err(damaged_at(header.location, "a mark with a payload")),
         };
     }
     if !header.is_of_known_kind() {
-        return Err(damaged_at(header.spot, "a group of an unknown kind"));
+        return Err(damaged_at(header.location, "a group of an unknown kind"));
     }
     let first = offset.saturating_add(segments::HEADER_BYTES);
     let records = records::parse_all(group.payload, first)
-        .map_err(|fault| damaged_at(JournalOffset { segment, offset: fault.offset }, fault.what))?;
-    let held: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
-    if u32::try_from(held) != Ok(header.records) {
-        let what = format!("a group of {held} records has a header count of {}", header.records);
-        return Err(damaged_at(header.spot, what));
+        .map_err(|fault| damaged_at(JournalOffset { segment, offset: fault.offset }, fault.description))?;
+    let found: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
+    if u32::try_from(found) != Ok(header.records) {
+        let description = format!("a group of {found} records has a header count of {}", header.records);
+        return Err(damaged_at(header.location, description));
     }
     if numbering.is_some_and(|expected| expected != header.first_record) {
-        return Err(damaged_at(header.spot, "the number of the first record of a group is wrong"));
+        return Err(damaged_at(header.location, "the number of the first record of a group is wrong"));
     }
     *numbering = Some(header.first_record.saturating_add(header.records));
     Ok(records)
@@ -348,31 +357,32 @@ fn parse_group_records<'a>(
 /// Collects the final contents, reading the body files of live messages (step 5 of "Reading a store"). The
 /// body files of deleted messages may be missing.
 fn collect_contents(source: &dyn Source, state: State<'_>) -> Result<Contents, ReadError> {
-    let mut held = Contents::default();
+    let mut found = Contents::default();
     for (id, message) in &state.messages {
-        held.messages.insert(*id, load_message(source, message)?);
+        found.messages.insert(*id, load_message(source, message)?);
     }
     for (key, value) in &state.keyed {
-        held.keyed.insert(key.to_vec(), value.to_vec());
+        found.keyed.insert(key.to_vec(), value.to_vec());
     }
     for (unit, work) in &state.units {
         let Some(prepare) = &work.prepare else { continue };
         let mut prepared = Prepared { note: prepare.note.to_vec(), ..Prepared::default() };
-        prepared.kills = prepare.kills.iter().copied().filter(|id| state.messages.contains_key(id)).collect();
+        prepared.deletions =
+            prepare.deletions.iter().copied().filter(|id| state.messages.contains_key(id)).collect();
         for message in &work.messages {
             prepared.messages.insert(message.id, load_message(source, message)?);
         }
         for (key, value) in &work.changes {
             prepared.changes.push((key.to_vec(), value.map(<[u8]>::to_vec)));
         }
-        held.prepared.insert(*unit, prepared);
+        found.prepared.insert(*unit, prepared);
     }
-    Ok(held)
+    Ok(found)
 }
 
 fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Message, ReadError> {
     let mut body = message.body.to_vec();
-    if let Some(BodyFileRef { number, length, checksum }) = message.in_file {
+    if let Some(BodyFileRef { number, length, checksum }) = message.body_file {
         let path = format!("bodies/{number}");
         let Some(file) = source.read(&path) else {
             return Err(damaged(&path, 0, "a message has its body here, and the file is missing"));
@@ -421,12 +431,16 @@ fn check_version(text: &[u8]) -> Result<(), ReadError> {
     }
 }
 
-fn damaged(path: &str, offset: u32, what: impl ToString) -> ReadError {
-    ReadError::Damaged { path: path.to_owned(), offset: u64::from(offset), what: what.to_string() }
+fn damaged(path: &str, offset: u32, description: impl ToString) -> ReadError {
+    ReadError::Damaged {
+        path: path.to_owned(),
+        offset: u64::from(offset),
+        description: description.to_string(),
+    }
 }
 
-fn damaged_at(spot: JournalOffset, what: impl ToString) -> ReadError {
-    damaged(&segment_path(spot.segment), spot.offset, what)
+fn damaged_at(location: JournalOffset, description: impl ToString) -> ReadError {
+    damaged(&segment_path(location.segment), location.offset, description)
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub fn backup(
     time_ms: u64,
 ) -> Result<BackupReport, StoreError> {
     let source = Source::new(directory)?;
-    let _held = source.lock()?;
+    let _lock = source.lock()?;
     supported_version(&source, directory)?;
     if source.manifest().is_some() {
         return Err(StoreError::Io {
@@ -75,7 +75,7 @@ pub fn backup(
         }
     }
     let mut bodies: Vec<_> = survey.contents.messages.values().filter_map(|message| message.file).collect();
-    bodies.sort_unstable_by_key(|name| name.number);
+    bodies.sort_unstable_by_key(|reference| reference.number);
     bodies.dedup();
     let bytes = source.read(CHECKPOINT)?.unwrap_or_default();
     let start = survey.newest_start;
@@ -97,16 +97,16 @@ pub fn backup(
 
 /// Returns the checkpoint, or an error if any data that recovery needs is damaged.
 fn require_intact<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, StoreError> {
-    let damaged = |path: &str, offset: u64, what: String| StoreError::Damaged {
+    let damaged = |path: &str, offset: u64, problem: String| StoreError::Damaged {
         path: source.display_path(path),
         offset,
-        what,
+        what: problem,
     };
     let fault =
         survey.faults.iter().find(|fault| !matches!(fault.kind, FaultKind::Footer | FaultKind::Unread));
     if let Some(fault) = fault {
         let path = super::segment::path_of(fault.segment);
-        return Err(damaged(&path, fault.offset, fault.what.clone()));
+        return Err(damaged(&path, fault.offset, fault.description.clone()));
     }
     match &survey.checkpoint {
         CheckpointState::Valid(checkpoint, _) => Ok(checkpoint),

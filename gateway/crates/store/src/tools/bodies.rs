@@ -8,11 +8,14 @@ use crate::bodies::{BodyFileRef, DIRECTORY, path_of};
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Verifies a body file. Returns a description of the problem, or `None` if the file is intact.
-pub(crate) fn find_fault(source: &Source, name: &BodyFileRef) -> Result<Option<&'static str>, StoreError> {
-    let Some(input) = source.open(&path_of(name.number))? else {
+pub(crate) fn find_fault(
+    source: &Source,
+    file_ref: &BodyFileRef,
+) -> Result<Option<&'static str>, StoreError> {
+    let Some(input) = source.open(&path_of(file_ref.number))? else {
         return Ok(Some("a body file is missing"));
     };
-    if input.length != name.length {
+    if input.length != file_ref.length {
         return Ok(Some("a body file has the wrong length"));
     }
     let mut checksum = crc32fast::Hasher::new();
@@ -25,13 +28,14 @@ pub(crate) fn find_fault(source: &Source, name: &BodyFileRef) -> Result<Option<&
         checksum.update(&bytes);
         offset += bytes.len() as u64;
     }
-    Ok((checksum.finalize() != name.checksum).then_some("a body file does not match its checksum"))
+    Ok((checksum.finalize() != file_ref.checksum).then_some("a body file does not match its checksum"))
 }
 
 /// Returns the content of a body file, or `None` if it is missing or fails verification.
-pub(crate) fn read(source: &Source, name: &BodyFileRef) -> Result<Option<Vec<u8>>, StoreError> {
-    let bytes = source.read(&path_of(name.number))?;
-    Ok(bytes.filter(|bytes| bytes.len() as u64 == name.length && crc32fast::hash(bytes) == name.checksum))
+pub(crate) fn read(source: &Source, file_ref: &BodyFileRef) -> Result<Option<Vec<u8>>, StoreError> {
+    let bytes = source.read(&path_of(file_ref.number))?;
+    Ok(bytes
+        .filter(|bytes| bytes.len() as u64 == file_ref.length && crc32fast::hash(bytes) == file_ref.checksum))
 }
 
 /// The entries of the `bodies` directory.

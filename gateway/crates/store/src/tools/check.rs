@@ -111,7 +111,7 @@ pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
         report.segments = survey.segments.len() as u64;
         report.messages = survey.contents.messages.len() as u64;
         report.keys = survey.contents.keyed.len() as u64;
-        report.bytes += survey.segments.values().map(|part| part.file_bytes).sum::<u64>();
+        report.bytes += survey.segments.values().map(|info| info.file_bytes).sum::<u64>();
     }
     checker.check_root()?;
     checker.report.findings.sort_by_key(|finding| finding.severity);
@@ -130,16 +130,16 @@ impl Checker {
         severity: Severity,
         path: &str,
         offset: Option<u64>,
-        what: impl Into<String>,
-        to_do: &str,
+        description: impl Into<String>,
+        remedy: &str,
         affected: AffectedMessages,
     ) {
         self.report.findings.push(Finding {
             severity,
             path: self.source.display_path(path),
             offset,
-            what: what.into(),
-            to_do: to_do.to_owned(),
+            what: description.into(),
+            to_do: remedy.to_owned(),
             affected,
         });
     }
@@ -155,7 +155,7 @@ impl Checker {
         }
         let Some(bytes) = self.source.read("format")? else {
             let no_store = self.source.list(DIRECTORY)?.is_empty();
-            let (what, to_do) = if no_store {
+            let (description, remedy) = if no_store {
                 ("not a data directory: there is no format file and no journal", "pass the correct --data")
             } else {
                 (
@@ -164,42 +164,42 @@ impl Checker {
                     "repeat the interrupted operation; or, if everything else is intact, write the text 2 and a line feed into the file",
                 )
             };
-            self.add_finding(Severity::Damage, "format", None, what, to_do, startup_failure());
+            self.add_finding(Severity::Damage, "format", None, description, remedy, startup_failure());
             return Ok(!no_store);
         };
         // An empty `format` file next to existing segments indicates damage, not an interrupted restore.
-        let begun = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
-        if begun || unfinished::is_marker(&bytes) {
-            let (what, to_do) = (
+        let is_just_created = bytes.is_empty() && self.source.list(DIRECTORY)?.is_empty();
+        if is_just_created || unfinished::is_marker(&bytes) {
+            let (description, remedy) = (
                 "a restore or salvage into this directory was interrupted: it is not a usable store",
                 "remove the directory and repeat the operation",
             );
-            self.add_finding(Severity::Damage, "format", None, what, to_do, startup_failure());
+            self.add_finding(Severity::Damage, "format", None, description, remedy, startup_failure());
             return Ok(false);
         }
         let version = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u32>().ok());
         match version {
             None => {
-                let to_do = "if everything else is intact, write the text 2 and a line feed into the file";
+                let remedy = "if everything else is intact, write the text 2 and a line feed into the file";
                 self.add_finding(
                     Severity::Damage,
                     "format",
                     Some(0),
                     "no version number",
-                    to_do,
+                    remedy,
                     startup_failure(),
                 );
             }
             Some(version) if version > VERSION => return Err(self.too_new_error(version)),
             Some(version) if version < VERSION => {
-                let what = format!(
+                let description = format!(
                     "format {version}: the next start upgrades it to {VERSION}, after which older programs reject it"
                 );
                 self.add_finding(
                     Severity::Note,
                     "format",
                     None,
-                    what,
+                    description,
                     "nothing",
                     AffectedMessages::default(),
                 );
@@ -219,7 +219,7 @@ impl Checker {
         for file in files {
             let bytes = self.source.read(&file.path)?;
             self.report.bytes += file.length;
-            let what = match bytes {
+            let description = match bytes {
                 None => "it is listed in the backup's manifest, but is missing",
                 Some(bytes) if bytes.len() as u64 != file.length => {
                     "its length has changed since it was written"
@@ -229,41 +229,48 @@ impl Checker {
                 }
                 Some(_) => continue,
             };
-            let to_do = "make another backup; to recover data from this one, run store salvage";
+            let remedy = "make another backup; to recover data from this one, run store salvage";
             let affected = AffectedMessages {
                 meaning: "this backup cannot be restored".to_owned(),
                 ..AffectedMessages::default()
             };
-            self.add_finding(Severity::Damage, &file.path, None, what, to_do, affected);
+            self.add_finding(Severity::Damage, &file.path, None, description, remedy, affected);
         }
         Ok(())
     }
 
     fn check_checkpoint(&mut self, survey: &Survey) {
-        let what = match &survey.checkpoint {
+        let description = match &survey.checkpoint {
             CheckpointState::Valid(_, true) => return,
             CheckpointState::Valid(_, false) => {
-                let (what, to_do) =
+                let (description, remedy) =
                     ("one of its two copies is damaged", "nothing: the next checkpoint rewrites both");
-                let none = AffectedMessages {
+                let unaffected = AffectedMessages {
                     meaning: "no message is affected".to_owned(),
                     ..AffectedMessages::default()
                 };
-                return self.add_finding(Severity::Harmless, CHECKPOINT, None, what, to_do, none);
+                return self.add_finding(
+                    Severity::Harmless,
+                    CHECKPOINT,
+                    None,
+                    description,
+                    remedy,
+                    unaffected,
+                );
             }
             CheckpointState::Missing => "it is missing",
             CheckpointState::Broken => "it does not verify",
         };
         let meaning = "without it the set of live messages is unknown: messages that were deleted long ago could reappear";
         let affected = AffectedMessages { meaning: meaning.to_owned(), ..AffectedMessages::default() };
-        self.add_finding(Severity::Damage, CHECKPOINT, Some(0), what, RESTORE_OR_SALVAGE, affected);
+        self.add_finding(Severity::Damage, CHECKPOINT, Some(0), description, RESTORE_OR_SALVAGE, affected);
     }
 
     fn report_faults(&mut self, survey: &Survey) {
         for fault in &survey.faults {
             let path = path_of(fault.segment);
-            let affected = affected(fault, survey);
-            let (severity, to_do) = match fault.kind {
+            let affected = affected_messages(fault, survey);
+            let (severity, remedy) = match fault.kind {
                 FaultKind::Missing if fault.lost.is_empty() => (
                     Severity::Damage,
                     "put it back if it was moved: startup needs it although it has no live records",
@@ -282,23 +289,30 @@ impl Checker {
                     (Severity::Harmless, "nothing: it is removed with its segment")
                 }
             };
-            self.add_finding(severity, &path, Some(fault.offset), fault.what.clone(), to_do, affected);
+            self.add_finding(
+                severity,
+                &path,
+                Some(fault.offset),
+                fault.description.clone(),
+                remedy,
+                affected,
+            );
         }
     }
 
     fn is_sealed(&self, survey: &Survey, segment: u32) -> bool {
-        survey.segments.get(&segment).is_some_and(|part| part.sealed)
+        survey.segments.get(&segment).is_some_and(|info| info.sealed)
     }
 
     fn check_segments(&mut self, survey: &Survey) -> Result<(), StoreError> {
-        let none =
+        let unaffected =
             || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
-        for (number, part) in &survey.segments {
+        for (number, info) in &survey.segments {
             let path = path_of(*number);
-            if part.leftover {
-                let (what, to_do) =
+            if info.leftover {
+                let (description, remedy) =
                     ("the checkpoint no longer needs this segment", "nothing: the next start removes it");
-                self.add_finding(Severity::Note, &path, None, what, to_do, none());
+                self.add_finding(Severity::Note, &path, None, description, remedy, unaffected());
             }
             self.check_permissions(&path)?;
         }
@@ -308,8 +322,9 @@ impl Checker {
             if spare || name == "reserve" || name.starts_with("reserve-") {
                 continue;
             }
-            let (what, to_do) = ("this file does not belong to the store", "find out who put it there");
-            self.add_finding(Severity::Note, &path, None, what, to_do, none());
+            let (description, remedy) =
+                ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, description, remedy, unaffected());
         }
         Ok(())
     }
@@ -320,8 +335,8 @@ impl Checker {
             return Ok(());
         }
         if self.source.open(path)?.is_some_and(|input| !input.writable) {
-            let (what, to_do) = ("it is read-only, so startup fails here", "chmod u+w it");
-            self.add_finding(Severity::Damage, path, None, what, to_do, startup_failure());
+            let (description, remedy) = ("it is read-only, so startup fails here", "chmod u+w it");
+            self.add_finding(Severity::Damage, path, None, description, remedy, startup_failure());
         }
         Ok(())
     }
@@ -332,7 +347,7 @@ impl Checker {
             let Some(name) = &message.file else { continue };
             referenced.insert(name.number);
             self.report.bytes += name.length;
-            if let Some(what) = bodies::find_fault(&self.source, name)? {
+            if let Some(description) = bodies::find_fault(&self.source, name)? {
                 let affected = AffectedMessages {
                     meaning: "the message exists, but its body cannot be read".to_owned(),
                     records: 1,
@@ -340,24 +355,25 @@ impl Checker {
                     owners: vec![message.entry.owner],
                 };
                 let path = crate::bodies::path_of(name.number);
-                self.add_finding(Severity::Damage, &path, Some(0), what, RESTORE_OR_SALVAGE, affected);
+                self.add_finding(Severity::Damage, &path, Some(0), description, RESTORE_OR_SALVAGE, affected);
             }
         }
         self.report.bodies = referenced.len() as u64;
         let present = bodies::list(&self.source)?;
-        let none =
+        let unaffected =
             || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
         for (number, _) in present.files {
             let path = crate::bodies::path_of(number);
             if !referenced.contains(&number) {
-                let (what, to_do) = ("no message refers to this file", "nothing: startup removes it");
-                self.add_finding(Severity::Note, &path, None, what, to_do, none());
+                let (description, remedy) = ("no message refers to this file", "nothing: startup removes it");
+                self.add_finding(Severity::Note, &path, None, description, remedy, unaffected());
             }
         }
         for name in present.others {
             let path = format!("{}/{name}", crate::bodies::DIRECTORY);
-            let (what, to_do) = ("this file does not belong to the store", "find out who put it there");
-            self.add_finding(Severity::Note, &path, None, what, to_do, none());
+            let (description, remedy) =
+                ("this file does not belong to the store", "find out who put it there");
+            self.add_finding(Severity::Note, &path, None, description, remedy, unaffected());
         }
         Ok(())
     }
@@ -371,7 +387,7 @@ impl Checker {
             self.check_permissions(path)?;
         }
         for entry in self.source.list("")? {
-            let (what, to_do) = match inventory::role(&entry.name) {
+            let (description, remedy) = match inventory::role(&entry.name) {
                 _ if entry.name == RESTORED => (
                     "the store has not been started since the restore: the next start assigns a new identity",
                     "nothing",
@@ -383,7 +399,14 @@ impl Checker {
                     "move it elsewhere, or back it up separately",
                 ),
             };
-            self.add_finding(Severity::Note, &entry.name, None, what, to_do, AffectedMessages::default());
+            self.add_finding(
+                Severity::Note,
+                &entry.name,
+                None,
+                description,
+                remedy,
+                AffectedMessages::default(),
+            );
         }
         Ok(())
     }
@@ -397,11 +420,11 @@ fn startup_failure() -> AffectedMessages {
 }
 
 /// Returns the impact of a segment fault on messages.
-fn affected(fault: &Fault, survey: &Survey) -> AffectedMessages {
+fn affected_messages(fault: &Fault, survey: &Survey) -> AffectedMessages {
     let mut affected = AffectedMessages::default();
     let (mut ids, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for lost in &fault.lost {
-        let entry = lost.head.and_then(|head| head.to_entry(lost.place));
+        let entry = lost.head.and_then(|head| head.to_entry(lost.location));
         // A message that was deleted after the checkpoint is not a loss.
         if entry.is_some_and(|entry| survey.contents.dead.contains(&entry.id)) {
             continue;
@@ -412,7 +435,7 @@ fn affected(fault: &Fault, survey: &Survey) -> AffectedMessages {
             owners.insert(entry.owner);
         }
     }
-    affected.meaning = meaning(fault, affected.records);
+    affected.meaning = describe_impact(fault, affected.records);
     affected.ids = ids.into_iter().take(LISTED_MAX).collect();
     affected.owners = owners.into_iter().take(LISTED_MAX).collect();
     if fault.kind == FaultKind::Dead {
@@ -421,7 +444,7 @@ fn affected(fault: &Fault, survey: &Survey) -> AffectedMessages {
     affected
 }
 
-fn meaning(fault: &Fault, records: u64) -> String {
+fn describe_impact(fault: &Fault, records: u64) -> String {
     let numbers = || LostRecords::format_ranges(&fault.lost);
     match fault.kind {
         FaultKind::Missing if records == 0 => "no message is affected".to_owned(),

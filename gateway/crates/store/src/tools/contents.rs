@@ -68,23 +68,23 @@ impl Contents {
     }
 
     /// Applies the next journal record, which is `length` bytes long.
-    pub(crate) fn apply(&mut self, parsed: &ParsedRecord, place: Location, length: u32) {
+    pub(crate) fn apply(&mut self, parsed: &ParsedRecord, location: Location, length: u32) {
         match parsed {
             ParsedRecord::Message(entry, unit, file) => {
-                self.add_message(*entry, length, *file, *unit, journal_offset(place))
+                self.add_message(*entry, length, *file, *unit, journal_offset(location))
             }
-            ParsedRecord::Keyed(unit, change) => self.add_change(*unit, change, place),
+            ParsedRecord::Keyed(unit, change) => self.add_change(*unit, change, location),
             ParsedRecord::Commit { unit, deletions, changes } => {
                 if let Some(unit) = unit {
-                    self.commit(*unit, journal_offset(place));
+                    self.commit(*unit, journal_offset(location));
                 }
                 deletions.iter().for_each(|id| self.delete(*id));
-                for (change, place) in changes {
-                    self.set(change, *place, journal_offset(*place));
+                for (change, location) in changes {
+                    self.set(change, *location, journal_offset(*location));
                 }
             }
             ParsedRecord::BackOut(unit) => self.back_out(*unit),
-            ParsedRecord::Prepare { unit, deletions, note } => self.prepare(*unit, deletions, note, place),
+            ParsedRecord::Prepare { unit, deletions, note } => self.prepare(*unit, deletions, note, location),
             ParsedRecord::Moved(copies) if self.apply_copies => self.apply_moved(copies),
             ParsedRecord::Moved(_) => {}
         }
@@ -94,16 +94,16 @@ impl Contents {
     pub(crate) fn restore(
         &mut self,
         parsed: &ParsedRecord,
-        place: Location,
+        location: Location,
         length: u32,
         is_undecided: impl Fn(&UnitId) -> bool,
     ) {
         match parsed {
             ParsedRecord::Message(entry, unit, file) => {
-                self.add_message(*entry, length, *file, unit.filter(is_undecided), journal_offset(place));
+                self.add_message(*entry, length, *file, unit.filter(is_undecided), journal_offset(location));
             }
-            ParsedRecord::Keyed(unit, change) => self.add_change(unit.filter(is_undecided), change, place),
-            ParsedRecord::Prepare { .. } => self.apply(parsed, place, length),
+            ParsedRecord::Keyed(unit, change) => self.add_change(unit.filter(is_undecided), change, location),
+            ParsedRecord::Prepare { .. } => self.apply(parsed, location, length),
             ParsedRecord::Commit { .. } | ParsedRecord::BackOut(_) | ParsedRecord::Moved(_) => {}
         }
     }
@@ -127,15 +127,15 @@ impl Contents {
         let open: Vec<UnitId> =
             self.units.keys().filter(|unit| lookahead.may_end_in_gap(**unit, at)).copied().collect();
         for unit in open {
-            let Some(written) = self.units.get(&unit) else { continue };
+            let Some(pending) = self.units.get(&unit) else { continue };
             if lookahead.committed.contains(&unit) {
                 self.commit(unit, at);
             } else if !unknown {
                 // The gap's content is known, and does not decide this unit.
-            } else if written.prepared.is_some() {
+            } else if pending.prepared.is_some() {
                 self.perhaps_decided.insert(unit);
             } else {
-                self.assumed_committed.extend(&written.messages);
+                self.assumed_committed.extend(&pending.messages);
                 self.commit(unit, at);
             }
         }
@@ -169,9 +169,9 @@ impl Contents {
         }
     }
 
-    fn prepare(&mut self, unit: UnitId, kills: &[Id], note: &Bytes, place: Location) {
+    fn prepare(&mut self, unit: UnitId, deletions: &[Id], note: &Bytes, location: Location) {
         if !self.is_decided(unit) {
-            self.units.entry(unit).or_default().prepared = Some((kills.to_vec(), note.clone(), place));
+            self.units.entry(unit).or_default().prepared = Some((deletions.to_vec(), note.clone(), location));
         }
     }
 
@@ -184,7 +184,7 @@ impl Contents {
     fn apply_moved(&mut self, copies: &[ParsedCopy]) {
         let mut changes: BTreeMap<UnitId, Vec<&ParsedCopy>> = BTreeMap::new();
         for copy in copies {
-            let place = copy.to;
+            let location = copy.to;
             match &copy.parsed {
                 ParsedRecord::Message(entry, unit, file) => {
                     let unit = unit.filter(|_| copy.undecided);
@@ -193,9 +193,9 @@ impl Contents {
                 ParsedRecord::Keyed(Some(unit), _) if copy.undecided => {
                     changes.entry(*unit).or_default().push(copy);
                 }
-                ParsedRecord::Keyed(_, change) => self.apply_moved_key(change, copy.from, place),
+                ParsedRecord::Keyed(_, change) => self.apply_moved_key(change, copy.from, location),
                 ParsedRecord::Prepare { unit, deletions, note } => {
-                    self.prepare(*unit, deletions, note, place)
+                    self.prepare(*unit, deletions, note, location)
                 }
                 ParsedRecord::Commit { .. } | ParsedRecord::BackOut(_) | ParsedRecord::Moved(_) => {}
             }
@@ -222,21 +222,22 @@ impl Contents {
         }
         let from: HashSet<Location> = copies.iter().map(|copy| copy.from).collect();
         let last = copies.iter().map(|copy| journal_offset(copy.from)).max().unwrap_or_default();
-        let written = self.units.entry(unit).or_default();
-        let newer =
-            |(_, place): &(KeyedChange, Location)| !from.contains(place) && journal_offset(*place) > last;
-        let rest: Vec<_> = written.changes.drain(..).filter(newer).collect();
+        let pending = self.units.entry(unit).or_default();
+        let newer = |(_, location): &(KeyedChange, Location)| {
+            !from.contains(location) && journal_offset(*location) > last
+        };
+        let rest: Vec<_> = pending.changes.drain(..).filter(newer).collect();
         let copies = copies.iter().filter_map(|copy| match &copy.parsed {
             ParsedRecord::Keyed(_, change) => Some((change.clone(), copy.to)),
             _ => None,
         });
-        written.changes = copies.chain(rest).collect();
+        pending.changes = copies.chain(rest).collect();
     }
 
     /// Applies a moved key value. It was live at the beginning of the batch, so any change since then takes
     /// precedence.
     fn apply_moved_key(&mut self, change: &KeyedChange, from: Location, to: Location) {
-        let same = self.keyed.get(&change.key).is_some_and(|(_, place)| *place == from);
+        let same = self.keyed.get(&change.key).is_some_and(|(_, location)| *location == from);
         let changed_at = self.changed_at.get(&change.key).copied();
         if same
             || changed_at.is_none_or(|changed_at| {
@@ -264,31 +265,31 @@ impl Contents {
         }
         let unit = unit.filter(|unit| !self.committed.contains(unit));
         let message = Message { entry, length, file, unit, live_at };
-        let before = self.messages.insert(entry.id, message).and_then(|before| before.unit);
-        if before == unit {
+        let previous = self.messages.insert(entry.id, message).and_then(|previous| previous.unit);
+        if previous == unit {
             return;
         }
-        if let Some(written) = before.and_then(|before| self.units.get_mut(&before)) {
-            written.messages.retain(|id| *id != entry.id);
+        if let Some(pending) = previous.and_then(|previous| self.units.get_mut(&previous)) {
+            pending.messages.retain(|id| *id != entry.id);
         }
         if let Some(unit) = unit {
             self.units.entry(unit).or_default().messages.push(entry.id);
         }
     }
 
-    fn add_change(&mut self, unit: Option<UnitId>, change: &KeyedChange, place: Location) {
+    fn add_change(&mut self, unit: Option<UnitId>, change: &KeyedChange, location: Location) {
         match unit {
             Some(unit) if self.backed_out.contains(&unit) => {}
             Some(unit) if !self.committed.contains(&unit) => {
-                self.units.entry(unit).or_default().changes.push((change.clone(), place));
+                self.units.entry(unit).or_default().changes.push((change.clone(), location));
             }
-            Some(_) | None => self.set(change, place, journal_offset(place)),
+            Some(_) | None => self.set(change, location, journal_offset(location)),
         }
     }
 
-    fn set(&mut self, change: &KeyedChange, place: Location, changed_at: JournalOffset) {
+    fn set(&mut self, change: &KeyedChange, location: Location, changed_at: JournalOffset) {
         match &change.value {
-            Some(value) => drop(self.keyed.insert(change.key.clone(), (value.clone(), place))),
+            Some(value) => drop(self.keyed.insert(change.key.clone(), (value.clone(), location))),
             None => drop(self.keyed.remove(&change.key)),
         }
         if self.apply_copies {
@@ -306,14 +307,14 @@ impl Contents {
         if self.apply_copies {
             self.committed.insert(unit);
         }
-        let Some(written) = self.units.remove(&unit) else { return };
-        for id in written.messages {
+        let Some(pending) = self.units.remove(&unit) else { return };
+        for id in pending.messages {
             if let Some(message) = self.messages.get_mut(&id) {
                 message.unit = None;
             }
         }
-        for (change, place) in &written.changes {
-            self.set(change, *place, at);
+        for (change, location) in &pending.changes {
+            self.set(change, *location, at);
         }
     }
 
@@ -322,7 +323,7 @@ impl Contents {
         if self.apply_copies {
             self.backed_out.insert(unit);
         }
-        for id in self.units.remove(&unit).map(|written| written.messages).unwrap_or_default() {
+        for id in self.units.remove(&unit).map(|pending| pending.messages).unwrap_or_default() {
             self.delete(id);
         }
     }
@@ -335,20 +336,20 @@ impl Contents {
     /// Returns the numbers of the live records in each segment: messages, keys, pending key changes and
     /// prepare records.
     pub(crate) fn live_records(&self) -> HashMap<u32, HashSet<u32>> {
-        let mut places: HashMap<u32, HashSet<u32>> = HashMap::new();
+        let mut records: HashMap<u32, HashSet<u32>> = HashMap::new();
         let messages = self.messages.values().map(|m| m.entry.place);
         let units = self.units.values().flat_map(|unit| {
             let prepared = unit.prepared.iter().map(|p| p.2);
             unit.changes.iter().map(|c| c.1).chain(prepared)
         });
-        for place in messages.chain(self.keyed.values().map(|k| k.1)).chain(units) {
-            places.entry(place.segment).or_default().insert(place.record);
+        for location in messages.chain(self.keyed.values().map(|k| k.1)).chain(units) {
+            records.entry(location.segment).or_default().insert(location.record);
         }
-        places
+        records
     }
 }
 
 /// Returns the journal offset of a record.
-pub(crate) fn journal_offset(place: Location) -> JournalOffset {
-    JournalOffset { segment: place.segment, offset: place.offset }
+pub(crate) fn journal_offset(location: Location) -> JournalOffset {
+    JournalOffset { segment: location.segment, offset: location.offset }
 }

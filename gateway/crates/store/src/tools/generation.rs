@@ -18,7 +18,7 @@ use crate::{StoreError, bodies};
 /// linked are copied.
 #[doc(hidden)]
 pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
-    let list = Manifest::load(from)?.ok_or_else(|| StoreError::Io {
+    let manifest = Manifest::load(from)?.ok_or_else(|| StoreError::Io {
         action: "keep a generation of",
         path: from.display().to_string(),
         error: "this command finds no backup there".to_owned(),
@@ -28,13 +28,13 @@ pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
     for directory in directories {
         files.make_directory(directory).map_err(failed(&files, "create", directory))?;
     }
-    for name in list.files.iter().map(|file| &file.backup_path) {
+    for name in manifest.files.iter().map(|file| &file.backup_path) {
         link_or_copy(&from.join(name), &to.join(name)).map_err(failed(&files, "create", name))?;
     }
     for directory in directories {
         files.sync_directory(directory).map_err(failed(&files, "sync", directory))?;
     }
-    snapshot::write_manifest(&files, &list)
+    snapshot::write_manifest(&files, &manifest)
 }
 
 /// Deletes a backup. The manifest is removed first, so that an interruption leaves nothing that looks

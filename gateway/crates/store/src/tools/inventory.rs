@@ -110,7 +110,7 @@ pub fn excluded_files(directory: &Path) -> Vec<String> {
     let mut lines: Vec<String> = INVENTORY
         .iter()
         .filter_map(|(name, role)| match role {
-            Role::Excluded(why) => Some(format!("{name}: {why}")),
+            Role::Excluded(reason) => Some(format!("{name}: {reason}")),
             _ => None,
         })
         .collect();

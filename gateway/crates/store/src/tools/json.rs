@@ -23,12 +23,12 @@ pub(crate) fn write_array<T>(
     out: &mut impl Write,
     name: &str,
     elements: impl IntoIterator<Item = T>,
-    show: impl Fn(&T) -> String,
+    format_element: impl Fn(&T) -> String,
 ) -> io::Result<()> {
     write!(out, "  {}: [", quote(name))?;
     let mut separator = "\n";
     for element in elements {
-        write!(out, "{separator}    {}", show(&element))?;
+        write!(out, "{separator}    {}", format_element(&element))?;
         separator = ",\n";
     }
     write!(out, "{}]", if separator == "\n" { "" } else { "\n  " })

@@ -82,8 +82,8 @@ impl Lookahead {
                 Step::Hole(_) => info.gap = last_lost_outcome(&records).map(|at| (at, true)),
             }
             batches.after_gap |= info.gap.is_some_and(|(_, unknown)| unknown);
-            for good in &records.intact {
-                self.visit_record(&good.parsed, good.place, info.batch_start);
+            for intact in &records.intact {
+                self.visit_record(&intact.parsed, intact.location, info.batch_start);
             }
             self.steps.push(info);
         }
@@ -104,12 +104,12 @@ impl Lookahead {
     }
 
     /// Processes a journal record whose batch begins at or after `batch`.
-    fn visit_record(&mut self, parsed: &ParsedRecord, place: Location, batch: JournalOffset) {
+    fn visit_record(&mut self, parsed: &ParsedRecord, location: Location, batch: JournalOffset) {
         match parsed {
             ParsedRecord::Message(_, Some(unit), _)
             | ParsedRecord::Keyed(Some(unit), _)
             | ParsedRecord::Prepare { unit, .. } => {
-                self.mark_open(*unit, journal_offset(place));
+                self.mark_open(*unit, journal_offset(location));
             }
             ParsedRecord::Commit { unit: Some(unit), .. } | ParsedRecord::BackOut(unit) => {
                 self.decided.insert(*unit);
@@ -170,8 +170,9 @@ impl Lookahead {
 
 /// Returns the offset of the last lost record that may have deleted a message or decided a unit.
 fn last_lost_outcome(records: &Records) -> Option<JournalOffset> {
-    let ends = |lost: &&LostRecords| lost.head.is_none_or(|head| head.to_entry(lost.place).is_none());
-    records.lost.iter().filter(ends).map(|lost| journal_offset(lost.place)).max()
+    let may_hold_outcome =
+        |lost: &&LostRecords| lost.head.is_none_or(|head| head.to_entry(lost.location).is_none());
+    records.lost.iter().filter(may_hold_outcome).map(|lost| journal_offset(lost.location)).max()
 }
 
 /// Returns the inclusive ranges of missing segment numbers that are above `from` and at most `to`.

@@ -52,10 +52,10 @@ impl Manifest {
             path: path.display().to_string(),
             error: error.to_string(),
         };
-        let damaged = |what: &str| StoreError::Damaged {
+        let damaged = |description: &str| StoreError::Damaged {
             path: path.display().to_string(),
             offset: 0,
-            what: what.to_owned(),
+            what: description.to_owned(),
         };
         match std::fs::metadata(&path) {
             Ok(metadata) if metadata.len() > BYTES_MAX => return Err(damaged("it is too long")),
@@ -110,16 +110,21 @@ impl Manifest {
 
 impl BackupFile {
     fn decode(line: &str) -> Option<Self> {
-        let mut words = line.strip_prefix("file ")?.split(' ');
-        let (path, stored) = (words.next()?, words.next()?);
-        let (length, checksum) = (words.next()?.parse().ok()?, words.next()?);
+        let mut fields = line.strip_prefix("file ")?.split(' ');
+        let (path, backup_path) = (fields.next()?, fields.next()?);
+        let (length, checksum) = (fields.next()?.parse().ok()?, fields.next()?);
         let checksum = u32::from_str_radix(checksum, 16).ok()?;
         // The manifest is untrusted input, so its paths must not escape the directory.
-        let inside = |path: &str| {
+        let stays_inside = |path: &str| {
             !path.is_empty() && path.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
         };
-        let is_valid = words.next().is_none() && inside(path) && inside(stored);
-        is_valid.then(|| Self { path: path.to_owned(), backup_path: stored.to_owned(), length, checksum })
+        let is_valid = fields.next().is_none() && stays_inside(path) && stays_inside(backup_path);
+        is_valid.then(|| Self {
+            path: path.to_owned(),
+            backup_path: backup_path.to_owned(),
+            length,
+            checksum,
+        })
     }
 }
 
@@ -128,9 +133,9 @@ mod tests {
     use super::*;
 
     fn sample() -> Manifest {
-        let file = |path: &str, stored: &str| BackupFile {
+        let file = |path: &str, backup_path: &str| BackupFile {
             path: path.to_owned(),
-            backup_path: stored.to_owned(),
+            backup_path: backup_path.to_owned(),
             length: 8192,
             checksum: 0xdead_beef,
         };

@@ -125,10 +125,10 @@ fn verify(
     file: &BackupFile,
     mut on_chunk: impl FnMut(&[u8], u64) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let damaged = |what: &str| StoreError::Damaged {
+    let damaged = |description: &str| StoreError::Damaged {
         path: source.display_path(&file.path),
         offset: 0,
-        what: what.to_owned(),
+        what: description.to_owned(),
     };
     let input = source.open(&file.path)?;
     let input = input.ok_or_else(|| damaged("it is listed in the backup's manifest, but is missing"))?;
@@ -160,15 +160,15 @@ pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Res
         to.make_directory(directory).map_err(failed(to, "create", directory))?;
     }
     let mut bytes = 0;
-    for stored in &manifest.files {
-        let path = &stored.path;
+    for backup_file in &manifest.files {
+        let path = &backup_file.path;
         let file = to.create(path, 0).map_err(failed(to, "create", path))?;
-        verify(source, stored, |piece, offset| {
-            progress::add_written(piece.len());
-            file.write_at(piece, offset).map_err(failed(to, "write", path))
+        verify(source, backup_file, |chunk, offset| {
+            progress::add_written(chunk.len());
+            file.write_at(chunk, offset).map_err(failed(to, "write", path))
         })?;
         file.sync().map_err(failed(to, "sync", path))?;
-        bytes += stored.length;
+        bytes += backup_file.length;
     }
     for directory in [segment::DIRECTORY, bodies::DIRECTORY] {
         to.sync_directory(directory).map_err(failed(to, "sync", directory))?;

@@ -108,9 +108,9 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let start = survey.contents.messages.keys().map(|id| id.start()).max().unwrap_or(0);
     let store = StoreBuilder::new(&directory, survey.newest_start.max(start))?;
     fill(&source, &survey, store, &mut report)?;
-    report.doubtful = doubtful(&survey, &report.saved);
+    report.doubtful = find_doubtful(&survey, &report.saved);
     copy_files(&source, Some(&RealFiles::new(&directory)), &mut report)?;
-    notes(&source, &survey, &mut report);
+    add_notes(&source, &survey, &mut report);
     finish(&directory, to, &report)?;
     Ok(report)
 }
@@ -122,16 +122,16 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
     let _lock = source.lock()?;
     let (_, survey, mut report) = examine(&source, from, to)?;
     ensure_writable(to, "salvage into")?;
-    let mut reader = Reader { source: &source, open: BTreeMap::new() };
+    let mut reader = Reader { source: &source, segments: BTreeMap::new() };
     for (id, message) in &survey.contents.messages {
         match reader.read(message)? {
             Ok(_) => report.saved.push(SavedMessage { id: *id, new_id: *id, owner: message.entry.owner }),
-            Err(what) => report.lost.push(lost_message(&source, message, &what.to_string())),
+            Err(description) => report.lost.push(lost_message(&source, message, &description.to_string())),
         }
     }
-    report.doubtful = doubtful(&survey, &report.saved);
+    report.doubtful = find_doubtful(&survey, &report.saved);
     copy_files(&source, None, &mut report)?;
-    notes(&source, &survey, &mut report);
+    add_notes(&source, &survey, &mut report);
     Ok(report)
 }
 
@@ -199,9 +199,9 @@ fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageRepor
     Ok(())
 }
 
-fn doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
+fn find_doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
     let contents = &survey.contents;
-    let why = |saved: &SavedMessage| {
+    let reason = |saved: &SavedMessage| {
         let message = contents.messages.get(&saved.id)?;
         if contents.assumed_committed.contains(&saved.id) {
             Some(MAY_BE_UNDECIDED)
@@ -211,28 +211,30 @@ fn doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
             contents.gap.filter(|gap| *gap > message.live_at).map(|_| MAY_BE_DELETED)
         }
     };
-    let doubt =
-        |saved: &SavedMessage| Some(DoubtfulMessage { id: saved.id, owner: saved.owner, why: why(saved)? });
+    let doubt = |saved: &SavedMessage| {
+        Some(DoubtfulMessage { id: saved.id, owner: saved.owner, why: reason(saved)? })
+    };
     saved.iter().filter_map(doubt).collect()
 }
 
 fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     for fault in &survey.faults {
-        let journal = fault.kind == FaultKind::Journal && (fault.unknown || !fault.lost.is_empty());
+        let journal = fault.kind == FaultKind::Journal && (fault.is_extent_unknown || !fault.lost.is_empty());
         let live = matches!(fault.kind, FaultKind::Live | FaultKind::Missing) && !fault.lost.is_empty();
         if !journal && !live {
             continue;
         }
         // A message that was recovered anyway has another copy, in a start group or a moved record.
-        let gone = |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
-        let entries = fault.lost.iter().filter_map(|lost| lost.head?.to_entry(lost.place));
-        let entries: Vec<_> = entries.filter(|entry| gone(&entry.id)).collect();
+        let is_lost =
+            |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
+        let entries = fault.lost.iter().filter_map(|lost| lost.head?.to_entry(lost.location));
+        let entries: Vec<_> = entries.filter(|entry| is_lost(&entry.id)).collect();
         let owners: BTreeSet<OwnerId> = entries.iter().map(|entry| entry.owner).collect();
         report.lost.push(LostPart {
             path: source.display_path(&path_of(fault.segment)),
             offset: fault.offset,
-            what: fault.what.clone(),
-            records: if fault.unknown {
+            what: fault.description.clone(),
+            records: if fault.is_extent_unknown {
                 "not known".to_owned()
             } else {
                 LostRecords::format_ranges(&fault.lost)
@@ -264,22 +266,22 @@ struct Content {
 /// Reads messages from their segments.
 struct Reader<'a> {
     source: &'a Source,
-    open: BTreeMap<u32, Segment>,
+    segments: BTreeMap<u32, Segment>,
 }
 
 impl Reader<'_> {
     fn read(&mut self, message: &Message) -> Result<Result<Content, Unreadable>, StoreError> {
-        let place = message.entry.place;
-        if !self.open.contains_key(&place.segment)
-            && let Some(segment) = Segment::open(self.source, place.segment)?
+        let location = message.entry.place;
+        if !self.segments.contains_key(&location.segment)
+            && let Some(segment) = Segment::open(self.source, location.segment)?
         {
-            self.open.insert(place.segment, segment);
+            self.segments.insert(location.segment, segment);
         }
-        let Some(segment) = self.open.get(&place.segment) else {
+        let Some(segment) = self.segments.get(&location.segment) else {
             return Ok(Err(Unreadable::SegmentMissing));
         };
-        let bytes = segment.input.read(u64::from(place.offset), message.length as usize)?;
-        let head = record::first_verified(&bytes).and_then(|record| record::head(record)?.to_entry(place));
+        let bytes = segment.input.read(u64::from(location.offset), message.length as usize)?;
+        let head = record::first_verified(&bytes).and_then(|record| record::head(record)?.to_entry(location));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
             return Ok(Err(Unreadable::Record));
         };
@@ -309,27 +311,27 @@ fn fill(
     for (key, (value, _)) in &contents.keyed {
         store.add_keyed(None, KeyedChange { key: key.clone(), value: Some(value.clone()) })?;
     }
-    let mut kills: HashMap<Id, Option<Deletion>> = HashMap::new();
+    let mut deletions: HashMap<Id, Option<Deletion>> = HashMap::new();
     let mut units: BTreeMap<UnitId, UnitId> = BTreeMap::new();
-    for (unit, written) in &contents.units {
+    for (unit, pending) in &contents.units {
         units.insert(*unit, store.new_unit());
-        kills.extend(written.prepared.iter().flat_map(|p| &p.0).map(|id| (*id, None)));
+        deletions.extend(pending.prepared.iter().flat_map(|p| &p.0).map(|id| (*id, None)));
     }
-    let mut reader = Reader { source, open: BTreeMap::new() };
+    let mut reader = Reader { source, segments: BTreeMap::new() };
     for (id, message) in &contents.messages {
         let entry = &message.entry;
         let Content { envelope, inline, file } = match reader.read(message)? {
             Ok(content) => content,
-            Err(what) => {
-                report.lost.push(lost_message(source, message, &what.to_string()));
+            Err(description) => {
+                report.lost.push(lost_message(source, message, &description.to_string()));
                 continue;
             }
         };
         let (body, file) = match file {
             None => (inline, None),
-            Some(end) => {
-                let file = store.write_body_file(&end)?;
-                (Bytes::from([inline.as_ref(), &end].concat()), Some(file))
+            Some(tail) => {
+                let file = store.write_body_file(&tail)?;
+                (Bytes::from([inline.as_ref(), &tail].concat()), Some(file))
             }
         };
         let stored = store.add_message(NewMessage {
@@ -345,23 +347,23 @@ fn fill(
             file,
         })?;
         report.saved.push(SavedMessage { id: *id, new_id: stored.id, owner: entry.owner });
-        if let Some(kill) = kills.get_mut(id) {
-            *kill = Some(Deletion { id: stored.id, place: stored.place });
+        if let Some(deletion) = deletions.get_mut(id) {
+            *deletion = Some(Deletion { id: stored.id, place: stored.place });
         }
     }
-    for (old, written) in &contents.units {
+    for (old, pending) in &contents.units {
         let Some(unit) = units.get(old).copied() else { continue };
-        for (change, _) in &written.changes {
+        for (change, _) in &pending.changes {
             store.add_keyed(Some(unit), change.clone())?;
         }
-        let Some((ids, note, _)) = &written.prepared else { continue };
-        let kills = ids.iter().filter_map(|id| kills.get(id).copied().flatten()).collect();
-        store.prepare(Prepare { unit, kills, note: note.clone() })?;
+        let Some((ids, note, _)) = &pending.prepared else { continue };
+        let deletions = ids.iter().filter_map(|id| deletions.get(id).copied().flatten()).collect();
+        store.prepare(Prepare { unit, kills: deletions, note: note.clone() })?;
     }
     store.finish()
 }
 
-fn lost_message(source: &Source, message: &Message, what: &str) -> LostPart {
+fn lost_message(source: &Source, message: &Message, description: &str) -> LostPart {
     let entry = &message.entry;
     let (path, offset) = match &message.file {
         Some(name) => (bodies::path_of(name.number), 0),
@@ -370,14 +372,14 @@ fn lost_message(source: &Source, message: &Message, what: &str) -> LostPart {
     LostPart {
         path: source.display_path(&path),
         offset,
-        what: what.to_owned(),
+        what: description.to_owned(),
         records: entry.place.record.to_string(),
         ids: vec![entry.id],
         owners: vec![entry.owner],
     }
 }
 
-fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
+fn add_notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
     let notes = &mut report.notes;
     if !matches!(survey.checkpoint, CheckpointState::Valid(..)) {
         notes.push(
@@ -386,11 +388,11 @@ fn notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
                 .to_owned(),
         );
         if !survey.missing.is_empty() {
-            let one = |(first, last): &(u32, u32)| match last - first {
+            let format_range = |(first, last): &(u32, u32)| match last - first {
                 0 => first.to_string(),
                 _ => format!("{first} to {last}"),
             };
-            let numbers: Vec<String> = survey.missing.iter().map(one).collect();
+            let numbers: Vec<String> = survey.missing.iter().map(format_range).collect();
             notes.push(format!(
                 "Missing segments: {}. Most likely they had no live records and were removed normally; if they were lost, \
                  their contents are lost too.",
@@ -485,8 +487,8 @@ fn write_report(out: &mut impl Write, report: &SalvageReport) -> std::io::Result
     })?;
     writeln!(out, ",")?;
     json::write_array(out, "doubtful", &report.doubtful, |doubt| {
-        let (id, why) = (json::quote(&doubt.id.to_string()), json::quote(doubt.why));
-        format!("{{\"id\": {id}, \"owner\": {}, \"why\": {why}}}", doubt.owner.0)
+        let (id, reason) = (json::quote(&doubt.id.to_string()), json::quote(doubt.why));
+        format!("{{\"id\": {id}, \"owner\": {}, \"why\": {reason}}}", doubt.owner.0)
     })?;
     writeln!(out, ",")?;
     json::write_array(out, "saved", &report.saved, |saved| {

@@ -160,7 +160,9 @@ fn read_footer(
         return Ok(Footer::Broken);
     }
     let lines = read(u64::from(trailer.end), trailer.lines_length as usize)?;
-    Ok(trailer.lines(lines).map_or(Footer::Broken, |lines| Footer::Valid(trailer, lines.iter().collect())))
+    Ok(trailer
+        .verify_lines(lines)
+        .map_or(Footer::Broken, |lines| Footer::Valid(trailer, lines.iter().collect())))
 }
 
 /// The intact and the lost records of a group's payload.
@@ -173,7 +175,7 @@ pub(crate) struct Records {
 /// A record that passed verification.
 #[derive(Debug)]
 pub(crate) struct IntactRecord {
-    pub(crate) place: Location,
+    pub(crate) location: Location,
     pub(crate) length: u32,
     pub(crate) parsed: ParsedRecord,
 }
@@ -181,7 +183,7 @@ pub(crate) struct IntactRecord {
 /// One or more consecutive records that failed verification.
 #[derive(Debug, Clone)]
 pub(crate) struct LostRecords {
-    pub(crate) place: Location,
+    pub(crate) location: Location,
     /// The number of lost records, including nested ones.
     pub(crate) count: u32,
     /// The record's head according to the footer, if available.
@@ -192,18 +194,18 @@ impl LostRecords {
     /// Formats the record numbers for display, merging adjacent ones into ranges.
     pub(crate) fn format_ranges(lost: &[Self]) -> String {
         let mut ranges: Vec<(u32, u32)> = Vec::new();
-        for Self { place, count, .. } in lost {
-            let end = place.record.saturating_add((*count).max(1));
+        for Self { location, count, .. } in lost {
+            let end = location.record.saturating_add((*count).max(1));
             match ranges.last_mut() {
-                Some((_, last)) if *last == place.record => *last = end,
-                _ => ranges.push((place.record, end)),
+                Some((_, last)) if *last == location.record => *last = end,
+                _ => ranges.push((location.record, end)),
             }
         }
-        let show = |(first, end): &(u32, u32)| match end - first {
+        let format_range = |(first, end): &(u32, u32)| match end - first {
             1 => first.to_string(),
             _ => format!("{first} to {}", end - 1),
         };
-        ranges.iter().map(show).collect::<Vec<_>>().join(", ")
+        ranges.iter().map(format_range).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -249,14 +251,14 @@ impl Payload<'_> {
             let at = offset.checked_sub(self.first.offset).map(|at| at as usize);
             let found = at.and_then(|at| self.record(at, number));
             let found = found.filter(|(length, _)| *length == head.length as usize);
-            let place = Location { segment: self.first.segment, offset: *offset, record: number };
+            let location = Location { segment: self.first.segment, offset: *offset, record: number };
             match found {
                 Some((length, parsed)) => {
                     intact_until = number + record::record_count(&parsed);
-                    records.intact.push(IntactRecord { place, length: length as u32, parsed });
+                    records.intact.push(IntactRecord { location, length: length as u32, parsed });
                 }
                 None => {
-                    records.lost.push(LostRecords { place, count: 1, head: Some(*head) });
+                    records.lost.push(LostRecords { location, count: 1, head: Some(*head) });
                 }
             }
         }
@@ -269,18 +271,18 @@ impl Payload<'_> {
         let end = self.first.record.saturating_add(self.count);
         while number < end {
             if let Some((length, parsed)) = self.record(at, number) {
-                let place = self.location(at, number);
+                let location = self.location(at, number);
                 number = number.saturating_add(record::record_count(&parsed));
-                records.intact.push(IntactRecord { place, length: length as u32, parsed });
+                records.intact.push(IntactRecord { location, length: length as u32, parsed });
                 at += length;
                 continue;
             }
-            let place = self.location(at, number);
+            let location = self.location(at, number);
             let Some((next, count)) = self.skip_damaged(at, end - number) else {
-                records.lost.push(LostRecords { place, count: end - number, head: None });
+                records.lost.push(LostRecords { location, count: end - number, head: None });
                 break;
             };
-            records.lost.push(LostRecords { place, count, head: None });
+            records.lost.push(LostRecords { location, count, head: None });
             (at, number) = (next, number + count);
         }
         records
@@ -289,22 +291,23 @@ impl Payload<'_> {
     /// Finds the next intact record after the damaged one at `at`. Returns its offset and the number of
     /// records skipped.
     ///
-    /// `left` is the number of records still expected, including the damaged one.
-    fn skip_damaged(&self, at: usize, left: u32) -> Option<(usize, u32)> {
+    /// `remaining` is the number of records still expected, including the damaged one.
+    fn skip_damaged(&self, at: usize, remaining: u32) -> Option<(usize, u32)> {
         if !self.exact {
             return None;
         }
         let damaged = self.bytes.get(at..)?;
         let length = damaged.get(..4).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)? as usize;
-        let ends =
-            |next: usize| self.count_remaining(next).filter(|count| *count < left).map(|c| (next, left - c));
+        let try_resume_at = |next: usize| {
+            self.count_remaining(next).filter(|count| *count < remaining).map(|c| (next, remaining - c))
+        };
         let declared_end = at.checked_add(length).filter(|next| length > 0 && *next <= self.bytes.len());
-        declared_end.and_then(ends).or_else(|| {
+        declared_end.and_then(try_resume_at).or_else(|| {
             // Assume that a single record without nested records is damaged, including its length field.
             let candidates = at + record::SHORT_HEAD as usize..self.bytes.len();
             candidates
                 .filter(|next| looks_like_a_record(&self.bytes[*next..]))
-                .find_map(|next| ends(next).filter(|(_, count)| *count == 1))
+                .find_map(|next| try_resume_at(next).filter(|(_, count)| *count == 1))
         })
     }
 
@@ -337,7 +340,7 @@ mod tests {
     #[test]
     fn adjacent_records_merge_into_ranges() {
         let lost = |record, count| LostRecords {
-            place: Location { record, ..Location::default() },
+            location: Location { record, ..Location::default() },
             count,
             head: None,
         };

@@ -94,24 +94,23 @@ impl Snapshot {
     /// `directory` is the store's data directory, and `time_ms` is the current time in milliseconds
     /// since 1970.
     pub fn from_ticket(ticket: SnapshotTicket, directory: &Path, time_ms: u64) -> Result<Self, StoreError> {
-        let parts = ticket.parts()?;
+        let parts = ticket.wait()?;
         let checkpoint = &parts.checkpoint;
         let ends: BTreeMap<u32, u32> = checkpoint.segments.iter().map(|s| (s.number, s.end)).collect();
-        let of_segment = |number: u32, file: &Arc<dyn File>| {
+        let to_part = |number: u32, file: &Arc<dyn File>| {
             let end = u64::from(*ends.get(&number)?);
             let is_current = number == checkpoint.position.segment;
             let make = if is_current { SegmentPart::current } else { SegmentPart::sealed };
             Some(make(number, end, Arc::clone(file)))
         };
-        let segments =
-            parts.segments.iter().filter_map(|s| of_segment(s.number, &s.file)).collect::<Vec<_>>();
+        let segments = parts.segments.iter().filter_map(|s| to_part(s.number, &s.file)).collect::<Vec<_>>();
         if segments.len() != ends.len() {
             return Err(backup_error(
                 directory.display().to_string(),
                 "internal error: a segment of the checkpoint is not open",
             ));
         }
-        let mut bodies: Vec<_> = parts.bodies.iter().map(|body| body.name).collect();
+        let mut bodies: Vec<_> = parts.bodies.iter().map(|body| body.reference).collect();
         bodies.sort_unstable_by_key(|name| name.number);
         bodies.dedup();
         Ok(Self {
@@ -139,7 +138,7 @@ impl Snapshot {
             let existing = existing.or_else(|| std::env::current_dir().ok());
             data.zip(existing).is_some_and(|(data, existing)| existing.starts_with(data))
         };
-        let refuse = |what: &str| backup_error(to.display().to_string(), what);
+        let refuse = |description: &str| backup_error(to.display().to_string(), description);
         if inside(Path::new(&self.files.display_path("")), to) {
             return Err(refuse("it is inside the data directory"));
         }
@@ -159,45 +158,45 @@ impl Snapshot {
             to.make_directory(directory).map_err(failed(to, "create", directory))?;
         }
         let is_paced = self.guard.is_some();
-        let mut copy =
-            BackupWriter { to, earlier_backup, is_paced, list: Vec::new(), report: BackupReport::default() };
+        let mut writer =
+            BackupWriter { to, earlier_backup, is_paced, files: Vec::new(), report: BackupReport::default() };
         for part in &self.segments {
-            self.copy_segment(part, &mut copy)?;
+            self.copy_segment(part, &mut writer)?;
         }
         for name in &self.bodies {
-            self.copy_body(name, &mut copy)?;
+            self.copy_body(name, &mut writer)?;
         }
         let copied = self.copied.iter().map(|(path, bytes)| (*path, bytes));
         for (path, bytes) in copied.chain([(super::survey::CHECKPOINT, &self.checkpoint)]) {
-            let mut file = copy.begin_file(path)?;
+            let mut file = writer.begin_file(path)?;
             file.write(bytes)?;
-            copy.finish_file(path, file)?;
+            writer.finish_file(path, file)?;
         }
         for directory in [bodies::DIRECTORY, segment::DIRECTORY, ""] {
             to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
         }
-        let list = Manifest {
+        let manifest = Manifest {
             format: VERSION,
             time_ms: self.time_ms,
             start: self.start,
             position: self.position,
-            files: copy.list,
+            files: writer.files,
         };
-        write_manifest(to, &list)?;
-        let mut report = copy.report;
-        report.removed = remove_unlisted(to, &list);
+        write_manifest(to, &manifest)?;
+        let mut report = writer.report;
+        report.removed = remove_unlisted(to, &manifest);
         report.time_ms = self.time_ms;
         report.start = self.start;
         report.position = self.position.to_string();
         Ok(report)
     }
 
-    fn copy_segment(&self, part: &SegmentPart, copy: &mut BackupWriter<'_>) -> Result<(), StoreError> {
+    fn copy_segment(&self, part: &SegmentPart, writer: &mut BackupWriter<'_>) -> Result<(), StoreError> {
         let path = segment::path_of(part.number);
-        let shown = self.files.display_path(&path);
+        let display_path = self.files.display_path(&path);
         let io = |error: std::io::Error| StoreError::Io {
             action: "read",
-            path: shown.clone(),
+            path: display_path.clone(),
             error: error.to_string(),
         };
         let length = match part.length {
@@ -206,7 +205,7 @@ impl Snapshot {
             CopyLength::Sealed => match read_file_footer(part.number, part.file.as_ref(), &io)? {
                 Footer::Valid(trailer, _) if u64::from(trailer.end) >= part.end => {
                     let length = part.file.length().map_err(io)?;
-                    if copy.try_reuse_sealed(part.number, length, &trailer)? {
+                    if writer.try_reuse_sealed(part.number, length, &trailer)? {
                         return Ok(());
                     }
                     length
@@ -214,8 +213,8 @@ impl Snapshot {
                 Footer::Valid(..) | Footer::None | Footer::Broken => part.end,
             },
         };
-        let mut file = copy.begin_file(&path)?;
-        let mut reader = Reader { part, shown: &shown, at: 0 };
+        let mut file = writer.begin_file(&path)?;
+        let mut reader = Reader { part, display_path: &display_path, at: 0 };
         while reader.at < part.end {
             reader.copy_group(&mut file)?;
         }
@@ -227,23 +226,23 @@ impl Snapshot {
             }
             file.write(&bytes)?;
         }
-        copy.finish_file(&path, file)
+        writer.finish_file(&path, file)
     }
 
-    fn copy_body(&self, name: &BodyFileRef, copy: &mut BackupWriter<'_>) -> Result<(), StoreError> {
+    fn copy_body(&self, name: &BodyFileRef, writer: &mut BackupWriter<'_>) -> Result<(), StoreError> {
         let path = bodies::path_of(name.number);
-        if copy.try_reuse(&path, name.length, Some(name.checksum))? {
+        if writer.try_reuse(&path, name.length, Some(name.checksum))? {
             return Ok(());
         }
         let files = self.files.as_ref();
-        let damaged = |what: &str| StoreError::Damaged {
+        let damaged = |description: &str| StoreError::Damaged {
             path: files.display_path(&path),
             offset: 0,
-            what: what.to_owned(),
+            what: description.to_owned(),
         };
         let source = files.open(&path).map_err(failed(files, "open", &path))?;
         let source = source.ok_or_else(|| damaged("a body file is missing"))?;
-        let mut file = copy.begin_file(&path)?;
+        let mut file = writer.begin_file(&path)?;
         let mut buffer = vec![0; CHUNK_BYTES];
         while file.length < name.length {
             let wanted = buffer.len().min(usize::try_from(name.length - file.length).unwrap_or(usize::MAX));
@@ -258,7 +257,7 @@ impl Snapshot {
         if file.checksum.clone().finalize() != name.checksum {
             return Err(damaged("a body file does not match its checksum"));
         }
-        copy.finish_file(&path, file)
+        writer.finish_file(&path, file)
     }
 }
 
@@ -267,13 +266,13 @@ pub(super) fn read_copied(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)
     inventory::read_copied(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
 }
 
-fn backup_error(path: String, what: &str) -> StoreError {
-    StoreError::Io { action: "make a backup in", path, error: what.to_owned() }
+fn backup_error(path: String, description: &str) -> StoreError {
+    StoreError::Io { action: "make a backup in", path, error: description.to_owned() }
 }
 
 /// Returns the manifest of the earlier backup in `to`, if any. Fails if the target cannot be used.
 fn earlier_backup(to: &Path, incremental: bool) -> Result<Option<Manifest>, StoreError> {
-    let refuse = |what: &str| backup_error(to.display().to_string(), what);
+    let refuse = |description: &str| backup_error(to.display().to_string(), description);
     let earlier = Manifest::load(to)?;
     let empty = inventory::is_empty(to).map_err(|error| refuse(&error.to_string()))?;
     match (earlier, incremental) {
@@ -289,13 +288,13 @@ fn earlier_backup(to: &Path, incremental: bool) -> Result<Option<Manifest>, Stor
     }
 }
 
-pub(super) fn write_manifest(to: &dyn Files, list: &Manifest) -> Result<(), StoreError> {
+pub(super) fn write_manifest(to: &dyn Files, manifest: &Manifest) -> Result<(), StoreError> {
     let new = manifest::NEW;
     if to.open(new).map_err(failed(to, "open", new))?.is_some() {
         to.remove(new).map_err(failed(to, "remove", new))?;
     }
     let file = to.create(new, 0).map_err(failed(to, "create", new))?;
-    file.write_at(list.encode().as_bytes(), 0).map_err(failed(to, "write", new))?;
+    file.write_at(manifest.encode().as_bytes(), 0).map_err(failed(to, "write", new))?;
     file.sync().map_err(failed(to, "sync", new))?;
     to.rename(new, manifest::NAME).map_err(failed(to, "rename", new))?;
     to.sync_directory("").map_err(failed(to, "sync", ""))
@@ -303,16 +302,16 @@ pub(super) fn write_manifest(to: &dyn Files, list: &Manifest) -> Result<(), Stor
 
 /// Removes the files that the manifest does not list. Errors are ignored, because leftovers are harmless and
 /// the next backup removes them.
-fn remove_unlisted(to: &dyn Files, list: &Manifest) -> u64 {
-    let named: HashSet<&str> = list.files.iter().map(|file| file.backup_path.as_str()).collect();
+fn remove_unlisted(to: &dyn Files, manifest: &Manifest) -> u64 {
+    let listed: HashSet<&str> = manifest.files.iter().map(|file| file.backup_path.as_str()).collect();
     let mut removed = 0;
     for directory in [segment::DIRECTORY, bodies::DIRECTORY, ""] {
         for name in to.list(directory).unwrap_or_default() {
             let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
             // At the top level, remove only files that a backup creates, because an operator may keep notes
             // there.
-            let ours = !directory.is_empty() || inventory::is_stored_name(&path);
-            if ours && !named.contains(path.as_str()) && to.remove(&path).is_ok() {
+            let is_backup_file = !directory.is_empty() || inventory::is_stored_name(&path);
+            if is_backup_file && !listed.contains(path.as_str()) && to.remove(&path).is_ok() {
                 removed += 1;
             }
         }
@@ -324,13 +323,17 @@ fn remove_unlisted(to: &dyn Files, list: &Manifest) -> u64 {
 #[derive(Debug)]
 struct Reader<'a> {
     part: &'a SegmentPart,
-    shown: &'a str,
+    display_path: &'a str,
     at: u64,
 }
 
 impl Reader<'_> {
-    fn damaged(&self, what: &str) -> StoreError {
-        StoreError::Damaged { path: self.shown.to_owned(), offset: self.at, what: what.to_owned() }
+    fn damaged(&self, description: &str) -> StoreError {
+        StoreError::Damaged {
+            path: self.display_path.to_owned(),
+            offset: self.at,
+            what: description.to_owned(),
+        }
     }
 
     /// Reads the next `length` bytes, or fewer at the end of the file.
@@ -338,7 +341,7 @@ impl Reader<'_> {
         let mut bytes = vec![0; length];
         let read = self.part.file.read_at(&mut bytes, self.at).map_err(|error| StoreError::Io {
             action: "read",
-            path: self.shown.to_owned(),
+            path: self.display_path.to_owned(),
             error: error.to_string(),
         })?;
         bytes.truncate(read);
@@ -353,10 +356,10 @@ impl Reader<'_> {
         let head = self.read_bytes(HEADER as usize)?;
         self.at = begin;
         let header = GroupHeader::decode(&head).map(|decoded| decoded.0);
-        let here = header.filter(|header| {
+        let valid_header = header.filter(|header| {
             header.position.segment == self.part.number && u64::from(header.position.offset) == begin
         });
-        let header = here.ok_or_else(|| self.damaged("the header of a group does not verify"))?;
+        let header = valid_header.ok_or_else(|| self.damaged("the header of a group does not verify"))?;
         let end = u64::from(header.end().offset);
         let length =
             self.part.file.length().map_err(|_| self.damaged("cannot determine the file's length"))?;
@@ -384,14 +387,14 @@ struct BackupWriter<'a> {
     earlier_backup: Option<&'a Manifest>,
     /// Whether to throttle the copy because the store is running.
     is_paced: bool,
-    list: Vec<BackupFile>,
+    files: Vec<BackupFile>,
     report: BackupReport,
 }
 
 /// A backup file that is being written.
 struct TargetFile {
-    stored: String,
-    shown: String,
+    backup_path: String,
+    display_path: String,
     file: Arc<dyn File>,
     length: u64,
     checksum: crc32fast::Hasher,
@@ -404,12 +407,12 @@ impl TargetFile {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let (piece, more) = rest.split_at(rest.len().min(CHUNK_BYTES - self.pending));
-            self.file.write_at(piece, self.length).map_err(|error| self.failed("write", &error))?;
-            progress::add_written(piece.len());
-            self.length += piece.len() as u64;
-            self.checksum.update(piece);
-            self.pending += piece.len();
+            let (chunk, more) = rest.split_at(rest.len().min(CHUNK_BYTES - self.pending));
+            self.file.write_at(chunk, self.length).map_err(|error| self.failed("write", &error))?;
+            progress::add_written(chunk.len());
+            self.length += chunk.len() as u64;
+            self.checksum.update(chunk);
+            self.pending += chunk.len();
             if self.pending == CHUNK_BYTES {
                 self.finish_chunk()?;
             }
@@ -431,7 +434,7 @@ impl TargetFile {
     }
 
     fn failed(&self, action: &'static str, error: &std::io::Error) -> StoreError {
-        StoreError::Io { action, path: self.shown.clone(), error: error.to_string() }
+        StoreError::Io { action, path: self.display_path.clone(), error: error.to_string() }
     }
 }
 
@@ -453,7 +456,7 @@ impl BackupWriter<'_> {
         }
         self.report.files_kept += 1;
         self.report.bytes_kept += length;
-        self.list.push(earlier.clone());
+        self.files.push(earlier.clone());
         Ok(true)
     }
 
@@ -469,13 +472,13 @@ impl BackupWriter<'_> {
         let Some(earlier) = self.earlier_backup.and_then(|earlier| earlier.find(&path)) else {
             return Ok(false);
         };
-        let stored = &earlier.backup_path;
-        let file = self.to.open(stored).map_err(failed(self.to, "open", stored))?;
+        let backup_path = &earlier.backup_path;
+        let file = self.to.open(backup_path).map_err(failed(self.to, "open", backup_path))?;
         let Some(file) = file else { return Ok(false) };
-        let shown = self.to.display_path(stored);
+        let display_path = self.to.display_path(backup_path);
         let io = |error: std::io::Error| StoreError::Io {
             action: "read",
-            path: shown.clone(),
+            path: display_path.clone(),
             error: error.to_string(),
         };
         match read_file_footer(number, file.as_ref(), &io)? {
@@ -490,20 +493,20 @@ impl BackupWriter<'_> {
         let used = |name: &str| {
             self.earlier_backup.is_some_and(|e| e.files.iter().any(|file| file.backup_path == name))
         };
-        let mut stored = path.to_owned();
+        let mut backup_path = path.to_owned();
         let mut number = 1;
-        while used(&stored) {
-            stored = format!("{path}-{number}");
+        while used(&backup_path) {
+            backup_path = format!("{path}-{number}");
             number += 1;
         }
         // Remove a leftover from an interrupted backup.
-        if to.open(&stored).map_err(failed(to, "open", &stored))?.is_some() {
-            to.remove(&stored).map_err(failed(to, "remove", &stored))?;
+        if to.open(&backup_path).map_err(failed(to, "open", &backup_path))?.is_some() {
+            to.remove(&backup_path).map_err(failed(to, "remove", &backup_path))?;
         }
-        let file = to.create(&stored, 0).map_err(failed(to, "create", &stored))?;
+        let file = to.create(&backup_path, 0).map_err(failed(to, "create", &backup_path))?;
         Ok(TargetFile {
-            shown: to.display_path(&stored),
-            stored,
+            display_path: to.display_path(&backup_path),
+            backup_path,
             file,
             length: 0,
             checksum: crc32fast::Hasher::new(),
@@ -513,11 +516,11 @@ impl BackupWriter<'_> {
     }
 
     fn finish_file(&mut self, path: &str, target: TargetFile) -> Result<(), StoreError> {
-        let TargetFile { stored: backup_path, file, length, checksum, .. } = target;
+        let TargetFile { backup_path, file, length, checksum, .. } = target;
         file.sync().map_err(failed(self.to, "sync", &backup_path))?;
         self.report.files_copied += 1;
         self.report.bytes_copied += length;
-        self.list.push(BackupFile {
+        self.files.push(BackupFile {
             path: path.to_owned(),
             backup_path,
             length,

@@ -84,7 +84,7 @@ impl Source {
 
     fn resolve(&self, path: &str) -> Option<PathBuf> {
         match &self.backup {
-            Some((_, paths)) => paths.get(path).map(|stored| self.root.join(stored)),
+            Some((_, paths)) => paths.get(path).map(|backup_path| self.root.join(backup_path)),
             None if path.is_empty() => Some(self.root.clone()),
             None => Some(self.root.join(path)),
         }
@@ -182,8 +182,8 @@ impl InputFile {
         Ok(bytes)
     }
 
-    pub(crate) fn damaged(&self, offset: u64, what: impl Into<String>) -> StoreError {
-        StoreError::Damaged { path: self.display_path.clone(), offset, what: what.into() }
+    pub(crate) fn damaged(&self, offset: u64, description: impl Into<String>) -> StoreError {
+        StoreError::Damaged { path: self.display_path.clone(), offset, what: description.into() }
     }
 }
 
@@ -193,21 +193,21 @@ mod tests {
 
     #[test]
     fn exclusive_lock_uses_writable_descriptor() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join(LOCK), "").unwrap();
-        let source = Source::new(folder.path()).unwrap();
-        let held = source.lock().unwrap();
-        held.0.as_ref().unwrap().set_len(0).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(LOCK), "").unwrap();
+        let source = Source::new(directory.path()).unwrap();
+        let guard = source.lock().unwrap();
+        guard.0.as_ref().unwrap().set_len(0).unwrap();
         assert!(matches!(source.lock(), Err(StoreError::InUse { .. })));
     }
 
     #[test]
     fn unwritable_lock_file_is_locked_shared() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // Not even root can open a directory for writing.
-        fs::create_dir(folder.path().join(LOCK)).unwrap();
-        let _held = Source::new(folder.path()).unwrap().lock().unwrap();
-        let other = fs::File::open(folder.path().join(LOCK)).unwrap();
+        fs::create_dir(directory.path().join(LOCK)).unwrap();
+        let _held = Source::new(directory.path()).unwrap().lock().unwrap();
+        let other = fs::File::open(directory.path().join(LOCK)).unwrap();
         assert!(other.try_lock().is_err() && other.try_lock_shared().is_ok());
     }
 }

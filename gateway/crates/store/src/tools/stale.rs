@@ -44,9 +44,9 @@ pub(crate) fn read(
     for entry in source.list(DIRECTORY)?.iter().filter(|entry| !entry.is_directory) {
         let path = format!("{DIRECTORY}/{}", entry.name);
         let Some(input) = source.open(&path)? else { continue };
-        let old = groups(journal, Segment { number: 0, input }, parse_segment_number(&entry.name))?;
-        old.groups.iter().for_each(&mut claim);
-        found.push(old);
+        let stale = groups(journal, Segment { number: 0, input }, parse_segment_number(&entry.name))?;
+        stale.groups.iter().for_each(&mut claim);
+        found.push(stale);
     }
     let mut complete = BTreeSet::new();
     for StaleGroups { mut segment, groups } in found {
@@ -65,7 +65,11 @@ pub(crate) fn read(
             let Some((bytes, true)) = segment.payload(header)? else { continue };
             let first = Location { segment: number, offset: 0, record: header.first_record };
             let payload = Payload { first, count: header.records, bytes: &bytes, exact: true };
-            payload.records(None).intact.iter().for_each(|good| lookahead.visit_dropped_record(&good.parsed));
+            payload
+                .records(None)
+                .intact
+                .iter()
+                .for_each(|intact| lookahead.visit_dropped_record(&intact.parsed));
         }
         for (number, end) in at {
             segment.number = number;

@@ -59,12 +59,12 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     for name in &survey.others {
         other_bytes += source.open(&format!("{DIRECTORY}/{name}"))?.map_or(0, |input| input.length);
     }
-    let places = survey.contents.live_records();
-    let segments = survey.segments.iter().map(|(number, part)| SegmentStat {
+    let live_records = survey.contents.live_records();
+    let segments = survey.segments.iter().map(|(number, info)| SegmentStat {
         number: *number,
-        bytes: u64::from(part.end),
-        records: part.records,
-        live: places.get(number).map_or(0, |records| records.len() as u32),
+        bytes: u64::from(info.end),
+        records: info.records,
+        live: live_records.get(number).map_or(0, |records| records.len() as u32),
     });
     let checkpoint = match &survey.checkpoint {
         CheckpointState::Valid(checkpoint, _) => checkpoint.position.to_string(),
@@ -72,7 +72,7 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
         CheckpointState::Broken => "damaged".to_owned(),
     };
     let messages = survey.contents.messages.values();
-    let segment_bytes: u64 = survey.segments.values().map(|part| part.file_bytes).sum();
+    let segment_bytes: u64 = survey.segments.values().map(|info| info.file_bytes).sum();
     Ok(StoppedStat {
         directory: directory.display().to_string(),
         backup_ms: source.manifest().map(|manifest| manifest.time_ms),

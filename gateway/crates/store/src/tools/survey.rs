@@ -48,11 +48,11 @@ pub(crate) struct SegmentInfo {
 pub(crate) struct Fault {
     pub(crate) segment: u32,
     pub(crate) offset: u64,
-    pub(crate) what: String,
+    pub(crate) description: String,
     pub(crate) kind: FaultKind,
     pub(crate) lost: Vec<LostRecords>,
     /// Whether more records than those in `lost` may be missing.
-    pub(crate) unknown: bool,
+    pub(crate) is_extent_unknown: bool,
 }
 
 /// The kind of data that a fault affects.
@@ -97,8 +97,9 @@ pub(crate) struct Survey {
 
 pub(crate) fn read_checkpoint(source: &Source) -> Result<CheckpointState, StoreError> {
     let Some(bytes) = source.read(CHECKPOINT)? else { return Ok(CheckpointState::Missing) };
-    Ok(Checkpoint::decode(&bytes)
-        .map_or(CheckpointState::Broken, |(checkpoint, whole)| CheckpointState::Valid(checkpoint, whole)))
+    Ok(Checkpoint::decode(&bytes).map_or(CheckpointState::Broken, |(checkpoint, both_valid)| {
+        CheckpointState::Valid(checkpoint, both_valid)
+    }))
 }
 
 /// Options for a survey.
@@ -177,7 +178,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
             surveyor.contents.handle_gap(at, unknown, &lookahead);
         }
     }
-    let Surveyor { segments: parts, mut contents, faults, bytes_by_kind, .. } = surveyor;
+    let Surveyor { segments: segment_infos, mut contents, faults, bytes_by_kind, .. } = surveyor;
     if options.salvage {
         contents.finish(walk.end, &lookahead);
     }
@@ -187,7 +188,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
     let newest_start = starts.last().copied().unwrap_or(0).max(checkpoint.start);
     Ok(Survey {
         checkpoint: found,
-        segments: parts,
+        segments: segment_infos,
         others,
         contents,
         faults,
@@ -216,23 +217,23 @@ impl Surveyor<'_> {
             let needed = *number >= checkpoint.position.segment
                 || checkpoint.segments.iter().any(|entry| entry.number == *number);
             let footer = segment.footer()?;
-            let mut part = SegmentInfo { file_bytes: segment.input.length, ..SegmentInfo::default() };
-            part.leftover = has_checkpoint && !needed;
-            part.start = segment.header(0)?.map_or(0, |(header, _)| header.start);
+            let mut info = SegmentInfo { file_bytes: segment.input.length, ..SegmentInfo::default() };
+            info.leftover = has_checkpoint && !needed;
+            info.start = segment.header(0)?.map_or(0, |(header, _)| header.start);
             if let Footer::Valid(trailer, _) = &footer {
-                (part.sealed, part.end, part.records) = (true, trailer.end, trailer.records);
-                part.used = segment.input.length;
+                (info.sealed, info.end, info.records) = (true, trailer.end, trailer.records);
+                info.used = segment.input.length;
             } else if *number >= checkpoint.position.segment {
                 segment.for_each_header(0, u64::MAX, |header, _| {
-                    part.used = part.used.max(u64::from(header.end().offset));
+                    info.used = info.used.max(u64::from(header.end().offset));
                     true
                 })?;
-                part.used = part.used.min(segment.input.length);
+                info.used = info.used.min(segment.input.length);
             }
-            self.segments.insert(*number, part);
+            self.segments.insert(*number, info);
             if matches!(footer, Footer::Broken) && needed {
-                let what = "the footer is ignored, and the groups are read instead".to_owned();
-                self.add_fault(*number, segment.input.length, what, FaultKind::Footer, Vec::new());
+                let description = "the footer is ignored, and the groups are read instead".to_owned();
+                self.add_fault(*number, segment.input.length, description, FaultKind::Footer, Vec::new());
             }
         }
         Ok(())
@@ -242,11 +243,11 @@ impl Surveyor<'_> {
         &mut self,
         segment: u32,
         offset: u64,
-        what: String,
+        description: String,
         kind: FaultKind,
         lost: Vec<LostRecords>,
     ) {
-        self.faults.push(Fault { segment, offset, what, kind, lost, unknown: false });
+        self.faults.push(Fault { segment, offset, description, kind, lost, is_extent_unknown: false });
     }
 
     fn count_bytes(&mut self, parsed: &ParsedRecord, length: u32) {
@@ -268,12 +269,12 @@ impl Surveyor<'_> {
         entry: &SegmentEntry,
     ) -> Result<(), StoreError> {
         let Some(segment) = self.journal.segments.get(&entry.number) else {
-            let what =
+            let description =
                 format!("the checkpoint needs this segment ({} records), and it is missing", entry.records);
-            let place = Location { segment: entry.number, ..Location::default() };
+            let location = Location { segment: entry.number, ..Location::default() };
             let live = (0..entry.records).filter(|record| !entry.is_dead(*record)).count() as u32;
-            let lost = (live > 0).then_some(LostRecords { place, count: live, head: None });
-            self.add_fault(entry.number, 0, what, FaultKind::Missing, lost.into_iter().collect());
+            let lost = (live > 0).then_some(LostRecords { location, count: live, head: None });
+            self.add_fault(entry.number, 0, description, FaultKind::Missing, lost.into_iter().collect());
             return Ok(());
         };
         let footer = segment.footer()?;
@@ -288,18 +289,18 @@ impl Surveyor<'_> {
                 let agrees = is_intact && self.footer_matches(&records, &footer);
                 self.restore_live_records(checkpoint, entry, &records);
                 if !is_intact {
-                    let what = "the group's payload does not verify".to_owned();
-                    self.add_listed_fault(entry, at, what, records.lost);
+                    let description = "the group's payload does not verify".to_owned();
+                    self.add_listed_fault(entry, at, description, records.lost);
                 } else if !records.lost.is_empty() {
-                    let what = "a group that verifies contains an invalid record".to_owned();
-                    self.add_listed_fault(entry, at, what, records.lost);
+                    let description = "a group that verifies contains an invalid record".to_owned();
+                    self.add_listed_fault(entry, at, description, records.lost);
                 } else if !agrees {
-                    let what = "the footer does not match the records".to_owned();
-                    self.add_fault(segment.number, u64::from(at), what, FaultKind::Live, Vec::new());
+                    let description = "the footer does not match the records".to_owned();
+                    self.add_fault(segment.number, u64::from(at), description, FaultKind::Live, Vec::new());
                 }
                 if !segment.is_padding_zero(&header)? {
-                    let what = "unexpected bytes follow the group".to_owned();
-                    self.add_fault(segment.number, u64::from(at), what, FaultKind::Unread, Vec::new());
+                    let description = "unexpected bytes follow the group".to_owned();
+                    self.add_fault(segment.number, u64::from(at), description, FaultKind::Unread, Vec::new());
                 }
                 number = header.first_record.saturating_add(header.records);
                 at = header.end().offset;
@@ -314,13 +315,13 @@ impl Surveyor<'_> {
             let until = next.map_or(entry.records, |header| header.first_record);
             let records = records_between(segment, at, to, number, until, footer.lines())?;
             self.restore_live_records(checkpoint, entry, &records);
-            let what = format!("the header of the group does not verify; the next one is at {to}");
-            self.add_listed_fault(entry, at, what, records.lost);
+            let description = format!("the header of the group does not verify; the next one is at {to}");
+            self.add_listed_fault(entry, at, description, records.lost);
             (at, number) = (to, until);
         }
-        let part = self.segments.entry(entry.number).or_default();
-        part.end = part.end.max(entry.end);
-        part.records = part.records.max(entry.records);
+        let info = self.segments.entry(entry.number).or_default();
+        info.end = info.end.max(entry.end);
+        info.records = info.records.max(entry.records);
         Ok(())
     }
 
@@ -328,13 +329,13 @@ impl Surveyor<'_> {
     fn footer_matches(&self, records: &Records, footer: &Footer) -> bool {
         let Footer::Valid(_, lines) = footer else { return true };
         records.intact.iter().all(|intact| {
-            let line = lines.get(intact.place.record as usize);
+            let line = lines.get(intact.location.record as usize);
             line.is_some_and(|(offset, head)| {
-                let same = *offset == intact.place.offset && head.length == intact.length;
+                let same = *offset == intact.location.offset && head.length == intact.length;
                 same && match &intact.parsed {
                     ParsedRecord::Message(entry, unit, _) => {
                         head.unit == *unit
-                            && head.to_entry(intact.place).is_some_and(|line| {
+                            && head.to_entry(intact.location).is_some_and(|line| {
                                 let body_length = entry.body_length;
                                 crate::RecoveredMessage { body_length, ..line } == *entry
                             })
@@ -353,26 +354,26 @@ impl Surveyor<'_> {
 
     /// Adds the records that the checkpoint lists as live to the contents.
     fn restore_live_records(&mut self, checkpoint: &Checkpoint, entry: &SegmentEntry, records: &Records) {
-        let known = |unit: &UnitId| {
+        let is_undecided = |unit: &UnitId| {
             checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
         };
-        let live = |place: &Location| !entry.is_dead(place.record);
+        let live = |location: &Location| !entry.is_dead(location.record);
         for intact in &records.intact {
             self.count_bytes(&intact.parsed, intact.length);
             match &intact.parsed {
                 ParsedRecord::Commit { changes, .. } => {
-                    for (change, place) in changes.iter().filter(|(_, place)| live(place)) {
+                    for (change, location) in changes.iter().filter(|(_, location)| live(location)) {
                         let keyed = ParsedRecord::Keyed(None, change.clone());
-                        self.contents.restore(&keyed, *place, 0, known);
+                        self.contents.restore(&keyed, *location, 0, is_undecided);
                     }
                 }
                 ParsedRecord::Moved(copies) => {
                     for copy in copies.iter().filter(|copy| live(&copy.to)) {
-                        self.contents.restore(&copy.parsed, copy.to, copy.bytes as u32, known);
+                        self.contents.restore(&copy.parsed, copy.to, copy.bytes as u32, is_undecided);
                     }
                 }
-                parsed if live(&intact.place) => {
-                    self.contents.restore(parsed, intact.place, intact.length, known);
+                parsed if live(&intact.location) => {
+                    self.contents.restore(parsed, intact.location, intact.length, is_undecided);
                 }
                 _ => {}
             }
@@ -380,22 +381,28 @@ impl Surveyor<'_> {
     }
 
     /// Records a fault in a listed segment, classified by whether any lost record is live.
-    fn add_listed_fault(&mut self, entry: &SegmentEntry, at: u32, what: String, lost: Vec<LostRecords>) {
-        let lives = |lost: &LostRecords| {
+    fn add_listed_fault(
+        &mut self,
+        entry: &SegmentEntry,
+        at: u32,
+        description: String,
+        lost: Vec<LostRecords>,
+    ) {
+        let count_live = |lost: &LostRecords| {
             // A damaged header may claim billions of records. Records beyond the checkpoint entry's count are
             // dead.
-            let end = lost.place.record.saturating_add(lost.count).min(entry.records);
-            (lost.place.record..end).filter(|record| !entry.is_dead(*record)).count()
+            let end = lost.location.record.saturating_add(lost.count).min(entry.records);
+            (lost.location.record..end).filter(|record| !entry.is_dead(*record)).count()
         };
         let live: Vec<LostRecords> = lost
             .iter()
-            .filter(|lost| lives(lost) > 0)
-            .map(|lost| LostRecords { count: lives(lost) as u32, ..*lost })
+            .filter(|lost| count_live(lost) > 0)
+            .map(|lost| LostRecords { count: count_live(lost) as u32, ..*lost })
             .collect();
         if live.is_empty() {
-            self.add_fault(entry.number, u64::from(at), what, FaultKind::Dead, lost);
+            self.add_fault(entry.number, u64::from(at), description, FaultKind::Dead, lost);
         } else {
-            self.add_fault(entry.number, u64::from(at), what, FaultKind::Live, live);
+            self.add_fault(entry.number, u64::from(at), description, FaultKind::Live, live);
         }
     }
 
@@ -407,39 +414,39 @@ impl Surveyor<'_> {
         self.replay(&records);
         let offset = u64::from(header.position.offset);
         if !group.is_intact {
-            let what = "the group's payload does not verify".to_owned();
-            self.add_fault(segment.number, offset, what, FaultKind::Journal, records.lost);
+            let description = "the group's payload does not verify".to_owned();
+            self.add_fault(segment.number, offset, description, FaultKind::Journal, records.lost);
         } else if !records.lost.is_empty() {
-            let what = "a group that verifies contains an invalid record".to_owned();
-            self.add_fault(segment.number, offset, what, FaultKind::Journal, records.lost);
+            let description = "a group that verifies contains an invalid record".to_owned();
+            self.add_fault(segment.number, offset, description, FaultKind::Journal, records.lost);
         }
         if !segment.is_padding_zero(header)? {
-            let what = "unexpected bytes follow the group".to_owned();
-            self.add_fault(segment.number, offset, what, FaultKind::Unread, Vec::new());
+            let description = "unexpected bytes follow the group".to_owned();
+            self.add_fault(segment.number, offset, description, FaultKind::Unread, Vec::new());
         }
-        let part = self.segments.entry(segment.number).or_default();
-        part.end = part.end.max(header.end().offset);
-        part.records = part.records.max(header.first_record.saturating_add(header.records));
+        let info = self.segments.entry(segment.number).or_default();
+        info.end = info.end.max(header.end().offset);
+        info.records = info.records.max(header.first_record.saturating_add(header.records));
         Ok(())
     }
 
     fn replay(&mut self, records: &Records) {
         for intact in &records.intact {
             self.count_bytes(&intact.parsed, intact.length);
-            self.contents.apply(&intact.parsed, intact.place, intact.length);
+            self.contents.apply(&intact.parsed, intact.location, intact.length);
         }
     }
 
     /// Records a fault for a hole, and replays the records in it that verify individually.
     fn replay_hole(&mut self, hole: &Hole) -> Result<(), StoreError> {
-        let Hole { at, what, records, .. } = hole;
+        let Hole { at, description, records, .. } = hole;
         let found = read_step_records(self.journal, &Step::Hole(hole.clone()))?;
         self.replay(&found);
-        self.add_fault(at.segment, u64::from(at.offset), what.clone(), FaultKind::Journal, found.lost);
+        self.add_fault(at.segment, u64::from(at.offset), description.clone(), FaultKind::Journal, found.lost);
         if records.is_none()
             && let Some(fault) = self.faults.last_mut()
         {
-            fault.unknown = true;
+            fault.is_extent_unknown = true;
         }
         Ok(())
     }
@@ -448,7 +455,7 @@ impl Surveyor<'_> {
     /// unreadable parts of the adjacent segments are faults.
     fn check_around_missing(&mut self, hole: &Hole) -> Result<(), StoreError> {
         let Hole { at, to, .. } = *hole;
-        let end = self.segments.get(&at.segment).filter(|part| part.sealed).map(|part| part.end);
+        let end = self.segments.get(&at.segment).filter(|info| info.sealed).map(|info| info.end);
         let mut damaged = Vec::new();
         if let Some(end) = end.filter(|end| *end > at.offset) {
             damaged.push((at, JournalOffset { offset: end, ..at }));
@@ -457,8 +464,8 @@ impl Surveyor<'_> {
             damaged.push((JournalOffset { offset: 0, ..to }, to));
         }
         for (at, to) in damaged {
-            let what = format!("the group does not verify, and the segment continues up to {to}");
-            self.replay_hole(&Hole { at, to, what, records: None })?;
+            let description = format!("the group does not verify, and the segment continues up to {to}");
+            self.replay_hole(&Hole { at, to, description, records: None })?;
         }
         Ok(())
     }
@@ -500,8 +507,10 @@ fn records_between(
     until: u32,
     lines: Option<&super::segment::FooterLines>,
 ) -> Result<Records, StoreError> {
-    let place = first_record_location(segment.number, from, first);
-    let bytes = segment.input.read(u64::from(place.offset), to.saturating_sub(place.offset) as usize)?;
-    let payload = Payload { first: place, count: until.saturating_sub(first), bytes: &bytes, exact: false };
+    let location = first_record_location(segment.number, from, first);
+    let bytes =
+        segment.input.read(u64::from(location.offset), to.saturating_sub(location.offset) as usize)?;
+    let payload =
+        Payload { first: location, count: until.saturating_sub(first), bytes: &bytes, exact: false };
     Ok(payload.records(lines))
 }

@@ -73,8 +73,8 @@ impl Rig {
         let mut compact = |batch: &mut Batch| {
             journal.compact(batch, &mut |moved| {
                 // A message that is about to be deleted is not in `live`, so it keeps its old location.
-                let here = live.iter_mut().find(|stored| stored.id == moved.id);
-                here.map(|stored| stored.place = moved.to).is_some()
+                let tracked = live.iter_mut().find(|stored| stored.id == moved.id);
+                tracked.map(|stored| stored.place = moved.to).is_some()
             });
         };
         // Alternate between compacting before and after the batch's other records.
@@ -130,8 +130,8 @@ impl Rig {
             let unit = batch.new_unit();
             batch.message(message(n, Some(unit)));
             batch.keyed(Some(unit), set("prepared", "when committed"));
-            let kills = vec![Deletion { id: victim.id, place: victim.place }];
-            batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"xid") });
+            let deletions = vec![Deletion { id: victim.id, place: victim.place }];
+            batch.prepare(Prepare { unit, kills: deletions, note: Bytes::from_static(b"xid") });
             let open = batch.new_unit();
             batch.message(message(n + 1, Some(open)));
         });
@@ -181,11 +181,11 @@ impl Rig {
         self.maintain_until("a checkpoint", |rig| rig.journal.as_ref().unwrap().stat().checkpoints > before);
     }
 
-    fn maintain_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+    fn maintain_until(&mut self, label: &str, is_done: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
         let mut turns = 0_u32;
         while !is_done(self) {
-            assert!(Instant::now() < deadline, "timed out waiting for {what} after {turns} turns");
+            assert!(Instant::now() < deadline, "timed out waiting for {label} after {turns} turns");
             turns += 1;
             self.clock_ms += 100_000;
             self.journal.as_mut().unwrap().maintain(self.clock_ms);

@@ -31,7 +31,7 @@ pub(crate) struct Hole {
     /// The offset at which the journal continues.
     pub(crate) to: JournalOffset,
     /// A description of the damage, with the evidence that data is missing.
-    pub(crate) what: String,
+    pub(crate) description: String,
     /// The number of the first missing record and of the first record after the hole, if both are known.
     pub(crate) records: Option<(u32, u32)>,
 }
@@ -149,9 +149,9 @@ impl JournalReader {
             }
             pieces.push((header.position, limit));
             if from < position && previous.is_some() {
-                let what =
+                let description =
                     format!("its start group continues from {from}, before the checkpoint's {position}");
-                let hole = Hole { at: header.position, to: header.position, what, records: None };
+                let hole = Hole { at: header.position, to: header.position, description, records: None };
                 walk.steps.push(Step::Hole(hole));
             }
             limit = Some(from.max(position));
@@ -186,7 +186,7 @@ impl JournalReader {
         last: &mut Option<u32>,
         walk: &mut Walk,
     ) -> Result<(), StoreError> {
-        let within = |spot: JournalOffset| spot >= begin && limit.is_none_or(|limit| spot < limit);
+        let within = |offset: JournalOffset| offset >= begin && limit.is_none_or(|limit| offset < limit);
         let mut rest = headers.iter().filter(|(header, _)| within(header.position)).peekable();
         let (mut end, mut records) = (begin, (begin.offset == 0).then_some(0));
         let evidence = |end: JournalOffset| match limit {
@@ -228,8 +228,8 @@ impl JournalReader {
                 (end, records) = (header.position, Some(0));
                 continue;
             }
-            let why = match evidence(end) {
-                Some(why) => why,
+            let reason = match evidence(end) {
+                Some(reason) => reason,
                 // No claim is needed here, because a segment is removed only after a later one is durable.
                 None if previous_unknown && self.continues_after_missing(end, next.map(|n| n.0))? => {
                     "the journal continues after a missing segment".to_owned()
@@ -243,8 +243,8 @@ impl JournalReader {
             };
             let same = next.filter(|(header, _)| header.position.segment == end.segment);
             let records_missing = records.zip(same).map(|(first, (header, _))| (first, header.first_record));
-            let what = format!("the group does not verify, and {why}");
-            steps.push(Step::Hole(Hole { at: end, to, what, records: records_missing }));
+            let description = format!("the group does not verify, and {reason}");
+            steps.push(Step::Hole(Hole { at: end, to, description, records: records_missing }));
             if last.take().is_none() && to == end {
                 // This header does not fit here regardless of the previous checksum, so skip it.
                 rest.next();

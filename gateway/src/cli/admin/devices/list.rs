@@ -3,7 +3,7 @@
 use clap::Args;
 use jiff::{Span, SpanRelativeTo};
 
-use crate::cli::admin::pages::List;
+use crate::cli::admin::pages::PagedList;
 use crate::cli::http::ServiceArgs;
 use crate::cli::table::age;
 use crate::schema::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
@@ -53,7 +53,7 @@ pub(super) struct ListArgs {
 
 pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
     let heading = &["DEVICE", "CONNECTED", "WAITING", "IN DOUBT", "BYTES", "OLDEST", "LAST SEEN", "STATE"];
-    let list = List { service: &args.service, json: args.json, limit: args.limit, heading, row };
+    let list = PagedList { service: &args.service, json: args.json, limit: args.limit, heading, row };
     list.print("/devices", |after, remaining| DeviceQuery {
         name: args.name.clone(),
         class: args.class.clone(),
@@ -80,10 +80,10 @@ fn row(device: &DeviceReport, now_ms: u64) -> Vec<String> {
     ]
 }
 
-pub(super) fn last_seen(device: &DeviceReport, when: impl Fn(u64) -> String) -> String {
+pub(super) fn last_seen(device: &DeviceReport, format_time: impl Fn(u64) -> String) -> String {
     match device.last_seen_ms {
         _ if device.connected => "now".to_owned(),
-        Some(at_ms) => when(at_ms),
+        Some(at_ms) => format_time(at_ms),
         None if device.incarnation == 0 => "never".to_owned(),
         None => "unknown".to_owned(),
     }
@@ -97,7 +97,7 @@ pub(super) fn state(device: &DeviceReport) -> String {
         (device.paused, "paused"),
         (device.credential == "revoked", "revoked"),
     ];
-    let flags: Vec<_> = flags.into_iter().filter_map(|(is, word)| is.then_some(word)).collect();
+    let flags: Vec<_> = flags.into_iter().filter_map(|(is_set, word)| is_set.then_some(word)).collect();
     if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }
 

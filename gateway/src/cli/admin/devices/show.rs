@@ -4,7 +4,7 @@ use super::SingleDeviceArgs;
 use super::list::{last_seen, state};
 use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
-use crate::cli::table::{bytes, pairs, time_and_age};
+use crate::cli::table::{bytes, format_pairs, time_and_age};
 use crate::schema::{DeviceDiagnosis, DeviceIdentity};
 
 pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> anyhow::Result<()> {
@@ -20,7 +20,7 @@ fn format_device(
     DeviceDiagnosis { device, why }: DeviceDiagnosis,
     identity: Option<DeviceIdentity>,
 ) -> String {
-    let when = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
+    let format_time = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
     if let Some(DeviceIdentity { id, mq_address, protocol, .. }) = identity {
         lines = vec![("device", id), ("MQ address", mq_address)];
@@ -31,22 +31,22 @@ fn format_device(
         ("state", state(&device)),
         ("credential", device.credential.clone()),
         ("connected", if device.connected { "yes" } else { "no" }.to_owned()),
-        ("last seen", last_seen(&device, when)),
+        ("last seen", last_seen(&device, format_time)),
         ("incarnation", device.incarnation.to_string()),
         ("waiting", device.waiting.to_string()),
         ("in doubt", device.in_doubt.to_string()),
         ("bytes", bytes(device.bytes)),
     ]);
-    lines.extend(device.oldest_ms.map(|at_ms| ("oldest", when(at_ms))));
+    lines.extend(device.oldest_ms.map(|at_ms| ("oldest", format_time(at_ms))));
     lines.extend(
         device.moving.iter().map(|moving| ("move", crate::cli::admin::move_device::describe_move(moving))),
     );
     let counted = device.counters.iter().filter(|(_, count)| **count > 0);
     lines.extend(counted.map(|(kind, count)| (kind.as_str(), count.to_string())));
-    let mut text = pairs(&lines);
+    let mut text = format_pairs(&lines);
     if !why.is_empty() {
         text += "\nWhy it is not receiving messages:\n";
-        text += &pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
+        text += &format_pairs(&why.into_iter().map(|why| ("-", why)).collect::<Vec<_>>());
     }
     text
 }

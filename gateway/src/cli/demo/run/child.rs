@@ -41,9 +41,9 @@ impl Service {
 
     /// Kills the service with SIGKILL and returns its process id.
     pub(super) fn kill(&mut self) -> anyhow::Result<u32> {
-        let number = self.child.id().context("the service exited unexpectedly")?;
+        let pid = self.child.id().context("the service exited unexpectedly")?;
         self.child.start_kill().context("cannot kill the service")?;
-        Ok(number)
+        Ok(pid)
     }
 
     /// Restarts a killed service with the same ports and data directory.

@@ -46,7 +46,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     tasks.spawn(put_orders(application, devices));
     tasks.spawn(consume_replies(Connection::connect(&service.connect_options()?).await?));
     for number in 0..devices {
-        let state = directory.path().join("devices").join(name(number));
+        let state = directory.path().join("devices").join(device_name(number));
         tasks.spawn(connect_periodically(service.devices.clone(), number, state));
     }
     println!(
@@ -63,20 +63,20 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
         biased;
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
-        Some(ended) = tasks.join_next() => ended?.context("the simulation stopped")?,
+        Some(result) = tasks.join_next() => result?.context("the simulation stopped")?,
     }
     tasks.shutdown().await;
     service.stop().await
 }
 
-fn name(number: u32) -> String {
+fn device_name(number: u32) -> String {
     format!("{}{:04}", if number.is_multiple_of(4) { "PUMP" } else { "SHOP" }, number + 1)
 }
 
 /// Creates problems to find in the console: a paused device, dead letters whose cause has been fixed, and
 /// messages for an unknown device.
 async fn inject_faults(service: &Service, application: &mut Connection) -> anyhow::Result<()> {
-    let (paused, refusing) = (name(6), name(2));
+    let (paused, refusing) = (device_name(6), device_name(2));
     service.operate(Operation::AddDevice { device: paused.clone() }).await?;
     service.operate(Operation::PauseDevice { device: paused.clone() }).await?;
     service.operate(Operation::AddDevice { device: refusing.clone() }).await?;
@@ -107,7 +107,7 @@ async fn put_order(application: &mut Connection, device: &str, order: u32) -> an
 /// Puts orders at a varying rate, so that the console's charts are not flat.
 async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result<()> {
     for order in (0..u32::MAX).cycle() {
-        match put_order(&mut application, &name(order.wrapping_mul(7_919) % devices), order).await {
+        match put_order(&mut application, &device_name(order.wrapping_mul(7_919) % devices), order).await {
             // Ignore errors that leave the connection usable, because an operator may have inhibited puts in
             // the console.
             Err(error) if !application.is_usable() => return Err(error),
@@ -135,7 +135,7 @@ async fn connect_periodically(gateway: String, number: u32, state: PathBuf) -> a
     let offline = Duration::from_secs((10 + number * 37 % 61).into());
     sleep(offline * (number % 10) / 10).await;
     loop {
-        let defaults = DeviceOptions::new(gateway.clone(), name(number).parse()?);
+        let defaults = DeviceOptions::new(gateway.clone(), device_name(number).parse()?);
         // An operator may have locked the device out, in which case it tries again later.
         let _ =
             run_device_session(DeviceOptions { place: StateLocation::Directory(state.clone()), ..defaults })

@@ -22,7 +22,7 @@ const REPLY_QUEUES: &str = "AMQ.MQSC.*";
 const COMMAND_QUEUE: &str = "SYSTEM.ADMIN.COMMAND.QUEUE";
 /// The reason codes that mean no match was found, for objects, subscriptions, authority records, channel
 /// authentication records and channels.
-const NONE_FOUND: [i32; 5] = [2085, 2428, 3200, 3338, 4032];
+const NOT_FOUND_REASONS: [i32; 5] = [2085, 2428, 3200, 3338, 4032];
 /// The MQET_MQSC escape type.
 const MQSC: i32 = 1;
 const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
@@ -102,7 +102,8 @@ impl CommandServer {
             let completed = self.request(&inquiry, |response| {
                 match response.header.reason {
                     Reason::NONE => text.extend(pcf::definition_from_response(kind, response)),
-                    reason if NONE_FOUND.contains(&reason.0) || reason == Reason::CCF_COMMAND_FAILED => {}
+                    reason
+                        if NOT_FOUND_REASONS.contains(&reason.0) || reason == Reason::CCF_COMMAND_FAILED => {}
                     Reason::NOT_AUTHORIZED => {
                         bail!("this user is not authorised to display every {kind} (2035)")
                     }
@@ -143,13 +144,14 @@ impl CommandServer {
             let correl_id = CorrelId::from(sent.md.msg_id);
             loop {
                 let reply_md = Mqmd { correl_id, ccsid: CODING.ccsid, ..Mqmd::default() };
-                let Some(got) = connection.get_whole(*replies, reply_md, reply_get_options(*wait)).await?
+                let Some(received) =
+                    connection.get_whole(*replies, reply_md, reply_get_options(*wait)).await?
                 else {
                     return Ok(false);
                 };
-                let coding = Coding::of(got.md.encoding, got.md.ccsid);
+                let coding = Coding::new(received.md.encoding, received.md.ccsid);
                 let response =
-                    Message::decode(coding, &got.data).context("the response is not a PCF message")?;
+                    Message::decode(coding, &received.data).context("the response is not a PCF message")?;
                 on_response(&response)?;
                 if response.header.control == Control::Last {
                     return Ok(true);

@@ -28,7 +28,7 @@ impl Input {
             let editor = DefaultEditor::with_config(config).context("cannot read from the terminal")?;
             return Ok(Self::Terminal(Box::new(editor)));
         }
-        let lines = Lines::of_stdin(Kind::SCRIPT).context("cannot read standard input")?;
+        let lines = Lines::from_stdin(Kind::SCRIPT).context("cannot read standard input")?;
         Ok(Self::Bytes("standard input".to_owned(), Box::new(lines)))
     }
 
@@ -40,16 +40,16 @@ impl Input {
         }
     }
 
-    /// Returns the next line without its terminator, or `None` at end of input. `is_open` means that the line
+    /// Returns the next line without its terminator, or `None` at end of input. `is_continuation` means that the line
     /// continues an unfinished command.
-    pub(super) fn line(&mut self, is_open: bool) -> anyhow::Result<Option<String>> {
+    pub(super) fn read_line(&mut self, is_continuation: bool) -> anyhow::Result<Option<String>> {
         match self {
             Self::Bytes(name, lines) => {
                 let line = lines.next().transpose().with_context(|| format!("cannot read {name}"))?;
                 Ok(line.map(String::from_utf8).transpose()?)
             }
             Self::Terminal(editor) => loop {
-                match editor.readline(if is_open { "  " } else { "" }) {
+                match editor.readline(if is_continuation { "  " } else { "" }) {
                     Ok(line) => {
                         // Keep passwords out of the history.
                         if !line.to_ascii_uppercase().contains("PASSWORD") {

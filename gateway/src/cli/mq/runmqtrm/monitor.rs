@@ -62,9 +62,9 @@ impl Monitor {
             let permit = stop.run_until_cancelled(Arc::clone(&self.slots).acquire_owned()).await;
             let Some(Ok(permit)) = permit else { return Ok(()) };
             // A cancelled GET ends when its socket is closed, which backs out any message that it retrieved.
-            let Some(got) = stop.run_until_cancelled(self.next()).await else { return Ok(()) };
-            if let Some(got) = got? {
-                self.handle_trigger(&got, permit).await?;
+            let Some(received) = stop.run_until_cancelled(self.next()).await else { return Ok(()) };
+            if let Some(received) = received? {
+                self.handle_trigger(&received, permit).await?;
             }
         }
     }
@@ -78,17 +78,17 @@ impl Monitor {
                 let gmo = Mqgmo { options: options | GetOptions::ACCEPT_TRUNCATED_MSG, ..gmo };
                 self.connection.get(self.handle, Mqmd::default(), gmo, TRUNCATED_GET_BYTES).await
             }
-            got => got,
+            received => received,
         }
     }
 
     async fn handle_trigger(
         &mut self,
-        got: &GetResult,
+        received: &GetResult,
         permit: OwnedSemaphorePermit,
     ) -> Result<(), ClientError> {
         let q_mgr = self.connection.qmgr_name();
-        let message = trigger_message(got);
+        let message = trigger_message(received);
         let started = message.and_then(|message| Ok((start(&message, q_mgr, &self.launch)?, message)));
         match started {
             Ok((child, message)) => {
@@ -97,13 +97,13 @@ impl Monitor {
                 }
                 tokio::spawn(wait_for_exit(child, message, permit));
             }
-            Err(why) if why.is_temporary() => {
-                tracing::warn!(%why, "temporary failure to start the program; retrying");
+            Err(cause) if cause.is_temporary() => {
+                tracing::warn!(why = %cause, "temporary failure to start the program; retrying");
                 self.connection.back().await?;
                 tokio::time::sleep(RETRY_DELAY).await;
                 return Ok(());
             }
-            Err(why) => self.dead_letter_or_discard(got, &why).await?,
+            Err(cause) => self.dead_letter_or_discard(received, &cause).await?,
         }
         self.connection.commit().await
     }
@@ -112,26 +112,26 @@ impl Monitor {
     /// warning.
     async fn dead_letter_or_discard(
         &mut self,
-        got: &GetResult,
-        why: &LaunchError,
+        received: &GetResult,
+        cause: &LaunchError,
     ) -> Result<(), ClientError> {
-        let triggered = trigger_message(got).map(|message| message.q_name).unwrap_or_default();
+        let triggered = trigger_message(received).map(|message| message.q_name).unwrap_or_default();
         let discarded = match dead_letter_queue(&mut self.connection).await? {
             None => "the queue manager has no dead-letter queue".to_owned(),
             // Avoid a loop in which each dead letter triggers the next one.
             Some(queue) if self.unserved_dlq == Some(queue) && triggered == queue => {
                 format!("{queue} already holds such a dead letter, and each new one would trigger it again")
             }
-            Some(queue) => match self.put_dead_letter(got, why, queue).await? {
+            Some(queue) => match self.put_dead_letter(received, cause, queue).await? {
                 Ok(()) => {
                     self.unserved_dlq = if triggered == queue { Some(queue) } else { self.unserved_dlq };
-                    tracing::warn!(%triggered, %why, "program not started; trigger message moved to {queue}");
+                    tracing::warn!(%triggered, why = %cause, "program not started; trigger message moved to {queue}");
                     return Ok(());
                 }
                 Err(refused) => format!("{queue} refused the message: {refused}"),
             },
         };
-        tracing::warn!(%triggered, %why, discarded, "program not started; trigger message discarded");
+        tracing::warn!(%triggered, why = %cause, discarded, "program not started; trigger message discarded");
         Ok(())
     }
 
@@ -139,27 +139,27 @@ impl Monitor {
     /// authorized to pass context. The inner error is the reason why the queue refused the message.
     async fn put_dead_letter(
         &mut self,
-        got: &GetResult,
-        why: &LaunchError,
+        received: &GetResult,
+        cause: &LaunchError,
         queue: QName,
     ) -> Result<Result<(), ClientError>, ClientError> {
-        let dead = DeadLetter {
-            reason: Reason(why.feedback().0),
+        let dead_letter = DeadLetter {
+            reason: Reason(cause.feedback().0),
             queue: self.queue,
             q_mgr: self.connection.qmgr_name(),
-            md: got.md.clone(),
-            body: got.data.clone(),
+            md: received.md.clone(),
+            body: received.data.clone(),
             file: None,
         };
-        let (md, body) = dead_letter_message_as("runmqtrm", &dead, clock::now().wall_ms);
+        let (md, body) = dead_letter_message_as("runmqtrm", &dead_letter, clock::now().wall_ms);
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
-        let passing = Mqpmo {
+        let pass_context = Mqpmo {
             options: options | PutOptions::PASS_ALL_CONTEXT,
             context: self.handle,
             ..Mqpmo::default()
         };
-        let put = self.connection.put1(od.clone(), md.clone(), passing, body.clone()).await;
+        let put = self.connection.put1(od.clone(), md.clone(), pass_context, body.clone()).await;
         let put = match put {
             Err(ClientError::Call { reason: Reason::NOT_AUTHORIZED, .. }) => {
                 self.connection.put1(od, md, Mqpmo { options, ..Mqpmo::default() }, body).await

@@ -71,14 +71,15 @@ impl LaunchError {
 }
 
 /// Decodes a retrieved message as a trigger message.
-pub(super) fn trigger_message(got: &GetResult) -> Result<Mqtm, LaunchError> {
-    if got.md.format != FormatName::TRIGGER {
-        return Err(LaunchError::Format(got.md.format));
+pub(super) fn trigger_message(received: &GetResult) -> Result<Mqtm, LaunchError> {
+    if received.md.format != FormatName::TRIGGER {
+        return Err(LaunchError::Format(received.md.format));
     }
-    let mut reader = Reader::new(&got.data, Coding::of_header(got.md.encoding, got.md.ccsid, &got.data));
+    let mut reader =
+        Reader::new(&received.data, Coding::detect(received.md.encoding, received.md.ccsid, &received.data));
     let message = Mqtm::decode(&mut reader)?;
     if !reader.rest().is_empty() {
-        return Err(LaunchError::Length(got.total_length as usize));
+        return Err(LaunchError::Length(received.total_length as usize));
     }
     Ok(message)
 }
@@ -104,12 +105,12 @@ fn command_line(message: &Mqtm, q_mgr: QMgrName, shell: bool) -> Result<Vec<OsSt
         let line = [program, b" \"$1\" ", environment].concat();
         return Ok(vec![SHELL.into(), "-c".into(), OsString::from_vec(line), SHELL.into(), argument]);
     }
-    let read = |attribute, line| {
+    let split = |attribute, line| {
         split_command_line(line).map_err(|source| LaunchError::ShellSyntax { attribute, source })
     };
-    let mut line = read("APPLICID", program)?;
+    let mut line = split("APPLICID", program)?;
     line.push(argument);
-    line.extend(read("ENVRDATA", environment)?);
+    line.extend(split("ENVRDATA", environment)?);
     Ok(line)
 }
 
@@ -154,7 +155,7 @@ mod tests {
         }
     }
 
-    fn got(format: FormatName, coding: Coding, data: impl Into<Bytes>) -> GetResult {
+    fn get_result(format: FormatName, coding: Coding, data: impl Into<Bytes>) -> GetResult {
         let data = data.into();
         let encoding = if coding.order == mq_wire::ByteOrder::Big { Encoding(273) } else { Encoding::NATIVE };
         let md = Mqmd { format, encoding, ccsid: coding.ccsid, ..Mqmd::default() };
@@ -173,11 +174,12 @@ mod tests {
         let expected = message("/bin/true", "");
         let mainframe = Coding { order: mq_wire::ByteOrder::Big, ccsid: Ccsid(1047) };
         for coding in [Coding::NATIVE, mainframe] {
-            let found = trigger_message(&got(FormatName::TRIGGER, coding, bytes(&expected, coding))).unwrap();
+            let found =
+                trigger_message(&get_result(FormatName::TRIGGER, coding, bytes(&expected, coding))).unwrap();
             assert_eq!(found, expected);
         }
         let check = |format, data: &[u8], part: &str| {
-            let error = trigger_message(&got(format, Coding::NATIVE, data.to_vec())).unwrap_err();
+            let error = trigger_message(&get_result(format, Coding::NATIVE, data.to_vec())).unwrap_err();
             assert_eq!(error.feedback(), Feedback::TM_ERROR);
             assert!(error.to_string().contains(part), "{error}");
         };
@@ -209,12 +211,16 @@ mod tests {
             assert!(error.to_string().contains(part), "{error}");
             assert!(!error.is_temporary());
         };
-        let cannot = Feedback::APPL_CANNOT_BE_STARTED;
-        check(&message("", ""), cannot, "blank");
-        check(&message("/no/such/program", ""), cannot, "/no/such/program");
-        check(&message("/etc/passwd", ""), cannot, "/etc/passwd");
-        check(&message("runmqdlq < rules", ""), cannot, "APPLICID uses shell syntax, which requires --shell");
-        check(&message("/bin/true", "&"), cannot, "ENVRDATA uses shell syntax");
+        let cannot_start = Feedback::APPL_CANNOT_BE_STARTED;
+        check(&message("", ""), cannot_start, "blank");
+        check(&message("/no/such/program", ""), cannot_start, "/no/such/program");
+        check(&message("/etc/passwd", ""), cannot_start, "/etc/passwd");
+        check(
+            &message("runmqdlq < rules", ""),
+            cannot_start,
+            "APPLICID uses shell syntax, which requires --shell",
+        );
+        check(&message("/bin/true", "&"), cannot_start, "ENVRDATA uses shell syntax");
         let other = |appl_type| Mqtm { appl_type, ..message("/bin/true", "") };
         check(&other(ApplType::CICS), Feedback::APPL_TYPE_ERROR, "CICS");
         check(&other(ApplType::UNKNOWN), Feedback::APPL_TYPE_ERROR, "SYSTEM.CHANNEL.INITQ");
@@ -226,7 +232,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let out = folder.path().join("out");
         let folder_path = folder.path().display();
-        let every: String = (1..=64).map(char::from).collect();
+        let all_chars: String = (1..=64).map(char::from).collect();
         let launch = LaunchOptions { shell: true, server: None };
         let hostile = [
             "\"; touch PWNED; \"",
@@ -236,7 +242,7 @@ mod tests {
             "\\\" ; touch PWNED # \\",
             "&& touch PWNED || touch PWNED > PWNED",
             "* ? ~ ! {a,b} $HOME $1 $@",
-            every.as_str(),
+            all_chars.as_str(),
             "\u{e4}\u{ff}\u{80}",
         ];
         // The last two have an unclosed quote. The command is then invalid, but message data must still not

@@ -27,7 +27,7 @@ pub(crate) enum LocalOutcome {
     DeadLettered,
     Parked,
     /// An operator had already dropped the entry.
-    Gone,
+    AlreadyDropped,
 }
 
 /// A message that could not be put, and the device that sent it.
@@ -49,7 +49,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         if !self.outbox.has(id) {
-            return Ok(LocalOutcome::Gone);
+            return Ok(LocalOutcome::AlreadyDropped);
         }
         if self.area.is_awaited(id) {
             self.refuse_entry(source, id, reason, turn);
@@ -100,12 +100,12 @@ impl Core {
             LocalOutcome::Discarded
         } else {
             let file = message.file.clone();
-            let dead = DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file };
-            match self.put_dead_letter_only(dead, commit, turn) {
+            let letter = DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file };
+            match self.put_dead_letter_only(letter, commit, turn) {
                 Ok(()) => LocalOutcome::DeadLettered,
                 Err(refused) => {
-                    let why = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-                    self.park_under_own_name(message.with_via(queue, q_mgr), &why, commit, turn)?
+                    let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
+                    self.park_under_own_name(message.with_via(queue, q_mgr), &detail, commit, turn)?
                 }
             }
         };
@@ -119,14 +119,14 @@ impl Core {
     fn park_under_own_name(
         &mut self,
         message: DeviceMessage,
-        why: &str,
+        detail: &str,
         commit: &Commit,
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
-        let own = self.wiring.names.first().copied().unwrap_or_default();
-        let own = DeviceName::try_from(own).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
-        self.park(&own, &message, why, unit, turn)
+        let gateway_name = self.wiring.names.first().copied().unwrap_or_default();
+        let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
+        self.park(&gateway_name, &message, detail, unit, turn)
             .map(|_| LocalOutcome::Parked)
             .map_err(|refusal| refusal.reason)
     }
@@ -141,9 +141,9 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        let (now, this) = (turn.qmgr_now(), self.queue_manager.name());
+        let (now, local_q_mgr) = (turn.qmgr_now(), self.queue_manager.name());
         let reply_to = md.reply_to_q_mgr;
-        let is_embedded = reply_to == this && self.source_for(&this).is_none();
+        let is_embedded = reply_to == local_q_mgr && self.source_for(&local_q_mgr).is_none();
         if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             if md.report.contains(ReportOptions::DISCARD_MSG) {
@@ -153,9 +153,9 @@ impl Core {
         }
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
         let kind = ReportKind::Exception(feedback);
-        let Some(report) = report_message(now, this, kind, md, body, md.expiry) else { return Ok(()) };
+        let Some(report) = report_message(now, local_q_mgr, kind, md, body, md.expiry) else { return Ok(()) };
         let ReportMessage { queue, q_mgr, md, body } = report;
-        let message = DeviceMessage::from_mq(queue, this, &md, body, turn.now.wall_ms);
+        let message = DeviceMessage::from_mq(queue, local_q_mgr, &md, body, turn.now.wall_ms);
         let entry = OutboxEntry { kind: EntryKind::Report, device, q_mgr, message };
         self.add_outbox_entry(source, device.as_ref(), &entry, unit, turn).map(drop)
     }

@@ -30,12 +30,12 @@ async fn source_runs_only_from_durable_state() {
     let (admin, core) = (&gateway.service.backend, &gateway.service.core);
     let start = async |kinds| {
         admin.operate(source_operation(SourceAct::Start, false)).await.unwrap();
-        poll(async || count_in_state(&gateway, kinds, "RUNNING").await > 0).await;
+        poll_until(async || count_in_state(&gateway, kinds, "RUNNING").await > 0).await;
     };
     let stop = async || {
         until_running(&gateway).await;
         admin.operate(source_operation(SourceAct::Stop, false)).await.unwrap();
-        poll(async || count_in_state(&gateway, BOTH, "STOPPED").await == 2).await;
+        poll_until(async || count_in_state(&gateway, BOTH, "STOPPED").await == 2).await;
     };
     after_sync(&gateway, "the first connection", start(BOTH)).await;
 
@@ -43,14 +43,14 @@ async fn source_runs_only_from_durable_state() {
     after_sync(&gateway, "a later connection", async {
         let source = || "hq".to_owned();
         let state = core
-            .ask(Lane::Control, |answer| {
-                Command::Source(SourceCommand::RemoteState { source: source(), answer })
+            .ask(Lane::Control, |responder| {
+                Command::Source(SourceCommand::RemoteState { source: source(), responder })
             })
             .await
             .unwrap();
         let (q_mgr_id, number) = (state.q_mgr_id, state.committed);
-        core.ask(Lane::Control, |answer| {
-            Command::Source(SourceCommand::RemoteBegin { source: source(), q_mgr_id, number, answer })
+        core.ask(Lane::Control, |responder| {
+            Command::Source(SourceCommand::RemoteBegin { source: source(), q_mgr_id, number, responder })
         })
         .await
         .unwrap();
@@ -71,11 +71,11 @@ async fn outbox_puts_only_durable_entries() {
     until_running(&gateway).await;
     let device = open_device(&gateway).await;
     let state = |on_disk: Recovered| on_disk.keyed.into_iter().find(|(key, _)| key.starts_with(b"oT"));
-    poll(async || !gateway.disk.has_pending()).await;
+    poll_until(async || !gateway.disk.has_pending()).await;
     let before = state(gateway.disk.recovered());
     let on_disk = on_disk_after(&gateway, async {
         start_put(&device).await;
-        poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
+        poll_until(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
     });
     assert_ne!(state(on_disk.await), before, "the batch was put before it was recorded");
     drop(device);
@@ -91,21 +91,23 @@ async fn outbox_paused_during_recovery_repeats_no_batch() {
     let (admin, device) = (&gateway.service.backend, open_device(&gateway).await);
     on_disk_after(&gateway, async {
         start_put(&device).await;
-        poll(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
+        poll_until(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
     })
     .await;
     // The remote commit has completed. Now lose the local record of it.
     gateway.disk.hold(true);
     admin.operate(source_operation(SourceAct::Pause, false)).await.unwrap();
-    poll(async || admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED"))
-        .await;
+    poll_until(async || {
+        admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED")
+    })
+    .await;
     gateway.disk.fail_next();
     gateway.disk.hold(false);
     let waiting = async || gateway.status().await.sources.iter().map(|task| task.waiting).sum::<u64>();
-    until(async || waiting().await == 1).await;
+    wait_until(async || waiting().await == 1).await;
 
     admin.operate(source_operation(SourceAct::Start, false)).await.unwrap();
-    until(async || waiting().await == 0).await;
+    wait_until(async || waiting().await == 0).await;
     assert_eq!(depth(&hq, "DEV.QUEUE.1").await, 1);
     drop(device);
     gateway.shut_down().await;
@@ -123,7 +125,7 @@ async fn dropped_report_is_counted_before_commit() {
         let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
         let md = Mqmd { report: ReportOptions::COA, reply_to_q: QName::new("UNKNOWN").unwrap(), ..md };
         connection.put1(od, md, pmo, Bytes::new()).await.unwrap();
-        poll(async || gateway.status().await.area.messages > 0).await;
+        poll_until(async || gateway.status().await.area.messages > 0).await;
     });
     assert!(on_disk.await.keyed.iter().any(|(key, _)| key == b"gR"));
     drop(connection);
@@ -139,21 +141,22 @@ async fn sender_channel_confirms_and_resolves_durably() {
     mqsc(&sender, "DEFINE QLOCAL(HQ) USAGE(XMITQ)").await;
     mqsc(&sender, &format!("DEFINE CHANNEL(LINK) CHLTYPE(SDR) XMITQ(HQ) CONNAME('127.0.0.1({port})')")).await;
     mqsc(&sender, "START CHANNEL(LINK)").await;
-    let shows =
-        async |text| until(async || mqsc(&sender, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
-    shows(" STATUS(RUNNING)").await;
+    let wait_for_status = async |text| {
+        wait_until(async || mqsc(&sender, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await
+    };
+    wait_for_status(" STATUS(RUNNING)").await;
 
     let is_ours = |id| hq.disk.body_of(id).is_some_and(|body| body.starts_with(b"DEV.QUEUE.1"));
     let has_arrived = async || hq.disk.messages().iter().any(|message| is_ours(message.id));
-    let committed = after_sync(&sender, "a batch", poll(has_arrived));
+    let committed = after_sync(&sender, "a batch", poll_until(has_arrived));
     tokio::join!(biased; committed, put_once_held(&sender, "DEV.QUEUE.1", "HQ"));
-    until(async || depth(&sender, "HQ").await == 0).await;
+    wait_until(async || depth(&sender, "HQ").await == 0).await;
 
     hq.disk.hold(true);
     put(&sender, "DEV.QUEUE.1", "HQ", &mut 0).await;
-    shows("INDOUBT(YES)").await;
+    wait_for_status("INDOUBT(YES)").await;
     mqsc(&sender, "STOP CHANNEL(LINK) MODE(FORCE)").await;
-    shows(" STATUS(STOPPED)").await;
+    wait_for_status(" STATUS(STOPPED)").await;
     hq.disk.hold(false);
     let resolve =
         Operation::ResolveChannel { channel: "LINK".to_owned(), commit: None, force: false, dry_run: false };
@@ -198,7 +201,7 @@ async fn device_move_waits_for_both_disks() {
     let state = async |device| Some(old_admin.device(device).await.ok()?.device.moving?.state);
     on_disk_after(&new, async {
         start_move("DEV1").await;
-        poll(async || state("DEV1").await.as_deref() == Some("moved")).await;
+        poll_until(async || state("DEV1").await.as_deref() == Some("moved")).await;
         assert!(!new.disk.has_pending(), "the new gateway responded before its sync");
     })
     .await;
@@ -206,7 +209,7 @@ async fn device_move_waits_for_both_disks() {
     new.disk.hold(true);
     on_disk_after(&old, async {
         start_move("DEV2").await;
-        poll(async || new_admin.device("DEV2").await.is_ok()).await;
+        poll_until(async || new_admin.device("DEV2").await.is_ok()).await;
         assert!(!old.disk.has_pending(), "the old gateway sent its request before its sync");
     })
     .await;

@@ -72,8 +72,8 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
                     connection.handle(first, body)?;
                 }
             }
-            () = clock::until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),
-            () = clock::until(Some(last_write + KEEP_ALIVE)) => connection.send(PINGREQ, &[]),
+            () = clock::sleep_until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),
+            () = clock::sleep_until(Some(last_write + KEEP_ALIVE)) => connection.send(PINGREQ, &[]),
             Some(put) = async { device.run.until_due(put?).await; put } => connection.publish(put, false),
         }
     }
@@ -128,7 +128,7 @@ impl<'a> Connection<'a> {
         if !is_present {
             if state.has_session && self.client.session == Session::Persistent {
                 let text = format!("the persistent MQTT session of {} was lost", self.device.name());
-                self.device.run.note(Event::Violation(text));
+                self.device.run.record_global(Event::Violation(text));
             }
             *state = State::default();
         }
@@ -161,7 +161,7 @@ impl<'a> Connection<'a> {
         })
     }
 
-    fn publish(&mut self, message: &Message, is_repeat: bool) {
+    fn publish(&mut self, message: &Message, is_resend: bool) {
         let (qos, id) = (self.client.qos, message.number as u16 + 1);
         let mut body = string(&format!("devices/{}/out/{}", self.device.name(), destination_queue(message)));
         if qos == 0 {
@@ -171,7 +171,7 @@ impl<'a> Connection<'a> {
             self.device.mqtt.borrow_mut().in_flight.insert(id, false);
         }
         self.send(
-            PUBLISH | u8::from(is_repeat) << 3 | qos << 1,
+            PUBLISH | u8::from(is_resend) << 3 | qos << 1,
             &[&body, self.no_properties(), &message.data()].concat(),
         );
     }

@@ -62,7 +62,7 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
         tokio::select! {
             biased;
             read = link.read() => machine.handle_bytes(now(), &read.map(|()| link.input.split())?),
-            () = clock::until(machine.poll_timeout()) => machine.handle_timeout(now()),
+            () = clock::sleep_until(machine.poll_timeout()) => machine.handle_timeout(now()),
             Some(put) = async { device.run.until_due(put?).await; put } => {
                 let mut message = DeviceMessage::new(destination_queue(put).parse().unwrap(), put.data());
                 message.descriptor.persistence = Persistence::PERSISTENT;

@@ -26,7 +26,7 @@ impl Model<'_> {
             let stream = match (&entry.event, message.route) {
                 (Event::Read { device }, _) if self.may_be_overtaken_in_transit(*device) => continue,
                 (Event::Read { device }, _) => Stream::ToDevice(*device),
-                (Event::Got, Route::FromDevice { device, over_http, .. }) => {
+                (Event::Retrieved, Route::FromDevice { device, over_http, .. }) => {
                     // In MQTT, resending a put whose refusal was lost creates a new put.
                     let is_mqtt = !over_http && self.scenario.devices[device].mqtt().is_some();
                     if is_mqtt && self.count(message, &Event::StoppedByExit) > 0 {

@@ -40,12 +40,12 @@ struct Copies {
 
 impl Model<'_> {
     pub(super) fn check_outcomes(&mut self, counters: Counters) {
-        let mut unseen: Vec<(usize, CounterSet)> = Vec::new();
+        let mut unobserved: Vec<(usize, CounterSet)> = Vec::new();
         let (mut delivered_min, mut delivered_max) = (0, 0);
         for message in self.scenario.messages.iter().filter(|message| !message.recipients().is_empty()) {
             let copies = self.check_copies(message);
             let dropped = self.check_reports(message, &copies);
-            unseen.extend(std::iter::repeat_n((message.number, CounterSet::REPORTS_DROPPED), dropped));
+            unobserved.extend(std::iter::repeat_n((message.number, CounterSet::REPORTS_DROPPED), dropped));
             let unexplained = self.count_unexplained(message, &copies);
             if let Some(counted) = self.counters_for(message).filter(|_| unexplained > 0) {
                 self.require(
@@ -53,7 +53,7 @@ impl Model<'_> {
                     !counted.is_empty(),
                     "it is lost: no delivery, dead letter, report or counter",
                 );
-                unseen.extend(std::iter::repeat_n((message.number, counted), unexplained));
+                unobserved.extend(std::iter::repeat_n((message.number, counted), unexplained));
             }
             delivered_min += if message.is_non_persistent { 0 } else { copies.confirmed as u64 };
             delivered_max += (copies.confirmed + copies.unconfirmed + copies.maybe_sent) as u64;
@@ -65,12 +65,12 @@ impl Model<'_> {
             );
             self.violations.push(Violation { messages: Vec::new(), text });
         }
-        self.check_counters(&unseen, counters);
+        self.check_counters(&unobserved, counters);
     }
 
     /// Checks that the counters cover the unobserved outcomes. By Hall's theorem, they do if each subset of
     /// counters covers all outcomes that only that subset can account for.
-    fn check_counters(&mut self, unseen: &[(usize, CounterSet)], counters: Counters) {
+    fn check_counters(&mut self, unobserved: &[(usize, CounterSet)], counters: Counters) {
         let values = [counters.reports_dropped, counters.purged, counters.displaced];
         for set in (1..=CounterSet::all().bits()).map(CounterSet::from_bits_retain) {
             let total: u64 = CounterSet::all()
@@ -79,7 +79,8 @@ impl Model<'_> {
                 .filter(|(one, _)| set.contains(*one))
                 .map(|(_, n)| n)
                 .sum();
-            let covered = unseen.iter().filter(|(_, counted)| !counted.is_empty() && set.contains(*counted));
+            let covered =
+                unobserved.iter().filter(|(_, counted)| !counted.is_empty() && set.contains(*counted));
             let messages: Vec<usize> = covered.map(|(number, _)| *number).collect();
             if messages.len() as u64 > total {
                 let text = format!(
@@ -92,16 +93,16 @@ impl Model<'_> {
     }
 
     fn check_copies(&mut self, message: &Message) -> Copies {
-        let letters = self.events[message.number].iter().filter_map(|event| match event {
+        let dead_letters = self.events[message.number].iter().filter_map(|event| match event {
             Event::DeadLetter { device, reason } => Some((*device, *reason)),
             _ => None,
         });
-        let letters: Vec<_> = letters.collect();
-        for (device, reason) in &letters {
+        let dead_letters: Vec<_> = dead_letters.collect();
+        for (device, reason) in &dead_letters {
             let has_cause = self.has_cause(message, *device, *reason);
             self.require(message, has_cause, format!("it became a dead letter without a cause: {reason}"));
         }
-        let mut copies = Copies { dead_letters: letters.len(), ..Copies::default() };
+        let mut copies = Copies { dead_letters: dead_letters.len(), ..Copies::default() };
         for device in 0..=REMOVED_DEVICE {
             let stored = self.count(message, &Event::Stored { device });
             if !message.recipients().contains(&device) {
@@ -113,7 +114,7 @@ impl Model<'_> {
                 continue;
             }
             let guarantee = self.delivery_guarantee(device);
-            let reasons = letters.iter().filter(|(named, _)| named.is_none_or(|named| named == device));
+            let reasons = dead_letters.iter().filter(|(named, _)| named.is_none_or(|named| named == device));
             let reasons: Vec<Reason> = reasons.map(|(_, reason)| *reason).collect();
             // At QoS 0 the deletion follows the transmission, so a crash can repeat it.
             let may_repeat = guarantee != Guarantee::ExactlyOnce;
@@ -174,14 +175,14 @@ impl Model<'_> {
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
         // An exception report counts as an outcome on its own only if no dead letter is expected, or if the
         // dead letter may have expired.
-        let ends_alone = self.may_be_discarded(message)
+        let exception_suffices = self.may_be_discarded(message)
             || self.scenario.has(WhenFullDropOldest)
             || self.may_expire(message);
         let reported = self.count(message, &Event::Report(ReportKind::Expiration))
-            + if ends_alone { exceptions } else { 0 };
+            + if exception_suffices { exceptions } else { 0 };
         // A class message that is deleted before it is copied has one outcome for all members.
-        let is_whole = copies.confirmed + copies.unconfirmed + copies.dead_letters == 0;
-        (if is_whole { copies.missing.min(1) } else { copies.missing }).saturating_sub(reported)
+        let is_uncopied = copies.confirmed + copies.unconfirmed + copies.dead_letters == 0;
+        (if is_uncopied { copies.missing.min(1) } else { copies.missing }).saturating_sub(reported)
     }
 
     /// Returns the counters that can account for a missing copy, or `None` if its sender allowed it to be
@@ -295,13 +296,13 @@ impl Model<'_> {
         let plan = self.scenario.devices[device];
         // Messages in flight are requeued if their session is discarded, or if they switch to another
         // protocol.
-        let may_wait_again = plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
+        let may_be_requeued = plan.mqtt().is_some_and(|client| client.session != Session::Persistent)
             || plan.has_two_receivers() && self.delivery_guarantee(device) != Guarantee::ExactlyOnce;
-        let may_end_while_waiting =
+        let may_be_deleted_while_queued =
             self.may_expire(message) || self.may_be_purged(message) || self.scenario.has(WhenFullDropOldest);
         self.guarantee(device) == Guarantee::AtMostOnce
             || self.scenario.has(InDoubtLimit)
             || self.may_be_lost_in_restart(message)
-            || may_wait_again && may_end_while_waiting
+            || may_be_requeued && may_be_deleted_while_queued
     }
 }

@@ -147,10 +147,10 @@ fn device_put_outcome_matches_response() {
             expected,
         );
     };
-    check(&[Event::Accepted, Event::Got], "");
+    check(&[Event::Accepted, Event::Retrieved], "");
     check(&[Event::StoppedByExit, Event::Refused], "");
     check(&[Event::Accepted], "lost");
-    check(&[Event::Accepted, Event::Got, Event::Got], "2 times");
+    check(&[Event::Accepted, Event::Retrieved, Event::Retrieved], "2 times");
     check(&[Event::Refused], "without a cause");
-    check(&[Event::StoppedByExit, Event::Refused, Event::Got], "both refused and accepted");
+    check(&[Event::StoppedByExit, Event::Refused, Event::Retrieved], "both refused and accepted");
 }

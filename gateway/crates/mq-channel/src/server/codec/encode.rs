@@ -303,14 +303,14 @@ fn inquire_reply(original: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, 
 
 /// The maximum number of ids that a client may derive from one base. The client uses the last two of the 24
 /// bytes as a little-endian counter that starts at 0, and some clients treat it as signed.
-const RESERVED_IDS: u32 = 0x7FFF;
+const RESERVED_IDS_MAX: u32 = 0x7FFF;
 
 /// The 1-based position of the counter's low byte, which is the second to last byte of the id.
-const RESERVED_COUNTER: u32 = 23;
+const COUNTER_POSITION: u32 = 23;
 
 fn reserve_reply(header: SpiHeader, requested: u32, base: MsgId) -> Call {
-    let granted = requested.clamp(1, RESERVED_IDS);
-    let reserve = SpiReserve::Reply { granted, counter_offset: RESERVED_COUNTER, base };
+    let granted = requested.clamp(1, RESERVED_IDS_MAX);
+    let reserve = SpiReserve::Reply { granted, counter_offset: COUNTER_POSITION, base };
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Reserve(reserve) }))
 }
 

@@ -46,8 +46,8 @@ fn sequence_numbers_wrap() {
 #[test]
 fn fast_messages_bypass_the_batch() {
     let check = |fast: bool| {
-        let slow = |name| super::MessageTerms { fast, ..terms(name) };
-        let mut pair = Pair::with_terms(terms("QM1"), slow("QM2"), NO_LAST_BATCH);
+        let with_speed = |name| super::MessageTerms { fast, ..terms(name) };
+        let mut pair = Pair::with_terms(terms("QM1"), with_speed("QM2"), NO_LAST_BATCH);
         assert_eq!(pair.sending.terms().fast, fast);
         if !fast {
             return;

@@ -103,12 +103,12 @@ fn sender_matches_golden_transcript() {
     assert_eq!(end.poll_event(), Some(SendingEvent::Committed { dead_letters: false }));
     assert!(!end.is_in_doubt());
 
-    let quiet = end.poll_timeout().unwrap();
-    assert_eq!(quiet - now, std::time::Duration::from_secs(300));
-    end.handle_timeout(quiet).unwrap();
+    let heartbeat_at = end.poll_timeout().unwrap();
+    assert_eq!(heartbeat_at - now, std::time::Duration::from_secs(300));
+    end.handle_timeout(heartbeat_at).unwrap();
     assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(6)));
-    end.handle_bytes(quiet, &transcript(7)).unwrap();
-    end.close(quiet);
+    end.handle_bytes(heartbeat_at, &transcript(7)).unwrap();
+    end.close(heartbeat_at);
     assert_eq!(without_ccsid(&end.poll_output().unwrap()), without_ccsid(&transcript(8)));
     end.handle_end_of_stream().unwrap();
 }

@@ -33,7 +33,7 @@ pub(super) fn terms(q_mgr: &str) -> MessageTerms {
 pub(super) fn open(
     now: Instant,
     caller: MessageTerms,
-    called: MessageTerms,
+    responder_terms: MessageTerms,
     caller_sends: bool,
 ) -> (OpenChannel, OpenChannel) {
     let (mut one, mut other) = (
@@ -46,7 +46,7 @@ pub(super) fn open(
         }
         if let Some(call) = other.call() {
             assert_eq!(call.requests, !caller_sends);
-            other.accept(now, called.clone()).unwrap();
+            other.accept(now, responder_terms.clone()).unwrap();
         }
         while let Some(bytes) = other.poll_output() {
             one.handle_bytes(now, &bytes).unwrap();

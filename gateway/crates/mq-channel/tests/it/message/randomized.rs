@@ -57,12 +57,12 @@ fn run_connection(rng: &mut Rng, sender: &mut Sender, receiver: &mut Receiver, d
     }
     let mut batch: Vec<u32> = Vec::new();
     // The number of steps until the link breaks. It can also break in the middle of a write.
-    let mut left = if disconnects { rng.next_below(40) } else { usize::MAX };
+    let mut steps_left = if disconnects { rng.next_below(40) } else { usize::MAX };
     loop {
-        if left == 0 {
+        if steps_left == 0 {
             return false;
         }
-        left -= 1;
+        steps_left -= 1;
         while let Some(event) = sending.poll_event() {
             match event {
                 SendingEvent::Resolved { committed: true } | SendingEvent::Committed { .. } => {
@@ -154,7 +154,7 @@ fn disconnects_cause_no_loss_or_duplicates() {
 #[test]
 fn corrupted_segments_never_cause_panic() {
     let now = Instant::now();
-    let start: Vec<Vec<u8>> = (1..=8).map(super::partner::transcript).collect();
+    let originals: Vec<Vec<u8>> = (1..=8).map(super::partner::transcript).collect();
     for seed in 1..=1_000 {
         let mut rng = Rng::new(seed);
         let (one, other) = open(now, terms("QM1"), terms("QM2"), true);
@@ -163,11 +163,11 @@ fn corrupted_segments_never_cause_panic() {
         sending.send(now, Luwid([1; 8]), 1, Bytes::from_static(b"x"));
         sending.confirm(now, None);
         for _ in 0..rng.next_below(12) {
-            let mut segment = start[rng.next_below(start.len())].clone();
+            let mut segment = originals[rng.next_below(originals.len())].clone();
             for _ in 0..rng.next_below(4) {
                 // Usually corrupt the header, which has the most effect on the protocol.
-                let whole = rng.next_below(3) == 0;
-                let at = rng.next_below(if whole { segment.len() } else { segment.len().min(60) });
+                let anywhere = rng.next_below(3) == 0;
+                let at = rng.next_below(if anywhere { segment.len() } else { segment.len().min(60) });
                 segment[at] = rng.next_below(256) as u8;
             }
             segment.truncate(segment.len() - if rng.next_below(5) == 0 { rng.next_below(20) } else { 0 });

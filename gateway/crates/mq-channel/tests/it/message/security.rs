@@ -51,11 +51,11 @@ fn only_complete_security_data_reaches_exit() {
 
 #[test]
 fn partial_segment_hits_handshake_timeout() {
-    let (now, whole) = (Instant::now(), security_segment(SECURITY_BODY));
-    for length in 0..whole.len() {
+    let (now, complete) = (Instant::now(), security_segment(SECURITY_BODY));
+    for length in 0..complete.len() {
         let (mut caller, mut responder) = start_security_exchange(now);
-        caller.handle_bytes(now, &whole[..length]).unwrap();
-        responder.handle_bytes(now, &whole[..length]).unwrap();
+        caller.handle_bytes(now, &complete[..length]).unwrap();
+        responder.handle_bytes(now, &complete[..length]).unwrap();
         caller.handle_timeout(now + HANDSHAKE_TIMEOUT).unwrap_err();
         responder.handle_timeout(now + HANDSHAKE_TIMEOUT).unwrap_err();
     }

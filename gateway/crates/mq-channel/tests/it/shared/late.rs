@@ -68,7 +68,7 @@ fn stalled_call_times_out_despite_other_traffic() {
 
 #[test]
 fn close_with_warning_releases_handle() {
-    let name_of_a_failed_put = |close: Reply| {
+    let failed_put_object_name = |close: Reply| {
         let mut socket = Socket::connected(ChannelTerms::default());
         let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
         let open = OpenBody { od: od.clone(), options: OpenOptions::OUTPUT, ..OpenBody::default() };
@@ -92,6 +92,10 @@ fn close_with_warning_releases_handle() {
         body.sts.object_name.to_string()
     };
     let warning = Reply::Plain { cc: CompCode::WARNING, reason: Reason(2241) };
-    assert_eq!(name_of_a_failed_put(warning), "");
-    assert_eq!(name_of_a_failed_put(Reply::failed(Reason(2045))), "DEV.QUEUE.1", "the handle is still open");
+    assert_eq!(failed_put_object_name(warning), "");
+    assert_eq!(
+        failed_put_object_name(Reply::failed(Reason(2045))),
+        "DEV.QUEUE.1",
+        "the handle is still open"
+    );
 }

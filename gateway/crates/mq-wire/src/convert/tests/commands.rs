@@ -24,7 +24,7 @@ fn converts_ims_strings() {
     let data = [b"\0\x06\0\0".to_vec(), ebcdic("ab"), b"\0\x05\x01\x02".to_vec(), ebcdic("ü")].concat();
     let found = converted(FormatName::IMS_VAR_STRING, &data);
     assert_eq!((&found.data[..], found.warning), (&b"\x06\0\0\0ab\x05\0\x01\x02\xFC"[..], Reason::NONE));
-    let source = described(FormatName::IMS_VAR_STRING, BIG, EBCDIC);
+    let source = description(FormatName::IMS_VAR_STRING, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::from(data.clone()), &options(BIG, Ccsid::UTF_8));
     assert_eq!(found.data[6..], *"\0\x06\x01\x02ü".as_bytes());
     for length in [1, 5, 7, 9, 10] {
@@ -129,7 +129,11 @@ fn converts_every_parameter_type() {
     }
     for length in 1..big.len() {
         let found = converted(FormatName::ADMIN, &big[..length]);
-        assert_eq!((found.data.len(), found.warning), (length, Reason::FORMAT_ERROR), "truncated at {length}");
+        assert_eq!(
+            (found.data.len(), found.warning),
+            (length, Reason::FORMAT_ERROR),
+            "truncated at {length}"
+        );
     }
     big.push(0);
     assert_eq!(converted(FormatName::ADMIN, &big).warning, Reason::FORMAT_ERROR);
@@ -156,7 +160,7 @@ fn pcf_strings_grow_and_update_ccsid() {
             T("üüab"),
         ],
     );
-    let source = described(FormatName::ADMIN, BIG, EBCDIC);
+    let source = description(FormatName::ADMIN, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::from(big.clone()), &options(BIG, Ccsid::UTF_8));
     let mut expected = big[..36].to_vec();
     let (string, _) = encode_both(&[I(4), I(24), I(2016), I(1208), I(4), B("aä ".as_bytes())]);
@@ -164,7 +168,7 @@ fn pcf_strings_grow_and_update_ccsid() {
     expected.extend([string, list].concat());
     assert_eq!((&found.data[..], found.warning), (&expected[..], Reason::NONE));
     // With MQCCSI_EMBEDDED, every string must specify its own character set.
-    let source = described(FormatName::ADMIN, BIG, Ccsid::EMBEDDED);
+    let source = description(FormatName::ADMIN, BIG, Ccsid::EMBEDDED);
     let data = Bytes::from(big);
     let found = convert_message(source, &data, &options(BIG, Ccsid::UTF_8));
     assert_eq!(found, ConvertedMessage { described: source, data, warning: Reason::SOURCE_CCSID_ERROR });

@@ -30,7 +30,7 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
     little[12..16].copy_from_slice(&0x222_i32.to_le_bytes());
     let found = converted(format, &big);
     assert_eq!(found.warning, Reason::NONE, "{format}");
-    assert_eq!(found.described, described(format, LITTLE, LATIN_1));
+    assert_eq!(found.described, description(format, LITTLE, LATIN_1));
     assert_eq!(found.data, little, "{format}");
     // A truncated header is returned unchanged, with a warning.
     let header = big.len() - 5;
@@ -38,7 +38,7 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
         let found = converted(format, &big[..length]);
         assert_ne!(found.warning, Reason::NONE, "{format} truncated at {length}");
         assert_eq!(found.data, big[..length]);
-        assert_eq!(found.described, described(format, BIG, EBCDIC));
+        assert_eq!(found.described, description(format, BIG, EBCDIC));
     }
 }
 
@@ -49,10 +49,10 @@ fn converts_dead_letter_header_and_data() {
     data.extend(ebcdic("ab"));
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
     let expected = dlh(LITTLE, LATIN_1, FormatName::STRING);
-    let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
-    whole.extend(b"ab");
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
-    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
+    let mut expected_data = encoded(Coding::NATIVE, |writer| expected.encode(writer));
+    expected_data.extend(b"ab");
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::NONE));
+    assert_eq!(found.described, description(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn preceding_header_describes_unconverted_data() {
         // MQCCSI_INHERIT is replaced, because the header's own character set has changed.
         let ccsid = if ccsid == Ccsid::INHERIT { EBCDIC } else { ccsid };
         let expected = dlh(BIG, ccsid, format);
-        let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
-        whole.extend(b"\x01\x02");
-        assert_eq!((&found.data[..], found.warning), (&whole[..], reason), "{ccsid:?}");
-        assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
+        let mut expected_data = encoded(Coding::NATIVE, |writer| expected.encode(writer));
+        expected_data.extend(b"\x01\x02");
+        assert_eq!((&found.data[..], found.warning), (&expected_data[..], reason), "{ccsid:?}");
+        assert_eq!(found.described, description(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
     }
 }
 
@@ -81,12 +81,12 @@ fn converts_data_when_header_already_matches() {
     let header = dlh(BIG, EBCDIC, FormatName::STRING);
     let mut data = encoded(Coding::NATIVE, |writer| header.encode(writer));
     data.extend(ebcdic("ab"));
-    let source = described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
+    let source = description(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
     let found = convert_message(source, &Bytes::from(data), &options(LITTLE, LATIN_1));
     let expected = dlh(LITTLE, LATIN_1, FormatName::STRING);
-    let mut whole = encoded(Coding::NATIVE, |writer| expected.encode(writer));
-    whole.extend(b"ab");
-    assert_eq!((&found.data[..], found.warning, found.described), (&whole[..], Reason::NONE, source));
+    let mut expected_data = encoded(Coding::NATIVE, |writer| expected.encode(writer));
+    expected_data.extend(b"ab");
+    assert_eq!((&found.data[..], found.warning, found.described), (&expected_data[..], Reason::NONE, source));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn malformed_header_is_a_format_error() {
         for data in [&[0; 1][..], &[0x55; 700], &[0xFF; 700]] {
             let found = converted(format, data);
             assert_eq!((found.warning, &found.data[..]), (Reason::FORMAT_ERROR, data), "{format}");
-            assert_eq!(found.described, described(format, BIG, EBCDIC));
+            assert_eq!(found.described, description(format, BIG, EBCDIC));
         }
     }
 }
@@ -126,18 +126,18 @@ fn converts_header_chain() {
     data.extend(encoded(coding(BIG, EBCDIC), |writer| inner.encode(writer)));
     data.extend(ebcdic("x"));
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let mut whole =
+    let mut expected_data =
         encoded(Coding::NATIVE, |writer| dlh(LITTLE, LATIN_1, FormatName::MD_EXTENSION).encode(writer));
-    whole
+    expected_data
         .extend(encoded(Coding::NATIVE, |writer| Mqmde { encoding: LITTLE, ..inner.clone() }.encode(writer)));
-    whole.extend(b"x");
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
+    expected_data.extend(b"x");
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::NONE));
     // If the second header is malformed, the first keeps its original description of it.
     data[172] = 0;
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let mut whole = encoded(Coding::NATIVE, |writer| outer.encode(writer));
-    whole.extend(&data[172..]);
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::FORMAT_ERROR));
+    let mut expected_data = encoded(Coding::NATIVE, |writer| outer.encode(writer));
+    expected_data.extend(&data[172..]);
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::FORMAT_ERROR));
 }
 
 #[test]
@@ -158,9 +158,9 @@ fn xqh_describes_data_in_embedded_descriptor() {
     let mut data = encoded(coding(BIG, EBCDIC), |writer| xqh(BIG, Ccsid(37)).encode(writer));
     data.extend(b"\xBA\xBB");
     let found = converted(FormatName::XMIT_Q_HEADER, &data);
-    let mut whole = encoded(Coding::NATIVE, |writer| xqh(LITTLE, LATIN_1).encode(writer));
-    whole.extend(b"[]");
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::NONE));
+    let mut expected_data = encoded(Coding::NATIVE, |writer| xqh(LITTLE, LATIN_1).encode(writer));
+    expected_data.extend(b"[]");
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::NONE));
 }
 
 #[test]
@@ -212,13 +212,13 @@ fn ims_header_stays_unconverted_with_its_data() {
     iih[20..28].copy_from_slice(&ebcdic("MINE    "));
     iih.extend(b"\x01\x02");
     let found = converted(FormatName::IMS, &iih);
-    let expected = described(FormatName::IMS, BIG, EBCDIC);
+    let expected = description(FormatName::IMS, BIG, EBCDIC);
     assert_eq!((&found.data[..], found.warning, found.described), (&iih[..], Reason::FORMAT_ERROR, expected));
     let header = dlh(BIG, EBCDIC, FormatName::IMS);
     let data = [encoded(coding(BIG, EBCDIC), |writer| header.encode(writer)), iih.clone()].concat();
     let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
-    let whole = [encoded(Coding::NATIVE, |writer| header.encode(writer)), iih].concat();
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::FORMAT_ERROR));
+    let expected_data = [encoded(Coding::NATIVE, |writer| header.encode(writer)), iih].concat();
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::FORMAT_ERROR));
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn converts_variable_length_headers() {
 #[test]
 fn variable_part_strings_can_grow() {
     let (big, _) = encode_both(&header_parts("RFH ", 1, vec![I(0), T("Größe 1 ")]));
-    let source = described(FormatName::RF_HEADER, BIG, EBCDIC);
+    let source = description(FormatName::RF_HEADER, BIG, EBCDIC);
     let found = convert_message(
         source,
         &Bytes::from([&big[..], &ebcdic("ä")].concat()),
@@ -317,7 +317,7 @@ fn variable_part_strings_can_grow() {
         T("z"),
     ];
     let (big, _) = encode_both(&header_parts("RMH ", 1, rmh));
-    let source = described(FormatName::REF_MSG_HEADER, BIG, EBCDIC);
+    let source = description(FormatName::REF_MSG_HEADER, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::from(big), &options(LITTLE, Ccsid::UTF_8));
     assert_eq!(found.warning, Reason::NONE);
     assert_eq!(found.data[8..12], 116_i32.to_le_bytes());
@@ -331,7 +331,7 @@ fn fixed_field_grows_only_into_padding() {
     let mut header = dlh(LITTLE, LATIN_1, FormatName::STRING);
     header.put_appl_name = crate::Chars::truncated("Größe");
     let data = encoded(Coding::NATIVE, |writer| header.encode(writer));
-    let source = described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
+    let source = description(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1);
     let found = convert_message(source, &Bytes::from(data), &options(LITTLE, Ccsid::UTF_8));
     assert_eq!((found.data.len(), found.warning), (172, Reason::NONE));
     assert_eq!(found.data[128..156], *"Größe                     ".as_bytes());
@@ -349,14 +349,14 @@ fn headers_are_not_converted_to_utf_16() {
     let header = dlh(BIG, EBCDIC, FormatName::STRING);
     let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
     data.extend(ebcdic("a"));
-    let source = described(FormatName::DEAD_LETTER_HEADER, BIG, EBCDIC);
+    let source = description(FormatName::DEAD_LETTER_HEADER, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::from(data.clone()), &options(BIG, Ccsid(1200)));
-    let mut whole =
+    let mut expected_data =
         encoded(Coding::NATIVE, |writer| dlh(BIG, Ccsid(1200), FormatName::STRING).encode(writer));
-    whole.extend(b"\0a");
-    assert_eq!((&found.data[..], found.warning), (&whole[..], Reason::PARTIALLY_CONVERTED));
-    assert_eq!(found.described, described(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
-    let source = described(FormatName::DEAD_LETTER_HEADER, BIG, Ccsid(1200));
+    expected_data.extend(b"\0a");
+    assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::PARTIALLY_CONVERTED));
+    assert_eq!(found.described, description(FormatName::DEAD_LETTER_HEADER, LITTLE, LATIN_1));
+    let source = description(FormatName::DEAD_LETTER_HEADER, BIG, Ccsid(1200));
     let found = convert_message(source, &Bytes::from(data), &options(LITTLE, LATIN_1));
     assert_eq!((found.described, found.warning), (source, Reason::SOURCE_CCSID_ERROR));
 }

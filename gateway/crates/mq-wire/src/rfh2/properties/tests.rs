@@ -17,7 +17,7 @@ fn header(folders: &[&str], next: DataDescription) -> Mqrfh2 {
 fn encoded(description: DataDescription, headers: &[Mqrfh2], body: &[u8]) -> Bytes {
     let mut out = BytesMut::new();
     for header in headers {
-        header.encode(&mut Writer::new(&mut out, Coding::of(description.encoding, description.ccsid)));
+        header.encode(&mut Writer::new(&mut out, Coding::new(description.encoding, description.ccsid)));
     }
     out.extend_from_slice(body);
     out.freeze()
@@ -110,10 +110,10 @@ fn handles_chained_rfh2_headers() {
 fn undecodable_header_is_treated_as_data() {
     let data = encoded(EBCDIC, &[header(&JMS, TEXT)], b"");
     for length in 0..data.len() {
-        let cut = data.slice(..length);
-        assert_eq!(properties_length(EBCDIC, &cut), 0, "{length}");
-        assert!(parse_properties(EBCDIC, &cut).is_empty(), "{length}");
-        assert_eq!(without_properties(EBCDIC, &cut), (EBCDIC, cut.clone()), "{length}");
+        let truncated = data.slice(..length);
+        assert_eq!(properties_length(EBCDIC, &truncated), 0, "{length}");
+        assert!(parse_properties(EBCDIC, &truncated).is_empty(), "{length}");
+        assert_eq!(without_properties(EBCDIC, &truncated), (EBCDIC, truncated.clone()), "{length}");
     }
     for folder in ["<usr><a dt='i4'>x</a></usr>", "<usr>", "usr", ""] {
         let data = encoded(EBCDIC, &[header(&[folder], TEXT)], b"body");

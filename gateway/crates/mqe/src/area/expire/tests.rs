@@ -68,7 +68,7 @@ impl World {
     }
 }
 
-fn name(number: u32) -> DeviceName {
+fn device_name(number: u32) -> DeviceName {
     DeviceName::new(&format!("DEV{number:06}")).unwrap()
 }
 
@@ -78,14 +78,14 @@ fn sweep_scans_only_devices_with_expired_messages() {
     let mut world = World::new();
     let mut batch = world.batch();
     for number in 0..100_000 {
-        world.area.add_device(name(number), &mut batch).unwrap();
+        world.area.add_device(device_name(number), &mut batch).unwrap();
     }
     for number in (0..100_000).step_by(1_000) {
-        world.enqueue(name(number), 0, None);
+        world.enqueue(device_name(number), 0, None);
     }
     assert_eq!(world.seconds_to_timeout(), None);
     let expiry_ms = world.now.wall_ms + 45_250;
-    world.enqueue(name(77_000), 0, Some(expiry_ms));
+    world.enqueue(device_name(77_000), 0, Some(expiry_ms));
     // The timeout is rounded up to the end of the second in which the message expires.
     assert_eq!(world.seconds_to_timeout(), Some(45.5));
     world.advance(Duration::from_secs(45));
@@ -102,7 +102,7 @@ fn sweep_skips_sent_messages() {
     let mut world = World::new();
     let wall_ms = world.now.wall_ms;
     for (number, seconds) in [(1, 40), (1, 400), (2, 40)] {
-        world.enqueue(name(number), 0, Some(wall_ms + seconds * 1_000));
+        world.enqueue(device_name(number), 0, Some(wall_ms + seconds * 1_000));
     }
     for number in [1, 2] {
         let (conn, out) = (ConnId(u64::from(number)), &mut Vec::new());
@@ -112,7 +112,7 @@ fn sweep_skips_sent_messages() {
             last_session: Default::default(),
             token: Bytes::new(),
             product: String::new(),
-            ..crate::frame::Hello::new(name(number))
+            ..crate::frame::Hello::new(device_name(number))
         };
         let (now, mut batch) = (world.now, world.batch());
         world.area.hello(conn, RequestId(1), &hello, &mut batch, out);
@@ -135,11 +135,12 @@ fn sweep_step_is_bounded() {
     let mut world = World::new();
     let wall_ms = world.now.wall_ms;
     // Many messages for one device, and one message each for many devices.
-    (0..2_500).for_each(|number| world.enqueue(name(0), (number % 3) as u8, Some(wall_ms + 1_000 + number)));
-    (1..1_500).for_each(|number| world.enqueue(name(number), 0, Some(wall_ms + 1_000)));
+    (0..2_500)
+        .for_each(|number| world.enqueue(device_name(0), (number % 3) as u8, Some(wall_ms + 1_000 + number)));
+    (1..1_500).for_each(|number| world.enqueue(device_name(number), 0, Some(wall_ms + 1_000)));
     world.advance(Duration::from_secs(31));
     let steps = world.sweep();
-    assert!(steps.iter().all(|ended| *ended <= STEP_MAX as u64), "{steps:?}");
+    assert!(steps.iter().all(|expired_count| *expired_count <= STEP_MAX as u64), "{steps:?}");
     assert_eq!((steps.iter().sum::<u64>(), world.expired()), (3_999, 3_999));
     assert!(world.area.sweep.examined < 1_510, "{}", world.area.sweep.examined);
     assert_eq!(world.area.bytes(), 0);
@@ -150,7 +151,7 @@ fn sweep_step_is_bounded() {
 fn far_future_expiry_is_harmless() {
     let mut world = World::new();
     for expiry_ms in [u64::MAX, u64::MAX - 1, 4_294_967_294_000, 4_294_967_295_000] {
-        world.enqueue(name(1), 0, Some(expiry_ms));
+        world.enqueue(device_name(1), 0, Some(expiry_ms));
     }
     assert_eq!(world.seconds_to_timeout(), Some(60.0), "only the periodic clock check is scheduled");
     world.advance(Duration::from_secs(61));
@@ -171,12 +172,12 @@ fn sweep_handles_random_expiry_times() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) % sides
     };
-    let mut given = 0;
+    let mut expiring_count = 0;
     for _ in 0..400 {
         for _ in 0..roll(20) {
             let expiry_ms = (roll(3) > 0).then(|| world.now.wall_ms + 1 + roll(300_000));
-            given += u64::from(expiry_ms.is_some());
-            world.enqueue(name(roll(30) as u32), roll(3) as u8, expiry_ms);
+            expiring_count += u64::from(expiry_ms.is_some());
+            world.enqueue(device_name(roll(30) as u32), roll(3) as u8, expiry_ms);
         }
         world.advance(Duration::from_millis(31_000 + roll(20_000)));
         world.sweep();
@@ -189,5 +190,8 @@ fn sweep_handles_random_expiry_times() {
     let waiting = |view: &crate::area::DeviceView| {
         world.area.messages(&view.name).unwrap().filter(|view| view.expiry_ms.is_some()).count() as u64
     };
-    assert_eq!(world.expired() + world.area.devices(None).map(|view| waiting(&view)).sum::<u64>(), given);
+    assert_eq!(
+        world.expired() + world.area.devices(None).map(|view| waiting(&view)).sum::<u64>(),
+        expiring_count
+    );
 }

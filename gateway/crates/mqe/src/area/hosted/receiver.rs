@@ -66,14 +66,14 @@ impl Area {
             return Err(ReceiverError::AnotherReceiver);
         }
         if !is_receiver {
-            let is_waiting = match session.receiver {
+            let has_unsettled = match session.receiver {
                 None => device.in_doubt() > 0,
                 Some(_) => {
                     !session.slots.is_empty()
                         && (other.is_some() || !self.session_has_expired(number, session))
                 }
             };
-            if is_waiting && (other.is_some() || !device.flags.contains(Flags::RESET)) {
+            if has_unsettled && (other.is_some() || !device.flags.contains(Flags::RESET)) {
                 return Err(ReceiverError::Unacknowledged);
             }
             self.change_receiver(number, Protocol::Http, batch);
@@ -125,7 +125,7 @@ impl Area {
             // A will must not arrive after the device's newer puts.
             device.count(Counter::PutRefused, self.hosted.wills.remove_all(number, commit) as u64);
         }
-        if session.sequenced == UNNUMBERED && !device.links().any(Link::is_http) {
+        if session.http_incarnation == UNNUMBERED && !device.links().any(Link::is_http) {
             self.discard_hosted_session(number, commit);
         } else {
             session.clear(number, commit);

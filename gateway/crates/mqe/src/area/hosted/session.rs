@@ -106,7 +106,7 @@ pub(in crate::area) struct Session {
     /// new message.
     last_packet: u16,
     /// The newest incarnation under which an HTTP device has numbered its own puts.
-    pub(in crate::area) sequenced: Incarnation,
+    pub(in crate::area) http_incarnation: Incarnation,
     pub(super) filters: Filters,
     pub(super) slots: Vec<Slot>,
     pub(super) claims: BTreeMap<u16, Claim>,
@@ -170,19 +170,19 @@ impl Session {
         }
     }
 
-    /// Restores one of the session's keys. `more` is the part of the key after the device number.
+    /// Restores one of the session's keys. `suffix` is the part of the key after the device number.
     pub(in crate::area) fn recover(
         &mut self,
         key: &[u8],
-        more: u64,
+        suffix: u64,
         value: &[u8],
     ) -> Result<(), DecodeError> {
         let mut cursor = Cursor::new(value);
         if key.starts_with(keys::CORRELATION) {
-            self.correlations.insert(more, Bytes::copy_from_slice(value));
+            self.correlations.insert(suffix, Bytes::copy_from_slice(value));
             return Ok(());
         } else if key.starts_with(keys::CLAIM) {
-            self.claims.insert(more as u16, Claim::read(&mut cursor)?);
+            self.claims.insert(suffix as u16, Claim::read(&mut cursor)?);
         } else {
             self.read(&mut cursor)?;
             self.ended_ms = (cursor.remaining() > 0).then(|| cursor.u64(WHAT)).transpose()?;
@@ -200,7 +200,7 @@ impl Session {
         // Older releases, which keep only one protocol's state, read this as the expiry of the HTTP session.
         out.put_u32(if self.has_mqtt { self.expiry_s } else { u32::MAX });
         out.put_u16(self.last_packet);
-        out.put_u32(self.sequenced.0);
+        out.put_u32(self.http_incarnation.0);
         out.extend(self.filters.map(|qos| qos.unwrap_or(u8::MAX)));
         put_list(&self.slots, out, |slot, out| {
             out.put_u16(slot.packet);
@@ -219,7 +219,7 @@ impl Session {
         };
         self.expiry_s = Some(cursor.u32(WHAT)?).filter(|_| self.has_mqtt).unwrap_or(0);
         self.last_packet = cursor.u16(WHAT)?;
-        self.sequenced = Incarnation(cursor.u32(WHAT)?);
+        self.http_incarnation = Incarnation(cursor.u32(WHAT)?);
         self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));
         self.slots = read_list(cursor, |cursor| {
             let (packet, [qos, received]) = (cursor.u16(WHAT)?, cursor.array(WHAT)?);

@@ -84,7 +84,7 @@ impl Area {
         let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
         // Set aside the slots of the other protocol, which this connection must not change.
         let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
-        let (mut commit, mut changed, mut gone) = (Commit::default(), false, Vec::new());
+        let (mut commit, mut changed, mut missing) = (Commit::default(), false, Vec::new());
         let mut get = None;
         for step in steps {
             changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_) | Step::Stopping);
@@ -92,7 +92,7 @@ impl Area {
                 Step::Settle { uid, packet, refusal } => {
                     let settlement = Settlement { uid, packet, refusal };
                     if !self.settle_slot(number, &mut session, settlement, &mut commit, out) {
-                        gone.push(uid);
+                        missing.push(uid);
                     }
                 }
                 Step::Received(packet) => {
@@ -130,16 +130,16 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
         let needs = Some(device.last_change());
-        let rejected = gone.into_iter().map(|uid| Frame::Rejected(uid, crate::frame::RejectOutcome::Gone));
+        let rejected = missing.into_iter().map(|uid| Frame::Rejected(uid, crate::frame::RejectOutcome::Gone));
         let confirmed = (request.0 != 0).then_some(Frame::Confirmed { ended: 0 });
         out.extend(rejected.chain(confirmed).map(|frame| AreaEffect::Frame { conn, needs, request, frame }));
         if let Some((window, wait)) = get {
             self.select_receiver(number, batch, out);
-            if is_http && let Err(why) = self.receive_over_http(number, batch) {
-                let frame = Frame::error(ErrorCode::FENCED, 0, why.to_string());
+            if is_http && let Err(reason) = self.receive_over_http(number, batch) {
+                let frame = Frame::error(ErrorCode::FENCED, 0, reason.to_string());
                 out.push(AreaEffect::Frame { conn, needs: None, request: window.request, frame });
-            } else if let Some(live) = self.devices.get_mut(number).map(Device::active)
-                && let Some(link) = live.second_link.as_mut().filter(|link| link.conn == conn)
+            } else if let Some(active) = self.devices.get_mut(number).map(Device::active)
+                && let Some(link) = active.second_link.as_mut().filter(|link| link.conn == conn)
             {
                 let Window { request, messages, bytes } = window;
                 link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
@@ -156,16 +156,15 @@ impl Area {
         &mut self,
         number: u32,
         session: &mut Session,
-        Settlement { uid: named, packet, refusal }: Settlement,
+        Settlement { uid: reported, packet, refusal }: Settlement,
         commit: &mut Commit,
         effects: &mut Vec<AreaEffect>,
     ) -> bool {
-        let uid = self.local_uids(number).get(&named).copied().unwrap_or(named);
-        let is_ours = uid == self.uid(uid.id);
-        let found = session
-            .slots
-            .iter()
-            .position(|slot| is_ours && slot.id == uid.id && packet.is_none_or(|named| named == slot.packet));
+        let uid = self.local_uids(number).get(&reported).copied().unwrap_or(reported);
+        let is_local = uid == self.uid(uid.id);
+        let found = session.slots.iter().position(|slot| {
+            is_local && slot.id == uid.id && packet.is_none_or(|reported| reported == slot.packet)
+        });
         let slot = found.map(|at| session.slots.remove(at));
         match (refusal, slot) {
             (None, Some(slot)) if slot.qos == 0 => self.delete_unconfirmed(number, uid.id, commit),
@@ -262,13 +261,14 @@ impl Area {
         let number = *self.links.get(&conn)?;
         let (session, device) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
         if let Some(reserved) = reserved {
-            let is_used =
-                reserved == device.active_incarnation || device.puts.iter().any(|(of, _)| *of == reserved);
-            let is_new = reserved > session.sequenced && reserved <= device.highest_incarnation && !is_used;
-            if reserved == UNNUMBERED || (reserved != session.sequenced && !is_new) {
+            let is_used = reserved == device.active_incarnation
+                || device.puts.iter().any(|(other, _)| *other == reserved);
+            let is_new =
+                reserved > session.http_incarnation && reserved <= device.highest_incarnation && !is_used;
+            if reserved == UNNUMBERED || (reserved != session.http_incarnation && !is_new) {
                 return Some(false);
             }
-            if std::mem::replace(&mut session.sequenced, reserved) != reserved {
+            if std::mem::replace(&mut session.http_incarnation, reserved) != reserved {
                 let mut commit = Commit::default();
                 session.save(number, &mut commit);
                 device.commit(commit, batch, &mut self.last_change);

@@ -19,7 +19,7 @@ use super::error::RequestError;
 use super::send::{RETRY_MAX, newest_id};
 use super::state::Progress;
 use crate::area::Area;
-use crate::peer::{Answer, MoveId, Request};
+use crate::peer::{MoveId, Request, Response};
 use crate::{DeviceName, Now};
 
 /// The bit in the number of an empty batch that marks it as a flush. Release 0.1 treats such a batch as a
@@ -95,9 +95,9 @@ impl Area {
         from: QMgrName,
         device: &DeviceName,
         move_number: u32,
-    ) -> Answer {
+    ) -> Response {
         let found = self.devices.number(device).and_then(|at| Some((at, self.moves.states.get_mut(&at)?)));
-        let Some((number, state)) = found else { return Answer::Ended };
+        let Some((number, state)) = found else { return Response::Ended };
         let is_done = match state.role {
             _ if state.id.number >= move_number => true,
             Role::Away => {
@@ -109,7 +109,7 @@ impl Area {
             Role::Frozen | Role::Abandoning | Role::Returning => false,
             Role::Home | Role::Leaving | Role::Arriving | Role::Regaining => true,
         };
-        if is_done { Answer::Ended } else { Answer::Returning }
+        if is_done { Response::Ended } else { Response::Returning }
     }
 
     /// Starts or extends a flush, and returns whether it is done.

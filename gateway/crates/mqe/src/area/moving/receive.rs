@@ -13,7 +13,7 @@ use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
 use crate::area::{Area, AreaEffect, NoticeKind, Usage, keys};
-use crate::peer::{Answer, DeliveryState, Handover, MoveId, Request};
+use crate::peer::{DeliveryState, Handover, MoveId, Request, Response};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
 
 /// A numbered batch of messages from a peer.
@@ -33,7 +33,7 @@ impl Area {
         requests: Vec<(DeviceName, Request)>,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Option<Vec<Answer>> {
+    ) -> Option<Vec<Response>> {
         let newest = self.moves.links.entry(from).or_insert(link);
         if link < *newest {
             return None;
@@ -43,7 +43,7 @@ impl Area {
         let gateway = self.settings.gateway;
         let answers = requests.into_iter().map(|(device, request)| {
             let answer = self.peer_request(now, from, device, request, batch, out);
-            answer.unwrap_or_else(|why| Answer::Refused(format!("{gateway} refuses: {why}")))
+            answer.unwrap_or_else(|reason| Response::Refused(format!("{gateway} refuses: {reason}")))
         });
         Some(answers.collect())
     }
@@ -56,11 +56,11 @@ impl Area {
         request: Request,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<Response, RequestError> {
         if let Request::Begin(id) | Request::End(id, _) | Request::Abandon(id) = &request
-            && self.moves.completed.get(&device).is_some_and(|ended| ended.contains(id))
+            && self.moves.completed.get(&device).is_some_and(|completed| completed.contains(id))
         {
-            return Ok(Answer::Ended);
+            return Ok(Response::Ended);
         }
         if let Some(move_number) = flush::move_number(&request) {
             return Ok(self.flush_for_peer(now, from, &device, move_number));
@@ -71,15 +71,15 @@ impl Area {
             .and_then(|number| Some((number, self.moves.states.get_mut(&number)?)));
         let Some((number, state)) = found else {
             return match request {
-                Request::Ask => Ok(Answer::Last(0, Vec::new())),
+                Request::Ask => Ok(Response::Last(0, Vec::new())),
                 Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
-                Request::Abandon(_) => Ok(Answer::NeverBegun),
+                Request::Abandon(_) => Ok(Response::NeverBegun),
                 Request::End(..) => Err(RequestError::UnknownDevice),
                 Request::Batch(..) => Err(RequestError::Removed),
             };
         };
         // The role applies only if the move is with this peer.
-        let (role, open) = (if state.peer == from { state.role } else { Role::Home }, state.id);
+        let (role, current_move) = (if state.peer == from { state.role } else { Role::Home }, state.id);
         if role.receives() {
             state.progress.stall_reason = None;
             self.moves.monitor.set_awaited(number, true);
@@ -90,9 +90,9 @@ impl Area {
             Request::Begin(id) | Request::End(id, _) | Request::Abandon(id)
                 if id == receipt.completed_move =>
             {
-                Ok(Answer::Ended)
+                Ok(Response::Ended)
             }
-            Request::Begin(id) if role.receives() && id == open => Ok(Answer::Begun),
+            Request::Begin(id) if role.receives() && id == current_move => Ok(Response::Begun),
             Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
             Request::Batch(..) if role == Role::Away => Err(RequestError::AlreadyMoved),
             Request::Batch(next, messages) if next == receipt.batch.wrapping_add(1) => {
@@ -100,19 +100,21 @@ impl Area {
                 let received = PeerBatch { from, number: next, messages };
                 Ok(self.accept_batch(now, number, device, received, batch, out))
             }
-            Request::Ask | Request::Batch(..) => Ok(Answer::Last(receipt.batch, receipt.uids.clone())),
-            Request::End(id, handover) if role.receives() && id == open => {
+            Request::Ask | Request::Batch(..) => Ok(Response::Last(receipt.batch, receipt.uids.clone())),
+            Request::End(id, handover) if role.receives() && id == current_move => {
                 self.complete_arrival(now, number, handover, batch)?;
-                Ok(Answer::Ended)
+                Ok(Response::Ended)
             }
             Request::End(..) => Err(RequestError::NotInProgress),
-            Request::Abandon(id) if role == Role::Arriving && id == open => {
+            Request::Abandon(id) if role == Role::Arriving && id == current_move => {
                 self.moves.begin(number, from, id.next());
                 self.set_role(now, number, Role::Returning, Commit::default(), batch);
-                Ok(Answer::Returning)
+                Ok(Response::Returning)
             }
-            Request::Abandon(id) if role == Role::Returning && id.next() == open => Ok(Answer::Returning),
-            Request::Abandon(_) => Ok(Answer::NeverBegun),
+            Request::Abandon(id) if role == Role::Returning && id.next() == current_move => {
+                Ok(Response::Returning)
+            }
+            Request::Abandon(_) => Ok(Response::NeverBegun),
         }
     }
 
@@ -123,7 +125,7 @@ impl Area {
         device: DeviceName,
         id: MoveId,
         batch: &mut Batch,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<Response, RequestError> {
         if device.queue_manager() == self.settings.gateway {
             return Err(RequestError::OwnName);
         }
@@ -154,7 +156,7 @@ impl Area {
         self.prepare_hold(number)?;
         self.moves.begin(number, from, id);
         self.set_role(now, number, Role::Arriving, Commit::default(), batch);
-        Ok(Answer::Begun)
+        Ok(Response::Begun)
     }
 
     /// Checks that there is capacity for a batch. A batch is accepted whole or not at all, so it may exceed a
@@ -197,19 +199,19 @@ impl Area {
         PeerBatch { from, number: batch_number, messages }: PeerBatch,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Answer {
-        let is_of_move =
+    ) -> Response {
+        let is_part_of_move =
             self.moves.states.get(&number).is_some_and(|state| state.role.receives() && state.peer == from);
         let has_open_unit = self.devices.get(number).is_some_and(|device| device.uncommitted > 0);
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (mut uids, mut ids, mut in_doubt) = (Vec::new(), Vec::new(), Vec::new());
-        for (passage, mut message) in messages {
+        for (delivery, mut message) in messages {
             let envelope = message.envelope();
             // Use the sender's expiry, which includes any age limit applied there.
-            message.expiry_ms = Some(passage.expiry_ms);
+            message.expiry_ms = Some(delivery.expiry_ms);
             // Messages are in doubt only as part of a move, which means before END.
-            let id = match passage.doubt.filter(|_| is_of_move) {
+            let id = match delivery.doubt.filter(|_| is_part_of_move) {
                 None => {
                     self.add_to_unit(
                         now,
@@ -221,7 +223,7 @@ impl Area {
                     )
                     .id
                 }
-                Some((known, since_ms)) => {
+                Some((device_uid, since_ms)) => {
                     let entry = self.write_record(
                         now,
                         Recipient { number, device: &name },
@@ -230,25 +232,25 @@ impl Area {
                         unit,
                         batch,
                     );
-                    in_doubt.push((entry, known, since_ms));
+                    in_doubt.push((entry, device_uid, since_ms));
                     entry.id
                 }
             };
-            if passage.releases > 0 {
+            if delivery.releases > 0 {
                 self.change_attempts(number, id, &mut commit, |attempts| {
-                    attempts.releases = passage.releases;
+                    attempts.releases = delivery.releases;
                 });
             }
-            uids.push(passage.uid);
+            uids.push(delivery.uid);
             ids.push(id);
         }
         if let Some((state, device)) = self.moves.states.get_mut(&number).zip(self.devices.get(number)) {
-            if let Some((first, last)) = ids.first().zip(ids.last()).filter(|_| is_of_move) {
+            if let Some((first, last)) = ids.first().zip(ids.last()).filter(|_| is_part_of_move) {
                 // Merge consecutive batches into one range, unless another message for the device arrived in
                 // between.
-                let is_alone =
+                let is_contiguous =
                     |end: &Id| !has_open_unit && oldest_entries(device, &(*end..=*first), 2).len() == 1;
-                let before = state.incoming.pop_if(|before| is_alone(before.end()));
+                let before = state.incoming.pop_if(|before| is_contiguous(before.end()));
                 state.incoming.push(before.map_or(*first, |before| *before.start())..=*last);
             }
             let receipt = state.receipt(from);
@@ -259,7 +261,7 @@ impl Area {
         self.seal_unit(now, unit, &mut commit);
         self.commit(commit, batch);
         self.on_commit(now, unit, batch, out);
-        Answer::Last(batch_number, uids)
+        Response::Last(batch_number, uids)
     }
 
     /// Registers transferred messages as in doubt. Each comes with the uid by which the device may know it,
@@ -275,7 +277,7 @@ impl Area {
         let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let active = device.active.get_or_insert_default();
         let before = active.mark.clone();
-        for (mut entry, known, since_ms) in in_doubt {
+        for (mut entry, device_uid, since_ms) in in_doubt {
             entry.count_delivery();
             let age = Duration::from_millis(now.wall_ms.saturating_sub(since_ms));
             let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));
@@ -284,8 +286,8 @@ impl Area {
             active.mark.when_ms = active.mark.when_ms.max(since_ms);
             device.bytes += u64::from(entry.length());
             self.bytes += u64::from(entry.length());
-            self.moves.aliases.entry(number).or_default().insert(entry.id, known);
-            commit.set(keys::alias(number, entry.id), known.to_bytes().to_vec());
+            self.moves.aliases.entry(number).or_default().insert(entry.id, device_uid);
+            commit.set(keys::alias(number, entry.id), device_uid.to_bytes().to_vec());
         }
         for Entry { priority, id, .. } in device.queue.iter() {
             if active.mark.covers(priority, id) && !before.covers(priority, id) {
@@ -324,11 +326,11 @@ impl Area {
         commit: &mut Commit,
         batch: &Batch,
     ) -> Result<(), DecodeError> {
-        let marks = handover
-            .put_marks
+        let histories = handover
+            .put_histories
             .iter()
-            .map(|(incarnation, mark)| Ok((*incarnation, PutHistory::from_bytes(mark)?)));
-        let marks = marks.collect::<Result<Box<[_]>, DecodeError>>()?;
+            .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
+        let histories = histories.collect::<Result<Box<[_]>, DecodeError>>()?;
         let hosted = self.read_hosted(number, &handover.hosted)?;
         self.import_access_state(number, &handover.access_state, commit)?;
         self.import_hosted(number, hosted, commit);
@@ -342,13 +344,13 @@ impl Area {
         };
         (state.previous_stores, state.tombstones, state.session_offset) =
             (handover.previous_stores, handover.tombstones, session_offset);
-        for (incarnation, _) in std::mem::replace(&mut device.puts, marks) {
+        for (incarnation, _) in std::mem::replace(&mut device.puts, histories) {
             if device.puts.iter().all(|(kept, _)| *kept != incarnation) {
                 commit.remove(keys::puts(number, incarnation));
             }
         }
-        for (incarnation, mark) in handover.put_marks {
-            commit.set(keys::puts(number, incarnation), mark);
+        for (incarnation, history) in handover.put_histories {
+            commit.set(keys::puts(number, incarnation), history);
         }
         (device.highest_incarnation, device.active_incarnation, device.last_session) =
             (handover.highest_incarnation, handover.active_incarnation, handover.last_session);

@@ -17,7 +17,7 @@ use crate::area::device::{Device, Flags};
 use crate::area::queue::Entry;
 use crate::area::{AccessState, Area, AreaEffect, Counter, NoticeKind, keys};
 use crate::frame::ErrorCode;
-use crate::peer::{Answer, DeliveryState, Handover, Request};
+use crate::peer::{DeliveryState, Handover, Request, Response};
 use crate::{DeviceName, Now, SessionId, Uid};
 
 /// The maximum number of devices in one round.
@@ -63,9 +63,9 @@ impl Area {
             // device out of service.
             if state.role == Role::Leaving
                 && state.progress.last_batch.is_some()
-                && let Err(why) = self.freeze(now, number, in_outbox(&name), batch, out)
+                && let Err(reason) = self.freeze(now, number, in_outbox(&name), batch, out)
             {
-                self.retry_later(now, number, why.to_string());
+                self.retry_later(now, number, reason.to_string());
                 continue;
             }
             self.moves.schedule(number, None);
@@ -84,7 +84,7 @@ impl Area {
         now: Now,
         peer: QMgrName,
         device: &DeviceName,
-        answer: Answer,
+        answer: Response,
         batch: &mut Batch,
     ) {
         let Some(found) = self.devices.number(device).and_then(|number| self.devices.get(number)) else {
@@ -101,7 +101,7 @@ impl Area {
         if let Some(flush) = progress.flush.as_deref_mut().filter(|flush| flush.is_sent) {
             // Any response except `Returning` completes the flush, because a release without flush support
             // responds as it would to a repeated batch.
-            (flush.is_sent, flush.is_done) = (false, answer != Answer::Returning);
+            (flush.is_sent, flush.is_done) = (false, answer != Response::Returning);
             if !flush.is_done {
                 return self.retry_later(now, number, "it is still forwarding earlier messages".to_owned());
             }
@@ -109,29 +109,29 @@ impl Area {
             self.reschedule(now, number);
             return;
         }
-        if let Answer::Refused(why) = answer {
-            return self.retry_later(now, number, why);
+        if let Response::Refused(reason) = answer {
+            return self.retry_later(now, number, reason);
         }
         (progress.refusals, progress.stall_reason) = (0, None);
         match (answer, state.role) {
-            (Answer::Last(last, uids), _) => {
+            (Response::Last(last, uids), _) => {
                 progress.last_batch = Some(last);
                 self.delete_transferred(number, &uids, batch);
             }
-            (Answer::Begun, _) => {
+            (Response::Begun, _) => {
                 progress.begun = Some(newest_id(found));
             }
-            (Answer::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
+            (Response::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
                 self.complete_departure(now, number, batch);
             }
             // The peer is now returning the device, so there is nothing more to send.
-            (Answer::Returning, Role::Regaining) => return,
+            (Response::Returning, Role::Regaining) => return,
             // While regaining, this response can only come from a peer that has lost its store.
-            (Answer::NeverBegun, Role::Abandoning | Role::Regaining) => {
+            (Response::NeverBegun, Role::Abandoning | Role::Regaining) => {
                 state.transferred.splice(0..0, std::mem::take(&mut state.incoming));
                 self.set_role(now, number, Role::Home, Commit::default(), batch);
             }
-            (Answer::Returning, Role::Abandoning) => {
+            (Response::Returning, Role::Abandoning) => {
                 state.id = state.id.next();
                 self.set_role(now, number, Role::Regaining, Commit::default(), batch);
             }
@@ -142,14 +142,14 @@ impl Area {
 
     /// Handles a lost or failed connection to a peer. The next connection starts by querying the peer's
     /// state.
-    pub fn link_ended(&mut self, now: Now, peer: QMgrName, trouble: Option<&str>) {
-        let stays = self.moves.states.iter().filter(|(_, state)| state.peer == peer && state.role.sends());
-        for number in stays.map(|(number, _)| *number).collect::<Vec<_>>() {
+    pub fn link_ended(&mut self, now: Now, peer: QMgrName, stall_reason: Option<&str>) {
+        let states = self.moves.states.iter().filter(|(_, state)| state.peer == peer && state.role.sends());
+        for number in states.map(|(number, _)| *number).collect::<Vec<_>>() {
             let has_work = self.reschedule(now, number);
             let Some(state) = self.moves.states.get_mut(&number) else { continue };
             (state.progress.last_batch, state.progress.begun) = (None, None);
             state.progress.flush.iter_mut().for_each(|flush| flush.is_sent = false);
-            state.progress.stall_reason = trouble.filter(|_| has_work).map(str::to_owned);
+            state.progress.stall_reason = stall_reason.filter(|_| has_work).map(str::to_owned);
         }
     }
 
@@ -165,8 +165,8 @@ impl Area {
             return Err(HoldError::OutboxNotEmpty);
         }
         self.prepare_hold(number)?;
-        let live = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut());
-        for doubt in live.into_iter().flat_map(|live| live.in_doubt.values_mut()) {
+        let active = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut());
+        for doubt in active.into_iter().flat_map(|active| active.in_doubt.values_mut()) {
             // Cancel any dead letter in progress. The device repeats its rejection at whichever gateway it
             // resumes.
             (doubt.rejected, doubt.sent) = (None, None);
@@ -239,8 +239,8 @@ impl Area {
         let mut messages = Vec::new();
         for entry in entries {
             let uid = self.uid(entry.id);
-            let live = device.active.as_deref().filter(|live| live.in_doubt.contains_key(&entry.id));
-            let doubt = live.map(|live| (self.moves.device_uid(number, uid), live.mark.when_ms));
+            let active = device.active.as_deref().filter(|active| active.in_doubt.contains_key(&entry.id));
+            let doubt = active.map(|active| (self.moves.device_uid(number, uid), active.mark.when_ms));
             let releases = self.attempts.get(&(number, entry.id)).map_or(0, |attempts| attempts.releases);
             messages.push((
                 DeliveryState { uid, expiry_ms: entry.expiry_ms, releases, doubt },
@@ -265,8 +265,9 @@ impl Area {
         previous_stores.extend(state.iter().flat_map(|state| &state.previous_stores));
         previous_stores.sort_unstable();
         previous_stores.dedup();
-        let tombs = device.active.iter().flat_map(|live| &live.tombstones);
-        let mut tombstones: Vec<_> = tombs.map(|id| self.moves.device_uid(number, self.uid(*id))).collect();
+        let local_tombstones = device.active.iter().flat_map(|active| &active.tombstones);
+        let mut tombstones: Vec<_> =
+            local_tombstones.map(|id| self.moves.device_uid(number, self.uid(*id))).collect();
         tombstones.extend(state.iter().flat_map(|state| &state.tombstones));
         Handover {
             highest_incarnation: device.highest_incarnation,
@@ -278,10 +279,10 @@ impl Area {
             is_reset: device.flags.contains(Flags::RESET),
             previous_stores,
             tombstones,
-            put_marks: device
+            put_histories: device
                 .puts
                 .iter()
-                .map(|(incarnation, mark)| (*incarnation, mark.to_bytes()))
+                .map(|(incarnation, history)| (*incarnation, history.to_bytes()))
                 .collect(),
             access_state: self.export_access_state(number),
             last_seen_ms: self.last_seen.get(number).unwrap_or(0),
@@ -300,7 +301,7 @@ impl Area {
         self.moves.retain_aliases(number, |id| ids.binary_search(id).is_err(), &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         for id in ids {
-            let in_doubt = device.active.as_mut().and_then(|live| live.in_doubt.remove(&id));
+            let in_doubt = device.active.as_mut().and_then(|active| active.in_doubt.remove(&id));
             if let Some(entry) =
                 in_doubt.map(|doubt| doubt.entry).or_else(|| device.take(id, &mut self.index))
             {
@@ -337,26 +338,26 @@ impl Area {
         self.set_role(now, number, Role::Away, commit, batch);
     }
 
-    fn retry_later(&mut self, now: Now, number: u32, why: String) {
+    fn retry_later(&mut self, now: Now, number: u32, reason: String) {
         let Some(state) = self.moves.states.get_mut(&number) else { return };
         let wait = RETRY_MAX / (32 >> state.progress.refusals);
         (state.progress.refusals, state.progress.stall_reason) =
-            ((state.progress.refusals + 1).min(5), Some(why));
+            ((state.progress.refusals + 1).min(5), Some(reason));
         self.moves.schedule(number, Some(now.instant + wait));
     }
 }
 
 /// Returns the id of the device's newest waiting or in-doubt message, or 0 if it has none.
 pub(super) fn newest_id(device: &Device) -> Id {
-    let in_doubt = device.active.as_ref().and_then(|live| live.in_doubt.keys().next_back().copied());
+    let in_doubt = device.active.as_ref().and_then(|active| active.in_doubt.keys().next_back().copied());
     device.queue.last_id().max(in_doubt).unwrap_or(Id::from_u64(0))
 }
 
 /// Returns up to `max` of the device's oldest waiting or in-doubt messages within `ids`, in id order.
 pub(super) fn oldest_entries(device: &Device, ids: &RangeInclusive<Id>, max: usize) -> Vec<Entry> {
-    let doubts = device.active.iter().flat_map(|live| live.in_doubt.range(ids.start()..));
-    let doubts = doubts.take_while(|(id, _)| ids.contains(id)).take(max).map(|(_, doubt)| doubt.entry);
-    let mut entries: Vec<Entry> = doubts.chain(device.queue.first_entries_within(ids, max)).collect();
+    let in_doubt = device.active.iter().flat_map(|active| active.in_doubt.range(ids.start()..));
+    let in_doubt = in_doubt.take_while(|(id, _)| ids.contains(id)).take(max).map(|(_, doubt)| doubt.entry);
+    let mut entries: Vec<Entry> = in_doubt.chain(device.queue.first_entries_within(ids, max)).collect();
     entries.sort_unstable_by_key(|entry| entry.id);
     entries.truncate(max);
     entries

@@ -176,7 +176,7 @@ impl MoveState {
         name(self.peer, &mut out);
         self.id.write(&mut out);
         out.put_u64(self.session_offset);
-        put_list(&self.previous_stores, &mut out, |giver, out| out.put_slice(&giver.0));
+        put_list(&self.previous_stores, &mut out, |identity, out| out.put_slice(&identity.0));
         put_uids(&self.tombstones, &mut out);
         for ranges in [&self.incoming, &self.transferred] {
             put_list(ranges, &mut out, |ids, out| {

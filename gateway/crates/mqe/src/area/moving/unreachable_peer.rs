@@ -76,8 +76,8 @@ impl Moves {
             if !std::mem::take(was_active)
                 && let Some(state) = self.states.get_mut(number)
             {
-                let why = "it has been silent for over a minute; if it is lost for good, see `devices move --adopt`";
-                state.progress.stall_reason.get_or_insert_with(|| why.to_owned());
+                let reason = "it has been silent for over a minute; if it is lost for good, see `devices move --adopt`";
+                state.progress.stall_reason.get_or_insert_with(|| reason.to_owned());
             }
         }
     }

@@ -7,8 +7,8 @@ use store::{Id, Location};
 use super::{Entry, Lane, Lanes, Slot, SubQueue};
 
 fn entry(number: u64, priority: u8, expiry_ms: u64) -> Entry {
-    let place = Location { segment: 1, offset: number as u32, record: 0 };
-    Entry::new(Id::from_u64(number), place, priority, 10, expiry_ms, true)
+    let location = Location { segment: 1, offset: number as u32, record: 0 };
+    Entry::new(Id::from_u64(number), location, priority, 10, expiry_ms, true)
 }
 
 /// Returns the size that malloc uses for an allocation: 8 bytes of overhead, rounded up to a multiple of 16,
@@ -18,14 +18,14 @@ fn malloc_size(bytes: usize) -> usize {
 }
 
 fn heap_bytes(queue: &SubQueue) -> usize {
-    let Some(waiting) = queue.0.as_deref() else { return 0 };
+    let Some(lanes) = queue.0.as_deref() else { return 0 };
     let slots: usize = queue.lanes().map(|lane| malloc_size(lane.slots.capacity() * size_of::<Slot>())).sum();
-    let more = waiting
-        .more
+    let more = lanes
+        .lower
         .as_ref()
         .map_or(0, |more| malloc_size(24) + malloc_size(more.capacity() * size_of::<Lane>()));
     let expiries =
-        waiting.expiries.as_ref().map_or(0, |all| malloc_size(32) + malloc_size(all.capacity() * 16));
+        lanes.expiries.as_ref().map_or(0, |all| malloc_size(32) + malloc_size(all.capacity() * 16));
     malloc_size(size_of::<Lanes>()) + slots + more + expiries
 }
 
@@ -34,16 +34,16 @@ fn heap_bytes(queue: &SubQueue) -> usize {
 #[test]
 fn memory_per_message_is_bounded() {
     assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Lanes>()), (24, 8, 56));
-    for (count, most) in [(1, 120), (2, 72), (10, 34), (100, 28), (10_000, 27)] {
+    for (count, max_bytes) in [(1, 120), (2, 72), (10, 34), (100, 28), (10_000, 27)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 0)));
-        assert!(heap_bytes(&queue) <= most * count as usize, "{count}: {}", heap_bytes(&queue));
+        assert!(heap_bytes(&queue) <= max_bytes * count as usize, "{count}: {}", heap_bytes(&queue));
     }
     // A message with an expiry time takes 16 bytes more.
-    for (count, most) in [(10, 56), (100, 45), (10_000, 45)] {
+    for (count, max_bytes) in [(10, 56), (100, 45), (10_000, 45)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 1)));
-        assert!(heap_bytes(&queue) <= most * count as usize, "{count}: {}", heap_bytes(&queue));
+        assert!(heap_bytes(&queue) <= max_bytes * count as usize, "{count}: {}", heap_bytes(&queue));
     }
 }
 
@@ -120,7 +120,7 @@ fn queue_matches_sorted_list_model() {
     let mut list: BTreeMap<(std::cmp::Reverse<u8>, Id), Entry> = BTreeMap::new();
     let key = |entry: &Entry| (std::cmp::Reverse(entry.priority), entry.id);
     for step in 0..20_000u64 {
-        let some = list.values().nth(roll(list.len().max(1) as u64) as usize).copied();
+        let sample = list.values().nth(roll(list.len().max(1) as u64) as usize).copied();
         match roll(8) {
             0..4 => {
                 let expiry_ms = if roll(3) == 0 { step + roll(2_000) + 1 } else { 0 };
@@ -133,9 +133,9 @@ fn queue_matches_sorted_list_model() {
             }
             4 | 5 => assert_eq!(queue.pop_first(), list.pop_first().map(|(_, entry)| entry)),
             6 => {
-                if let Some(some) = some {
-                    assert_eq!(queue.find(some.id), Some(some));
-                    assert_eq!(queue.remove(some.id), list.remove(&key(&some)));
+                if let Some(sample) = sample {
+                    assert_eq!(queue.find(sample.id), Some(sample));
+                    assert_eq!(queue.remove(sample.id), list.remove(&key(&sample)));
                 }
             }
             _ => {
@@ -144,10 +144,10 @@ fn queue_matches_sorted_list_model() {
                     assert_eq!(list.remove(&key(entry)), Some(*entry));
                 }
                 assert!(expired.len() == 20 || !list.values().any(|entry| entry.is_expired(step)));
-                if let Some(some) = some.filter(|some| list.contains_key(&key(some))) {
-                    let location = Location { segment: 2, ..some.location };
-                    assert!(queue.set_location(some.priority, some.id, location));
-                    list.insert(key(&some), Entry { location, ..some });
+                if let Some(sample) = sample.filter(|sample| list.contains_key(&key(sample))) {
+                    let location = Location { segment: 2, ..sample.location };
+                    assert!(queue.set_location(sample.priority, sample.id, location));
+                    list.insert(key(&sample), Entry { location, ..sample });
                 }
             }
         }

@@ -23,9 +23,9 @@ fn http() -> Join {
 }
 
 /// Opens a session without requesting messages.
-fn open(pair: &mut Pair, conn: ConnId, terms: Join) -> Joined {
+fn open(pair: &mut Pair, conn: ConnId, options: Join) -> Joined {
     let joined = pair.turn(|area, _, batch, out| {
-        area.introduce(conn, device_name(0).into(), Some(Box::new(terms)));
+        area.introduce(conn, device_name(0).into(), Some(Box::new(options)));
         area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, out);
         area.take_joined(conn)
     });
@@ -72,12 +72,12 @@ fn accepts_incarnation(pair: &mut Pair, conn: ConnId, incarnation: Incarnation) 
 #[test]
 fn session_resumes_until_it_expires() {
     for (absent_s, is_resumed) in [(1, true), (4, true), (5, false)] {
-        let (mut pair, terms) = (Pair::new(), Join { expiry_s: 4, ..mqtt() });
+        let (mut pair, options) = (Pair::new(), Join { expiry_s: 4, ..mqtt() });
         advance(&mut pair, 0);
-        open(&mut pair, FIRST, terms.clone());
+        open(&mut pair, FIRST, options.clone());
         pair.area.closed(FIRST);
         advance(&mut pair, absent_s);
-        assert_eq!(open(&mut pair, SECOND, terms).resumed, is_resumed, "after {absent_s} s");
+        assert_eq!(open(&mut pair, SECOND, options).resumed, is_resumed, "after {absent_s} s");
     }
 }
 
@@ -172,11 +172,11 @@ fn http_puts_need_reserved_incarnation() {
     let mut pair = Pair::new();
     open(&mut pair, FIRST, mqtt());
     open(&mut pair, SECOND, http());
-    let of_mqtt = pair.view().incarnation;
+    let mqtt_incarnation = pair.view().incarnation;
     let [older, newer] = [(); 2].map(|()| reserve(&mut pair, SECOND));
     for (incarnation, is_valid, case) in [
         (Incarnation(0), false, "the gateway's own numbering"),
-        (of_mqtt, false, "used by MQTT"),
+        (mqtt_incarnation, false, "used by MQTT"),
         (Incarnation(newer.0 + 1), false, "not issued"),
         (older, true, "first use"),
         (older, true, "repeated use"),

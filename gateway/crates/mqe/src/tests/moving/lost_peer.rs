@@ -72,7 +72,7 @@ fn sender_forwards_remaining_messages_after_adoption() {
                 world.abandon(A).unwrap();
             }
             assert_eq!(
-                (world.settle_and_check(), world.at, world.role(A)),
+                (world.settle_and_check(), world.device_gateway, world.role(A)),
                 (vec![1, 2], B, Role::Away),
                 "{steps}"
             );
@@ -121,11 +121,14 @@ fn removed_device_move_is_remembered_until_stale() {
         world.crash(B);
         world.advance(days * DAY);
         world.gateways[B].sync_all();
-        assert_eq!(world.gateways[B].disk.first(b"dG").is_some(), is_remembered);
+        assert_eq!(world.gateways[B].disk.first_with_prefix(b"dG").is_some(), is_remembered);
         world.steps(A, B, BEGUN);
         assert_eq!(world.gateways[B].area.device_count(), 0);
         assert_eq!(world.role(A) == Role::Away, is_remembered);
-        assert_eq!(move_problem(&world, A).is_some_and(|why| why.contains("abandon")), !is_remembered);
+        assert_eq!(
+            move_problem(&world, A).is_some_and(|problem| problem.contains("abandon")),
+            !is_remembered
+        );
     }
 }
 
@@ -138,6 +141,6 @@ fn move_continues_after_long_outage() {
         world.steps(A, B, steps);
         world.disconnect(A, B);
         world.advance(40 * DAY);
-        assert_eq!((world.settle_and_check(), world.at), (vec![1], B));
+        assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1], B));
     }
 }

@@ -7,8 +7,9 @@ use crate::area::{
 };
 use crate::tests::pair::device_name;
 
-fn remove(world: &mut World, at: usize, how: Removal) -> Result<bool, OnboardError> {
-    world.gateways[at].turn(|area, now, batch, out| area.retire(now, &device_name(0), how, false, batch, out))
+fn remove(world: &mut World, at: usize, mode: Removal) -> Result<bool, OnboardError> {
+    world.gateways[at]
+        .turn(|area, now, batch, out| area.retire(now, &device_name(0), mode, false, batch, out))
 }
 
 fn set_access(world: &mut World, at: usize, access: Access) {
@@ -25,7 +26,7 @@ fn abandoned_move_returns_messages_to_disabled_device() {
     world.abandon(A).unwrap();
     world.finish();
     set_access(&mut world, A, Access::Enabled);
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2], A));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], A));
 }
 
 #[test]
@@ -116,7 +117,7 @@ fn full_gateway_accepts_returned_messages() {
     world.gateways[A].enqueue(3, 0);
     world.gateways[A].settings.total_messages_max = 1;
     world.crash(A);
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2, 3], A));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2, 3], A));
 }
 
 #[test]
@@ -128,7 +129,7 @@ fn empty_replacement_gateway_unblocks_abandoned_move() {
     assert_eq!(world.role(A), Role::Regaining);
     std::mem::swap(&mut world.gateways[B], &mut World::new().gateways[B]);
     world.disconnect(A, B);
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2], A));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], A));
 }
 
 #[test]

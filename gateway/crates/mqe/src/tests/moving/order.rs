@@ -31,7 +31,11 @@ fn move_back_waits_for_intermediate_gateways() {
                 crashed.into_iter().for_each(|at| world.crash(at));
                 world.gateways[A].enqueue(3, 0);
                 world.run_without(stalled.0, stalled.1, 40);
-                assert_eq!((world.settle_and_check(), world.at), (vec![1, 2, 3], A), "{route:?} {stalled:?}");
+                assert_eq!(
+                    (world.settle_and_check(), world.device_gateway),
+                    (vec![1, 2, 3], A),
+                    "{route:?} {stalled:?}"
+                );
             }
         }
     }
@@ -40,16 +44,16 @@ fn move_back_waits_for_intermediate_gateways() {
 #[test]
 fn steady_forwarding_does_not_block_move_back() {
     let mut world = start_move_back(&[A, B, C, D]);
-    let mut given = 2;
+    let mut offered = 2;
     while world.role(A) != Role::Home {
-        assert!(given < 200);
-        world.gateways[A].enqueue(given + 1, 0);
-        world.gateways[B].enqueue(1_000 + given, 0);
+        assert!(offered < 200);
+        world.gateways[A].enqueue(offered + 1, 0);
+        world.gateways[B].enqueue(1_000 + offered, 0);
         world.run_without(D, B, 1);
-        given += 1;
+        offered += 1;
     }
     let from_a = world.settle_and_check().into_iter().filter(|number| *number < 1_000);
-    assert!(from_a.eq(1..=given));
+    assert!(from_a.eq(1..=offered));
 }
 
 #[test]
@@ -58,7 +62,7 @@ fn forwarding_resumes_after_abandoned_move_back() {
     world.run_without(B, C, 20);
     assert_eq!(world.role(A), Role::Away);
     world.abandon(C).unwrap();
-    assert_eq!((world.settle_and_check(), world.at), (vec![1, 2], C));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], C));
 }
 
 #[test]

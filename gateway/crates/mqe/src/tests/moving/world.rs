@@ -10,7 +10,7 @@ use mq_wire::QMgrName;
 use store::Position;
 
 use crate::area::{Counter, MoveError, Role};
-use crate::peer::{self, Answer};
+use crate::peer::{self, Response};
 use crate::tests::pair::{Pair, device_name, message};
 use crate::{ConnId, StoreIdentity};
 
@@ -38,7 +38,7 @@ pub(super) struct World {
     pub(super) gateways: [Pair; GATEWAYS],
     links: BTreeMap<(usize, usize), Link>,
     /// The index of the gateway whose `Pair` currently holds the device.
-    pub(super) at: usize,
+    pub(super) device_gateway: usize,
     pub(super) in_outbox: bool,
 }
 
@@ -61,10 +61,10 @@ impl World {
             .with_offloading()
         });
         let time = gateways[D].time;
-        gateways.iter_mut().for_each(|gate| gate.time = time);
+        gateways.iter_mut().for_each(|gateway| gateway.time = time);
         let routes = (0..GATEWAYS).flat_map(|from| (0..GATEWAYS).map(move |to| (from, to)));
         let links = routes.filter(|(from, to)| from != to).map(|route| (route, Link::default())).collect();
-        let mut world = Self { gateways, links, at: A, in_outbox: false };
+        let mut world = Self { gateways, links, device_gateway: A, in_outbox: false };
         world.run_session(A);
         world
     }
@@ -98,19 +98,19 @@ impl World {
     pub(super) fn count(&self, counter: Counter) -> u64 {
         self.gateways
             .iter()
-            .filter_map(|gate| gate.area.device(&device_name(0)))
+            .filter_map(|gateway| gateway.area.device(&device_name(0)))
             .map(|view| view.counters.get(counter))
             .sum()
     }
 
     pub(super) fn received(&self) -> Vec<u32> {
-        self.gateways[self.at].received(0)
+        self.gateways[self.device_gateway].received(0)
     }
 
     pub(super) fn advance(&mut self, seconds: u64) {
-        for gate in &mut self.gateways {
-            gate.advance(Duration::from_secs(seconds));
-            gate.gateway_timeout();
+        for gateway in &mut self.gateways {
+            gateway.advance(Duration::from_secs(seconds));
+            gateway.gateway_timeout();
         }
     }
 
@@ -121,25 +121,28 @@ impl World {
         let [sender, receiver] = self.gateways.get_disjoint_mut([from, to]).unwrap();
         link.in_transit = match &link.in_transit {
             None => {
-                let round = sender.turn(|area, now, batch, out| {
+                let requests = sender.turn(|area, now, batch, out| {
                     area.next_requests(now, gateway_name(to), |_| self.in_outbox, batch, out)
                 });
-                let Some((device, request)) = round.into_iter().next() else { return false };
+                let Some((device, request)) = requests.into_iter().next() else { return false };
                 let Ok(request) = request.try_map(|(id, _)| Ok::<_, Infallible>(sender.disk.body(id)));
                 Some(InTransit::Requests(
                     peer::encode_requests(&[(device, request)]).into(),
-                    sender.disk.newest(),
+                    sender.disk.newest_position(),
                 ))
             }
             Some(InTransit::Requests(bytes, needs)) if *needs <= sender.disk.durable() => {
                 assert!(peer::decode_requests(&bytes.slice(..bytes.len() - 1)).is_err());
-                let answers = deliver_requests(receiver, from, link.number, bytes).unwrap();
-                Some(InTransit::Responses(peer::encode_answers(&answers), receiver.disk.newest()))
+                let responses = deliver_requests(receiver, from, link.number, bytes).unwrap();
+                Some(InTransit::Responses(
+                    peer::encode_responses(&responses),
+                    receiver.disk.newest_position(),
+                ))
             }
             Some(InTransit::Responses(bytes, needs)) if *needs <= receiver.disk.durable() => {
-                let answer = peer::decode_answers(bytes).unwrap().remove(0);
+                let response = peer::decode_responses(bytes).unwrap().remove(0);
                 sender.turn(|area, now, batch, _| {
-                    area.peer_answered(now, gateway_name(to), &device_name(0), answer, batch)
+                    area.peer_answered(now, gateway_name(to), &device_name(0), response, batch)
                 });
                 None
             }
@@ -170,8 +173,8 @@ impl World {
 
     /// Delivers the request that was left on a closed link. Returns whether it was accepted.
     pub(super) fn deliver_stale_request(&mut self, from: usize, to: usize) -> bool {
-        let late = self.links.get_mut(&(from, to)).unwrap().stale_request.take();
-        late.is_some_and(|(number, bytes)| {
+        let stale = self.links.get_mut(&(from, to)).unwrap().stale_request.take();
+        stale.is_some_and(|(number, bytes)| {
             deliver_requests(&mut self.gateways[to], from, number, &bytes).is_some()
         })
     }
@@ -208,9 +211,9 @@ impl World {
     pub(super) fn finish(&mut self) {
         for _ in 0..1_000 {
             let routes: Vec<_> = self.links.keys().copied().collect();
-            for gate in &mut self.gateways {
-                while gate.offload_step() {}
-                gate.sync_all();
+            for gateway in &mut self.gateways {
+                while gateway.offload_step() {}
+                gateway.sync_all();
             }
             if routes.iter().filter(|(from, to)| self.step(*from, *to)).count() == 0 {
                 if routes
@@ -224,22 +227,24 @@ impl World {
         }
         panic!(
             "stuck: {:?}",
-            self.gateways.each_ref().map(|gate| gate.area.device(&device_name(0)).map(|view| view.moving))
+            self.gateways
+                .each_ref()
+                .map(|gateway| gateway.area.device(&device_name(0)).map(|view| view.moving))
         );
     }
 
     pub(super) fn connect(&mut self, to: usize) -> ConnId {
-        self.gateways[self.at].close_at_device(0);
-        if let Ok([from, to]) = self.gateways.get_disjoint_mut([self.at, to]) {
+        self.gateways[self.device_gateway].close_at_device(0);
+        if let Ok([from, to]) = self.gateways.get_disjoint_mut([self.device_gateway, to]) {
             std::mem::swap(&mut from.devices, &mut to.devices);
         }
-        self.at = to;
+        self.device_gateway = to;
         self.gateways[to].connect(0)
     }
 
     /// Returns the gateway that the device was last redirected to, or A if there is none.
     pub(super) fn address(&self) -> usize {
-        self.gateways[self.at].devices[0]
+        self.gateways[self.device_gateway].devices[0]
             .endpoint
             .state()
             .address
@@ -266,17 +271,17 @@ impl World {
         assert!(
             (0..GATEWAYS).any(|_| self.run_session(self.address())),
             "{:?}",
-            self.gateways[self.at].devices[0].close_reasons.last()
+            self.gateways[self.device_gateway].devices[0].close_reasons.last()
         );
-        assert!(self.gateways[self.at].devices[0].endpoint.is_settled());
-        assert!(self.gateways.iter().all(|gate| gate.area.bytes() == 0));
+        assert!(self.gateways[self.device_gateway].devices[0].endpoint.is_settled());
+        assert!(self.gateways.iter().all(|gateway| gateway.area.bytes() == 0));
         assert_eq!(self.count(Counter::Delivered), self.received().len() as u64);
         assert_eq!(self.count(Counter::Strange), 0);
         self.received()
     }
 }
 
-fn deliver_requests(receiver: &mut Pair, from: usize, link: u64, bytes: &Bytes) -> Option<Vec<Answer>> {
+fn deliver_requests(receiver: &mut Pair, from: usize, link: u64, bytes: &Bytes) -> Option<Vec<Response>> {
     let requests = peer::decode_requests(bytes).unwrap();
     receiver.turn(|area, now, batch, out| {
         area.peer_requests(now, (gateway_name(from), ConnId(link)), requests, batch, out)

@@ -53,7 +53,7 @@ impl Pair {
 
     /// Completes the oldest outbox entry, either by putting it to MQ or with the reason `refused`.
     pub(in super::super) fn complete_outbox_entry(&mut self, refused: Option<Reason>) {
-        let Some((key, payload)) = self.disk.first(ENTRY) else { return };
+        let Some((key, payload)) = self.disk.first_with_prefix(ENTRY) else { return };
         let number = key[ENTRY.len()..].try_into().map(u64::from_be_bytes).unwrap();
         self.turn(|area, _, batch, out| {
             let mut commit = Commit::default();
@@ -77,11 +77,11 @@ impl Pair {
                 return self
                     .turn(|area, now, batch, out| area.fan_out(now, (id, device), &message, batch, out));
             }
-            Some(AreaEffect::Owes { id, owed, .. }) => {
+            Some(AreaEffect::Owes { id, owed: report, .. }) => {
                 return self.turn(|area, _, batch, _| {
                     let mut commit = Commit::default();
                     if area.report_sent(id, &mut commit) {
-                        commit.set([&b"y"[..], &id.as_u64().to_be_bytes()].concat(), format!("{owed:?}"));
+                        commit.set([&b"y"[..], &id.as_u64().to_be_bytes()].concat(), format!("{report:?}"));
                         batch.commit(commit);
                     }
                 });

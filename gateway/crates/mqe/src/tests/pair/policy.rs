@@ -66,8 +66,8 @@ impl Pair {
     }
 
     /// Returns how many reports or dead letters of this kind were created.
-    pub(in super::super) fn reports_sent(&self, owed: PendingReport) -> usize {
-        self.disk.values(b"y").iter().filter(|value| value[..] == *format!("{owed:?}").as_bytes()).count()
+    pub(in super::super) fn reports_sent(&self, report: PendingReport) -> usize {
+        self.disk.values(b"y").iter().filter(|value| value[..] == *format!("{report:?}").as_bytes()).count()
     }
 
     pub(in super::super) fn warnings(&mut self) -> Vec<NoticeKind> {

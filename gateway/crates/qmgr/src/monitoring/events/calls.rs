@@ -18,7 +18,7 @@ pub(crate) enum CallTarget {
     /// A handle that is being closed.
     Closing(i32),
     Object {
-        of: ObjectType,
+        object_type: ObjectType,
         name: ObjectName,
         q_mgr: QMgrName,
         options: OpenOptions,
@@ -26,7 +26,7 @@ pub(crate) enum CallTarget {
 }
 
 impl CallTarget {
-    pub(crate) fn of(verb: &Verb) -> Self {
+    pub(crate) fn from_verb(verb: &Verb) -> Self {
         let (od, options) = match verb {
             Verb::Close { handle, .. } => return Self::Closing(*handle),
             Verb::Put(put) | Verb::PutFile(put, _) => return Self::Handle(put.handle),
@@ -35,7 +35,12 @@ impl CallTarget {
             Verb::Put1(put) | Verb::Put1File(put, _) => (&put.od, OpenOptions::OUTPUT),
             _ => return Self::Nothing,
         };
-        Self::Object { of: od.object_type, name: od.object_name, q_mgr: od.object_q_mgr_name, options }
+        Self::Object {
+            object_type: od.object_type,
+            name: od.object_name,
+            q_mgr: od.object_q_mgr_name,
+            options,
+        }
     }
 }
 
@@ -62,14 +67,14 @@ fn enabling_attribute(reason: Reason) -> Option<Attribute> {
 
 impl QueueManager {
     /// Raises the event for a failed call, if there is one and it is enabled.
-    pub(crate) fn raise_failed_call_event(&mut self, conn: ConnId, subject: CallTarget, reason: Reason) {
+    pub(crate) fn raise_failed_call_event(&mut self, conn: ConnId, target: CallTarget, reason: Reason) {
         let Some(switch) = enabling_attribute(reason).filter(|switch| self.is_event_enabled(*switch)) else {
             return;
         };
         let Some(connection) = self.connections.get(&conn) else { return };
-        let (object_type, name, q_mgr, options) = match subject {
+        let (object_type, name, q_mgr, options) = match target {
             CallTarget::Nothing => return,
-            CallTarget::Object { of: object_type, name, q_mgr, options } => {
+            CallTarget::Object { object_type, name, q_mgr, options } => {
                 (object_type, name, q_mgr, Some(options))
             }
             CallTarget::Handle(handle) | CallTarget::Closing(handle) => {
@@ -88,18 +93,18 @@ impl QueueManager {
         };
         let mut event = Event::new(switch, reason);
         if reason == Reason::NOT_AUTHORIZED {
-            let closes = matches!(subject, CallTarget::Closing(_));
-            let what = if closes { Qualifier::CloseNotAuthorized } else { Qualifier::OpenNotAuthorized };
-            event = event.qualified(what).chars(ParameterId::CACF_USER_IDENTIFIER, connection.user);
+            let closes = matches!(target, CallTarget::Closing(_));
+            let qualifier = if closes { Qualifier::CloseNotAuthorized } else { Qualifier::OpenNotAuthorized };
+            event = event.qualified(qualifier).chars(ParameterId::CACF_USER_IDENTIFIER, connection.user);
             if let Some(options) = options {
                 let options = i32::try_from(options.bits()).unwrap_or(i32::MAX);
                 event = event.int(ParameterId::IACF_OPEN_OPTIONS, options);
             }
         }
         event = event.chars(id, name.0);
-        if let Some((id, further)) = self.indirect_name(name.into(), reason) {
-            event = event.chars(id, further.0);
-            if let Some(kind) = self.queue_kind(further).filter(|_| is_type_error(reason)) {
+        if let Some((id, indirect)) = self.indirect_name(name.into(), reason) {
+            event = event.chars(id, indirect.0);
+            if let Some(kind) = self.queue_kind(indirect).filter(|_| is_type_error(reason)) {
                 event = event.int(ParameterId::IA_Q_TYPE, kind.type_number().unwrap_or_default());
             }
         }
@@ -125,8 +130,8 @@ impl QueueManager {
                 Some((ParameterId::CA_XMIT_Q_NAME, self.resolver().default_xmitq))
             }
             Reason::XMIT_Q_TYPE_ERROR | Reason::XMIT_Q_USAGE_ERROR | Reason::UNKNOWN_XMIT_Q => {
-                let facts = &object?.attrs;
-                let named = if facts.xmitq.is_blank() { facts.rqmname } else { facts.xmitq };
+                let attrs = &object?.attrs;
+                let named = if attrs.xmitq.is_blank() { attrs.rqmname } else { attrs.xmitq };
                 Some((ParameterId::CA_XMIT_Q_NAME, named))
             }
             _ => None,

@@ -54,11 +54,11 @@ impl QueueManager {
             return;
         }
         if let Some(ObjectSnapshot { kind, name, object }) = before {
-            let now = self.masked_object(kind, name);
-            let (reason, objects) = match (object, now) {
-                (None, Some(now)) => (Reason::CONFIG_CREATE_OBJECT, vec![now]),
+            let after = self.masked_object(kind, name);
+            let (reason, objects) = match (object, after) {
+                (None, Some(after)) => (Reason::CONFIG_CREATE_OBJECT, vec![after]),
                 (Some(before), None) => (Reason::CONFIG_DELETE_OBJECT, vec![before]),
-                (Some(before), Some(now)) => (Reason::CONFIG_CHANGE_OBJECT, vec![before, now]),
+                (Some(before), Some(after)) => (Reason::CONFIG_CHANGE_OBJECT, vec![before, after]),
                 (None, None) => return,
             };
             for object in objects {
@@ -68,8 +68,10 @@ impl QueueManager {
                 self.raise_event(event.with_parameters(pcf::parameters(&object)));
             }
         }
-        let silent = self.own_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
-        if self.is_event_enabled(Attribute::CMDEV) && !(silent && matches!(command, Command::Display(_))) {
+        let omits_display = self.own_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
+        if self.is_event_enabled(Attribute::CMDEV)
+            && !(omits_display && matches!(command, Command::Display(_)))
+        {
             let mut context = self.command_context(user);
             context.push(Parameter::int(ParameterId::IACF_COMMAND, pcf::command_id(command).0));
             let text = Parameter::text(ParameterId::CACF_COMMAND_MQSC, command.to_string());
@@ -85,8 +87,8 @@ impl QueueManager {
     pub fn raise_display_event(&mut self, user: Option<UserId>, display: &Display) {
         if self.is_event_enabled(Attribute::CMDEV) {
             self.command_user = user;
-            let shown = Outcome::Displayed(Vec::new());
-            self.raise_command_events(&Command::Display(display.clone()), None, &shown);
+            let outcome = Outcome::Displayed(Vec::new());
+            self.raise_command_events(&Command::Display(display.clone()), None, &outcome);
         }
     }
 

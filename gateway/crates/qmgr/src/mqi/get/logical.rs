@@ -26,29 +26,30 @@ impl GroupProgress {
     /// Returns the position after a get. `last` describes the last segment that the get returned, or is
     /// `None` if the message is in no group. `next_offset` is the offset of the segment that would follow it.
     pub(crate) fn after(
-        before: Option<&Self>,
+        previous: Option<&Self>,
         key: Key,
         last: Option<(GroupPosition, Member)>,
         next_offset: i32,
         in_unit: bool,
         logical: bool,
     ) -> Self {
-        let next = last.and_then(|(spot, member)| {
+        let next = last.and_then(|(position, member)| {
             if !member.ends_message() {
-                return Some(GroupPosition { offset: next_offset, ..spot });
+                return Some(GroupPosition { offset: next_offset, ..position });
             }
             let group_continues = member.in_group() && !member.ends_group();
             group_continues.then_some(GroupPosition {
-                seq_number: spot.seq_number.saturating_add(1),
+                seq_number: position.seq_number.saturating_add(1),
                 offset: 0,
-                ..spot
+                ..position
             })
         });
-        let begun = before.filter(|before| {
-            let follows = |next: GroupPosition| last.is_some_and(|(spot, _)| spot.group_id == next.group_id);
-            before.next.is_some_and(follows)
+        let same_group = previous.filter(|previous| {
+            let follows =
+                |next: GroupPosition| last.is_some_and(|(position, _)| position.group_id == next.group_id);
+            previous.next.is_some_and(follows)
         });
-        Self { next, in_unit, logical, start: begun.map_or(key, |before| before.start) }
+        Self { next, in_unit, logical, start: same_group.map_or(key, |previous| previous.start) }
     }
 
     /// Returns the warning for an incomplete logical message or group (2242, 2241), if the last get was in
@@ -83,9 +84,9 @@ pub(super) fn apply_order(
     criteria: MatchCriteria,
 ) -> Result<LogicalMatch, Reason> {
     let progress = handle.progress(action.browses()).filter(|_| action != GetAction::BrowseFirst);
-    let spot = progress.and_then(|progress| progress.next);
+    let position = progress.and_then(|progress| progress.next);
     let first = GroupPosition { group_id: request.group_id, seq_number: 1, offset: 0 };
-    let next = spot.unwrap_or(first);
+    let next = position.unwrap_or(first);
     // Only `next` can be returned, so match options that request anything else are an error.
     let differs = |option, differs: bool| matching.contains(option) && differs;
     let conflicts = differs(MatchOptions::MSG_SEQ_NUMBER, request.msg_seq_number != next.seq_number)
@@ -96,10 +97,10 @@ pub(super) fn apply_order(
     }
     let has = |option| request.gmo.options.contains(option);
     let complete = has(GetOptions::COMPLETE_MSG);
-    let whole = complete || has(GetOptions::ALL_SEGMENTS_AVAILABLE);
-    let all = has(GetOptions::ALL_MSGS_AVAILABLE);
-    let Some(spot) = spot else {
-        let ready = match (all, complete, whole) {
+    let needs_all_segments = complete || has(GetOptions::ALL_SEGMENTS_AVAILABLE);
+    let needs_all_messages = has(GetOptions::ALL_MSGS_AVAILABLE);
+    let Some(position) = position else {
+        let ready = match (needs_all_messages, complete, needs_all_segments) {
             (true, true, _) => Readiness::StartHeadOfGroup,
             (true, false, _) => Readiness::StartOfGroup,
             (false, true, _) => Readiness::StartHead,
@@ -115,14 +116,14 @@ pub(super) fn apply_order(
     };
     // Once a group has been started, wait for each logical message to be complete, but not for the rest of
     // the group.
-    let ready = match (spot.offset == 0, complete, whole || all) {
+    let ready = match (position.offset == 0, complete, needs_all_segments || needs_all_messages) {
         (_, true, _) => Some(Readiness::Head),
         (true, _, true) => Some(Readiness::Message),
         _ => None,
     };
     let required_hashes = [criteria.msg_id, criteria.correl_id];
     Ok(LogicalMatch {
-        criteria: MatchCriteria { ready, at: criteria.at, ..MatchCriteria::at_group_position(spot) },
+        criteria: MatchCriteria { ready, at: criteria.at, ..MatchCriteria::at_group_position(position) },
         required_hashes,
         after: None,
     })
@@ -131,8 +132,8 @@ pub(super) fn apply_order(
 /// Returns the completeness requirement of a get that is not in logical order.
 pub(super) fn required_readiness(options: GetOptions) -> Option<Readiness> {
     let has = |option| options.contains(option);
-    let all = has(GetOptions::ALL_MSGS_AVAILABLE);
-    match (has(GetOptions::COMPLETE_MSG), all, has(GetOptions::ALL_SEGMENTS_AVAILABLE)) {
+    let needs_all_messages = has(GetOptions::ALL_MSGS_AVAILABLE);
+    match (has(GetOptions::COMPLETE_MSG), needs_all_messages, has(GetOptions::ALL_SEGMENTS_AVAILABLE)) {
         (true, true, _) => Some(Readiness::HeadInGroup),
         (true, false, _) => Some(Readiness::Head),
         (false, true, _) => Some(Readiness::Group),

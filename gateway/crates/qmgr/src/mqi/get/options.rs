@@ -50,11 +50,11 @@ pub(super) fn parse_action(gmo: &Mqgmo) -> Result<GetAction, Reason> {
 }
 
 fn are_compatible(options: GetOptions) -> bool {
-    let one_of = |several: GetOptions| (options & several).bits().count_ones() <= 1;
-    let has = |some: GetOptions| options.intersects(some);
+    let one_of = |choices: GetOptions| (options & choices).bits().count_ones() <= 1;
+    let has = |any_of: GetOptions| options.intersects(any_of);
     let browses = has(BROWSE);
     let known = options.unknown() == 0 && !has(ZOS_ONLY);
-    let alone = one_of(BROWSE | GetOptions::MSG_UNDER_CURSOR)
+    let no_conflicts = one_of(BROWSE | GetOptions::MSG_UNDER_CURSOR)
         && one_of(SYNCPOINT | GetOptions::NO_SYNCPOINT)
         && one_of(GetOptions::MARK_BROWSE_HANDLE | GetOptions::UNMARK_BROWSE_HANDLE)
         && one_of(CO_OP)
@@ -69,7 +69,7 @@ fn are_compatible(options: GetOptions) -> bool {
     let marks = !has(marking | UNMARK) || !has(GROUPS | GetOptions::LOCK | GetOptions::UNLOCK);
     let browsed = !has(marking) || browses;
     let unmarked = !(has(GetOptions::UNMARKED_BROWSE_MSG) && has(UNMARK));
-    known && alone && in_unit && persistent && lock && unlock && marks && browsed && unmarked
+    known && no_conflicts && in_unit && persistent && lock && unlock && marks && browsed && unmarked
 }
 
 /// Validates and returns the match options (2247, 2256, 2257, 2331).
@@ -81,8 +81,8 @@ pub(super) fn match_options(gmo: &Mqgmo, md_version: i32) -> Result<MatchOptions
     if options.unknown() != 0 {
         return Err(Reason::MATCH_OPTIONS_ERROR);
     }
-    let second = MatchOptions::GROUP_ID | MatchOptions::MSG_SEQ_NUMBER | MatchOptions::OFFSET;
-    if options.intersects(second) && md_version < 2 {
+    let version_2_options = MatchOptions::GROUP_ID | MatchOptions::MSG_SEQ_NUMBER | MatchOptions::OFFSET;
+    if options.intersects(version_2_options) && md_version < 2 {
         return Err(Reason::WRONG_MD_VERSION);
     }
     if options.contains(MatchOptions::MSG_TOKEN) {

@@ -47,7 +47,7 @@ pub(crate) fn check_options(call: Call, pmo: &Mqpmo) -> Result<(), Reason> {
         | PutOptions::SET_ALL_CONTEXT;
     let syncpoint = PutOptions::SYNCPOINT | PutOptions::NO_SYNCPOINT;
     let response = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
-    let at_most_one = |several: PutOptions| (options & several).bits().count_ones() <= 1;
+    let at_most_one = |mask: PutOptions| (options & mask).bits().count_ones() <= 1;
     let invalid_for_call = match call {
         Call::Put => PutOptions::ALTERNATE_USER_AUTHORITY,
         Call::Put1 => PutOptions::LOGICAL_ORDER,

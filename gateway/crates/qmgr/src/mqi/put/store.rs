@@ -63,7 +63,7 @@ pub(crate) struct PreparedPut {
     /// The descriptor of the message before segmentation.
     pub(crate) md: Mqmd,
     pub(crate) reason: Reason,
-    pub(crate) order: Option<Box<PutOrder>>,
+    pub(crate) put_order: Option<Box<PutOrder>>,
     /// The unsplit body, or its segments.
     parts: Parts,
     file: Option<BodyFile>,
@@ -116,7 +116,7 @@ impl QueueManager {
             body,
             file,
             options,
-            put_order: kept,
+            put_order,
             header_allowance,
             skip_descriptor_checks,
             check_headers,
@@ -155,15 +155,16 @@ impl QueueManager {
                 length: body.len(),
             };
             let new_id = || GroupId(self.new_msg_id(start).0);
-            let (warning, kept) = order::assign_group_position(kept.as_deref(), &mut md, mode, new_id)?;
-            (order_warning, next) = (warning, kept.map(Box::new));
+            let (warning, put_order) =
+                order::assign_group_position(put_order.as_deref(), &mut md, mode, new_id)?;
+            (order_warning, next) = (warning, put_order.map(Box::new));
         }
         let parts = self.fit_to_max_length(route, &md, body, header_allowance, start)?;
         let reason = [order_warning, priority_warning, checked.warning]
             .into_iter()
             .find(|reason| *reason != Reason::NONE);
         let reason = reason.unwrap_or(Reason::NONE);
-        let prepared = PreparedPut { md, reason, order: next, parts, file, properties, due_ms: 0 };
+        let prepared = PreparedPut { md, reason, put_order: next, parts, file, properties, due_ms: 0 };
         self.check_capacity(now, route, &prepared)?;
         Ok(prepared)
     }
@@ -180,7 +181,7 @@ impl QueueManager {
         unit: Option<UnitId>,
         batch: &mut Batch,
     ) -> Result<Vec<HeldMessage>, Reason> {
-        let arrival = !route.remote && ReportKind::Arrival.is_wanted(&prepared.md);
+        let needs_coa = !route.remote && ReportKind::Arrival.is_wanted(&prepared.md);
         let properties = if route.remote { Properties::default() } else { prepared.properties };
         // On a transmission queue the MQXQH hides the original descriptor, so the only special attribute is a
         // requested expiry report.
@@ -188,13 +189,13 @@ impl QueueManager {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),
             false => SpecialAttributes::from_message(&prepared.md, properties, 0).is_some(),
         };
-        let needs_atomicity = prepared.is_segmented() || arrival || special || prepared.due_ms > 0;
+        let needs_atomicity = prepared.is_segmented() || needs_coa || special || prepared.due_ms > 0;
         let survives = prepared.is_persistent() || self.is_npm_class_high(route.local_queue);
         let own_unit = (unit.is_none() && needs_atomicity && survives).then(|| batch.new_unit());
         let unit = unit.or(own_unit);
         let mut held = Vec::with_capacity(prepared.message_count(route.remote));
         let messages = prepared.parts() as u64;
-        let counted =
+        let trigger_depth =
             self.trigger_depth_before_put(now, route.local_queue).filter(|_| match &prepared.parts {
                 // A delayed message triggers when it becomes due.
                 _ if prepared.due_ms > 0 => false,
@@ -215,7 +216,7 @@ impl QueueManager {
                     unit,
                     batch,
                 )?);
-                if arrival {
+                if needs_coa {
                     self.report(now, ReportKind::Arrival, &md, &data, md.expiry, unit, batch, &mut held);
                 }
             }
@@ -234,13 +235,13 @@ impl QueueManager {
                         unit,
                         batch,
                     )?);
-                    if arrival {
+                    if needs_coa {
                         self.report(now, ReportKind::Arrival, &md, &data, md.expiry, unit, batch, &mut held);
                     }
                 }
             }
         }
-        if let (Some(before), Some(first)) = (counted, held.first()) {
+        if let (Some(before), Some(first)) = (trigger_depth, held.first()) {
             self.evaluate_put_trigger(now, first, before, messages, batch);
         }
         if let Some(unit) = own_unit {
@@ -272,8 +273,8 @@ impl QueueManager {
     ) -> Result<HeldMessage, Reason> {
         let wrapped = route.remote.then(|| {
             let msg_id = self.new_msg_id(batch.start());
-            let to = Destination { queue: route.queue, q_mgr: route.q_mgr };
-            wrap_for_transmission(now, self.settings.name, self.ccsid(), to, msg_id, md, &data)
+            let destination = Destination { queue: route.queue, q_mgr: route.q_mgr };
+            wrap_for_transmission(now, self.settings.name, self.ccsid(), destination, msg_id, md, &data)
         });
         // On a transmission queue the data starts with the MQXQH, not with properties.
         let properties = if route.remote { Properties::default() } else { properties };
@@ -376,17 +377,17 @@ impl QueueManager {
         if object.definition.dynamic == DefinitionType::Temporary && prepared.is_persistent() {
             return Err(Reason::PERSISTENT_NOT_ALLOWED);
         }
-        let more = prepared.parts() as u64;
-        let full = |manager: &Self| {
+        let added = prepared.parts() as u64;
+        let is_full = |manager: &Self| {
             let object = manager.directory.get(route.local_queue);
             object.is_some_and(|object| {
-                object.local.as_ref().is_some_and(|local| local.depth() + more > object.attrs.max_depth)
+                object.local.as_ref().is_some_and(|local| local.depth() + added > object.attrs.max_depth)
             })
         };
-        if full(self) {
+        if is_full(self) {
             // Remove expired messages first, to free capacity.
             self.sweep_queue(now, route.local_queue);
-            if full(self) {
+            if is_full(self) {
                 self.monitor_queue_full(now, route.local_queue);
                 return Err(Reason::Q_FULL);
             }

@@ -120,7 +120,7 @@ impl Chunks {
     }
 
     fn remove_at(&mut self, order: u64, slot: &Slot) -> Option<Entry> {
-        let only = self.chunks.len() == 1;
+        let is_only_chunk = self.chunks.len() == 1;
         let Chunk { entries: chunk, .. } = self.chunks.get_mut(slot.chunk).filter(|_| slot.found)?;
         let entry = chunk.remove(slot.at)?;
         self.count -= 1;
@@ -136,7 +136,7 @@ impl Chunks {
             return Some(entry);
         }
         let was_last = slot.at == chunk.len();
-        if only || slot.at > 0 {
+        if is_only_chunk || slot.at > 0 {
             // Do not shrink a chunk that is being drained from the front, because it will soon be dropped.
             // The exception is the only chunk.
             shrink_if_sparse(chunk);
@@ -170,12 +170,12 @@ impl Chunks {
         let slot = after.map_or(Slot { chunk: 0, at: 0, found: false }, |after| self.find(after));
         let first = slot.at + usize::from(slot.found);
         let (start, rest) = (slot.chunk.min(self.chunks.len()), (slot.chunk + 1).min(self.chunks.len()));
-        let begun = self
+        let first_chunk = self
             .chunks
             .range(start..rest)
             .flat_map(move |chunk| chunk.entries.range(first.min(chunk.entries.len())..));
         let others = self.chunks.range(rest..).flat_map(|chunk| &chunk.entries);
-        begun.chain(others).map(|entry| (self.order(entry), entry))
+        first_chunk.chain(others).map(|entry| (self.order(entry), entry))
     }
 
     fn order(&self, entry: &Entry) -> u64 {
@@ -274,12 +274,12 @@ mod tests {
                     Step::Unlock => for (order, entry) in locked.drain(..) {
                         assert_eq!(chunks.insert(order, entry), map.insert(order, entry));
                     },
-                    Step::Remove(which) if !map.is_empty() => {
-                        let order = *map.keys().nth(which % map.len()).unwrap();
+                    Step::Remove(pick) if !map.is_empty() => {
+                        let order = *map.keys().nth(pick % map.len()).unwrap();
                         assert_eq!(chunks.remove(order), map.remove(&order));
                     }
-                    Step::Reinsert(which) if !map.is_empty() => {
-                        let order = *map.keys().nth(which % map.len()).unwrap() + which as u64 % 2;
+                    Step::Reinsert(pick) if !map.is_empty() => {
+                        let order = *map.keys().nth(pick % map.len()).unwrap() + pick as u64 % 2;
                         let entry = entry(next + 5, [0; 2], 0);
                         next += 10;
                         assert_eq!(chunks.insert(order, entry), map.insert(order, entry));

@@ -99,7 +99,7 @@ struct LogicalMessage {
     bytes: u64,
     properties: u64,
     /// The offset and key of its last segment. There can be several, because of duplicates.
-    ends: BTreeSet<(i32, Key)>,
+    last_segments: BTreeSet<(i32, Key)>,
     is_complete: bool,
 }
 
@@ -107,7 +107,7 @@ struct LogicalMessage {
 #[derive(Debug, Default)]
 struct Group {
     /// The sequence numbers and keys of the messages flagged as last in the group.
-    ends: BTreeSet<(i32, Key)>,
+    last_messages: BTreeSet<(i32, Key)>,
     /// The number of complete logical messages in the group.
     complete_messages: usize,
     is_complete: bool,
@@ -173,10 +173,10 @@ impl Groups {
     /// is missing.
     pub(super) fn segments(&self, head: Key) -> Option<Vec<Key>> {
         let (position, mut member) = self.member(head)?;
-        let (name, mut offset) = (logical_id(position, member.feedback), position.offset);
+        let (message_id, mut offset) = (logical_id(position, member.feedback), position.offset);
         let mut keys = vec![head];
         while !member.ends_message() {
-            let later = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
+            let later = (Excluded((message_id, offset, LAST)), Included((message_id, i32::MAX, LAST)));
             let ((_, next, key), found) = self.members.range(later).next()?;
             if !member.is_followed_by(offset, *next) {
                 return None;
@@ -190,10 +190,11 @@ impl Groups {
     /// Returns the offset of the next segment: its actual offset if it is on the queue, and otherwise the
     /// expected one.
     pub(super) fn next_offset(&self, position: GroupPosition, member: Member) -> i32 {
-        let short = position.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
+        let without_properties =
+            position.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
         let at = |offset| self.next_at(GroupPosition { offset, ..position }, None).is_some();
-        if member.properties > 0 && at(short) {
-            return short;
+        if member.properties > 0 && at(without_properties) {
+            return without_properties;
         }
         position.offset.saturating_add_unsigned(member.length)
     }
@@ -227,12 +228,12 @@ impl Groups {
             refreshed |= self.update_message(key, position, member, member.feedback, is_insert);
         }
         let group_changed = member.in_group() && self.update_group(key, position, member, is_insert, changed);
-        let name = logical_id(position, None);
+        let message_id = logical_id(position, None);
         let keys: Vec<Key> = if group_changed {
             let all = (position.group_id, FIRST)..=(position.group_id, LAST);
             self.ordered.range(all).map(|(_, key)| *key).collect()
         } else if refreshed {
-            let all = (name, i32::MIN, FIRST)..=(name, i32::MAX, LAST);
+            let all = (message_id, i32::MIN, FIRST)..=(message_id, i32::MAX, LAST);
             self.members.range(all).map(|((_, _, key), _)| *key).collect()
         } else {
             Vec::from_iter(is_insert.then_some(key))
@@ -250,51 +251,52 @@ impl Groups {
         kind: Option<Feedback>,
         is_insert: bool,
     ) -> bool {
-        let name = logical_id(position, kind);
-        let before = self.lengths_at(name, position.offset);
+        let message_id = logical_id(position, kind);
+        let before = self.lengths_at(message_id, position.offset);
         if is_insert {
-            self.members.insert((name, position.offset, key), member);
+            self.members.insert((message_id, position.offset, key), member);
         } else {
-            self.members.remove(&(name, position.offset, key));
+            self.members.remove(&(message_id, position.offset, key));
         }
         if !member.is_segment() && !member.in_group() {
             // The message has a group id, but is neither in a group nor a segment.
             return false;
         }
-        let after = self.lengths_at(name, position.offset);
-        let logical = self.messages.entry(name).or_default();
+        let after = self.lengths_at(message_id, position.offset);
+        let logical = self.messages.entry(message_id).or_default();
         logical.bytes = (logical.bytes + after.0).saturating_sub(before.0);
         logical.properties = (logical.properties + after.1).saturating_sub(before.1);
         if member.ends_message() {
-            set_membership(&mut logical.ends, (position.offset, key), is_insert);
+            set_membership(&mut logical.last_segments, (position.offset, key), is_insert);
         }
-        let end = logical.ends.first().and_then(|(offset, key)| {
-            let member = self.members.get(&(name, *offset, *key))?;
+        let end = logical.last_segments.first().and_then(|(offset, key)| {
+            let member = self.members.get(&(message_id, *offset, *key))?;
             Some(u64::try_from(*offset).ok()? + u64::from(member.length))
         });
         // Segment offsets may include or exclude the properties, so accept either total. An unsegmented
         // message always matches the total that includes them.
-        let fits = end.is_some_and(|end| end == logical.bytes || end == logical.bytes - logical.properties);
+        let lengths_add_up =
+            end.is_some_and(|end| end == logical.bytes || end == logical.bytes - logical.properties);
         // Overlapping segments can still add up to the correct length.
-        let whole = fits && self.is_contiguous(name);
-        let logical = self.messages.entry(name).or_default();
-        let changed = std::mem::replace(&mut logical.is_complete, whole) != whole;
-        if logical.bytes == 0 && logical.ends.is_empty() {
-            let all = (name, i32::MIN, FIRST)..=(name, i32::MAX, LAST);
+        let now_complete = lengths_add_up && self.is_contiguous(message_id);
+        let logical = self.messages.entry(message_id).or_default();
+        let changed = std::mem::replace(&mut logical.is_complete, now_complete) != now_complete;
+        if logical.bytes == 0 && logical.last_segments.is_empty() {
+            let all = (message_id, i32::MIN, FIRST)..=(message_id, i32::MAX, LAST);
             if self.members.range(all).next().is_none() {
-                self.messages.remove(&name);
+                self.messages.remove(&message_id);
             }
         }
         changed
     }
 
     /// Returns `true` if each segment starts where the previous one ends.
-    fn is_contiguous(&self, name: LogicalMessageId) -> bool {
-        let at = |offset| self.members.range((name, offset, FIRST)..=(name, offset, LAST)).next();
+    fn is_contiguous(&self, message_id: LogicalMessageId) -> bool {
+        let at = |offset| self.members.range((message_id, offset, FIRST)..=(message_id, offset, LAST)).next();
         let Some((_, mut member)) = at(0) else { return false };
         let mut offset = 0;
         while !member.ends_message() {
-            let later = (Excluded((name, offset, LAST)), Included((name, i32::MAX, LAST)));
+            let later = (Excluded((message_id, offset, LAST)), Included((message_id, i32::MAX, LAST)));
             let Some(((_, next, _), found)) = self.members.range(later).next() else { return false };
             if !member.is_followed_by(offset, *next) {
                 return false;
@@ -315,46 +317,47 @@ impl Groups {
     ) -> bool {
         let group = self.groups.entry(position.group_id).or_default();
         if member.flags.contains(MessageFlags::LAST_MSG_IN_GROUP) {
-            set_membership(&mut group.ends, (position.seq_number, key), is_insert);
+            set_membership(&mut group.last_messages, (position.seq_number, key), is_insert);
         }
-        let is_whole =
+        let is_message_complete =
             self.messages.get(&logical_id(position, None)).is_some_and(|logical| logical.is_complete);
-        match (message_changed, is_whole) {
+        match (message_changed, is_message_complete) {
             (true, true) => group.complete_messages += 1,
             (true, false) => group.complete_messages = group.complete_messages.saturating_sub(1),
             (false, _) => {}
         }
-        let messages = group.ends.first().and_then(|(seq_number, _)| usize::try_from(*seq_number).ok());
-        let whole = messages.is_some_and(|messages| messages == group.complete_messages);
-        let changed = std::mem::replace(&mut group.is_complete, whole) != whole;
-        if group.ends.is_empty() && self.next_in_group(position.group_id, None).is_none() {
+        let messages =
+            group.last_messages.first().and_then(|(seq_number, _)| usize::try_from(*seq_number).ok());
+        let now_complete = messages.is_some_and(|messages| messages == group.complete_messages);
+        let changed = std::mem::replace(&mut group.is_complete, now_complete) != now_complete;
+        if group.last_messages.is_empty() && self.next_in_group(position.group_id, None).is_none() {
             self.groups.remove(&position.group_id);
         }
         changed
     }
 
     /// Returns the data length and properties length of the first member at this position.
-    fn lengths_at(&self, name: LogicalMessageId, offset: i32) -> (u64, u64) {
-        let here = (name, offset, FIRST)..=(name, offset, LAST);
-        let mut here = self.members.range(here).map(|(_, member)| *member);
-        let member = here.find(|member| member.is_segment() || member.in_group());
+    fn lengths_at(&self, message_id: LogicalMessageId, offset: i32) -> (u64, u64) {
+        let candidates = (message_id, offset, FIRST)..=(message_id, offset, LAST);
+        let mut candidates = self.members.range(candidates).map(|(_, member)| *member);
+        let member = candidates.find(|member| member.is_segment() || member.in_group());
         member.map_or((0, 0), |member| (member.length.into(), member.properties.into()))
     }
 
     /// Recomputes which [`Readiness`] conditions the message satisfies.
     fn refresh_readiness(&mut self, key: Key) {
         let Some((position, member)) = self.member(key) else { return };
-        let alone = !member.is_segment() && !member.in_group();
-        let is_whole =
+        let is_standalone = !member.is_segment() && !member.in_group();
+        let is_message_complete =
             |kind| self.messages.get(&logical_id(position, kind)).is_some_and(|logical| logical.is_complete);
-        let message = alone || is_whole(None);
+        let message = is_standalone || is_message_complete(None);
         let group = match member.in_group() {
             true => self.groups.get(&position.group_id).is_some_and(|group| group.is_complete),
             false => message,
         };
-        let head = alone || position.offset == 0;
+        let head = is_standalone || position.offset == 0;
         let start = head && (!member.in_group() || position.seq_number == 1);
-        let can_reassemble = head && (alone || is_whole(member.feedback));
+        let can_reassemble = head && (is_standalone || is_message_complete(member.feedback));
         let in_order = [
             start,
             message,

@@ -191,18 +191,18 @@ fn in_doubt_sender_rejects_other_partner() {
 fn reset_sets_next_sequence_number() {
     let mut qm = setup_with_messages(1);
     qm.script("RESET CHANNEL(TO.QM2) SEQNUM(7)");
-    let shown = |qm: &mut Qm| match qm.mqsc("DISPLAY CHANNEL(TO.QM2) RESETSEQ") {
+    let reset_seq = |qm: &mut Qm| match qm.mqsc("DISPLAY CHANNEL(TO.QM2) RESETSEQ") {
         Outcome::Displayed(objects) => objects[0].attributes[0].1.clone(),
         other => panic!("{other:?}"),
     };
-    assert_eq!(shown(&mut qm), Value::Int(7));
+    assert_eq!(reset_seq(&mut qm), Value::Int(7));
     let mut qm = qm.restart();
     qm.script("START CHANNEL(TO.QM2)");
     let run = qm.take_start_request();
     assert_eq!(qm.bind_channel(run, true).next, Some(7));
     assert_eq!(next_batch(&mut qm, run).unwrap().before, 6);
     qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
-    assert_eq!(shown(&mut qm), Value::Int(0));
+    assert_eq!(reset_seq(&mut qm), Value::Int(0));
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn received_messages_are_visible_only_after_confirm() {
 /// A channel without a user may also put to SYSTEM queues, as the queue manager does with its own events.
 #[test]
 fn mcauser_and_putaut_determine_put_authority() {
-    for (definition, user, dead) in [
+    for (definition, user, dead_letters) in [
         ("MCAUSER('')", "ann", 0),
         ("MCAUSER('app')", "ann", 1),
         ("PUTAUT(CTX)", "ann", 1),
@@ -303,7 +303,7 @@ fn mcauser_and_putaut_determine_put_authority() {
         let mut message = message("SYSTEM.ADMIN.QMGR.EVENT", true);
         message.header.msg_desc.user_identifier = Chars::truncated(user);
         put(&mut qm, run, message);
-        assert_eq!(confirm(&mut qm, run).unwrap().dead_letters, dead, "{definition}");
+        assert_eq!(confirm(&mut qm, run).unwrap().dead_letters, dead_letters, "{definition}");
     }
 }
 
@@ -383,11 +383,11 @@ fn partner_cannot_send_commands_as_another_user() {
          SET AUTHREC PROFILE(SYSTEM.ADMIN.COMMAND.QUEUE) OBJTYPE(QUEUE) PRINCIPAL('app') AUTHADD(PUT)",
     );
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
-    for (user, dead) in [("app", 0), ("mqm", 1)] {
+    for (user, dead_letters) in [("app", 0), ("mqm", 1)] {
         let mut message = message("SYSTEM.ADMIN.COMMAND.QUEUE", true);
         message.header.msg_desc.user_identifier = Chars::truncated(user);
         put(&mut qm, run, message);
-        assert_eq!(confirm(&mut qm, run).unwrap().dead_letters, dead, "{user}");
+        assert_eq!(confirm(&mut qm, run).unwrap().dead_letters, dead_letters, "{user}");
     }
 }
 

@@ -16,8 +16,8 @@ fn connect_client(qm: &mut Qm, peer: Option<&str>) -> Result<String, Reason> {
         qm.qm.connection_secured(ConnId(qm.next + 1), session(peer));
     }
     let (channel, address) = (name("TILLS").channel(), [10, 0, 0, 2].into());
-    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: true, exit_user: None };
-    qm.try_connect("app", ConnectionKind::Channel(arrival))
+    let origin = ConnectionOrigin { channel, address, login: Login::None, exposed: true, exit_user: None };
+    qm.try_connect("app", ConnectionKind::Channel(origin))
         .map(|conn| qm.qm.connections[&conn].user.to_string())
 }
 

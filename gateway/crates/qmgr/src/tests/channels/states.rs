@@ -145,13 +145,13 @@ fn stopped_receiver_refuses_connections() {
 fn channel_stops_when_retries_are_exhausted() {
     let mut qm = setup();
     qm.script("START CHANNEL(TO.QM2)");
-    for (wait_s, left) in [(10, ["1", "1"]), (10, ["0", "1"]), (100, ["0", "0"])] {
+    for (wait_s, remaining) in [(10, ["1", "1"]), (10, ["0", "1"]), (100, ["0", "0"])] {
         let run = qm.take_start_request();
         qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
         assert_eq!(qm.status("TO.QM2"), "RETRYING");
         let counts =
             [Attribute::SHORTRTS, Attribute::LONGRTS].map(|a| qm.statuses("TO.QM2) ALL", a).concat());
-        assert_eq!(counts, left);
+        assert_eq!(counts, remaining);
         qm.advance(wait_s * 1_000 - 1);
         assert!(qm.channels.is_empty(), "not yet");
         qm.advance(1);
@@ -192,10 +192,10 @@ fn start_retries_immediately_and_stop_cancels_retries() {
 /// The channel restarts automatically after a crash, and after a normal stop of the queue manager.
 #[test]
 fn running_channel_resumes_after_restart() {
-    for ends in [false, true] {
+    for is_clean_stop in [false, true] {
         let mut qm = setup();
         let run = qm.run_channel("TO.QM2");
-        if ends {
+        if is_clean_stop {
             qm.end_channel(run, ChannelEnding::WithQueueManager { in_doubt: false });
         }
         let mut qm = qm.restart();
@@ -283,7 +283,7 @@ fn receiver_is_auto_defined_for_inbound_sender() {
 #[test]
 fn open_fails_on_unusable_transmission_queue() {
     let mut qm = setup();
-    let opens = |qm: &mut Qm| {
+    let try_open = |qm: &mut Qm| {
         qm.script("START CHANNEL(TO.QM2)");
         let run = qm.take_start_request();
         let opened = qm.turn(|qm, now, batch, _| qm.open_channel(now, run, batch));
@@ -291,9 +291,9 @@ fn open_fails_on_unusable_transmission_queue() {
         opened
     };
     qm.script("ALTER QLOCAL(QM2) GET(DISABLED)");
-    assert_eq!(opens(&mut qm), Err(mq_wire::Reason::GET_INHIBITED));
+    assert_eq!(try_open(&mut qm), Err(mq_wire::Reason::GET_INHIBITED));
     qm.script("ALTER QLOCAL(QM2) GET(ENABLED) USAGE(NORMAL)");
-    assert_eq!(opens(&mut qm), Err(mq_wire::Reason::XMIT_Q_USAGE_ERROR));
+    assert_eq!(try_open(&mut qm), Err(mq_wire::Reason::XMIT_Q_USAGE_ERROR));
     qm.script("DELETE QLOCAL(QM2)");
-    assert_eq!(opens(&mut qm), Err(mq_wire::Reason::UNKNOWN_OBJECT_NAME));
+    assert_eq!(try_open(&mut qm), Err(mq_wire::Reason::UNKNOWN_OBJECT_NAME));
 }

@@ -76,9 +76,9 @@ fn sending_end_wins_simultaneous_start() {
 fn stop_quiesces_or_disconnects_clients() {
     let mut qm = setup();
     let (channel, address) = (name("DEV.APP.SVRCONN").channel(), [127, 0, 0, 1].into());
-    let arrival = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
+    let origin = ConnectionOrigin { channel, address, login: Login::None, exposed: false, exit_user: None };
     let [(holder, held), (waiter, handle)] = [(); 2].map(|()| {
-        let conn = qm.try_connect("app", ConnectionKind::Channel(arrival)).unwrap();
+        let conn = qm.try_connect("app", ConnectionKind::Channel(origin)).unwrap();
         (
             conn,
             qm.open(conn, "DEV.QUEUE.1", mq_wire::OpenOptions::INPUT_SHARED | mq_wire::OpenOptions::OUTPUT),
@@ -94,7 +94,7 @@ fn stop_quiesces_or_disconnects_clients() {
         qm.script(&format!("STOP CHANNEL(DEV.APP.SVRCONN) MODE({mode})"));
         assert_eq!(reason(&qm.take_response(wait).reply), reported);
         assert_eq!(
-            qm.try_connect("app", ConnectionKind::Channel(arrival)),
+            qm.try_connect("app", ConnectionKind::Channel(origin)),
             Err(Reason::CHANNEL_NOT_AVAILABLE)
         );
     }

@@ -205,13 +205,13 @@ fn case_09_explanation_names_unmet_condition() {
     assert_eq!(fixture.take_trigger_fields().len(), 1);
 
     let conn = fixture.qm.connect();
-    let dead = fixture.qm.open_all(conn, "UNMET.DEAD");
+    let dlq = fixture.qm.open_all(conn, "UNMET.DEAD");
     for (letter, reason, init_q) in
         [("G", Reason::MSG_TOO_BIG_FOR_Q, "UNMET.SHORT"), ("H", Reason::Q_FULL, "UNMET.FULL")]
     {
         let queue = format!("UNMET.{letter}");
         fixture.put_to(&queue);
-        let taken = fixture.qm.get(conn, dead, GetOptions::NO_SYNCPOINT).unwrap();
+        let taken = fixture.qm.get(conn, dlq, GetOptions::NO_SYNCPOINT).unwrap();
         let mut reader = Reader::new(&taken.body, Coding::NATIVE);
         let header = Mqdlh::decode(&mut reader).unwrap();
         assert_eq!((header.reason, header.dest_q_name.to_string()), (reason, init_q.to_owned()));

@@ -4,20 +4,20 @@ use super::*;
 
 /// Applies the MQSC command `misconfiguration` and checks that a put does not trigger. The explanation must
 /// name `condition` and advise `repair`, which must restore triggering.
-fn check(mistake: &str, condition: Condition, repair: &str) {
+fn check(misconfiguration: &str, condition: Condition, repair: &str) {
     let mut world = fixture("TRIGTYPE(EVERY)");
     let put = |world: &mut Fixture| {
         world.qm.put1(world.app, "", "Q", PutOptions::empty(), persistent()).unwrap();
     };
-    world.mqsc(mistake);
+    world.mqsc(misconfiguration);
     put(&mut world);
-    assert_eq!(world.take_trigger_count(), 0, "{mistake}");
+    assert_eq!(world.take_trigger_count(), 0, "{misconfiguration}");
     let now = world.qm.now;
     let explained = world.qm.qm.explain_trigger(now, QName::new("Q").unwrap()).unwrap();
-    assert_eq!(explained.unmet, Some(condition), "{mistake}");
+    assert_eq!(explained.unmet, Some(condition), "{misconfiguration}");
     let found = explained.conditions.iter().find(|found| !found.holds).unwrap();
-    assert_eq!(found.condition, condition, "{mistake}: {found:?}");
-    assert!(found.advice.contains(repair), "{mistake}: {found:?}");
+    assert_eq!(found.condition, condition, "{misconfiguration}: {found:?}");
+    assert!(found.advice.contains(repair), "{misconfiguration}: {found:?}");
     world.mqsc(repair);
     put(&mut world);
     assert!(world.take_trigger_count() > 0, "{repair} did not restore triggering");

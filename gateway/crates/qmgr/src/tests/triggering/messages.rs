@@ -61,9 +61,9 @@ fn undeliverable_trigger_is_dead_lettered() {
     world.put(0);
     assert_eq!(world.take_trigger_count(), 1);
     let conn = world.qm.connect();
-    let dead = world.qm.open_all(conn, "DEAD");
+    let dlq = world.qm.open_all(conn, "DEAD");
     for reason in [Reason::MSG_TOO_BIG_FOR_Q, Reason::Q_FULL] {
-        let taken = world.qm.get(conn, dead, GetOptions::NO_SYNCPOINT).unwrap();
+        let taken = world.qm.get(conn, dlq, GetOptions::NO_SYNCPOINT).unwrap();
         let mut reader = Reader::new(&taken.body, Coding::NATIVE);
         let header = Mqdlh::decode(&mut reader).unwrap();
         assert_eq!((header.reason, header.dest_q_name.to_string()), (reason, "INIT".to_owned()));
@@ -102,18 +102,18 @@ fn dead_lettered_trigger_does_not_loop() {
 #[test]
 fn dead_lettered_trigger_does_not_retrigger_its_queue() {
     let mut world = fixture("TRIGTYPE(EVERY)");
-    for (about, expected) in [("Q", 0), ("R", 1)] {
+    for (queue, expected) in [("Q", 0), ("R", 1)] {
         let mut body = bytes::BytesMut::new();
         let mut writer = Writer::new(&mut body, Coding::NATIVE);
         let (format, ccsid) = (FormatName::TRIGGER, Ccsid::LATIN_1);
         Mqdlh { format, ccsid, encoding: Encoding::NATIVE, ..Mqdlh::default() }.encode(&mut writer);
-        Mqtm { q_name: QName::new(about).unwrap(), ..Mqtm::default() }.encode(&mut writer);
+        Mqtm { q_name: QName::new(queue).unwrap(), ..Mqtm::default() }.encode(&mut writer);
         let md = Mqmd { format: FormatName::DEAD_LETTER_HEADER, ..persistent() };
         let (pmo, properties) = (Mqpmo::default(), crate::Properties::default());
         let put = PutRequest { handle: world.q, md, pmo, body: body.freeze(), passed: None, properties };
         let response = world.qm.call(world.app, Verb::Put(Box::new(put)));
         assert_eq!(reason(&response.reply), Reason::NONE);
-        assert_eq!(world.take_trigger_count(), expected, "{about}");
+        assert_eq!(world.take_trigger_count(), expected, "{queue}");
     }
 }
 

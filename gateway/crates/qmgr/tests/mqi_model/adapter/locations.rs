@@ -25,9 +25,9 @@ impl Locations {
     /// Records the locations of the messages that `store` recovered.
     pub(crate) fn from_store(store: &MemStore) -> Self {
         let found = store.recovered().messages.into_iter().map(|message| {
-            let RecoveredMessage { id, owner, order, priority, place, .. } = message;
-            let moved = Moved { id, owner, order, priority, from: place, to: place };
-            (id, Entry { moved, actual: place })
+            let RecoveredMessage { id, owner, order, priority, place: location, .. } = message;
+            let moved = Moved { id, owner, order, priority, from: location, to: location };
+            (id, Entry { moved, actual: location })
         });
         Self { live: found.collect(), ..Self::default() }
     }
@@ -61,9 +61,9 @@ impl Locations {
 
     /// Asserts that `location` is the message's current simulated location, and returns its actual location
     /// in the store.
-    pub(crate) fn actual_location(&self, id: Id, place: Location) -> Location {
+    pub(crate) fn actual_location(&self, id: Id, location: Location) -> Location {
         let entry = self.live.get(&id).or_else(|| self.deleted.get(&id)).expect("a known message");
-        assert_eq!(place, entry.moved.to, "{id}: stale location");
+        assert_eq!(location, entry.moved.to, "{id}: stale location");
         entry.actual
     }
 

@@ -5,7 +5,7 @@ use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, Reader};
 use qmgr::{CallId, Context, Reply};
 
 use super::{Engine, Pending};
-use crate::calls::{Body, Call, Data, Extension, Got, Header, Md, NO_ID, Outcome, Output};
+use crate::calls::{Body, Call, Data, Extension, Header, Md, NO_ID, Outcome, Output, Retrieved};
 
 impl Engine {
     pub(super) fn outcome(
@@ -18,7 +18,7 @@ impl Engine {
     ) -> Outcome {
         match reply {
             Reply::Plain { cc, reason } => Outcome { cc: cc.0, reason: reason.0, output: Output::Nothing },
-            Reply::NotGot(not) => Outcome::failed(not.reason.0),
+            Reply::NotGot(not_got) => Outcome::failed(not_got.reason.0),
             Reply::Connected(_) | Reply::Reserved { .. } => Outcome::ok(Output::Nothing),
             Reply::Opened(opened) => {
                 let (hobj, q) = match &expected.output {
@@ -66,7 +66,7 @@ impl Engine {
         let record = self.read_record(got.id, got.place);
         let mut md = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE)).expect("a descriptor");
         got.amend(&mut md);
-        if got.check.as_ref().is_some_and(|check| !check.fits(&md)) {
+        if got.check.as_ref().is_some_and(|check| !check.matches(&md)) {
             self.report_mismatch(pending.clone(), id, got, record.envelope, record.body);
             let reply = self.responses.remove(&id);
             let pending = self.pending.remove(&id);
@@ -86,9 +86,9 @@ impl Engine {
         if got.taken
             && let Some((_, Some(saved))) = self.handles.get_mut(&pending.hobj)
         {
-            *saved = Some(Box::new(Context::of(&md)));
+            *saved = Some(Box::new(Context::from_descriptor(&md)));
         }
-        let blank = Got {
+        let blank = Retrieved {
             md: Md::default(),
             data: Data::default(),
             returned: 0,
@@ -99,11 +99,11 @@ impl Engine {
             q: String::new(),
             assembled: false,
         };
-        let expected = if let Output::Got(got) = &expected.output { (**got).clone() } else { blank };
+        let expected = if let Output::Retrieved(got) = &expected.output { (**got).clone() } else { blank };
         let mut model_md = self.md_to_model(&md, &expected.md);
         (model_md.backout, model_md.expiry) = (got.backout_count, got.expiry);
         let length = body.len();
-        let seen = Got {
+        let actual = Retrieved {
             data: self.data_to_model(&md, Bytes::from(body), &expected.data),
             md: model_md,
             returned: got.deliver_length as usize,
@@ -114,7 +114,7 @@ impl Engine {
             q: self.names.queue_to_model(got.gmo.resolved_q_name.0.text(), &expected.q),
             assembled: !got.parts.is_empty(),
         };
-        Outcome { cc: got.cc.0, reason: got.reason.0, output: Output::Got(Box::new(seen)) }
+        Outcome { cc: got.cc.0, reason: got.reason.0, output: Output::Retrieved(Box::new(actual)) }
     }
 
     fn md_to_model(&mut self, md: &Mqmd, expected: &Md) -> Md {

@@ -11,7 +11,7 @@ macro_rules! features {
             /// All features that the model implements.
             pub(crate) const ALL: Self = Self { $($name: true,)+ };
             /// The features that the queue manager implements.
-            pub(crate) const NOW: Self = Self { $($name: $on,)+ };
+            pub(crate) const IMPLEMENTED: Self = Self { $($name: $on,)+ };
 
             /// Applies a list of changes: `groups` or `+groups` enables a feature, `-groups` disables it, and
             /// `all` enables every feature.

@@ -21,7 +21,7 @@ impl Generator {
                 _ => GMO_BROWSE_NEXT,
             };
         }
-        let under = options & (GMO_UNDER_CURSOR | GMO_BROWSE_UNDER_CURSOR) != 0;
+        let under_cursor = options & (GMO_UNDER_CURSOR | GMO_BROWSE_UNDER_CURSOR) != 0;
         if options & GMO_BROWSES == 0 {
             options |=
                 self.random.pick(&[0, GMO_NO_SYNCPOINT, GMO_SYNCPOINT, GMO_SYNCPOINT, GMO_IF_PERSISTENT]);
@@ -33,7 +33,7 @@ impl Generator {
             && options & GMO_BROWSES != 0
             && self.random.percent(30)
         {
-            options |= self.mark_options(handle.options & OO_CO_OP != 0, under);
+            options |= self.mark_options(handle.options & OO_CO_OP != 0, under_cursor);
         }
         let mut gmo = Gmo {
             options,
@@ -46,14 +46,17 @@ impl Generator {
             offset: 0,
             token: 0,
         };
-        if !under {
+        if !under_cursor {
             self.add_match_options(&mut gmo, model, handle.resolved.object);
             self.add_group_options(&mut gmo, handle);
             // IBM leaves it unspecified how many browsers wake along with a destructive get, so do not let
             // both kinds wait on one queue.
-            let takes = |gmo: &Gmo| gmo.options & GMO_BROWSES == 0 || gmo.options & GMO_LOCK != 0;
-            let on_it = |hobj: &Hobj| model.handles[hobj].resolved.object == handle.resolved.object;
-            let mixed = model.waiters.iter().any(|w| on_it(&w.hobj) && takes(&w.gmo) != takes(&gmo));
+            let is_exclusive = |gmo: &Gmo| gmo.options & GMO_BROWSES == 0 || gmo.options & GMO_LOCK != 0;
+            let on_same_queue = |hobj: &Hobj| model.handles[hobj].resolved.object == handle.resolved.object;
+            let mixed = model
+                .waiters
+                .iter()
+                .any(|w| on_same_queue(&w.hobj) && is_exclusive(&w.gmo) != is_exclusive(&gmo));
             if self.features.waits && !mixed && self.random.percent(8) {
                 gmo.options |= GMO_WAIT;
                 gmo.wait_ms = self.random.pick(&[0, 500, 1000, 3000, -1]);
@@ -89,14 +92,14 @@ impl Generator {
         Call::Get { conn, hobj, gmo, buffer: 0 }
     }
 
-    fn mark_options(&mut self, co_op: bool, under: bool) -> i32 {
+    fn mark_options(&mut self, co_op: bool, under_cursor: bool) -> i32 {
         match self.random.below(4) {
-            0 if under => GMO_UNMARK_HANDLE,
-            1 if under && co_op => GMO_UNMARK_CO_OP,
+            0 if under_cursor => GMO_UNMARK_HANDLE,
+            1 if under_cursor && co_op => GMO_UNMARK_CO_OP,
             0 if co_op => GMO_MARK_CO_OP | GMO_UNMARKED,
             1 => GMO_MARK_HANDLE,
-            2 if !under => GMO_UNMARKED,
-            _ if under => GMO_MARK_HANDLE,
+            2 if !under_cursor => GMO_UNMARKED,
+            _ if under_cursor => GMO_MARK_HANDLE,
             _ => GMO_MARK_HANDLE | GMO_UNMARKED,
         }
     }
@@ -145,7 +148,7 @@ impl Generator {
             gmo.matches &= if unfinished.is_some() { 0 } else { MO_GROUP_ID };
             if let Some(progress) = unfinished.filter(|_| !browse && !self.random.percent(1)) {
                 gmo.options &= !(GMO_SYNCPOINT | GMO_NO_SYNCPOINT | GMO_IF_PERSISTENT);
-                gmo.options |= if progress.synced { GMO_SYNCPOINT } else { 0 };
+                gmo.options |= if progress.syncpoint { GMO_SYNCPOINT } else { 0 };
             }
             gmo.options &= !(GMO_MARK_HANDLE | GMO_MARK_CO_OP | GMO_UNMARKED);
         }

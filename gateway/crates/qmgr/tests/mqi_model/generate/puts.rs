@@ -96,7 +96,7 @@ impl Generator {
             (cod, [RO_COD, RO_COD_DATA, RO_COD_FULL]),
             (expirations, [RO_EXPIRATION, RO_EXPIRATION_DATA, RO_EXPIRATION_FULL]),
         ];
-        all.iter().filter(|(on, _)| *on).for_each(|(_, some)| kinds.extend(some));
+        all.iter().filter(|(on, _)| *on).for_each(|(_, options)| kinds.extend(options));
         if kinds.is_empty() || !self.random.percent(12) {
             return;
         }
@@ -126,12 +126,12 @@ impl Generator {
     /// Chooses an error to inject into a put, if any. A put gets at most one, because IBM does not document
     /// which of two is reported.
     fn choose_put_error(&mut self, conn: Conn, path: &[usize], model: &Model) -> InjectedError {
-        let trouble = |index: &usize| {
+        let rejects_put = |index: &usize| {
             let object = &model.objects[*index];
             object.deleted || object.def.put_inhibited || model.depth(*index) >= object.def.max_depth
         };
         let limit = model.uncommitted(conn) + 2 >= model.settings.max_uncommitted;
-        if !self.features.wrong || !self.random.percent(4) || limit || path.iter().any(trouble) {
+        if !self.features.wrong || !self.random.percent(4) || limit || path.iter().any(rejects_put) {
             return InjectedError::None;
         }
         self.random.pick(&[InjectedError::Md, InjectedError::Options, InjectedError::Context])
@@ -165,7 +165,7 @@ impl Generator {
                 return Call::Close { conn, hobj, options: CO_NONE };
             }
             options = options & !(PMO_SYNCPOINT | PMO_NO_SYNCPOINT) | PMO_LOGICAL_ORDER;
-            if progress.synced != self.random.percent(1) {
+            if progress.syncpoint != self.random.percent(1) {
                 options |= PMO_SYNCPOINT;
             }
             if !self.random.percent(2) {
@@ -199,20 +199,23 @@ impl Generator {
         let bad_context = injected == InjectedError::Context;
         if self.features.contexts && injected != InjectedError::Md && (bad_context || self.random.percent(30))
         {
-            let fits = [
+            let option_pairs = [
                 (OO_SET_ALL, PMO_SET_ALL),
                 (OO_SET_IDENTITY, PMO_SET_IDENTITY),
                 (OO_PASS_ALL, PMO_PASS_ALL),
                 (OO_PASS_IDENTITY, PMO_PASS_IDENTITY),
             ];
-            let fit = fits
+            let matching_option = option_pairs
                 .iter()
                 .find(|(open, _)| handle.options & open != 0)
                 .map_or(PMO_NO_CONTEXT, |(_, put)| *put);
             let any = [PMO_SET_ALL, PMO_PASS_ALL, PMO_PASS_IDENTITY, PMO_SET_IDENTITY];
             let saved = |h: &Hobj| model.handles[h].saved.is_some();
-            options |=
-                if bad_context && conn_handles.iter().any(saved) { self.random.pick(&any) } else { fit };
+            options |= if bad_context && conn_handles.iter().any(saved) {
+                self.random.pick(&any)
+            } else {
+                matching_option
+            };
             if options & (PMO_SET_ALL | PMO_SET_IDENTITY) != 0 {
                 (md.user, md.identity) = ("someone".to_owned(), "identity".to_owned());
                 (md.put_type, md.put_name, md.origin) = (70_000, "a program".to_owned(), "orig".to_owned());

@@ -2,7 +2,7 @@
 
 use super::{Context, Handle, Message, Model, Progress, State, Waiter};
 use crate::calls::value::*;
-use crate::calls::{Body, Conn, Data, Gmo, Got, Hobj, Id, NO_ID, Outcome, Output};
+use crate::calls::{Body, Conn, Data, Gmo, Hobj, Id, NO_ID, Outcome, Output, Retrieved};
 
 impl Model {
     pub(crate) fn get(&mut self, conn: Conn, hobj: Hobj, gmo: Gmo, buffer: usize) -> Outcome {
@@ -41,8 +41,9 @@ impl Model {
                 message.locked_by = None;
             }
         }
-        let left = self.objects[object].messages.iter().any(|message| message.locked_by == Some(hobj));
-        if let Some(handle) = self.handles.get_mut(&hobj).filter(|_| !left) {
+        let still_locked =
+            self.objects[object].messages.iter().any(|message| message.locked_by == Some(hobj));
+        if let Some(handle) = self.handles.get_mut(&hobj).filter(|_| !still_locked) {
             handle.locked = None;
         }
         self.expire();
@@ -63,7 +64,8 @@ impl Model {
         let has = |bits: i32| options & bits != 0;
         let one_of = |bits: i32| (options & bits).count_ones() <= 1;
         let browse = has(GMO_BROWSES);
-        let with_no_mark = GMO_LOCK | GMO_LOGICAL_ORDER | GMO_COMPLETE_MSG | GMO_ALL_MSGS | GMO_ALL_SEGMENTS;
+        let incompatible_with_marks =
+            GMO_LOCK | GMO_LOGICAL_ORDER | GMO_COMPLETE_MSG | GMO_ALL_MSGS | GMO_ALL_SEGMENTS;
         let valid = one_of(GMO_SYNCPOINT | GMO_NO_SYNCPOINT | GMO_IF_PERSISTENT)
             && one_of(GMO_BROWSES | GMO_UNDER_CURSOR | GMO_UNLOCK)
             && (!browse || !has(GMO_SYNCPOINT | GMO_IF_PERSISTENT))
@@ -71,7 +73,7 @@ impl Model {
             && (!has(GMO_UNLOCK) || options & !(GMO_UNLOCK | GMO_NO_SYNCPOINT) == 0)
             && (!has(GMO_MARK_HANDLE | GMO_MARK_CO_OP | GMO_UNMARKED) || browse)
             && one_of(GMO_MARK_HANDLE | GMO_MARK_CO_OP | GMO_UNMARK_HANDLE | GMO_UNMARK_CO_OP)
-            && !(has(GMO_MARKS) && has(with_no_mark))
+            && !(has(GMO_MARKS) && has(incompatible_with_marks))
             // The segments of a message would all need to have the same persistence.
             && !(has(GMO_COMPLETE_MSG) && has(GMO_IF_PERSISTENT));
         let needs_browse = browse || has(GMO_UNDER_CURSOR | GMO_UNLOCK);
@@ -118,8 +120,8 @@ impl Model {
         let browse = options & GMO_BROWSES != 0;
         let logical = options & GMO_LOGICAL_ORDER != 0;
         if options & (GMO_UNDER_CURSOR | GMO_BROWSE_UNDER_CURSOR) != 0 {
-            let under = handle.cursor.and_then(|(_, serial)| self.message(object, serial));
-            let Some(message) = under.filter(|m| self.visible(m, hobj, options)).cloned() else {
+            let under_cursor = handle.cursor.and_then(|(_, serial)| self.message(object, serial));
+            let Some(message) = under_cursor.filter(|m| self.visible(m, hobj, options)).cloned() else {
                 return Some(Outcome::failed(2034));
             };
             let progress = handle.getting.as_ref().filter(|_| !browse && !logical);
@@ -141,7 +143,7 @@ impl Model {
         if logical
             && !browse
             && let Some(progress) = progress.as_ref().filter(|p| p.unfinished())
-            && progress.synced != Self::in_syncpoint(options, &candidates[0])
+            && progress.syncpoint != Self::in_syncpoint(options, &candidates[0])
         {
             return Some(Outcome::failed(2245));
         }
@@ -221,9 +223,12 @@ impl Model {
             }
             // ALL_MSGS_AVAILABLE implies ALL_SEGMENTS_AVAILABLE, which is checked at the start of each
             // logical message.
-            let begins = continuing.is_none_or(|progress| !progress.in_message);
+            let starts_message = continuing.is_none_or(|progress| !progress.in_message);
             let all_segments = options & (GMO_ALL_SEGMENTS | GMO_ALL_MSGS) != 0;
-            if begins && all_segments && self.segments(object, hobj, options, message, false).is_none() {
+            if starts_message
+                && all_segments
+                && self.segments(object, hobj, options, message, false).is_none()
+            {
                 continue;
             }
             if options & GMO_COMPLETE_MSG != 0 && segment {
@@ -286,7 +291,7 @@ impl Model {
         let first = found[0].clone();
         let last = &found[found.len() - 1];
         let browse = options & GMO_BROWSES != 0;
-        let synced = !browse && Self::in_syncpoint(options, &first);
+        let syncpoint = !browse && Self::in_syncpoint(options, &first);
         let bytes: Vec<u8> = found.iter().flat_map(|m| m.data.bytes.0.iter().copied()).collect();
         let data = Data { header: first.data.header.clone(), bytes: Body(bytes) };
         let length = data.len();
@@ -296,7 +301,7 @@ impl Model {
         }
         let in_group = md.flags & MF_IN_GROUP != 0;
         let segment = md.flags & MF_SEGMENT != 0;
-        let got = Got {
+        let got = Retrieved {
             group_status: if !in_group {
                 b' '
             } else if md.flags & MF_LAST_IN_GROUP != 0 {
@@ -319,7 +324,7 @@ impl Model {
             assembled: found.len() > 1,
             data,
         };
-        let seen = Output::Got(Box::new(got));
+        let output = Output::Retrieved(Box::new(got));
         let truncated = length > buffer;
         if truncated && options & GMO_ACCEPT_TRUNCATED == 0 {
             // The cursor does not move, except that BROWSE_FIRST resets it to the start of the queue, as IBM
@@ -329,15 +334,15 @@ impl Model {
             {
                 (handle.cursor, handle.logical_cursor, handle.browsing) = (None, None, None);
             }
-            return Outcome::warning(2080, seen);
+            return Outcome::warning(2080, output);
         }
         // Reassembling a persistent message outside syncpoint needs an internal unit of work, which is
         // unavailable while the application has one open.
-        let in_parts = found.len() > 1 && first.md.persistence == 1 && !browse && !synced;
-        if in_parts && self.uncommitted(conn) > 0 {
+        let needs_internal_unit = found.len() > 1 && first.md.persistence == 1 && !browse && !syncpoint;
+        if needs_internal_unit && self.uncommitted(conn) > 0 {
             return Outcome::failed(2255);
         }
-        if synced {
+        if syncpoint {
             // The COD report also counts toward the limit.
             let report = usize::from(first.md.report & RO_COD != 0);
             if self.uncommitted(conn) + found.len() + report > self.settings.max_uncommitted {
@@ -347,10 +352,10 @@ impl Model {
         if browse {
             self.after_browse(hobj, object, gmo, &first, last, found);
         } else {
-            self.after_get(conn, hobj, object, gmo, found, synced);
+            self.after_get(conn, hobj, object, gmo, found, syncpoint);
         }
         let reason = if truncated { 2079 } else { warning };
-        Outcome::warning(reason, seen)
+        Outcome::warning(reason, output)
     }
 
     fn after_browse(
@@ -413,7 +418,7 @@ impl Model {
         object: usize,
         gmo: &Gmo,
         found: &[Message],
-        synced: bool,
+        syncpoint: bool,
     ) {
         let logical = gmo.options & GMO_LOGICAL_ORDER != 0;
         let taken = |m: &Message| found.iter().any(|other| other.serial == m.serial);
@@ -432,7 +437,7 @@ impl Model {
         for handle in self.handles.values_mut() {
             handle.marks.retain(|serial| found.iter().all(|m| m.serial != *serial));
         }
-        if !synced {
+        if !syncpoint {
             self.objects[object].messages.retain(|m| !taken(m));
         }
         let md = &found[0].md;
@@ -443,8 +448,8 @@ impl Model {
             }
             let grouped = md.flags & (MF_IN_GROUP | MF_SEGMENT) != 0;
             if handle.getting.is_some() || logical || grouped {
-                handle.save_group_state(synced);
-                handle.getting = Some(Progress::after(&last.md, last.data.len(), synced, logical));
+                handle.save_group_state(syncpoint);
+                handle.getting = Some(Progress::after(&last.md, last.data.len(), syncpoint, logical));
             }
             if handle.options & OO_SAVE_ALL != 0 {
                 handle.saved = Some(Context {
@@ -465,6 +470,6 @@ impl Model {
             message.md.flags |= MF_LAST_SEGMENT;
         }
         message.data.bytes = Body(found.iter().flat_map(|m| m.data.bytes.0.iter().copied()).collect());
-        self.report(&message, FB_COD, message.md.report >> 12, synced.then_some(conn));
+        self.report(&message, FB_COD, message.md.report >> 12, syncpoint.then_some(conn));
     }
 }

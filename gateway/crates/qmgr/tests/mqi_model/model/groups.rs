@@ -18,14 +18,14 @@ pub(crate) struct Progress {
     pub(crate) last_in_group: bool,
     pub(crate) in_message: bool,
     pub(crate) persistence: i32,
-    pub(crate) synced: bool,
+    pub(crate) syncpoint: bool,
     /// Whether the last call specified LOGICAL_ORDER.
     pub(crate) logical: bool,
 }
 
 impl Progress {
     /// Returns the position after a message with the given descriptor and data length.
-    pub(crate) fn after(md: &Md, length: usize, synced: bool, logical: bool) -> Self {
+    pub(crate) fn after(md: &Md, length: usize, syncpoint: bool, logical: bool) -> Self {
         let in_group = md.flags & (MF_IN_GROUP | MF_LAST_IN_GROUP) != 0;
         let segment = md.flags & (MF_SEGMENT | MF_LAST_SEGMENT) != 0;
         let last_in_group = md.flags & MF_LAST_IN_GROUP != 0;
@@ -39,7 +39,7 @@ impl Progress {
             last_in_group,
             in_message,
             persistence: md.persistence,
-            synced,
+            syncpoint,
             logical,
         }
     }
@@ -77,7 +77,7 @@ impl Model {
         md: &mut Md,
         options: i32,
         length: usize,
-        synced: bool,
+        syncpoint: bool,
     ) -> Result<(i32, Option<Option<Progress>>), i32> {
         if md.flags & MF_LAST_IN_GROUP != 0 {
             md.flags |= MF_IN_GROUP;
@@ -107,7 +107,7 @@ impl Model {
                 if progress.persistence != md.persistence {
                     return Err(2185);
                 }
-                if progress.synced != synced {
+                if progress.syncpoint != syncpoint {
                     return Err(2245);
                 }
                 md.group_id = progress.group_id;
@@ -137,7 +137,7 @@ impl Model {
             }
         }
         md.original_length = if segment { length as i32 } else { -1 };
-        Ok((warning, hobj.map(|_| Some(Progress::after(md, length, synced, logical)))))
+        Ok((warning, hobj.map(|_| Some(Progress::after(md, length, syncpoint, logical)))))
     }
 
     /// Returns the segments of a logical message in order, if all are available. With `reassemble`, a
@@ -151,7 +151,7 @@ impl Model {
         first: &Message,
         reassemble: bool,
     ) -> Option<Vec<u64>> {
-        let kind = reassemble && first.md.msg_type == 4;
+        let match_report_type = reassemble && first.md.msg_type == 4;
         if first.md.flags & MF_SEGMENT == 0 {
             return Some(vec![first.serial]);
         }
@@ -164,7 +164,7 @@ impl Model {
                     && m.md.group_id == first.md.group_id
                     && m.md.seq == first.md.seq
                     && m.md.offset == offset
-                    && (!kind || m.md.msg_type == 4 && m.md.feedback == first.md.feedback)
+                    && (!match_report_type || m.md.msg_type == 4 && m.md.feedback == first.md.feedback)
             })?;
             found.push(next.serial);
             if next.md.flags & MF_LAST_SEGMENT != 0 {

@@ -163,18 +163,18 @@ impl Model {
     /// Returns the name for a new dynamic queue. Fails with 2011 if `given` is blank, invalid or has a
     /// misplaced asterisk.
     pub(crate) fn dynamic_name(&mut self, given: &str) -> Result<String, i32> {
-        let good = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "./_%".contains(c));
+        let is_valid = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "./_%".contains(c));
         if given.is_empty() {
             return Err(2011);
         }
         if let Some(prefix) = given.strip_suffix('*') {
-            if prefix.len() > 33 || !good(prefix) {
+            if prefix.len() > 33 || !is_valid(prefix) {
                 return Err(2011);
             }
             self.next_dynamic += 1;
             return Ok(format!("{prefix}MODEL{:05}", self.next_dynamic));
         }
-        if !good(given) {
+        if !is_valid(given) {
             return Err(2011);
         }
         if self.find(given).is_some() {

@@ -58,9 +58,9 @@ impl Model {
         PutArgs { mut md, options, passed, data }: PutArgs,
         mut errors: Vec<i32>,
     ) -> Result<Outcome, i32> {
-        let synced = options & PMO_SYNCPOINT != 0;
+        let syncpoint = options & PMO_SYNCPOINT != 0;
         let reports = usize::from(resolved.remote.is_none() && md.report & RO_COA != 0);
-        if synced && self.uncommitted(conn) + 1 + reports > self.settings.max_uncommitted {
+        if syncpoint && self.uncommitted(conn) + 1 + reports > self.settings.max_uncommitted {
             errors.push(2024);
         }
         errors.extend(Self::md_errors(&md));
@@ -74,7 +74,7 @@ impl Model {
         }
         let length = data.len();
         errors.extend(self.destination_errors(resolved, &md, length));
-        let (grouped, progress) = match self.put_progress(hobj, &mut md, options, length, synced) {
+        let (group_warning, progress) = match self.put_progress(hobj, &mut md, options, length, syncpoint) {
             Ok(progress) => progress,
             Err(reason) => {
                 errors.push(reason);
@@ -85,10 +85,10 @@ impl Model {
             self.possible_reasons = errors;
             return Err(first);
         }
-        if grouped != 0 {
-            warning = grouped;
+        if group_warning != 0 {
+            warning = group_warning;
         }
-        let owner = synced.then_some(conn);
+        let owner = syncpoint.then_some(conn);
         if options & PMO_NEW_MSG_ID != 0 || md.msg_id == NO_ID {
             md.msg_id = self.new_id();
         }
@@ -105,7 +105,7 @@ impl Model {
         {
             let unfinished =
                 |progress: &Option<Progress>| progress.as_ref().is_some_and(Progress::unfinished);
-            handle.save_group_state(synced && (unfinished(&handle.putting) || unfinished(&progress)));
+            handle.save_group_state(syncpoint && (unfinished(&handle.putting) || unfinished(&progress)));
             handle.putting = progress;
         }
         let (msg_id, correl_id, group_id, seq, offset) = ids;
@@ -217,7 +217,8 @@ impl Model {
             _ => original.data.bytes.0.clone(),
         };
         let discard = from.report & RO_PASS_DISCARD_AND_EXPIRY != 0;
-        let left = original.expires.map_or(-1, |expires| (expires.saturating_sub(self.now) / 100) as i32);
+        let remaining_expiry =
+            original.expires.map_or(-1, |expires| (expires.saturating_sub(self.now) / 100) as i32);
         let md = Md {
             report: if discard { from.report & RO_DISCARD } else { 0 },
             msg_type: 4,
@@ -226,7 +227,7 @@ impl Model {
             expiry: match feedback {
                 _ if !discard => -1,
                 FB_EXPIRATION => 600,
-                _ => left,
+                _ => remaining_expiry,
             },
             feedback,
             msg_id: if from.report & RO_PASS_MSG_ID != 0 { from.msg_id } else { self.new_id() },
@@ -244,18 +245,18 @@ impl Model {
             },
             ..from.clone()
         };
-        let placed = match self.resolve(&from.reply_qm, &from.reply_q) {
+        let routed = match self.resolve(&from.reply_qm, &from.reply_q) {
             Ok(resolved) if resolved.is_model => Err(2057),
             Ok(resolved) => self.route_message(&resolved, md.clone(), bytes.clone(), owner),
             Err(reason) => Err(reason),
         };
-        let Err(reason) = placed else { return };
+        let Err(reason) = routed else { return };
         // The report inherited the discard option from its message, so it is not dead-lettered.
         if md.report & RO_DISCARD != 0 {
             return;
         }
-        let Some(dead) = self.find(&self.settings.dead_q) else { return };
-        let resolved = Resolved { object: dead, path: vec![dead], remote: None, is_model: false };
+        let Some(dlq) = self.find(&self.settings.dead_q) else { return };
+        let resolved = Resolved { object: dlq, path: vec![dlq], remote: None, is_model: false };
         let Md { group_id, seq, offset, flags, original_length, .. } = md;
         let extension = Extension { group_id, seq, offset, flags, original_length };
         let extension = (extension != UNGROUPED).then_some(extension);
@@ -266,8 +267,8 @@ impl Model {
         }
         // A dead letter's descriptor is neither grouped nor segmented. Those fields go into an MQMDE after
         // the MQDLH.
-        let outside = Md { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1, ..md };
-        let md = Md { format: "MQDEAD".to_owned(), ..outside };
-        self.enqueue(dead, md, data, owner);
+        let outer = Md { group_id: NO_ID, seq: 1, offset: 0, flags: 0, original_length: -1, ..md };
+        let md = Md { format: "MQDEAD".to_owned(), ..outer };
+        self.enqueue(dlq, md, data, owner);
     }
 }

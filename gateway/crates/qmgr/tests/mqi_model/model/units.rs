@@ -7,8 +7,8 @@ use crate::calls::{Conn, Outcome};
 impl Handle {
     /// Saves the group state before the first put or get of a group member under syncpoint, so that a backout
     /// can restore it.
-    pub(crate) fn save_group_state(&mut self, synced: bool) {
-        if synced && self.before_unit.is_none() {
+    pub(crate) fn save_group_state(&mut self, syncpoint: bool) {
+        if syncpoint && self.before_unit.is_none() {
             self.before_unit = Some((self.putting.clone(), self.getting.clone()));
         }
     }

@@ -35,8 +35,8 @@ fn commit() -> Commit {
 }
 
 fn prepare() -> Prepare {
-    let kills = vec![Deletion { id: Id::new(1, 3), place: LOCATION }];
-    Prepare { unit: unit(), kills, note: Bytes::from_static(b"xid") }
+    let deletions = vec![Deletion { id: Id::new(1, 3), place: LOCATION }];
+    Prepare { unit: unit(), kills: deletions, note: Bytes::from_static(b"xid") }
 }
 
 fn all_samples() -> Vec<(Vec<u8>, u64)> {
@@ -106,13 +106,13 @@ fn commit_round_trips_with_addressable_changes() {
         panic!()
     };
     assert_eq!((found, deletions), (Some(unit()), vec![Id::new(1, 1), Id::new(1, 2)]));
-    let places: Vec<Location> = change_locations(&commit, LOCATION).collect();
-    assert_eq!(changes.iter().map(|c| c.1).collect::<Vec<_>>(), places);
-    for ((change, place), expected) in changes.iter().zip(&commit.changes) {
+    let locations: Vec<Location> = change_locations(&commit, LOCATION).collect();
+    assert_eq!(changes.iter().map(|c| c.1).collect::<Vec<_>>(), locations);
+    for ((change, location), expected) in changes.iter().zip(&commit.changes) {
         assert_eq!(change, expected);
-        let at = (place.offset - LOCATION.offset) as usize;
+        let at = (location.offset - LOCATION.offset) as usize;
         let record = first_verified(&bytes[at..]).unwrap();
-        assert_eq!(parse(record, *place), Some(ParsedRecord::Keyed(None, expected.clone())));
+        assert_eq!(parse(record, *location), Some(ParsedRecord::Keyed(None, expected.clone())));
     }
 }
 

@@ -21,7 +21,7 @@ const RUN_ROWS_MIN: u64 = if cfg!(test) { 7 } else { 8_192 };
 /// Builds the index for a checkpoint before the journal's tail is replayed, so that startup need not hold
 /// every message in memory. `deleted` lists the messages that the tail deletes.
 pub(crate) fn rebuild_at_start(
-    setup: &IndexConfig,
+    config: &IndexConfig,
     checkpoint: &Checkpoint,
     segments: &[Arc<SegmentFile>],
     mut deleted: HashSet<Id>,
@@ -34,7 +34,7 @@ pub(crate) fn rebuild_at_start(
             || row.unit().is_some_and(|unit| checkpoint.is_undecided(unit))
     };
     let mut flush = Flush { checkpoint: checkpoint.clone(), has_disk_space: true, ..Flush::default() };
-    let mut indexer = Indexer::new(setup, None);
+    let mut indexer = Indexer::new(config, None);
     let mut build = || {
         flush.segments = indexer.rebuild(&mut flush, segments, needs_replay)?;
         if indexer.stat.is_failing {
@@ -43,7 +43,7 @@ pub(crate) fn rebuild_at_start(
         // Merging is left to the indexer's thread.
         let table = indexer.write_runs(&flush)?;
         indexer.write_manifest(&flush)?;
-        SavedIndex::from_rebuilt(setup, table, checkpoint)
+        SavedIndex::from_rebuilt(config, table, checkpoint)
     };
     build().inspect_err(|_| indexer.discard_tables())
 }
@@ -56,11 +56,11 @@ fn add_prepared_deletions(
 ) -> Result<(), StoreError> {
     for segment in segments {
         let Some(entry) = checkpoint.segment(segment.number) else { continue };
-        visit_records(segment, Some(entry.end), |place, head| {
+        visit_records(segment, Some(entry.end), |location, head| {
             if head.kind == Kind::Prepare
-                && !entry.is_dead(place.record)
+                && !entry.is_dead(location.record)
                 && let Some(ParsedRecord::Prepare { deletions, .. }) =
-                    record::parse(&segment.record(place.offset)?, place)
+                    record::parse(&segment.record(location.offset)?, location)
             {
                 deleted.extend(deletions);
             }
@@ -82,7 +82,7 @@ impl Indexer {
     ) -> Result<Vec<IndexedSegment>, StoreError> {
         self.discard_tables();
         self.stat.rebuilds += 1;
-        let run_rows = self.setup.bytes_max / SORT_BUDGET_DIVISOR / size_of::<Row>() as u64;
+        let run_rows = self.config.bytes_max / SORT_BUDGET_DIVISOR / size_of::<Row>() as u64;
         let run_rows = run_rows.clamp(RUN_ROWS_MIN, RUN_ROWS_FULL) as usize;
         let mut open: BTreeSet<u64> = flush.open.iter().copied().collect();
         let (mut rows, mut can_write, mut covered) =
@@ -91,24 +91,24 @@ impl Indexer {
             let Some(entry) = flush.checkpoint.segment(segment.number) else { continue };
             let (number, nonce, records) = (entry.number, entry.nonce.unwrap_or_default(), entry.records);
             let mut indexed = IndexedSegment { number, nonce, records, messages: 0, message_bytes: 0 };
-            visit_records(segment, Some(entry.end), |place, head| {
-                if head.kind == Kind::Message && place.record < records {
+            visit_records(segment, Some(entry.end), |location, head| {
+                if head.kind == Kind::Message && location.record < records {
                     indexed.messages += 1;
                     indexed.message_bytes += u64::from(head.length);
                 }
-                if entry.is_dead(place.record) {
+                if entry.is_dead(location.record) {
                     return Ok(());
                 }
-                let row = Row::from_head(segment, place, head)?;
-                let (owned, at_start) = row.keyed_copies(&self.setup.owners);
+                let row = Row::from_head(segment, location, head)?;
+                let (owned, startup_copy) = row.keyed_copies(&self.config.owners);
                 if let Some((owned, message)) = owned.zip(row.message()) {
                     self.unsaved_summaries.entry(owned.key()).or_insert(Summary::EMPTY).add(&message);
                     open.extend(opens_owner(&row).then_some(owned.key()));
                 }
-                rows.extend(owned.into_iter().chain(at_start));
+                rows.extend(owned.into_iter().chain(startup_copy));
                 if can_write && rows.len() >= run_rows {
                     rows.sort_unstable_by_key(Row::sort_key);
-                    let written = self.write_run(&rows, flush, join(number, place.record + 1));
+                    let written = self.write_run(&rows, flush, join(number, location.record + 1));
                     can_write = written.inspect_err(|error| self.on_failure(error)).is_ok();
                     if can_write {
                         rows.clear();

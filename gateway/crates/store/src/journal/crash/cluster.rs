@@ -33,9 +33,9 @@ impl World {
         let Some(Cluster { mirror, last_holder, .. }) = &mut self.cluster else { return Ok(local) };
         self.files.forget_writes();
         let lock = lock_directory(local.as_ref())?;
-        let seen = mirror.head()?;
+        let observed = mirror.head()?;
         *last_holder += 1;
-        let head = std::iter::repeat_with(|| mirror.take(&seen, *last_holder)).find_map(Result::ok);
+        let head = std::iter::repeat_with(|| mirror.take(&observed, *last_holder)).find_map(Result::ok);
         let options = LeaseOptions::new(Duration::MAX);
         let lease = Lease::new(Arc::<MemMirror>::clone(mirror), &head.flatten().unwrap(), options);
         let (_, list) = mirror.list()?;
@@ -58,11 +58,14 @@ impl World {
 
 #[test]
 fn takeovers_lose_no_acknowledged_data() {
-    let mut all = Coverage::default();
+    let mut total = Coverage::default();
     for seed in 1..=super::env_number("STORE_CRASH_SEEDS", 60) {
-        let (checked, seen) = run(seed);
-        checked.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        all.add(seen);
+        let (result, observed) = run(seed);
+        result.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        total.add(observed);
     }
-    assert!([all.crashes, all.moved, all.recycled, all.files].iter().all(|count| *count > 0), "{all:?}");
+    assert!(
+        [total.crashes, total.moved, total.recycled, total.files].iter().all(|count| *count > 0),
+        "{total:?}"
+    );
 }

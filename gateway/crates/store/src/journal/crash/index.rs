@@ -58,19 +58,19 @@ fn summarize<'a>(messages: impl IntoIterator<Item = &'a RecoveredMessage>) -> Su
 impl World {
     /// Applies a random fault to the index directory while the store is stopped.
     pub(super) fn tamper_with_index(&mut self) {
-        let Some(folder) = self.caller.folder.clone() else { return };
+        let Some(folder) = self.index_client.folder.clone() else { return };
         folder.crash(&mut self.random);
         let fault = self.random.below(16);
         match fault {
             0 => *folder.content() = Content::default(),
-            1 => *folder.content() = self.caller.older_copy.clone(),
+            1 => *folder.content() = self.index_client.older_copy.clone(),
             2 => *folder.content() = foreign_index(self.random.below(1_000).into()),
             3 => folder.lose_notes(),
             4 => folder.damage(&mut self.random),
-            5..8 => self.caller.older_copy = folder.content().clone(),
+            5..8 => self.index_client.older_copy = folder.content().clone(),
             _ => {}
         }
-        self.caller.is_tampered |= fault < 5;
+        self.index_client.is_tampered |= fault < 5;
         folder.content().writes_left = None;
         STALE_INDEXES.set(0);
         MISMATCHED_REBUILDS.set(0);
@@ -78,7 +78,7 @@ impl World {
 
     /// Checks the summaries returned at startup against the journal, and adds their messages to `recovered`.
     pub(super) fn expand_summaries(&mut self, recovered: &mut Recovered) -> CheckResult {
-        self.caller.reset();
+        self.index_client.reset();
         let Some(mut index) = self.journal().queue_index() else { return Ok(()) };
         let (summaries, was_reused) = (index.take_summaries(), index.stat().was_reused);
         if MISMATCHED_REBUILDS.replace(0) > 0 {
@@ -87,10 +87,10 @@ impl World {
         self.coverage.index_rebuilt += u32::from(!was_reused && !summaries.is_empty());
         match STALE_INDEXES.replace(0) {
             0 => self.coverage.index_reused += u32::from(was_reused && !summaries.is_empty()),
-            _ if self.caller.is_tampered => self.coverage.index_stale += 1,
+            _ if self.index_client.is_tampered => self.coverage.index_stale += 1,
             _ => return Err("the index was stale although it was not tampered with".into()),
         }
-        self.caller.is_tampered &= was_reused;
+        self.index_client.is_tampered &= was_reused;
         for (owner, summary) in summaries {
             let mut messages = self.journal().entries(owner).read().map_err(|error| error.to_string())?;
             messages.retain(|message| message.id <= summary.last);
@@ -101,26 +101,26 @@ impl World {
                 return Err(format!("a message of {summary:?} was recovered as well").into());
             }
             recovered.messages.extend(messages);
-            self.caller.offloaded.insert(owner, summary);
+            self.index_client.offloaded.insert(owner, summary);
         }
         Ok(())
     }
 
     pub(super) fn use_index(&mut self) -> CheckResult {
-        let Some(folder) = self.caller.folder.clone() else { return Ok(()) };
+        let Some(folder) = self.index_client.folder.clone() else { return Ok(()) };
         let owner = OWNERS[1 + self.random.below(3) as usize];
         match self.random.below(24) {
             0 => folder.content().writes_left = Some(self.random.below(6)),
             1..4 => folder.content().writes_left = None,
             4 => {
                 folder.damage(&mut self.random);
-                self.caller.is_tampered = true;
+                self.index_client.is_tampered = true;
             }
-            _ if self.caller.loading.contains_key(&owner) => return self.finish_load(owner),
-            5..12 if self.caller.offloaded.contains_key(&owner) => {
+            _ if self.index_client.loading.contains_key(&owner) => return self.finish_load(owner),
+            5..12 if self.index_client.offloaded.contains_key(&owner) => {
                 self.submit();
                 let lookup = self.journal().queue_index().unwrap().load(owner);
-                self.caller.loading.insert(owner, lookup);
+                self.index_client.loading.insert(owner, lookup);
             }
             _ => self.offload(owner),
         }
@@ -134,12 +134,12 @@ impl World {
             && let Some(mut index) = self.journal().queue_index().filter(crate::index::QueueIndex::is_ready)
         {
             index.offloaded(owner, summarize(&messages));
-            self.caller.offloaded.insert(owner, summarize(&messages));
+            self.index_client.offloaded.insert(owner, summarize(&messages));
         }
     }
 
     fn finish_load(&mut self, owner: OwnerId) -> CheckResult {
-        let candidates = self.caller.loading.remove(&owner).flatten().and_then(Lookup::read);
+        let candidates = self.index_client.loading.remove(&owner).flatten().and_then(Lookup::read);
         let mut messages = match candidates {
             Some(candidates) => {
                 self.coverage.index_loads += 1;
@@ -152,12 +152,13 @@ impl World {
                 messages
             }
         };
-        messages.retain(|message| self.caller.is_offloaded(message.id));
-        let wanted = self.live_ids().filter(|id| owner_of(*id) == owner && self.caller.is_offloaded(*id));
-        if !wanted.eq(messages.iter().map(|message| message.id)) {
+        messages.retain(|message| self.index_client.is_offloaded(message.id));
+        let expected =
+            self.live_ids().filter(|id| owner_of(*id) == owner && self.index_client.is_offloaded(*id));
+        if !expected.eq(messages.iter().map(|message| message.id)) {
             return Err(format!("{owner:?} loaded {messages:?}").into());
         }
-        match self.caller.offloaded.remove(&owner) {
+        match self.index_client.offloaded.remove(&owner) {
             Some(summary) if summary == summarize(&messages) => {}
             summary => return Err(format!("{owner:?} loaded {messages:?}, not {summary:?}").into()),
         }
@@ -167,9 +168,9 @@ impl World {
 
     pub(super) fn load_all(&mut self) -> CheckResult {
         self.submit();
-        for owner in self.caller.offloaded.keys().copied().collect::<BTreeSet<_>>() {
+        for owner in self.index_client.offloaded.keys().copied().collect::<BTreeSet<_>>() {
             let lookup = self.journal().queue_index().unwrap().load(owner);
-            self.caller.loading.insert(owner, lookup);
+            self.index_client.loading.insert(owner, lookup);
             self.finish_load(owner)?;
         }
         Ok(())
@@ -179,7 +180,7 @@ impl World {
 /// Returns the index of a different store.
 fn foreign_index(seed: u64) -> Content {
     let mut other = World::new(seed);
-    other.caller = IndexClient::new(true);
+    other.index_client = IndexClient::new(true);
     other.run_briefly();
-    other.caller.folder.unwrap().content().clone()
+    other.index_client.folder.unwrap().content().clone()
 }

@@ -20,7 +20,7 @@ pub(super) struct State {
 pub(super) struct Unit {
     pub(super) messages: Vec<Id>,
     pub(super) changes: Changes,
-    pub(super) kills: Vec<Id>,
+    pub(super) deletions: Vec<Id>,
 }
 
 pub(super) fn make_body(content: u64) -> Vec<u8> {
@@ -40,7 +40,7 @@ pub(super) fn to_state(recovered: &Recovered) -> State {
                 let unit = Unit {
                     messages: p.messages.iter().map(|m| m.id).collect(),
                     changes: p.changes.iter().map(pair).collect(),
-                    kills: p.kills.iter().map(|k| k.id).collect(),
+                    deletions: p.kills.iter().map(|k| k.id).collect(),
                 };
                 (p.unit, unit)
             })
@@ -50,36 +50,38 @@ pub(super) fn to_state(recovered: &Recovered) -> State {
 
 impl World {
     /// Checks that the second reader, which is written only from disk-format.md, found the same contents.
-    pub(super) fn check_second_reader(&self, recovered: &Recovered, held: &Contents) -> CheckResult {
+    pub(super) fn check_second_reader(&self, recovered: &Recovered, found: &Contents) -> CheckResult {
         let keyed = recovered.keyed.iter().map(|(key, value)| (key.clone(), value.to_vec()));
-        if keyed.collect::<BTreeMap<_, _>>() != held.keyed {
-            return Err(format!("the second reader has keys {:?}", held.keyed).into());
+        if keyed.collect::<BTreeMap<_, _>>() != found.keyed {
+            return Err(format!("the second reader has keys {:?}", found.keyed).into());
         }
         let primary: BTreeSet<u64> = recovered.messages.iter().map(|m| m.id.as_u64()).collect();
-        if primary != held.messages.keys().copied().collect() {
-            return Err(format!("the second reader has messages {:?}", held.messages.keys()).into());
+        if primary != found.messages.keys().copied().collect() {
+            return Err(format!("the second reader has messages {:?}", found.messages.keys()).into());
         }
         let prepared: Vec<u64> = recovered.prepared.iter().map(|p| p.unit.0.as_u64()).collect();
-        if prepared != held.prepared.keys().copied().collect::<Vec<_>>() {
-            return Err(format!("the second reader has prepared {:?}", held.prepared.keys()).into());
+        if prepared != found.prepared.keys().copied().collect::<Vec<_>>() {
+            return Err(format!("the second reader has prepared {:?}", found.prepared.keys()).into());
         }
-        for (primary, secondary) in recovered.prepared.iter().zip(held.prepared.values()) {
+        for (primary, secondary) in recovered.prepared.iter().zip(found.prepared.values()) {
             let ids: BTreeSet<u64> = primary.messages.iter().map(|m| m.id.as_u64()).collect();
             let changes =
                 primary.changes.iter().map(|c| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec())));
-            let kills: Vec<u64> = primary.kills.iter().map(|kill| kill.id.as_u64()).collect();
+            let deletions: Vec<u64> = primary.kills.iter().map(|deletion| deletion.id.as_u64()).collect();
             if ids != secondary.messages.keys().copied().collect()
                 || changes.collect::<Vec<_>>() != secondary.changes
-                || kills != secondary.kills
+                || deletions != secondary.deletions
             {
                 return Err(format!("the second reader has a different prepared unit: {secondary:?}").into());
             }
         }
-        let all = held.messages.iter().chain(held.prepared.values().flat_map(|p| &p.messages));
+        let all = found.messages.iter().chain(found.prepared.values().flat_map(|p| &p.messages));
         for (id, message) in all {
-            let content = self.contents.get(&Id::from_u64(*id));
+            let content = self.body_seeds.get(&Id::from_u64(*id));
             if content.is_none_or(|content| message.body != make_body(*content)) {
-                return Err(format!("the second reader has a different body for {}", Id::from_u64(*id)).into());
+                return Err(
+                    format!("the second reader has a different body for {}", Id::from_u64(*id)).into()
+                );
             }
         }
         Ok(())

@@ -32,7 +32,7 @@ pub(super) struct World {
     values: u32,
     pub(super) locations: BTreeMap<Id, Location>,
     /// The seed from which each message's body is generated. A transferred message keeps its seed.
-    pub(super) contents: BTreeMap<Id, u64>,
+    pub(super) body_seeds: BTreeMap<Id, u64>,
     pub(super) issued: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
@@ -42,7 +42,7 @@ pub(super) struct World {
     unacknowledged: Vec<(u64, State)>,
     /// Counts of the situations that the simulation has reached.
     pub(super) coverage: Coverage,
-    pub(super) caller: IndexClient,
+    pub(super) index_client: IndexClient,
     /// The factor by which faults are made rarer, so that the index does more work between them.
     pub(super) fault_rarity: u32,
     pub(super) cluster: Option<Cluster>,
@@ -61,21 +61,21 @@ impl World {
             clock_ms: 0,
             values: 0,
             locations: BTreeMap::new(),
-            contents: BTreeMap::new(),
+            body_seeds: BTreeMap::new(),
             issued: BTreeSet::new(),
             open: BTreeMap::new(),
             state: State::default(),
             acknowledged: State::default(),
             unacknowledged: Vec::new(),
             coverage: Coverage::default(),
-            caller: IndexClient::default(),
+            index_client: IndexClient::default(),
             fault_rarity: 1,
             cluster: None,
         }
     }
 
-    pub(super) fn content(&self, id: Id) -> u64 {
-        self.contents[&id]
+    pub(super) fn body_seed(&self, id: Id) -> u64 {
+        self.body_seeds[&id]
     }
 
     pub(super) fn journal(&mut self) -> &mut Journal {
@@ -104,23 +104,24 @@ impl World {
                 Err(error) => return Err(format!("the takeover failed: {error}").into()),
             };
             // Run the second reader first, because opening the store writes to it.
-            let before = self.random.one_in(3).then(|| second_reader::read(&self.files));
+            let second_result = self.random.one_in(3).then(|| second_reader::read(&self.files));
             self.watch = Arc::default();
             let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
             let options =
                 OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
-            let opened = Journal::open_on(files, options, self.caller.index_config(), Threads::Inline);
+            let opened = Journal::open_on(files, options, self.index_client.index_config(), Threads::Inline);
             self.files.set_crash_after(None);
             match opened {
                 Ok((journal, mut recovered)) => {
                     self.journal = Some(Box::new(journal));
                     self.expand_summaries(&mut recovered)?;
-                    match before {
+                    match second_result {
                         Some(Ok(held)) => self.check_second_reader(&recovered, &held)?,
-                        Some(Err(refusal)) => {
-                            return Err(
-                                format!("the second reader rejects a store that startup accepted: {refusal:?}").into()
-                            );
+                        Some(Err(read_error)) => {
+                            return Err(format!(
+                                "the second reader rejects a store that startup accepted: {read_error:?}"
+                            )
+                            .into());
                         }
                         None => {}
                     }
@@ -140,7 +141,7 @@ impl World {
     pub(super) fn crash(&mut self) {
         self.coverage.crashes += 1;
         self.batch = None;
-        self.caller.reset();
+        self.index_client.reset();
         self.journal = None;
         self.tamper_with_index();
         if self.random.one_in(2) {
@@ -153,12 +154,14 @@ impl World {
 
     fn compare(&mut self, recovered: &Recovered) -> CheckResult {
         let got = to_state(recovered);
-        let base = std::mem::take(&mut self.acknowledged);
-        let later = std::mem::take(&mut self.unacknowledged);
-        if got != base && !later.iter().any(|l| l.1 == got) {
-            return Err(
-                format!("recovered {got:?}\nacknowledged {base:?}\nat most {:?}", later.last()).into()
-            );
+        let acknowledged = std::mem::take(&mut self.acknowledged);
+        let unacknowledged = std::mem::take(&mut self.unacknowledged);
+        if got != acknowledged && !unacknowledged.iter().any(|l| l.1 == got) {
+            return Err(format!(
+                "recovered {got:?}\nacknowledged {acknowledged:?}\nat most {:?}",
+                unacknowledged.last()
+            )
+            .into());
         }
         self.open.clear();
         let prepared = recovered.prepared.iter().flat_map(|p| &p.messages);
@@ -170,8 +173,8 @@ impl World {
     }
 
     fn read_all(&mut self) -> CheckResult {
-        let hidden = self.state.prepared.values().chain(self.open.values()).flat_map(|u| &u.messages);
-        let ids: Vec<Id> = self.state.messages.iter().chain(hidden).copied().collect();
+        let uncommitted = self.state.prepared.values().chain(self.open.values()).flat_map(|u| &u.messages);
+        let ids: Vec<Id> = self.state.messages.iter().chain(uncommitted).copied().collect();
         let entries: Result<Vec<_>, _> =
             OWNERS.iter().map(|owner| self.journal().entries(*owner).read()).collect();
         let entries = entries.map_err(|error| format!("the entries cannot be read: {error}"))?.concat();
@@ -185,11 +188,11 @@ impl World {
             }
         }
         for id in ids {
-            let place = self.locations[&id];
-            let read = self.journal().body(id, place).read();
-            let record = read.map_err(|error| format!("cannot read {id} at {place}: {error}"))?;
-            if record.body != make_body(self.contents[&id]) || record.envelope != id.to_string() {
-                return Err(format!("message {id} at {place} has the wrong content").into());
+            let location = self.locations[&id];
+            let read = self.journal().body(id, location).read();
+            let record = read.map_err(|error| format!("cannot read {id} at {location}: {error}"))?;
+            if record.body != make_body(self.body_seeds[&id]) || record.envelope != id.to_string() {
+                return Err(format!("message {id} at {location} has the wrong content").into());
             }
         }
         Ok(())
@@ -247,7 +250,7 @@ impl World {
         let stored = batch.message(message);
         assert_eq!(stored.id, id);
         self.locations.insert(id, stored.place);
-        self.contents.insert(id, content);
+        self.body_seeds.insert(id, content);
         id
     }
 
@@ -262,19 +265,24 @@ impl World {
     /// Returns the ids of the messages that undecided units have written or will delete.
     pub(super) fn undecided_ids(&self) -> impl Iterator<Item = Id> {
         let units = self.open.values().chain(self.state.prepared.values());
-        units.flat_map(|unit| unit.messages.iter().chain(&unit.kills)).copied()
+        units.flat_map(|unit| unit.messages.iter().chain(&unit.deletions)).copied()
     }
 
     /// Picks a random message that is not offloaded and that no unit will delete.
     fn pick_free_message(&mut self) -> Option<Id> {
-        let held: BTreeSet<Id> =
-            self.open.values().chain(self.state.prepared.values()).flat_map(|u| &u.kills).copied().collect();
+        let held: BTreeSet<Id> = self
+            .open
+            .values()
+            .chain(self.state.prepared.values())
+            .flat_map(|u| &u.deletions)
+            .copied()
+            .collect();
         let free: Vec<Id> = self
             .state
             .messages
             .difference(&held)
             .copied()
-            .filter(|id| !self.caller.is_offloaded(*id))
+            .filter(|id| !self.index_client.is_offloaded(*id))
             .collect();
         let index = self.random.below(free.len() as u32) as usize;
         free.get(index).copied()
@@ -333,7 +341,7 @@ impl World {
                 if let Some(id) = self.pick_free_message() {
                     self.with_batch(|world, batch| {
                         let unit = world.pick_open_unit(batch);
-                        world.open.get_mut(&unit).unwrap().kills.push(id);
+                        world.open.get_mut(&unit).unwrap().deletions.push(id);
                     });
                 }
             }
@@ -351,9 +359,9 @@ impl World {
             }
             13 => {
                 if let Some((unit, content)) = self.open.pop_first() {
-                    let kills = content.kills.iter().map(|id| self.deletion(*id)).collect();
+                    let deletions = content.deletions.iter().map(|id| self.deletion(*id)).collect();
                     self.with_batch(|world, batch| {
-                        batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"xid") });
+                        batch.prepare(Prepare { unit, kills: deletions, note: Bytes::from_static(b"xid") });
                         world.state.prepared.insert(unit, content);
                     });
                 }
@@ -378,13 +386,13 @@ impl World {
             _ => {
                 if let Some(id) = self.pick_free_message() {
                     let change = self.random_change();
-                    let place = self.locations[&id];
-                    let file = self.journal().body(id, place).read().ok().and_then(|record| record.file);
-                    let content = self.contents[&id];
+                    let location = self.locations[&id];
+                    let file = self.journal().body(id, location).read().ok().and_then(|record| record.file);
+                    let content = self.body_seeds[&id];
                     self.with_batch(|world, batch| {
                         let unit = batch.new_unit();
                         let new = world.put_content(batch, Some(unit), content, file);
-                        let content = Unit { messages: vec![new], changes: vec![], kills: vec![id] };
+                        let content = Unit { messages: vec![new], changes: vec![], deletions: vec![id] };
                         world.commit(batch, unit, content, Some(change));
                     });
                 }
@@ -400,7 +408,7 @@ impl World {
         change: Option<(Vec<u8>, Option<Vec<u8>>)>,
     ) {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        for id in &content.kills {
+        for id in &content.deletions {
             commit.kills.push(self.deletion(*id));
             self.state.messages.remove(id);
         }
@@ -440,19 +448,19 @@ impl World {
     /// Runs a compaction step. The caller accepts only some of the new locations.
     fn compact(&mut self) {
         self.with_batch(|world, batch| {
-            let World { journal, locations, random, coverage, caller, .. } = world;
+            let World { journal, locations, random, coverage, index_client, .. } = world;
             let Some(journal) = journal else { return };
             journal.compact(batch, &mut |moved| {
                 coverage.moved += 1;
                 // An offloaded message is found through the index, unless its owner is being loaded.
-                let known = match caller.is_offloaded(moved.id) {
-                    true => !caller.loading.contains_key(&moved.owner),
+                let is_accepted = match index_client.is_offloaded(moved.id) {
+                    true => !index_client.loading.contains_key(&moved.owner),
                     false => random.one_in(2),
                 };
-                if let Some(place) = locations.get_mut(&moved.id).filter(|_| known) {
-                    *place = moved.to;
+                if let Some(location) = locations.get_mut(&moved.id).filter(|_| is_accepted) {
+                    *location = moved.to;
                 }
-                known
+                is_accepted
             });
         });
     }
@@ -460,7 +468,7 @@ impl World {
     /// Recovers from a failure in the same process, without a restart.
     fn recover(&mut self) -> CheckResult {
         self.batch = None;
-        self.caller.reset();
+        self.index_client.reset();
         if self.cluster.is_some() {
             self.crash();
             return self.start_store();
@@ -527,7 +535,7 @@ impl World {
             if self.random.one_in(60 * self.fault_rarity) {
                 self.files.set_free_space(Some(u64::from(self.random.below(4)) * 20_000));
             }
-            match self.random.below(if self.caller.index_config().is_some() { 24 } else { 18 }) {
+            match self.random.below(if self.index_client.index_config().is_some() { 24 } else { 18 }) {
                 18..22 => self.use_index()?,
                 22.. => self.checkpoint(),
                 16 | 17 => {
@@ -590,8 +598,8 @@ impl World {
             self.with_batch(|world, batch| world.commit(batch, unit, content, None));
         }
         while let Some(id) = self.state.messages.pop_first() {
-            let kill = self.deletion(id);
-            self.with_batch(|_, batch| batch.commit(Commit { kills: vec![kill], ..Commit::default() }));
+            let deletion = self.deletion(id);
+            self.with_batch(|_, batch| batch.commit(Commit { kills: vec![deletion], ..Commit::default() }));
         }
         for key in std::mem::take(&mut self.state.keyed).into_keys() {
             self.with_batch(|_, batch| batch.keyed(None, KeyedChange { key, value: None }));
@@ -607,9 +615,11 @@ impl World {
         self.start_store()?;
         let segments = self.journal().stat().segments;
         if self.acknowledged != State::default() || segments > 1 {
-            return Err(
-                format!("disk space was not reclaimed: {segments} segments, {:?}", self.acknowledged).into()
-            );
+            return Err(format!(
+                "disk space was not reclaimed: {segments} segments, {:?}",
+                self.acknowledged
+            )
+            .into());
         }
         Ok(())
     }
@@ -632,7 +642,7 @@ impl World {
         let opened = Journal::open_on(
             Arc::new(self.files.clone()),
             options,
-            self.caller.index_config(),
+            self.index_client.index_config(),
             Threads::Inline,
         );
         self.journal = opened.ok().map(|(journal, _)| Box::new(journal));

@@ -27,8 +27,8 @@ fn small_store() -> Rig {
         batch.message(NewMessage { unit: Some(unit), ..message(50) });
         let change = KeyedChange { key: b"of the unit".to_vec(), value: Some(Bytes::from_static(b"v")) };
         batch.keyed(Some(unit), change);
-        let kills = vec![Deletion { id: first[0].id, place: first[0].place }];
-        batch.prepare(Prepare { unit, kills, note: Bytes::from_static(b"note") });
+        let deletions = vec![Deletion { id: first[0].id, place: first[0].place }];
+        batch.prepare(Prepare { unit, kills: deletions, note: Bytes::from_static(b"note") });
     });
     rig.journal.take().unwrap().close().unwrap();
     rig.open().unwrap();
@@ -68,21 +68,19 @@ fn has_no_silent_loss(got: &Content, expected: &Content) -> bool {
     got.keyed == expected.keyed
         && got.prepared == expected.prepared
         && got.messages.len() == expected.messages.len()
-        && got
-            .messages
-            .iter()
-            .zip(&expected.messages)
-            .all(|((id, body), (wanted, whole))| id == wanted && (body.is_none() || body == whole))
+        && got.messages.iter().zip(&expected.messages).all(|((id, body), (expected_id, expected_body))| {
+            id == expected_id && (body.is_none() || body == expected_body)
+        })
 }
 
 fn all_files(files: &SimFiles) -> Vec<String> {
-    let below = |directory: &str| {
+    let list_paths = |directory: &str| {
         let names = Files::list(files, directory).unwrap();
         names.into_iter().map(|name| format!("{directory}/{name}")).collect::<Vec<_>>()
     };
     let mut paths = vec!["format".to_owned(), "checkpoint".to_owned()];
-    paths.extend(below("journal"));
-    paths.extend(below("bodies"));
+    paths.extend(list_paths("journal"));
+    paths.extend(list_paths("bodies"));
     paths
 }
 
@@ -131,9 +129,9 @@ fn missing_or_resized_files_lose_nothing_silently() {
     let expected = content(rig.files.fork(0)).unwrap();
     for path in all_files(&rig.files) {
         let bytes = rig.files.content(&path).unwrap();
-        let check = |files: SimFiles, what: &str| match content(files) {
-            Err(error) => assert!(names_damaged_file(&error), "{path} {what}: {error}"),
-            Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path} {what}: {got:?}"),
+        let check = |files: SimFiles, case: &str| match content(files) {
+            Err(error) => assert!(names_damaged_file(&error), "{path} {case}: {error}"),
+            Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path} {case}: {got:?}"),
         };
         let files = rig.files.fork(1);
         Files::remove(&files, &path).unwrap();

@@ -16,8 +16,8 @@ fn second_open_fails_while_locked() {
     let directory = tempfile::tempdir().unwrap();
     let first = open(directory.path()).unwrap();
     let second = open(directory.path()).map(|_| ());
-    let Err(StoreError::InUse { directory: named }) = &second else { panic!("{second:?}") };
-    assert_eq!(Path::new(named), directory.path());
+    let Err(StoreError::InUse { directory: reported }) = &second else { panic!("{second:?}") };
+    assert_eq!(Path::new(reported), directory.path());
     drop(first);
     open(directory.path()).unwrap();
 }

@@ -60,8 +60,8 @@ fn add_and_offload(directory: &Path) -> Vec<Vec<RecoveredMessage>> {
 fn check_start(directory: &Path, expected: &[Vec<RecoveredMessage>]) -> bool {
     let (mut journal, recovered) = open_indexed(directory);
     let mut index = journal.queue_index().unwrap();
-    let summed: u64 = index.take_summaries().iter().map(|(_, summary)| summary.messages).sum();
-    assert_eq!(summed as usize + recovered.messages.len(), expected.concat().len());
+    let summarized: u64 = index.take_summaries().iter().map(|(_, summary)| summary.messages).sum();
+    assert_eq!(summarized as usize + recovered.messages.len(), expected.concat().len());
     let mut is_from_sled = index.stat().was_reused && recovered.messages.is_empty();
     for (owner, expected) in (1..).zip(expected) {
         match index.load(OwnerId(owner)).and_then(Lookup::read) {
@@ -109,17 +109,17 @@ fn index_rebuild_keeps_owners_offloaded() {
 fn stale_index_preserves_prepared_deletions() {
     let [directory, older] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let index = directory.path().join("index");
-    let held = add_and_offload(directory.path())[0][0];
+    let locked = add_and_offload(directory.path())[0][0];
     copy(&index, older.path());
     let (mut journal, _) = open_indexed(directory.path());
-    journal.queue_index().unwrap().load(held.owner);
+    journal.queue_index().unwrap().load(locked.owner);
     let mut batch = journal.begin();
-    let (unit, kills) = (batch.new_unit(), vec![Deletion { id: held.id, place: held.place }]);
-    batch.prepare(crate::Prepare { unit, kills: kills.clone(), note: Bytes::new() });
+    let (unit, deletions) = (batch.new_unit(), vec![Deletion { id: locked.id, place: locked.place }]);
+    batch.prepare(crate::Prepare { unit, kills: deletions.clone(), note: Bytes::new() });
     journal.submit(batch);
     journal.close().unwrap();
     copy(older.path(), &index);
-    assert_eq!(open_indexed(directory.path()).1.prepared[0].kills, kills);
+    assert_eq!(open_indexed(directory.path()).1.prepared[0].kills, deletions);
 }
 
 #[test]
@@ -174,10 +174,10 @@ fn cold_index_is_cleared_on_restart() {
 #[test]
 fn reads_owner_entries_from_journal() {
     let mut rig = Rig::new();
-    let of = |owner: u64, unit| NewMessage { owner: OwnerId(owner), unit, ..message(3000) };
+    let make_message = |owner: u64, unit| NewMessage { owner: OwnerId(owner), unit, ..message(3000) };
     let mut expected = Vec::new();
     for number in 0..60 {
-        let stored = rig.write(|batch| batch.message(of(number % 3, None)));
+        let stored = rig.write(|batch| batch.message(make_message(number % 3, None)));
         if number % 3 == 1 {
             expected.push(stored);
         }
@@ -185,9 +185,9 @@ fn reads_owner_entries_from_journal() {
     let dead = expected.remove(4);
     rig.delete(&dead);
     let committed = rig.submit(|batch| {
-        batch.message(of(1, Some(UnitId(Id::new(1, 999)))));
+        batch.message(make_message(1, Some(UnitId(Id::new(1, 999)))));
         let unit = batch.new_unit();
-        let stored = batch.message(of(1, Some(unit)));
+        let stored = batch.message(make_message(1, Some(unit)));
         batch.commit(Commit { unit: Some(unit), ..Commit::default() });
         stored
     });

@@ -105,8 +105,8 @@ fn batch_spanning_segments_is_recovered() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = rig.write(|batch| (0..40).map(|_| batch.message(message(7000))).collect());
     assert!(stored.last().unwrap().place.segment > 4);
-    for one in &stored {
-        assert_eq!(rig.journal().body(one.id, one.place).read().unwrap().body.len(), 7000);
+    for item in &stored {
+        assert_eq!(rig.journal().body(item.id, item.place).read().unwrap().body.len(), 7000);
     }
     let recovered = rig.reopen().unwrap();
     assert_eq!(recovered.messages.len(), 40);
@@ -190,10 +190,10 @@ fn five_puts(claimed: bool) -> (Rig, Vec<Stored>) {
 
 #[test]
 fn truncated_tail_is_not_damage() {
-    for cut in [1, 100, 3000] {
+    for removed_bytes in [1, 100, 3000] {
         let (mut rig, stored) = five_puts(false);
         let end = stored[4].place.offset as usize + 72 + 8 + 3000;
-        rig.files.truncate("journal/00000001.seg", end - cut);
+        rig.files.truncate("journal/00000001.seg", end - removed_bytes);
         assert_eq!(rig.reopen().unwrap().messages.len(), 4);
     }
 }
@@ -209,11 +209,11 @@ fn corrupt_unclaimed_group_is_torn_tail() {
 fn corrupt_claimed_group_is_reported_with_location() {
     for (claimed, number) in [(true, 4), (true, 0), (false, 0), (false, 3)] {
         let (mut rig, stored) = five_puts(claimed);
-        let place = stored[number].place;
-        rig.files.flip("journal/00000001.seg", place.offset as usize + 500, 1);
+        let location = stored[number].place;
+        rig.files.flip("journal/00000001.seg", location.offset as usize + 500, 1);
         let Err(StoreError::Damaged { path, offset, what }) = rig.reopen() else { panic!("no damage") };
         assert_eq!(path, "journal/00000001.seg");
-        assert_eq!(offset, u64::from(place.offset) - 80);
+        assert_eq!(offset, u64::from(location.offset) - 80);
         assert!(what.contains("claims"), "{what}");
     }
 }
@@ -360,8 +360,8 @@ fn dead_segments_are_removed_after_durable_checkpoint() {
     let stored: Vec<Stored> = (0..10).map(|_| rig.put(20_000)).collect();
     let handle = rig.journal().body(stored[0].id, stored[0].place);
     let segments = rig.segments().len();
-    for one in &stored[..8] {
-        rig.delete(one);
+    for item in &stored[..8] {
+        rig.delete(item);
     }
     assert!(rig.segments().len() >= segments, "no segment is removed before a checkpoint");
     rig.files.take_log();
@@ -410,7 +410,7 @@ fn checkpoint_is_due_one_minute_after_write() {
 fn checkpoints_resume_after_full_disk() {
     let mut rig = Rig::new();
     let stored: Vec<Stored> = (0..6).map(|_| rig.put(30_000)).collect();
-    stored.iter().for_each(|one| rig.delete(one));
+    stored.iter().for_each(|item| rig.delete(item));
     let checkpoints = rig.journal().stat().checkpoints;
     rig.fill_disk();
     rig.checkpoint();
@@ -463,7 +463,11 @@ fn idle_mark_does_not_invalidate_checkpoint() {
         let taken = rig.journal().take_checkpoint();
         let position = taken.checkpoint.position;
         rig.journal().idle_inline();
-        assert_eq!(rig.journal().shared.head.next_offset(), position, "the checkpoint's position is still valid");
+        assert_eq!(
+            rig.journal().shared.head.next_offset(),
+            position,
+            "the checkpoint's position is still valid"
+        );
         rig.journal().shared.push(Job::Checkpoint(taken));
         rig.put(20);
         rig.journal().finish_checkpoint();
@@ -523,10 +527,10 @@ fn short_record_is_read_from_page_cache() {
     let mut rig = Rig::new();
     let stored = [10, 5_000, 70_000].map(|bytes| rig.write(|batch| batch.message(message(bytes))));
     rig.reopen().unwrap();
-    for (Stored { id, place, .. }, is_short) in stored.into_iter().zip([true, true, false]) {
-        let handle = rig.journal().body(id, place);
+    for (Stored { id, place: location, .. }, is_short) in stored.into_iter().zip([true, true, false]) {
+        let handle = rig.journal().body(id, location);
         assert_eq!(handle.try_read(), is_short.then(|| handle.read().unwrap()));
-        assert_eq!(rig.journal().body(crate::Id::from_u64(id.as_u64() + 9), place).try_read(), None);
+        assert_eq!(rig.journal().body(crate::Id::from_u64(id.as_u64() + 9), location).try_read(), None);
     }
 }
 
@@ -586,23 +590,26 @@ fn acknowledged_data_survives_every_crash_point() {
         }
         rig.checkpoint();
         acknowledged = acknowledged.max(rig.watch.durable.lock().unwrap().batch as usize);
-        let reached = !rig.files.has_crashed();
+        let is_completed = !rig.files.has_crashed();
         rig.journal = None;
         rig.files.power_loss();
-        for again in 0..30 {
-            let files = rig.files.fork(u64::from(again));
+        for second_crash_after in 0..30 {
+            let files = rig.files.fork(u64::from(second_crash_after));
             let mut next = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
-            next.files.set_crash_after(Some(again));
+            next.files.set_crash_after(Some(second_crash_after));
             let _ = next.open();
             next.journal = None;
             next.files.power_loss();
             let recovered = next.open().unwrap();
-            assert!(recovered.messages.len() >= acknowledged, "crashes after {crash_after} and {again} operations");
+            assert!(
+                recovered.messages.len() >= acknowledged,
+                "crashes after {crash_after} and {second_crash_after} operations"
+            );
             let entry = recovered.messages[0];
             assert_eq!(entry.id, first.id);
             assert_eq!(next.journal().body(entry.id, entry.place).read().unwrap().body.len(), 20_000);
         }
-        reached
+        is_completed
     };
     assert!((0..60).any(run), "no run completed without a crash");
 }

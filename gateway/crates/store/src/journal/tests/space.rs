@@ -38,11 +38,11 @@ fn segment_is_preallocated_then_truncated_on_close() {
 fn each_crash_leaves_one_preallocation_step() {
     let directory = tempfile::tempdir().unwrap();
     let segment_bytes = 1 << 20;
-    for kills in 0..=25 {
+    for crashes in 0..=25 {
         let watch = Arc::new(RecordingWatch::default());
         let options = OpenOptions { segment_bytes, ..OpenOptions::new(directory.path(), watch) };
         let (mut journal, recovered) = Journal::open(options).unwrap();
-        assert_eq!(recovered.messages.len(), kills);
+        assert_eq!(recovered.messages.len(), crashes);
         let mut batch = journal.begin();
         batch.message(message(10));
         journal.submit(batch);
@@ -125,9 +125,9 @@ fn full_disk_pauses_intake_but_allows_draining() {
     rig.files.set_free_space(Some(0));
     assert_eq!(rig.journal().room(), DiskSpace::Enough, "no space has been requested yet");
     let mut drained = 0;
-    for one in &stored {
+    for item in &stored {
         // Each deletion takes a whole block, so the reserve is soon needed.
-        rig.delete(one);
+        rig.delete(item);
         drained += 1;
         rig.checkpoint();
         if rig.journal().room() == DiskSpace::Short {
@@ -135,8 +135,8 @@ fn full_disk_pauses_intake_but_allows_draining() {
         }
     }
     assert_eq!(rig.journal().room(), DiskSpace::Short);
-    for one in &stored[drained..] {
-        rig.delete(one);
+    for item in &stored[drained..] {
+        rig.delete(item);
         rig.checkpoint();
     }
     assert!(rig.watch.failed.lock().unwrap().is_empty(), "{:?}", rig.watch.failed.lock().unwrap());

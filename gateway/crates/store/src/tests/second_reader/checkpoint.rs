@@ -67,7 +67,7 @@ fn verify_copy(half: &[u8]) -> Option<(bool, &[u8])> {
         return None;
     }
     let (length, checksum) = (cursor.u32()?, cursor.u32()?);
-    let rest = cursor.take_u32(length).filter(|rest| crc32(rest) == checksum)?;
+    let rest = cursor.take_bytes(length).filter(|rest| crc32(rest) == checksum)?;
     Some((magic == MAGIC, rest))
 }
 
@@ -81,7 +81,7 @@ fn parse_content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> 
     for _ in 0..cursor.u32()? {
         let (number, end, records) = (cursor.u32()?, cursor.u32()?, cursor.u32()?);
         let bits = if has_bits { Some(cursor.u64()?) } else { None };
-        let dead = cursor.take_u32(records.div_ceil(8))?.to_vec();
+        let dead = cursor.take_bytes(records.div_ceil(8))?.to_vec();
         segments.push(ListedSegment { number, end, records, bits, dead });
     }
     let [open, prepared] = [parse_units(cursor)?, parse_units(cursor)?];

@@ -44,7 +44,7 @@ impl<'a> Cursor<'a> {
         Some(taken)
     }
 
-    pub(super) fn take_u32(&mut self, bytes: u32) -> Option<&'a [u8]> {
+    pub(super) fn take_bytes(&mut self, bytes: u32) -> Option<&'a [u8]> {
         self.take(usize::try_from(bytes).ok()?)
     }
 

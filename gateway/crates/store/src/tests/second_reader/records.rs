@@ -33,7 +33,7 @@ pub(super) enum Content<'a> {
         value: Option<&'a [u8]>,
     },
     Commit {
-        kills: Vec<u64>,
+        deletions: Vec<u64>,
         changes: Vec<Record<'a>>,
     },
     BackOut,
@@ -55,7 +55,7 @@ pub(super) struct MessageRecord<'a> {
     pub(super) envelope: &'a [u8],
     /// The part of the body that is stored in the record.
     pub(super) body: &'a [u8],
-    pub(super) in_file: Option<BodyFileRef>,
+    pub(super) body_file: Option<BodyFileRef>,
 }
 
 /// A reference to the body file that holds the tail of a body.
@@ -68,7 +68,7 @@ pub(super) struct BodyFileRef {
 
 #[derive(Debug, Clone)]
 pub(super) struct PrepareRecord<'a> {
-    pub(super) kills: Vec<u64>,
+    pub(super) deletions: Vec<u64>,
     pub(super) note: &'a [u8],
 }
 
@@ -76,7 +76,7 @@ pub(super) struct PrepareRecord<'a> {
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) offset: u32,
-    pub(super) what: String,
+    pub(super) description: String,
 }
 
 impl<'a> Record<'a> {
@@ -118,13 +118,13 @@ fn parse_sequence<'a>(
     count: Option<u32>,
     allowed: &[u8],
 ) -> Result<Vec<Record<'a>>, Fault> {
-    let whole = cursor.rest.len();
+    let total = cursor.rest.len();
     let mut records = Vec::new();
     let mut at = offset;
     while !cursor.rest.is_empty() {
         records.push(parse_next(cursor, at, allowed)?);
-        let passed = u32::try_from(whole - cursor.rest.len()).unwrap_or(u32::MAX);
-        at = offset.saturating_add(passed);
+        let consumed = u32::try_from(total - cursor.rest.len()).unwrap_or(u32::MAX);
+        at = offset.saturating_add(consumed);
     }
     match count {
         Some(count) if u32::try_from(records.len()) != Ok(count) => {
@@ -136,7 +136,7 @@ fn parse_sequence<'a>(
 
 fn parse_next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Record<'a>, Fault> {
     let mut ahead = *cursor;
-    let bytes = ahead.u32().and_then(|length| cursor.take_u32(length));
+    let bytes = ahead.u32().and_then(|length| cursor.take_bytes(length));
     let Some(bytes) = bytes.filter(|bytes| bytes.len() >= 24) else {
         return fault(offset, "the length of a record is impossible");
     };
@@ -171,32 +171,32 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
     let content = match kind {
         MESSAGE => Content::Message(parse_message(cursor, flags, priority, count)?),
         KEYED => {
-            let key = cursor.take_u32(count)?;
+            let key = cursor.take_bytes(count)?;
             Content::Keyed { key, value: (flags == 1).then_some(cursor.rest) }
         }
         COMMIT => {
             let (changes, _zero) = (cursor.u32()?, cursor.u32()?);
-            let kills = cursor.ids(count)?;
+            let deletions = cursor.ids(count)?;
             let at = offset.saturating_add(32).saturating_add(count.saturating_mul(8));
             match parse_sequence(&mut cursor, at, Some(changes), WITHIN_COMMIT) {
                 Ok(changes) if changes.iter().any(|change| change.unit != 0) => {
                     return Some(fault(offset, "a change within a commit has a unit"));
                 }
-                Ok(changes) => Content::Commit { kills, changes },
+                Ok(changes) => Content::Commit { deletions, changes },
                 Err(error) => return Some(Err(error)),
             }
         }
         BACK_OUT if count == 0 && cursor.rest.is_empty() => Content::BackOut,
         PREPARE => {
             let (length, _zero) = (cursor.u32()?, cursor.u32()?);
-            let kills = cursor.ids(count)?;
-            let note = cursor.take_u32(length).filter(|_| cursor.rest.is_empty())?;
-            Content::Prepare(PrepareRecord { kills, note })
+            let deletions = cursor.ids(count)?;
+            let note = cursor.take_bytes(length).filter(|_| cursor.rest.is_empty())?;
+            Content::Prepare(PrepareRecord { deletions, note })
         }
         MOVED => {
             cursor.u64()?;
-            let places = usize::try_from(count).ok()?.checked_mul(16)?;
-            cursor.take(places)?;
+            let location_bytes = usize::try_from(count).ok()?.checked_mul(16)?;
+            cursor.take(location_bytes)?;
             let at = offset.saturating_add(32).saturating_add(count.saturating_mul(16));
             match parse_sequence(&mut cursor, at, Some(count), WITHIN_MOVED) {
                 Ok(copies) => Content::Moved { copies },
@@ -216,8 +216,8 @@ fn parse_message<'a>(
 ) -> Option<MessageRecord<'a>> {
     let (id, owner, order, expiry_ms) = (cursor.u64()?, cursor.u64()?, cursor.u64()?, cursor.u64()?);
     let tags = [cursor.u64()?, cursor.u64()?];
-    let envelope = cursor.take_u32(count)?;
-    let (body, in_file) = if flags & 2 == 0 {
+    let envelope = cursor.take_bytes(count)?;
+    let (body, body_file) = if flags & 2 == 0 {
         (cursor.rest, None)
     } else {
         let body = cursor.take(cursor.rest.len().checked_sub(24)?)?;
@@ -225,9 +225,9 @@ fn parse_message<'a>(
         (body, Some(BodyFileRef { number, length, checksum }))
     };
     let persistent = flags & 1 == 1;
-    Some(MessageRecord { id, owner, order, priority, persistent, expiry_ms, tags, envelope, body, in_file })
+    Some(MessageRecord { id, owner, order, priority, persistent, expiry_ms, tags, envelope, body, body_file })
 }
 
-fn fault<T>(offset: u32, what: &str) -> Result<T, Fault> {
-    Err(Fault { offset, what: what.to_owned() })
+fn fault<T>(offset: u32, description: &str) -> Result<T, Fault> {
+    Err(Fault { offset, description: description.to_owned() })
 }

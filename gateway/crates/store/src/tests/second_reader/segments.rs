@@ -21,7 +21,7 @@ pub(super) struct JournalOffset {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Header {
     start: u32,
-    pub(super) spot: JournalOffset,
+    pub(super) location: JournalOffset,
     kind: u32,
     bits: u64,
     /// The checksum of the previous group.
@@ -49,19 +49,19 @@ impl Header {
         self.kind <= 2
     }
 
-    /// Parses the header at `spot`, if its checksum is correct and it names that location.
-    fn read(file: &[u8], spot: JournalOffset) -> Option<Self> {
-        let bytes = file.get(usize::try_from(spot.offset).ok()?..)?;
+    /// Parses the header at `location`, if its checksum is correct and it names that location.
+    fn read(file: &[u8], location: JournalOffset) -> Option<Self> {
+        let bytes = file.get(usize::try_from(location.offset).ok()?..)?;
         let covered = bytes.get(..76)?;
         let mut cursor = Cursor::new(bytes);
         if cursor.take(8)? != b"MQEGRP01" {
             return None;
         }
-        let a_spot =
+        let read_offset =
             |cursor: &mut Cursor<'_>| Some(JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? });
         let header = Self {
             start: cursor.u32()?,
-            spot: a_spot(&mut cursor)?,
+            location: read_offset(&mut cursor)?,
             kind: cursor.u32()?,
             bits: cursor.u64()?,
             previous_checksum: cursor.u32()?,
@@ -69,14 +69,14 @@ impl Header {
             length: cursor.u32()?,
             first_record: cursor.u32()?,
             records: cursor.u32()?,
-            claim: a_spot(&mut cursor)?,
-            continues_from: a_spot(&mut cursor)?,
+            claim: read_offset(&mut cursor)?,
+            continues_from: read_offset(&mut cursor)?,
             checksum: {
                 cursor.take(8)?;
                 cursor.u32()?
             },
         };
-        (header.spot == spot && header.checksum == crc32(covered)).then_some(header)
+        (header.location == location && header.checksum == crc32(covered)).then_some(header)
     }
 }
 
@@ -117,20 +117,20 @@ impl Segments {
             .map(|header| header.bits)
     }
 
-    fn valid_header(&self, spot: JournalOffset) -> Option<Header> {
-        let header = Header::read(self.file(spot.segment)?, spot)?;
+    fn valid_header(&self, location: JournalOffset) -> Option<Header> {
+        let header = Header::read(self.file(location.segment)?, location)?;
         self.starts.contains(&(header.start, header.bits)).then_some(header)
     }
 
-    pub(super) fn verified_group(&self, spot: JournalOffset) -> Option<Group<'_>> {
-        let header = self.valid_header(spot)?;
-        let mut cursor = Cursor::new(self.file(spot.segment)?);
-        cursor.take_u32(spot.offset)?;
-        cursor.take_u32(HEADER_BYTES)?;
-        let payload = cursor.take_u32(header.length).filter(|it| crc32(it) == header.payload_checksum)?;
+    pub(super) fn verified_group(&self, location: JournalOffset) -> Option<Group<'_>> {
+        let header = self.valid_header(location)?;
+        let mut cursor = Cursor::new(self.file(location.segment)?);
+        cursor.take_bytes(location.offset)?;
+        cursor.take_bytes(HEADER_BYTES)?;
+        let payload = cursor.take_bytes(header.length).filter(|it| crc32(it) == header.payload_checksum)?;
         // A group whose end offset overflows is invalid.
-        let end = spot.offset.checked_add(HEADER_BYTES)?.checked_add(header.length)?;
-        let next = JournalOffset { segment: spot.segment, offset: end.checked_next_multiple_of(BLOCK)? };
+        let end = location.offset.checked_add(HEADER_BYTES)?.checked_add(header.length)?;
+        let next = JournalOffset { segment: location.segment, offset: end.checked_next_multiple_of(BLOCK)? };
         Some(Group { header, payload, next })
     }
 
@@ -141,9 +141,9 @@ impl Segments {
         above: u32,
         highest: u32,
     ) -> Option<(JournalOffset, JournalOffset)> {
-        self.segment_starts(above, highest).rev().find_map(|spot| {
-            let header = self.verified_group(spot)?.header;
-            header.is_start_group().then_some((spot, header.continues_from))
+        self.segment_starts(above, highest).rev().find_map(|location| {
+            let header = self.verified_group(location)?.header;
+            header.is_start_group().then_some((location, header.continues_from))
         })
     }
 
@@ -151,7 +151,7 @@ impl Segments {
     /// with the checksum `before`. The payload of its first group is not verified.
     pub(super) fn next_segment(&self, above: u32, highest: u32, before: u32) -> Option<JournalOffset> {
         let follows = |header: Header| !header.is_start_group() && header.previous_checksum == before;
-        self.segment_starts(above, highest).find(|spot| self.valid_header(*spot).is_some_and(follows))
+        self.segment_starts(above, highest).find(|location| self.valid_header(*location).is_some_and(follows))
     }
 
     /// Returns the first offset of each segment above `above` and at most `highest`.
@@ -182,10 +182,11 @@ impl Segments {
             return None;
         }
         let (_start, begin, count) = (cursor.u32()?, cursor.u32()?, cursor.u32()?);
-        let (length, checksum, _zero, own) = (cursor.u32()?, cursor.u32()?, cursor.u32()?, cursor.u32()?);
+        let (length, checksum, _zero, trailer_checksum) =
+            (cursor.u32()?, cursor.u32()?, cursor.u32()?, cursor.u32()?);
         let lines = before.get(usize::try_from(begin).ok()?..)?;
-        let reaches = u32::try_from(lines.len()) == Ok(length);
-        if !reaches || crc32(lines) != checksum || crc32(trailer.get(..36)?) != own {
+        let is_length_exact = u32::try_from(lines.len()) == Ok(length);
+        if !is_length_exact || crc32(lines) != checksum || crc32(trailer.get(..36)?) != trailer_checksum {
             return None;
         }
         // A footer is invalid if its number of lines differs from the trailer's count.
@@ -219,9 +220,9 @@ impl Footer<'_> {
     /// Parses the record that a line describes. The record must match the line, and end before the footer.
     pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
-        let place = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
-        let bytes = place.and_then(|place| file.get(place)).ok_or("a record extends into the footer")?;
-        let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.what)?;
+        let range = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
+        let bytes = range.and_then(|range| file.get(range)).ok_or("a record extends into the footer")?;
+        let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.description)?;
         if bytes.get(8..).is_none_or(|rest| !rest.starts_with(line.bytes)) {
             return Err("a record does not match its footer line".into());
         }

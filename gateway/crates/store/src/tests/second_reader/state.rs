@@ -68,8 +68,8 @@ impl<'a> State<'a> {
     /// Checks that each prepared unit has a live prepare record. Interpretation: a missing one is damage,
     /// because the unit's pending deletions are lost.
     pub(super) fn check_prepared(&self, checkpoint: &Checkpoint) -> Result<(), Box<dyn Error>> {
-        let is_there = |id| self.units.get(id).is_some_and(|unit| unit.prepare.is_some());
-        if checkpoint.prepared.iter().all(is_there) {
+        let has_prepare_record = |id| self.units.get(id).is_some_and(|unit| unit.prepare.is_some());
+        if checkpoint.prepared.iter().all(has_prepare_record) {
             Ok(())
         } else {
             Err("a prepared unit has no live prepare record".into())
@@ -82,13 +82,13 @@ impl<'a> State<'a> {
         match record.content {
             Content::Message(message) => self.add_message(message, unit)?,
             Content::Keyed { key, value } => self.add_change(key, value, unit),
-            Content::Commit { kills, changes } => {
+            Content::Commit { deletions, changes } => {
                 let work = self.units.remove(&unit).unwrap_or_default();
                 self.messages.extend(work.messages.into_iter().map(|message| (message.id, message)));
                 for (key, value) in work.changes {
                     self.add_change(key, value, 0);
                 }
-                for id in &kills {
+                for id in &deletions {
                     self.messages.remove(id);
                 }
                 for change in changes {

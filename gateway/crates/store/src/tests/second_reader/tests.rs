@@ -26,22 +26,22 @@ fn expected(id: u64, body: &[u8]) -> (u64, Message) {
 /// Asserts the store's contents, excluding prepared units. Messages are written as `id=body`, and keys as
 /// `key=value`.
 #[track_caller]
-fn check(store: &Directory, wanted: &str) {
-    assert_eq!(summarize(&read(store).unwrap()), wanted);
+fn check(store: &Directory, expected: &str) {
+    assert_eq!(summarize(&read(store).unwrap()), expected);
 }
 
-fn summarize(held: &Contents) -> String {
+fn summarize(contents: &Contents) -> String {
     let text = String::from_utf8_lossy;
-    let messages = held.messages.iter().map(|(id, message)| format!("{id}={}", text(&message.body)));
-    let keyed = held.keyed.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
+    let messages = contents.messages.iter().map(|(id, message)| format!("{id}={}", text(&message.body)));
+    let keyed = contents.keyed.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
     messages.chain(keyed).collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
-fn check_damaged(store: &Directory, wanted_path: &str, wanted_offset: usize) {
+fn check_damaged(store: &Directory, expected_path: &str, expected_offset: usize) {
     match read(store) {
-        Err(ReadError::Damaged { path, offset, what }) => {
-            assert_eq!((path.as_str(), offset), (wanted_path, wanted_offset as u64), "{what}");
+        Err(ReadError::Damaged { path, offset, description }) => {
+            assert_eq!((path.as_str(), offset), (expected_path, expected_offset as u64), "{description}");
         }
         other => panic!("not damaged: {other:?}"),
     }
@@ -80,7 +80,7 @@ fn reads_empty_store() {
 
 #[test]
 fn accepts_only_known_versions() {
-    for (text, wanted) in [
+    for (text, expected) in [
         ("1\n", Ok(())),
         ("2\n", Ok(())),
         ("3\n", Err(ReadError::Version(3))),
@@ -93,7 +93,7 @@ fn accepts_only_known_versions() {
     ] {
         let mut store = first_start().store(None);
         store.0.insert("format".to_owned(), text.into());
-        assert_eq!(read(&store).map(|_| ()), wanted, "{text:?}");
+        assert_eq!(read(&store).map(|_| ()), expected, "{text:?}");
     }
 }
 
@@ -137,10 +137,10 @@ fn applies_records_and_units_in_order() {
     ]);
     let store = journal.store(None);
     check(&store, "1=one 8=eight c=unit d=commit f=");
-    let held = read(&store).unwrap();
-    assert_eq!(held.messages[&1], expected(1, b"one").1);
-    let [(unit, prepared)] = held.prepared.iter().collect::<Vec<_>>()[..] else { panic!("{held:?}") };
-    assert_eq!((*unit, &prepared.kills[..], &prepared.note[..]), (9, &[1][..], &b"note"[..]));
+    let contents = read(&store).unwrap();
+    assert_eq!(contents.messages[&1], expected(1, b"one").1);
+    let [(unit, prepared)] = contents.prepared.iter().collect::<Vec<_>>()[..] else { panic!("{contents:?}") };
+    assert_eq!((*unit, &prepared.deletions[..], &prepared.note[..]), (9, &[1][..], &b"note"[..]));
     assert_eq!(prepared.messages, [expected(6, b"six")].into());
     let changes = [("e", Some("1")), ("c", None), ("e", Some("2"))];
     let bytes = |(key, value): (&str, Option<&str>)| (key.into(), value.map(Into::into));
@@ -162,7 +162,7 @@ fn reads_non_persistent_message() {
 fn unit_spans_groups_segments_and_checkpoint() {
     let mut journal = first_start();
     journal.group(&[message(1, 7, b"one"), set("a", "list", 7), message(2, 8, b"two")]);
-    let records = journal.number();
+    let records = journal.next_record();
     let mut checkpoint = journal.checkpoint();
     checkpoint.segments = vec![(1, journal.next_offset().1, records, vec![])];
     checkpoint.open = vec![7, 8];
@@ -184,7 +184,7 @@ fn reads_sealed_segment_through_footer() {
     let mut journal = first_start();
     journal.group(&[message(1, 0, b"one"), message(2, 0, b"two")]);
     journal.group(&[commit(0, &[], &[set("a", "1", 0), set("b", "1", 0)]), set("a", "2", 0)]);
-    let (end, records) = (journal.next_offset().1, journal.number());
+    let (end, records) = (journal.next_offset().1, journal.next_record());
     assert_eq!(records, 6);
     journal.roll(3);
     journal.group(&[message(3, 0, b"three"), commit(0, &[2], &[])]);
@@ -261,7 +261,7 @@ fn start_group_replaces_unclaimed_tail() {
     old.group(&[message(1, 0, b"one"), message(2, 5, b"two")]);
     old.mark();
     let continues_from = old.next_offset();
-    let before = old.previous_checksum;
+    let previous_checksum = old.previous_checksum;
     // The first group below is unclaimed, so the start group copies its records, except those of the open
     // unit. The groups after it are discarded.
     old.group(&[message(3, 0, b"three"), message(4, 5, b"four"), set("a", "1", 0)]);
@@ -269,7 +269,7 @@ fn start_group_replaces_unclaimed_tail() {
     old.roll(2);
     old.group(&[message(6, 0, b"void, too")]);
     let copies = [message(3, 0, b"three"), set("a", "1", 0)];
-    let mut new = JournalWriter::new(2, 4, continues_from, before, &copies);
+    let mut new = JournalWriter::new(2, 4, continues_from, previous_checksum, &copies);
     new.files.extend(old.files.clone());
     check(&new.store(None), "1=one 3=three a=1");
     new.mark();
@@ -300,14 +300,17 @@ fn start_group_replaces_unclaimed_tail() {
     cut.segment(1).truncate(2 * BLOCK);
     check_damaged(&cut, &path(1), 2 * BLOCK);
     // A start group must name the checksum of the group that precedes it.
-    let mut wrong = store.clone();
-    wrong.0.insert(path(4), JournalWriter::new(2, 4, continues_from, before ^ 1, &copies).files[&4].clone());
-    check_damaged(&wrong, &path(4), 0);
+    let mut mismatched = store.clone();
+    mismatched.0.insert(
+        path(4),
+        JournalWriter::new(2, 4, continues_from, previous_checksum ^ 1, &copies).files[&4].clone(),
+    );
+    check_damaged(&mismatched, &path(4), 0);
     // A start group must not continue from before the checkpoint, or from itself.
     let mut early = new.store(Some(&old.checkpoint()));
     check_damaged(&early, &path(4), 0);
     early.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
-    early.0.insert(path(4), JournalWriter::new(2, 4, (4, 0), before, &copies).files[&4].clone());
+    early.0.insert(path(4), JournalWriter::new(2, 4, (4, 0), previous_checksum, &copies).files[&4].clone());
     check_damaged(&early, &path(4), 0);
 }
 
@@ -317,8 +320,8 @@ fn follows_segment_roll_before_start_group() {
     old.group(&[message(1, 0, b"one")]);
     old.roll(3);
     old.group(&[message(2, 0, b"two")]);
-    let (continues_from, before) = (old.next_offset(), old.previous_checksum);
-    let mut new = JournalWriter::new(2, 5, continues_from, before, &[]);
+    let (continues_from, previous_checksum) = (old.next_offset(), old.previous_checksum);
+    let mut new = JournalWriter::new(2, 5, continues_from, previous_checksum, &[]);
     new.files.extend(old.files);
     let store = new.store(None);
     check(&store, "1=one 2=two");
@@ -343,8 +346,8 @@ fn ignores_torn_tail() {
         let mut torn = store.clone();
         torn.segment(1).truncate(cut);
         let written = cut >= 2 * BLOCK + 80 + message(2, 0, &[0; 6000]).len();
-        let wanted = if written { &store } else { &intact };
-        assert_eq!(read(&torn), read(wanted), "truncated at {cut}");
+        let expected = if written { &store } else { &intact };
+        assert_eq!(read(&torn), read(expected), "truncated at {cut}");
     }
     // Part of the group is missing. A valid group follows, but does not claim the damaged one.
     let mut hole = store.clone();
@@ -377,13 +380,13 @@ fn corrupt_claimed_group_is_damage() {
     let store = journal.store(None);
     check(&store, "1=one 2=two");
     for cut in 0..3 * BLOCK {
-        let mut cut_off = store.clone();
-        cut_off.segment(1).truncate(cut);
+        let mut truncated = store.clone();
+        truncated.segment(1).truncate(cut);
         if cut < 80 {
             // The start's first header is missing, but the second segment's header also identifies the start.
-            check_damaged(&cut_off, &path(0), 0);
+            check_damaged(&truncated, &path(0), 0);
         } else if cut < BLOCK + 80 + message(1, 0, b"one").len() {
-            check_damaged(&cut_off, &path(1), BLOCK);
+            check_damaged(&truncated, &path(1), BLOCK);
         }
     }
 }
@@ -432,8 +435,8 @@ fn flipped_bit_is_rejected_or_harmless() {
                 flipped.0.get_mut(path).unwrap()[at] ^= 1 << bit;
                 match read(&flipped) {
                     Err(_) => refused += 1,
-                    Ok(held) if held == intact => {}
-                    Ok(held) => silent_losses.push((path.clone(), at, bit, summarize(&held))),
+                    Ok(contents) if contents == intact => {}
+                    Ok(contents) => silent_losses.push((path.clone(), at, bit, summarize(&contents))),
                 }
                 flipped.0.get_mut(path).unwrap()[at] ^= 1 << bit;
             }
@@ -459,8 +462,10 @@ fn truncated_or_missing_file_is_rejected_or_harmless() {
             }
             match read(&changed) {
                 Err(_) => {}
-                Ok(held) if may_lose_data => assert!(held.messages.len() >= intact.messages.len() - 1),
-                Ok(held) => assert_eq!(held, intact, "{path} truncated at {cut:?}"),
+                Ok(contents) if may_lose_data => {
+                    assert!(contents.messages.len() >= intact.messages.len() - 1)
+                }
+                Ok(contents) => assert_eq!(contents, intact, "{path} truncated at {cut:?}"),
             }
         };
         check_cut(None);
@@ -547,9 +552,9 @@ fn reads_moved_records() {
     let mut journal = first_start();
     let originals = [message(1, 0, b"one"), set("a", "1", 0), set("b", "1", 6), prepare(6, &[1], b"")];
     journal.group(&originals);
-    let places = [0, 1, 2, 3].map(|number: u32| [1, 4096, number]);
+    let positions = [0, 1, 2, 3].map(|number: u32| [1, 4096, number]);
     journal.roll(2);
-    let copies: Vec<_> = places.into_iter().zip(originals).collect();
+    let copies: Vec<_> = positions.into_iter().zip(originals).collect();
     journal.group(&[message(2, 0, b"two"), moved(&copies)]);
     let end = journal.next_offset().1;
     journal.group(&[commit(0, &[1], &[])]);
@@ -607,18 +612,18 @@ fn one_valid_checkpoint_copy_suffices() {
     journal.group(&[message(1, 0, b"one")]);
     let good = writer::new_checkpoint();
     let half = good.len() / 2;
-    let check_file = |file: Vec<u8>, wanted: Option<&str>| {
+    let check_file = |file: Vec<u8>, expected: Option<&str>| {
         let mut store = journal.store(None);
         store.0.insert("checkpoint".to_owned(), file);
-        match wanted {
-            Some(wanted) => check(&store, wanted),
+        match expected {
+            Some(expected) => check(&store, expected),
             None => check_damaged(&store, "checkpoint", 0),
         }
     };
-    let changed = |places: &[usize]| {
+    let changed = |positions: &[usize]| {
         let mut file = good.clone();
-        for place in places {
-            file[*place] ^= 1;
+        for position in positions {
+            file[*position] ^= 1;
         }
         file
     };

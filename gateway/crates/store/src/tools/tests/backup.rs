@@ -94,12 +94,12 @@ fn incremental_backup_copies_only_new_files() {
     let expected = current_contents(&mut rig);
     assert_eq!(restore_and_load(&rig, &to, "again").unwrap(), expected);
     // Only files in the new manifest remain.
-    let list = Manifest::load(&to).unwrap().unwrap();
-    let mut named: Vec<_> = list.files.iter().map(|file| to.join(&file.backup_path)).collect();
-    named.push(to.join(manifest::NAME));
+    let manifest = Manifest::load(&to).unwrap().unwrap();
+    let mut listed: Vec<_> = manifest.files.iter().map(|file| to.join(&file.backup_path)).collect();
+    listed.push(to.join(manifest::NAME));
     for directory in [to.clone(), to.join("journal"), to.join("bodies")] {
         for entry in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-            assert!(entry.is_dir() || named.contains(&entry), "{}", entry.display());
+            assert!(entry.is_dir() || listed.contains(&entry), "{}", entry.display());
         }
     }
 }
@@ -132,7 +132,7 @@ fn incremental_backup_is_atomic() {
     let target = rig.path("backup");
     dump(&disk, &target);
     let earlier = Manifest::load(&target).unwrap().unwrap();
-    let (mut olds, mut news) = (0, 0);
+    let (mut old_count, mut new_count) = (0, 0);
     for operations in 0.. {
         for seed in 0..3 {
             let disk = disk.fork(seed + 10);
@@ -145,11 +145,11 @@ fn incremental_backup_is_atomic() {
             dump(&disk, &target);
             let found = restore_and_load(&rig, &target, "again").unwrap();
             std::fs::remove_dir_all(rig.path("again")).unwrap();
-            olds += usize::from(found == old);
-            news += usize::from(found == new);
+            old_count += usize::from(found == old);
+            new_count += usize::from(found == new);
             assert!(found == new || (found == old && outcome.is_err()), "after {operations}, seed {seed}");
             if done {
-                assert!(outcome.is_ok() && olds > 20 && news > 3, "{olds} {news}");
+                assert!(outcome.is_ok() && old_count > 20 && new_count > 3, "{old_count} {new_count}");
                 return;
             }
         }
@@ -244,8 +244,8 @@ fn restore_detects_corruption_before_writing() {
     rig.close();
     let to = rig.path("backup");
     backup(&rig.data(), &to, false, 1).unwrap();
-    let list = Manifest::load(&to).unwrap().unwrap();
-    for file in &list.files {
+    let manifest = Manifest::load(&to).unwrap().unwrap();
+    for file in &manifest.files {
         let path = to.join(&file.backup_path);
         let bytes = std::fs::read(&path).unwrap();
         flip(&path, bytes.len() / 2);
@@ -265,13 +265,13 @@ fn backup_of_damaged_store_fails() {
     let mut rig = Rig::new();
     rig.run_workload();
     let snapshot = snapshot(&mut rig);
-    let place = rig.victim().place;
-    let segment = rig.data().join(super::super::segment::path_of(place.segment));
-    flip(&segment, place.offset as usize + 100);
+    let location = rig.victim().place;
+    let segment = rig.data().join(super::super::segment::path_of(location.segment));
+    flip(&segment, location.offset as usize + 100);
     let error = snapshot.copy_to(&rig.path("backup"), false).unwrap_err();
     let StoreError::Damaged { path, offset, .. } = &error else { panic!("{error}") };
     assert_eq!(*path, segment.display().to_string());
-    assert!((*offset..*offset + 20_000).contains(&u64::from(place.offset)), "{error}");
+    assert!((*offset..*offset + 20_000).contains(&u64::from(location.offset)), "{error}");
     rig.close();
     assert!(backup(&rig.data(), &rig.path("other"), false, 1).is_err());
 }
@@ -283,20 +283,20 @@ fn rejects_invalid_sources_and_targets() {
     let busy = backup(&rig.data(), &rig.path("busy"), false, 1).unwrap_err();
     assert!(matches!(busy, StoreError::InUse { .. }), "{busy}");
     rig.close();
-    let refuse = |to: &Path, incremental, part: &str| {
+    let assert_rejected = |to: &Path, incremental, expected_text: &str| {
         let error = backup(&rig.data(), to, incremental, 1).unwrap_err();
-        assert!(error.to_string().contains(part), "{error}");
+        assert!(error.to_string().contains(expected_text), "{error}");
     };
-    refuse(&rig.data().join("backup"), false, "inside the data directory");
-    refuse(&rig.data(), true, "inside the data directory");
+    assert_rejected(&rig.data().join("backup"), false, "inside the data directory");
+    assert_rejected(&rig.data(), true, "inside the data directory");
     let full = rig.path("full");
     std::fs::create_dir(&full).unwrap();
     std::fs::write(full.join("x"), "x").unwrap();
-    refuse(&full, false, "not empty");
-    refuse(&full, true, "no finished backup");
+    assert_rejected(&full, false, "not empty");
+    assert_rejected(&full, true, "no finished backup");
     let to = rig.path("backup");
     backup(&rig.data(), &to, false, 1).unwrap();
-    refuse(&to, false, "--incremental");
+    assert_rejected(&to, false, "--incremental");
     assert!(restore(&to, &full).unwrap_err().to_string().contains("not empty"));
     assert!(restore(&rig.data(), &rig.path("new")).unwrap_err().to_string().contains("not a backup"));
     assert!(backup(&to, &rig.path("new"), false, 1).unwrap_err().to_string().contains("already a backup"));

@@ -62,26 +62,28 @@ fn flipped_byte_is_found_or_harmless() {
             let original = std::fs::read(path).unwrap();
             // Flip a byte in each field of a group header, and a sample of the other bytes.
             let fields = [0, 9, 13, 21, 25, 33, 37, 41, 45, 49, 53, 61, 77, 80, 85, 88, 97];
-            let places = (0..original.len()).filter(|at| fields.contains(&(at % 32_768)) || at % 4001 == 0);
-            for at in places {
+            let offsets = (0..original.len()).filter(|at| fields.contains(&(at % 32_768)) || at % 4001 == 0);
+            for at in offsets {
                 flip(path, at);
                 let report = check(&rig.data());
                 if report.as_ref().map_or(true, CheckReport::is_damaged) {
                     found += 1;
                 } else {
                     harmless += 1;
-                    let place = format!("{} at {at}: {report:?}", path.display());
+                    let context = format!("{} at {at}: {report:?}", path.display());
                     match load_contents(&rig.data()) {
-                        Ok(now) if now == expected => {}
+                        Ok(actual) if actual == expected => {}
                         // Damage to the last group is undetectable while nothing claims it
                         // (store.md#how-it-is-tested).
-                        Ok(mut now) if killed && *path == newest && at as u32 >= last.place.offset - 80 => {
-                            now.messages.insert(last.order, expected.messages[&last.order].clone());
-                            now.ids.push(last.id);
-                            assert_eq!(now, expected, "{place}");
+                        Ok(mut actual)
+                            if killed && *path == newest && at as u32 >= last.place.offset - 80 =>
+                        {
+                            actual.messages.insert(last.order, expected.messages[&last.order].clone());
+                            actual.ids.push(last.id);
+                            assert_eq!(actual, expected, "{context}");
                         }
-                        Ok(_) => panic!("{place}: the contents changed"),
-                        Err(error) => panic!("{place}: {error}"),
+                        Ok(_) => panic!("{context}: the contents changed"),
+                        Err(error) => panic!("{context}: {error}"),
                     }
                 }
                 std::fs::write(path, &original).unwrap();

@@ -22,8 +22,8 @@ fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
     assert!(recovered.restored);
     let all = contents.messages.len() + contents.prepared.iter().map(|p| p.1.len()).sum::<usize>();
     assert_eq!(report.saved.len(), all);
-    let list = std::fs::read_to_string(to.join("salvage.json")).unwrap();
-    assert!(list.contains("\"saved\": [") && list.contains("\"doubtful\": ["));
+    let json = std::fs::read_to_string(to.join("salvage.json")).unwrap();
+    assert!(json.contains("\"saved\": [") && json.contains("\"doubtful\": ["));
     (report, contents)
 }
 
@@ -65,9 +65,9 @@ fn missing_segment_loses_only_its_messages() {
     std::fs::remove_file(rig.data().join(path_of(number))).unwrap();
     let (report, found) = salvage_and_load(&rig);
     let mut rest = expected.messages.clone();
-    let gone: Vec<u64> = rig.live.iter().filter(|s| s.place.segment == number).map(|s| s.order).collect();
-    assert!(gone.len() > 3);
-    rest.retain(|order, _| !gone.contains(order));
+    let affected: Vec<u64> = rig.live.iter().filter(|s| s.place.segment == number).map(|s| s.order).collect();
+    assert!(affected.len() > 3);
+    rest.retain(|order, _| !affected.contains(order));
     assert_eq!(found.messages, rest);
     assert_eq!((report.lost.len(), report.doubtful.len()), (1, 0), "{:?}", report.lost);
     assert!(report.lost[0].what.contains("missing"));
@@ -102,13 +102,13 @@ fn damaged_range_is_skipped_and_reported() {
             let length = u32::from_le_bytes(record_length_bytes(&original, begin)) as usize;
             s.place.segment == number && begin < destroyed.end && begin + length > destroyed.start
         };
-        let gone: Vec<u64> =
+        let affected: Vec<u64> =
             rig.live.iter().filter(|s| s.place.segment == number && touched(s)).map(|s| s.order).collect();
-        assert!(gone.iter().all(|order| lost.contains(order)));
+        assert!(affected.iter().all(|order| lost.contains(order)));
         if footer {
-            assert_eq!(lost, gone);
-            let named: Vec<u64> = report.lost.iter().flat_map(|l| &l.ids).map(|id| id.as_u64()).collect();
-            assert_eq!(named, gone);
+            assert_eq!(lost, affected);
+            let reported: Vec<u64> = report.lost.iter().flat_map(|l| &l.ids).map(|id| id.as_u64()).collect();
+            assert_eq!(reported, affected);
         }
         assert!(report.doubtful.is_empty(), "the checkpoint determines which records are live");
     }
@@ -124,10 +124,10 @@ fn possibly_deleted_messages_are_doubtful() {
     let mut rig = sample();
     // After the checkpoint, put and delete a message. The deletion record is then corrupted.
     rig.put(2);
-    let [kept, ended] = [rig.live[rig.live.len() - 2], rig.live[rig.live.len() - 1]];
+    let [kept, deleted] = [rig.live[rig.live.len() - 2], rig.live[rig.live.len() - 1]];
     let key = rig.turn(|batch| {
         let mut commit = Commit::default();
-        commit.delete(ended.id, ended.place);
+        commit.delete(deleted.id, deleted.place);
         commit.set("last", "with the end");
         batch.commit(commit);
         batch.ops().len()
@@ -146,15 +146,15 @@ fn possibly_deleted_messages_are_doubtful() {
     assert!(load_contents(&rig.data()).is_err(), "startup must fail on the damage");
     let (report, found) = salvage_and_load(&rig);
     assert_eq!(report.lost.len(), 1, "{:?}", report.lost);
-    assert!(found.messages.contains_key(&ended.order) && !expected.messages.contains_key(&ended.order));
+    assert!(found.messages.contains_key(&deleted.order) && !expected.messages.contains_key(&deleted.order));
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
-    assert!(doubtful.contains(&ended.id.as_u64()) && doubtful.contains(&kept.id.as_u64()));
+    assert!(doubtful.contains(&deleted.id.as_u64()) && doubtful.contains(&kept.id.as_u64()));
     let last = rig.live.last().unwrap();
     assert!(!doubtful.contains(&last.id.as_u64()), "it was put after the damaged range");
     // The open units may have been committed in the damaged range.
     let undecided = report.doubtful.iter().filter(|doubt| doubt.why.contains("never committed")).count();
     let mut rest = found.messages;
-    rest.remove(&ended.order);
+    rest.remove(&deleted.order);
     rest.retain(|order, content| undecided == 0 || expected.messages.get(order) == Some(content));
     assert_eq!(rest, expected.messages);
     assert_eq!(found.ids.len(), expected.ids.len() + 1 + undecided);
@@ -217,20 +217,24 @@ fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
     let (report, found) = salvage_and_load(rig);
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     for (order, content) in &expected.messages {
-        let held = found.messages.get(order);
+        let saved = found.messages.get(order);
         // A decided unit may be saved as still prepared. Its owner then has to resolve it again.
-        let held = held.or_else(|| found.prepared.iter().find_map(|unit| unit.1.get(order)));
-        assert_eq!(held, Some(content), "message {order} is missing");
-        assert!(found.messages.contains_key(order) || doubtful.contains(order), "{order} is not reported as doubtful");
+        let saved = saved.or_else(|| found.prepared.iter().find_map(|unit| unit.1.get(order)));
+        assert_eq!(saved, Some(content), "message {order} is missing");
+        assert!(
+            found.messages.contains_key(order) || doubtful.contains(order),
+            "{order} is not reported as doubtful"
+        );
     }
     for (order, _) in found.messages.iter().filter(|(order, _)| !expected.messages.contains_key(order)) {
         assert!(doubtful.contains(order), "message {order} reappeared, but is not reported as doubtful");
     }
     for pair in &expected.keyed {
         let changes = || found.prepared.iter().flat_map(|unit| &unit.2);
-        let perhaps = changes().any(|change| change.key == pair.0 && change.value.as_ref() == Some(&pair.1));
+        let is_pending =
+            changes().any(|change| change.key == pair.0 && change.value.as_ref() == Some(&pair.1));
         let key = String::from_utf8_lossy(&pair.0);
-        assert!(found.keyed.contains(pair) || perhaps, "{key:?} is missing or outdated");
+        assert!(found.keyed.contains(pair) || is_pending, "{key:?} is missing or outdated");
     }
     for unit in &expected.prepared {
         assert!(found.prepared.contains(unit), "{unit:?}");
@@ -307,10 +311,10 @@ fn units_survive_missing_checkpoint_and_segments() {
         for _ in 0..3 {
             rig.put(20);
             let from = rig.live.len() - 20;
-            let killed: Vec<Stored> = rig.live.drain(from..).collect();
+            let deleted: Vec<Stored> = rig.live.drain(from..).collect();
             rig.turn(|batch| {
                 let mut commit = Commit::default();
-                killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
+                deleted.iter().for_each(|stored| commit.delete(stored.id, stored.place));
                 commit.set("filled", "again");
                 batch.commit(commit);
             });
@@ -348,15 +352,15 @@ fn salvages_empty_store() {
 #[test]
 fn interrupted_salvage_cannot_be_opened() {
     let rig = Rig::new();
-    let part = rig.path("to.unfinished");
-    let mut store = super::super::rebuild::StoreBuilder::new(&part, 3).unwrap();
+    let staging = rig.path("to.unfinished");
+    let mut store = super::super::rebuild::StoreBuilder::new(&staging, 3).unwrap();
     for n in 0..3 {
         store.add_message(message(n, None)).unwrap();
     }
     // All data is written, but the final steps of the salvage are omitted.
     store.finish().unwrap();
-    assert!(open(&part).unwrap_err().to_string().contains("version"));
-    let found = check(&part).unwrap();
+    assert!(open(&staging).unwrap_err().to_string().contains("version"));
+    let found = check(&staging).unwrap();
     assert!(found.is_damaged() && found.findings[0].what.contains("interrupted"), "{found:?}");
 }
 

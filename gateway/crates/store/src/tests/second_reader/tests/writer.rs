@@ -82,28 +82,28 @@ pub(super) fn remove(key: &str, unit: u64) -> Vec<u8> {
     record(2, 0, 0, key.len(), unit, key.as_bytes())
 }
 
-pub(super) fn commit(unit: u64, kills: &[u64], changes: &[Vec<u8>]) -> Vec<u8> {
+pub(super) fn commit(unit: u64, deletions: &[u64], changes: &[Vec<u8>]) -> Vec<u8> {
     let mut rest = u32s(&[u32::try_from(changes.len()).unwrap(), 0]);
-    rest.extend(u64s(kills));
+    rest.extend(u64s(deletions));
     rest.extend(changes.concat());
-    record(3, 0, 0, kills.len(), unit, &rest)
+    record(3, 0, 0, deletions.len(), unit, &rest)
 }
 
 pub(super) fn back_out(unit: u64) -> Vec<u8> {
     record(4, 0, 0, 0, unit, &[])
 }
 
-pub(super) fn prepare(unit: u64, kills: &[u64], note: &[u8]) -> Vec<u8> {
+pub(super) fn prepare(unit: u64, deletions: &[u64], note: &[u8]) -> Vec<u8> {
     let mut rest = u32s(&[u32::try_from(note.len()).unwrap(), 0]);
-    rest.extend(u64s(kills));
+    rest.extend(u64s(deletions));
     rest.extend(note);
-    record(5, 0, 0, kills.len(), unit, &rest)
+    record(5, 0, 0, deletions.len(), unit, &rest)
 }
 
 /// Encodes a moved record. Each copy comes with its previous segment, offset and record number.
 pub(super) fn moved(copies: &[([u32; 3], Vec<u8>)]) -> Vec<u8> {
     let mut rest = u64s(&[0]);
-    rest.extend(copies.iter().flat_map(|(place, _)| [u32s(place), u32s(&[0])].concat()));
+    rest.extend(copies.iter().flat_map(|(location, _)| [u32s(location), u32s(&[0])].concat()));
     rest.extend(copies.iter().flat_map(|(_, copy)| copy.clone()));
     record(6, 0, 0, copies.len(), 0, &rest)
 }
@@ -135,7 +135,7 @@ pub(super) struct JournalWriter {
     /// The checksum of the previous group.
     pub(super) previous_checksum: u32,
     pub(super) claim: JournalOffset,
-    number: u32,
+    next_record: u32,
     lines: Vec<u8>,
     pub(super) files: BTreeMap<u32, Vec<u8>>,
 }
@@ -155,7 +155,7 @@ impl JournalWriter {
             segment,
             previous_checksum,
             claim: continues_from,
-            number: 0,
+            next_record: 0,
             lines: Vec::new(),
             files,
         };
@@ -172,8 +172,8 @@ impl JournalWriter {
     }
 
     /// Returns the number of the next record.
-    pub(super) fn number(&self) -> u32 {
-        self.number
+    pub(super) fn next_record(&self) -> u32 {
+        self.next_record
     }
 
     /// Appends a group and returns its offset. The next group will claim everything before this one.
@@ -190,14 +190,14 @@ impl JournalWriter {
         let at = self.next_offset();
         let payload = records.concat();
         let mut offset = at.1 + 80;
-        let mut held = 0;
+        let mut record_count = 0;
         for record in records {
             for (within, bytes) in flattened(record) {
-                let place = offset + u32::try_from(within).unwrap();
-                let kept = if bytes[8] == 1 { 64 } else { 16 };
-                self.lines.extend(u32s(&[place, u32::try_from(bytes.len()).unwrap()]));
-                self.lines.extend(&bytes[8..8 + kept]);
-                held += 1;
+                let location = offset + u32::try_from(within).unwrap();
+                let head_bytes = if bytes[8] == 1 { 64 } else { 16 };
+                self.lines.extend(u32s(&[location, u32::try_from(bytes.len()).unwrap()]));
+                self.lines.extend(&bytes[8..8 + head_bytes]);
+                record_count += 1;
             }
             offset += u32::try_from(record.len()).unwrap();
         }
@@ -205,7 +205,13 @@ impl JournalWriter {
         header.extend(u32s(&[self.start, at.0, at.1, kind]));
         header.extend(self.bits().to_le_bytes());
         let length = u32::try_from(payload.len()).unwrap();
-        header.extend(u32s(&[self.previous_checksum, crc32(&payload), length, self.number, held]));
+        header.extend(u32s(&[
+            self.previous_checksum,
+            crc32(&payload),
+            length,
+            self.next_record,
+            record_count,
+        ]));
         header.extend(u32s(&[self.claim.0, self.claim.1, continues_from.0, continues_from.1, 0, 0]));
         self.previous_checksum = crc32(&header);
         header.extend(self.previous_checksum.to_le_bytes());
@@ -213,7 +219,7 @@ impl JournalWriter {
         file.extend(header);
         file.extend(payload);
         file.resize(file.len().next_multiple_of(BLOCK), 0);
-        self.number += held;
+        self.next_record += record_count;
         self.claim = at;
         at
     }
@@ -225,14 +231,14 @@ impl JournalWriter {
         let lines = std::mem::take(&mut self.lines);
         let mut trailer = b"MQEFOOT1".to_vec();
         let length = u32::try_from(lines.len()).unwrap();
-        trailer.extend(u32s(&[number, self.start, end, self.number, length, crc32(&lines), 0]));
-        let own = crc32(&trailer);
-        trailer.extend(own.to_le_bytes());
+        trailer.extend(u32s(&[number, self.start, end, self.next_record, length, crc32(&lines), 0]));
+        let trailer_checksum = crc32(&trailer);
+        trailer.extend(trailer_checksum.to_le_bytes());
         let file = self.files.get_mut(&number).unwrap();
         file.extend(lines);
         file.extend(trailer);
         self.files.insert(segment, Vec::new());
-        (self.segment, self.number) = (segment, 0);
+        (self.segment, self.next_record) = (segment, 0);
     }
 
     /// Returns a directory with these segments and the given checkpoint, or else the checkpoint of a new
