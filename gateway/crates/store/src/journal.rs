@@ -21,6 +21,7 @@ mod snapshot;
 mod space;
 #[cfg(test)]
 mod tests;
+mod thread;
 mod upkeep;
 mod writer;
 
@@ -34,7 +35,7 @@ use std::time::{Duration, Instant};
 use committer::Committer;
 use compaction::Compactor;
 use reader::{CachedSource, MissingSource, SegmentSource, Slot};
-use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch, WaitResult};
+use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
 use upkeep::Upkeep;
 
 pub(crate) use compaction::visit_records;
@@ -238,7 +239,9 @@ impl Journal {
             writer,
         );
         let (worker, compactor) = match threads {
-            Threads::Dedicated => (start_thread(&shared, committer)?, Compactor::start(Arc::clone(&shared))?),
+            Threads::Dedicated => {
+                (thread::start_thread(&shared, committer)?, Compactor::start(Arc::clone(&shared))?)
+            }
             #[cfg(test)]
             Threads::Inline => (Worker::Inline(Box::new(committer)), Compactor::Inline(None)),
         };
@@ -662,44 +665,6 @@ fn standalone_files(options: &OpenOptions) -> Result<Arc<dyn Files>, StoreError>
         return Err(StoreError::Mirrored { directory: files.display_path("") });
     }
     Ok(Arc::new(files))
-}
-
-fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, StoreError> {
-    let shared = Arc::clone(shared);
-    let thread = std::thread::Builder::new().name("store-committer".to_owned());
-    let thread = thread.spawn(move || run_committer(&shared, committer)).map_err(|error| StoreError::Io {
-        action: "start",
-        path: "the committer's thread".to_owned(),
-        error: error.to_string(),
-    })?;
-    Ok(Worker::Thread(thread))
-}
-
-/// Runs the committer's loop until the store stops or fails.
-fn run_committer(shared: &Shared, mut committer: Committer) {
-    let _guard = PanicGuard(shared);
-    loop {
-        let result = match shared.wait(committer.has_idle_work().then_some(MARK_AFTER)) {
-            WaitResult::Jobs(jobs) => committer.turn(jobs),
-            WaitResult::Idle => committer.idle(),
-            WaitResult::Stop => return,
-        };
-        if let Err(error) = result {
-            shared.fail(error);
-            return;
-        }
-    }
-}
-
-/// Fails the store if the committer or compactor panics, so that the caller starts a recovery.
-struct PanicGuard<'a>(&'a Shared);
-
-impl Drop for PanicGuard<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.fail(StoreError::Stopped);
-        }
-    }
 }
 
 /// Returns a snapshot ticket that always fails, for a store that cannot be copied.

@@ -112,7 +112,7 @@ impl Drop for Compactor {
 }
 
 fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender<Progress>, shared: &Shared) {
-    let _guard = super::PanicGuard(shared);
+    let _guard = super::thread::PanicGuard(shared);
     while let Ok((segment, entry)) = queue.recv() {
         let mut reader = SegmentReader::new(segment, entry);
         loop {
