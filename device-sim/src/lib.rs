@@ -9,6 +9,8 @@
 //! - [`main`]: the `device-sim` program. No other part prints output or sets an exit status.
 //!
 //! The device protocol is implemented in [`mqe`]. This crate contains no gateway logic.
+//!
+//! This crate is supported API: its documented items keep working in every 0.1 release.
 
 mod cli;
 pub mod fleet;

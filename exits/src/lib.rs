@@ -7,6 +7,8 @@
 //!
 //! [`channel`] has the exits for transmission segments (MQ's send and receive exits), security, retries and
 //! auto-definition. [`testing`] has helpers for unit tests.
+//!
+//! This crate is supported API: its documented items keep working in every 0.1 release.
 
 mod access_list;
 mod audit;

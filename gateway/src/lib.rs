@@ -22,6 +22,9 @@
 //! ```
 //!
 //! See `docs/internals/architecture.md` for a map of the code.
+//!
+//! This crate, `mqe-exits`, `mqe-device`, `mq-client` and `device-sim` are supported API, with the `mq-wire`
+//! types that they use. The other crates of the workspace are internal.
 
 pub mod admin;
 pub mod audit;

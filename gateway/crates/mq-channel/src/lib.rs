@@ -19,6 +19,9 @@
 //! Clients retrieve messages with MQGET in both modes. With [`ServerConnection::with_jms`], the shared mode
 //! also supports REQUEST_MSGS. The client supports only the unshared mode. This crate does not execute calls.
 //! It passes requests to the caller and encodes each reply in the format that the request requires.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod characters;
 mod client;

@@ -24,6 +24,8 @@
 //!
 //! The client never commits implicitly, retries a call or reconnects. If [`ClientError::is_in_doubt`] returns
 //! `true`, the caller must determine whether the last call took effect (exactly-once.md#sources).
+//!
+//! This crate is supported API: its documented items keep working in every 0.1 release.
 
 mod ccdt;
 mod check;

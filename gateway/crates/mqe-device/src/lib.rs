@@ -4,6 +4,9 @@
 //! stored before it is sent, and kept until the gateway reports its outcome. A background task connects and
 //! reconnects automatically for as long as the [`Device`] exists. [`mqe::device_end`] implements the
 //! protocol; this crate adds the socket, storage, timers and the application's API.
+//!
+//! This crate is supported API: its documented items keep working in every 0.1 release.
+//!
 #![doc = include_str!("../README.md")]
 
 mod driver;

@@ -14,6 +14,9 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod acceptor;
 #[cfg(feature = "clap")]

@@ -15,6 +15,9 @@
 //!
 //! The crate does no I/O, reads no clock and generates no random numbers. Time, connection numbers and store
 //! batches are parameters; frames and effects are return values.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 #![cfg_attr(
     not(feature = "gateway"),

@@ -7,6 +7,9 @@
 //!
 //! To add an attribute, add a row in `table/`. To add an object type, add a kind, its rows and a noun. To add
 //! a verb, add a line in `verb.rs` and a variant of [`Command`].
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod address;
 mod amq;

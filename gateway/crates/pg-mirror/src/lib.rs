@@ -3,6 +3,9 @@
 //!
 //! All calls block, so they must not be made from an async task. Each call has a client-side deadline,
 //! because `statement_timeout` does not interrupt a wait for a replica.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod cluster;
 mod connect;

@@ -43,6 +43,9 @@
 //! | `trigger` | Trigger conditions, trigger messages and channel initiators |
 //! | `monitoring` | Events and statistics |
 //! | `local` | The gateway's direct access to queues |
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod admin;
 mod authority;

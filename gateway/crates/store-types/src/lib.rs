@@ -2,6 +2,9 @@
 //!
 //! `store` re-exports them. They have their own crate so that a device can use message ids without linking
 //! the journal or sled.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod released;
 

@@ -12,6 +12,9 @@
 //!
 //! A *start* is one opening of the store for writing, at startup or in a recovery. Each has a number and a
 //! random nonce. A record is *live* until it is deleted or superseded, and *dead* afterwards.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 mod batch;
 mod bodies;

@@ -3,6 +3,9 @@
 //! All text passes through [`decode`] or [`Lines`], which accept byte order marks, UTF-16, any line ending
 //! and Ctrl-Z, and enforce the size limit of a [`Kind`]. Errors never quote the input, because it may be a
 //! secret.
+//!
+//! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
+//! items may change.
 
 #[cfg(feature = "clap")]
 pub mod args;
