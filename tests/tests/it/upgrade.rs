@@ -1,7 +1,9 @@
-//! State written by a released version loads without loss. `tests/fixtures/release-0.1/README.md` describes
-//! the fixture's contents.
+//! State written by a released version loads without loss. Each fixture in `tests/fixtures` has a README that
+//! describes its contents.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -140,4 +142,58 @@ fn released_backup_restores_intact() {
     gateway.wait_until_source_reason("outbox", "STOPPED", "restored with 2 messages");
     run_tool(&gateway, &["sources", "start", "hq", "--outbox", "again"]);
     assert_state_intact(&hq, &gateway);
+}
+
+/// Returns a path in the fixture of the release that introduced the sled index and the operators file.
+fn indexed_fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/release-59d8abb").join(name)
+}
+
+fn prepare_indexed() -> Service {
+    let config = "[store]\nsegment_bytes = 1048576\nhistory_hours_max = 87600\n\
+                  [devices]\nonboarding = \"listed\"\nrequire_token = true\n";
+    let gateway = Service::prepare(GATEWAY).with_config(config);
+    copy_dir(&indexed_fixture("state-SHOP1"), &gateway.folder().join("state-SHOP1"));
+    gateway
+}
+
+/// Checks that the listed operators can log in and the others cannot, and that the messages are intact.
+fn assert_indexed_state_intact(gateway: &Service, operators: &[&str]) {
+    for line in fs::read_to_string(indexed_fixture("operators.txt")).unwrap().lines() {
+        let (name, token) = line.split_once(' ').unwrap();
+        let (mut socket, mut response) = (TcpStream::connect(gateway.admin()).unwrap(), String::new());
+        write!(socket, "GET /v1/status HTTP/1.0\r\nAuthorization: Bearer {token}\r\n\r\n").unwrap();
+        socket.read_to_string(&mut response).unwrap();
+        let status = if operators.contains(&name) { "200" } else { "401" };
+        assert_eq!(response.split(' ').nth(1), Some(status), "{name}");
+    }
+    for (name, first) in [("SHOP1", 41), ("SHOP2", 1)] {
+        let expected: Vec<_> = (first..=100).map(|number| format!("{name} message {number}")).collect();
+        assert_eq!(pull(gateway, name, "token-of-device", expected.len()), Some(expected));
+    }
+    let revoked = gateway.device("SHOP3").unwrap();
+    assert_eq!((revoked["waiting"].as_u64(), revoked["credential"].as_str()), (Some(100), Some("revoked")));
+}
+
+#[test]
+fn released_index_history_and_operators_load_intact() {
+    let mut gateway = prepare_indexed();
+    copy_dir(&indexed_fixture("data"), &gateway.data());
+    gateway.restart();
+    let trace: serde_json::Value = serde_json::from_str(&gateway.get("/v1/trace/SHOP1").1).unwrap();
+    assert_eq!(trace["totals"]["delivered"], 40, "{trace}");
+    assert_indexed_state_intact(&gateway, &["ann", "cy"]);
+}
+
+#[test]
+fn released_backup_replays_released_audit_trail() {
+    let mut gateway = prepare_indexed();
+    let (backup, trail) = (indexed_fixture("backup"), indexed_fixture("data"));
+    let report = run_tool(
+        &gateway,
+        &["store", "restore", backup.to_str().unwrap(), "--replay", trail.to_str().unwrap()],
+    );
+    assert!(report.contains("Add these operators again (`operators add`): cy"), "{report}");
+    gateway.restart();
+    assert_indexed_state_intact(&gateway, &["ann"]);
 }
