@@ -556,7 +556,7 @@ async fn reload_switches_exits_between_batches() {
     // Reload while a batch is running.
     let running = tokio::spawn({
         let chain = Arc::clone(&chain);
-        async move { run(&chain, &["sleep 50", "a", "b"]).await }
+        async move { run(&chain, &["take 50", "a", "b"]).await }
     });
     eventually("the batch is running", || !old.calls_for("old").is_empty()).await;
     chain.reload(start(&new, vec![exit("new")], 1).await.unwrap()).await;

@@ -116,7 +116,7 @@ fn flooding_device_does_not_block_others() {
     app.put_one("ORDERS%DEV2", "GATE1", text.clone()).unwrap();
     assert!(good.get(1)[0].1 == text);
     drop(app);
-    assert!(!{ service }.stop().stderr.contains("did not end in time"));
+    assert!(!{ service }.stop().stderr.contains("did not stop in time"));
 }
 
 #[test]

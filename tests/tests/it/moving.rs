@@ -39,7 +39,7 @@ fn device_follows_move_to_new_gateway() {
     peers.gateways[0].kill();
     device.push("DEV.QUEUE.1", &["reading".to_owned()]);
     assert_eq!(peers.gateways[1].depth("DEV.QUEUE.1"), 1);
-    assert!(!peers.gateways[1].stop().stderr.contains("did not end in time"));
+    assert!(!peers.gateways[1].stop().stderr.contains("did not stop in time"));
 }
 
 #[test]

@@ -562,6 +562,11 @@ impl Store for Journal {
     }
 
     fn recover(&mut self) -> Result<Recovered, StoreError> {
+        let threads = match self.worker {
+            #[cfg(test)]
+            Some(Worker::Inline(_)) => Threads::Inline,
+            _ => Threads::Dedicated,
+        };
         self.stop();
         if let Some(StoreError::Replaced { directory }) = self.shared.failure() {
             return Err(StoreError::Replaced { directory });
@@ -570,11 +575,6 @@ impl Store for Journal {
         if self.files.is_mirrored() {
             return Err(self.shared.failure().unwrap_or(StoreError::Stopped));
         }
-        let threads = match self.worker {
-            #[cfg(test)]
-            Some(Worker::Inline(_)) => Threads::Inline,
-            _ => Threads::Dedicated,
-        };
         self.worker = None;
         self.close_indexes();
         let truncate_at = self.shared.synced();
