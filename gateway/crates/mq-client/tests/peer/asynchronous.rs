@@ -58,7 +58,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
             grant_reservation(&mut peer, 2, 22, base).await;
             for number in 0..4_u8 {
                 if number == 2 {
-                    grant_reservation(&mut peer, 0x7F_FFFF, 21, [0x42; 24]).await;
+                    grant_reservation(&mut peer, 0x7F_FFFF, 22, [0x42; 24]).await;
                 }
                 let call = peer.expect_call(0x86).await;
                 let put = call.body_reader(&peer).put();

@@ -17,7 +17,7 @@ pub enum SpiReserve {
     Reply {
         /// The number of identifiers granted.
         granted: u32,
-        /// The offset within the identifier of the counter that the client increments.
+        /// The position within the identifier, counted from 1, of the counter that the client increments.
         counter_offset: u32,
         /// The first identifier of the range. Granted identifiers must never be reused.
         base: MsgId,
