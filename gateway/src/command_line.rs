@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn rejects_shell_only_syntax() {
         let check = |line: &str, expected: SplitError| {
-            assert_eq!(split_command_line(line.as_bytes()), Err(expected), "{line}")
+            assert_eq!(split_command_line(line.as_bytes()), Err(expected), "{line}");
         };
         for (line, metacharacter) in [
             ("serve &", '&'),

@@ -190,7 +190,7 @@ impl Getter {
         match &committed {
             Ok(()) => messages.iter().for_each(|got| self.ledger.record_get(&got.data)),
             Err(error) if is_broken(error) => {
-                messages.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data))
+                messages.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data));
             }
             Err(error) => panic!("commit: {error}"),
         }

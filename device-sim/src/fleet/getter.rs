@@ -67,7 +67,7 @@ async fn attempt(shared: &Shared, worker: u32, session: &mut MqSession) -> Resul
     while received.len() < options.unit_messages as usize {
         match get_next(shared, worker, session, handle, received.is_empty()).await? {
             Ok(Some(payload)) => {
-                received.push(Observation::classify(shared.run, &payload, Way::Up, None, None))
+                received.push(Observation::classify(shared.run, &payload, Way::Up, None, None));
             }
             Ok(None) => break,
             Err(error) => {

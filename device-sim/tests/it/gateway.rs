@@ -132,7 +132,7 @@ impl Core {
         for effect in out {
             match effect {
                 AreaEffect::Frame { conn, request, frame, .. } => {
-                    self.send(conn, Outgoing::Frame(request, frame))
+                    self.send(conn, Outgoing::Frame(request, frame));
                 }
                 AreaEffect::Message { conn, request, head, id, place: location, .. } => {
                     let record = self.store.body(id, location).read().unwrap();

@@ -248,7 +248,7 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
     findings.notes.extend(more(notes));
     match read {
         Ok(()) => {
-            findings.summaries.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors)))
+            findings.summaries.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors)));
         }
         Err(error) => findings.problems.push(Problem::without_location(format!("{error:#}"))),
     }

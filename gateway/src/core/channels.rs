@@ -166,7 +166,7 @@ impl Core {
         match command {
             ChannelCommand::EnableStarts => manager.serve_channels(),
             ChannelCommand::Open { run, responder } => {
-                reply(responder, manager.open_channel(now, run, batch))
+                reply(responder, manager.open_channel(now, run, batch));
             }
             ChannelCommand::LookUp { call, tls, responder } => {
                 reply(responder, manager.called_channel_with_tls(now, &call, tls.as_deref(), batch, out));
@@ -234,7 +234,7 @@ impl Core {
                 self.queue_manager.channel_ended(now, run, ending, batch, out);
             }
             ChannelCommand::GetPingPlan { name, responder } => {
-                reply(responder, manager.channel_in_doubt(name))
+                reply(responder, manager.channel_in_doubt(name));
             }
             ChannelCommand::Resolve { name, in_doubt, commit, responder } => {
                 reply(

@@ -90,7 +90,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
         let is_empty = pipe.count_if_no_input();
         match outcome {
             Ok(()) | Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {
-                tracing::debug!("ended")
+                tracing::debug!("ended");
             }
             Err(CloseReason::Peer(mut link)) => {
                 drop(count_guard);

@@ -413,7 +413,7 @@ impl Socket<'_> {
                 self.interrupt(conversation, connection_id).await?;
             }
             ServerEvent::Basic(Event::ChannelRequested(request)) => {
-                Box::pin(self.admit_channel(request)).await?
+                Box::pin(self.admit_channel(request)).await?;
             }
             ServerEvent::Basic(Event::Security(message)) => {
                 if let Some(socket) = &self.exits {

@@ -85,7 +85,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
             (Ok(ExitReason::Stopped), _) => break,
             (Err(error), None) => return Err(error),
             (Ok(ExitReason::SteppedDown), None) => {
-                tracing::info!("handing over, as an operator has requested")
+                tracing::info!("handing over, as an operator has requested");
             }
             (_, Some(lease_end)) => {
                 tracing::error!("stepping down: {lease_end}");

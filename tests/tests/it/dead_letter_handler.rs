@@ -59,7 +59,7 @@ fn rules_retry_forward_and_discard_dead_letters() {
         match number {
             30 => _ = put_dead_letter(&mut app, Reason::Q_FULL, "SHOP.FULL", persistent(), "no room"),
             60 => {
-                _ = put_dead_letter(&mut app, Reason::UNKNOWN_OBJECT_NAME, "GONE", persistent(), "no queue")
+                _ = put_dead_letter(&mut app, Reason::UNKNOWN_OBJECT_NAME, "GONE", persistent(), "no queue");
             }
             61 => {
                 let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..persistent() };

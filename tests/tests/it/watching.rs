@@ -124,7 +124,7 @@ fn device_list_filters_sorts_and_pages() {
 fn show_explains_why_device_receives_nothing() {
     let service = Service::start(GATEWAY);
     let (show, assert_shows) = (["devices", "show", "PUMP.7"], |part| {
-        assert_contains(run_tool(&service, &["devices", "show", "PUMP.7"]), part)
+        assert_contains(run_tool(&service, &["devices", "show", "PUMP.7"]), part);
     });
     let _refused = Device::new(DEVICE_SIM, service.devices(), "STRANGER", service.folder()).start_pull(&[]);
     wait::until("a refusal", TIMEOUT, || {

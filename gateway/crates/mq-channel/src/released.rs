@@ -32,6 +32,6 @@ impl OpenChannel {
 impl SendingEnd {
     #[doc(hidden)]
     pub fn send_outside(&mut self, now: Instant, data: Bytes) {
-        self.send_unbatched(now, data)
+        self.send_unbatched(now, data);
     }
 }

@@ -20,7 +20,7 @@ impl DataDescription {
 
     #[doc(hidden)]
     pub fn describe_in(self, md: &mut Mqmd) {
-        self.apply_to(md)
+        self.apply_to(md);
     }
 }
 

@@ -365,7 +365,7 @@ impl<S: DeviceStore> Driver<S> {
                 for record in &records {
                     match record {
                         DeviceRecord::Forgotten(uids) => {
-                            increment(&self.options.counts.confirmed, uids.len())
+                            increment(&self.options.counts.confirmed, uids.len());
                         }
                         DeviceRecord::RefusalAnswered { .. } => increment(&self.options.counts.refused, 1),
                         _ => {}
@@ -393,7 +393,7 @@ impl<S: DeviceStore> Driver<S> {
             Action::Ended { why: reason, retry_after } => {
                 match (&reason, self.peer) {
                     (CloseReason::Gateway { code, text }, _) => {
-                        self.check_refusal(*code, text, retry_after)?
+                        self.check_refusal(*code, text, retry_after)?;
                     }
                     (CloseReason::Silent, Some(peer)) => self.suspects.add(peer),
                     _ => {}

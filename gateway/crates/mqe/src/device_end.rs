@@ -28,8 +28,8 @@ use crate::frame::{
     Decoded, ErrorCode, FRAME_BYTES_MAX, Frame, Hello, Limits, MessageHead, PutOutcome, Refusal, Splitter,
     VERSION, VERSION_MIN, Welcome,
 };
-use crate::parts::{PART_BYTES, PartSplitter, Reassembler};
-use crate::{DeviceId, DeviceMessage, DeviceName, RequestId, Sequence, Uid};
+use crate::parts::{PartSplitter, Reassembler};
+use crate::{DeviceId, DeviceMessage, RequestId, Sequence, Uid};
 
 #[doc(hidden)]
 pub use crate::released::device_end::*;

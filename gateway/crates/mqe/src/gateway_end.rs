@@ -168,7 +168,7 @@ impl DeviceConnection {
                     }
                 }
                 Ok((request, Decoded::Unknown(_))) if self.state != State::Open => {
-                    self.fail_unexpected(request)
+                    self.fail_unexpected(request);
                 }
                 Ok((request, Decoded::Unknown(code))) => {
                     let text = format!("unknown frame type {code:#04x}");

@@ -80,12 +80,12 @@ pub(crate) mod area {
 
         #[doc(hidden)]
         pub fn set_room(&mut self, disk_space: DiskSpace) {
-            self.set_disk_space(disk_space)
+            self.set_disk_space(disk_space);
         }
 
         #[doc(hidden)]
         pub fn lost(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
-            self.load_failed(number, out)
+            self.load_failed(number, out);
         }
 
         #[doc(hidden)]
@@ -100,7 +100,7 @@ pub(crate) mod area {
 
         #[doc(hidden)]
         pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
-            self.on_commit(now, unit, batch, out)
+            self.on_commit(now, unit, batch, out);
         }
 
         #[doc(hidden)]
@@ -115,7 +115,7 @@ pub(crate) mod area {
 
         #[doc(hidden)]
         pub fn unpaid(&mut self, id: Id, now: Instant) {
-            self.report_failed(id, now)
+            self.report_failed(id, now);
         }
 
         #[doc(hidden)]

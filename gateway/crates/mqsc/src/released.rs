@@ -57,7 +57,7 @@ impl Session {
 
     #[doc(hidden)]
     pub fn answered(&mut self, failed: bool) {
-        self.record_result(failed)
+        self.record_result(failed);
     }
 }
 

@@ -25,7 +25,7 @@ pub use crate::{
 impl QueueManager {
     #[doc(hidden)]
     pub fn runs(&mut self, now: Now, kind: ObjectKind, name: Name, process: Option<u32>) {
-        self.set_running_process(now, kind, name, process)
+        self.set_running_process(now, kind, name, process);
     }
 
     #[doc(hidden)]
@@ -64,7 +64,7 @@ impl QueueManager {
 
     #[doc(hidden)]
     pub fn channel_pauses(&mut self, run: ChannelRun) {
-        self.pause_channel(run)
+        self.pause_channel(run);
     }
 
     #[doc(hidden)]
@@ -94,7 +94,7 @@ impl QueueManager {
 
     #[doc(hidden)]
     pub fn channel_binds(&mut self, run: ChannelRun, connection: String) {
-        self.channel_connected(run, connection)
+        self.channel_connected(run, connection);
     }
 
     #[doc(hidden)]
@@ -112,32 +112,32 @@ impl QueueManager {
 
     #[doc(hidden)]
     pub fn channel_skips(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
-        self.channel_skip_message(run, id, batch)
+        self.channel_skip_message(run, id, batch);
     }
 
     #[doc(hidden)]
     pub fn channel_asks(&mut self, run: ChannelRun) {
-        self.channel_confirm_requested(run)
+        self.channel_confirm_requested(run);
     }
 
     #[doc(hidden)]
     pub fn unit_is_real(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.on_commit(now, unit, batch, out)
+        self.on_commit(now, unit, batch, out);
     }
 
     #[doc(hidden)]
     pub fn set_room(&mut self, disk_space: DiskSpace) {
-        self.set_disk_space(disk_space)
+        self.set_disk_space(disk_space);
     }
 
     #[doc(hidden)]
     pub fn tell(&mut self, event: Event) {
-        self.raise_event(event)
+        self.raise_event(event);
     }
 
     #[doc(hidden)]
     pub fn tell_displayed(&mut self, user: Option<UserId>, display: &Display) {
-        self.raise_display_event(user, display)
+        self.raise_display_event(user, display);
     }
 
     #[doc(hidden)]
@@ -150,7 +150,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.handle_mismatch(now, conn, call, mismatch, batch, out)
+        self.handle_mismatch(now, conn, call, mismatch, batch, out);
     }
 
     #[doc(hidden)]
@@ -162,7 +162,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.handle_unreadable(now, conn, ids, batch, out)
+        self.handle_unreadable(now, conn, ids, batch, out);
     }
 
     #[doc(hidden)]

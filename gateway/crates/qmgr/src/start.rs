@@ -369,7 +369,7 @@ impl StoredState {
                     expired.insert(queue, number().map_err(|_| damaged("expected a number"))?);
                 }
                 Some(channels::SYNC_PREFIX | channels::STATE_PREFIX) => {
-                    stored.channels.recover(key, value, now.instant)?
+                    stored.channels.recover(key, value, now.instant)?;
                 }
                 // The key belongs to another component, or comes from a later release and may be ignored.
                 _ => {}

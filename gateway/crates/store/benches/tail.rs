@@ -175,7 +175,7 @@ impl Bench {
                 self.core.delete_all(&half);
             }
             Load::Purge => {
-                self.to_purge = self.core.load(preload_count, OWNERS, &rig::body(PRELOAD_BODY_BYTES))
+                self.to_purge = self.core.load(preload_count, OWNERS, &rig::body(PRELOAD_BODY_BYTES));
             }
             Load::Checkpoints | Load::Backup => {}
         }

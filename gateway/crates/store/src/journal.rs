@@ -306,7 +306,7 @@ impl Journal {
                 Op::BackOut(unit, written) => ledger.back_out(*unit, Some(location), written),
                 Op::Prepare(prepare) => ledger.prepare(prepare.unit, location),
                 Op::Moved(copies) => {
-                    ledger.moved(location, copies, record::moved_locations(copies, location))
+                    ledger.moved(location, copies, record::moved_locations(copies, location));
                 }
             }
         }

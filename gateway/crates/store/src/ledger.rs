@@ -244,7 +244,7 @@ impl Ledger {
                 return self.move_message(*unit, from, to, copy.bytes).then_some((entry.id, to));
             }
             ParsedRecord::Keyed(Some(unit), _) if self.is_undecided(*unit) => {
-                self.move_unit_record(*unit, from, to)
+                self.move_unit_record(*unit, from, to);
             }
             ParsedRecord::Keyed(_, change) => self.move_keyed(&change.key, from, to),
             ParsedRecord::Prepare { unit, .. } => self.move_unit_record(*unit, from, to),

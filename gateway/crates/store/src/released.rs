@@ -18,7 +18,7 @@ pub(crate) mod tools {
 impl Commit {
     #[doc(hidden)]
     pub fn kill(&mut self, id: Id, place: Location) {
-        self.delete(id, place)
+        self.delete(id, place);
     }
 }
 

@@ -171,7 +171,7 @@ impl Core {
             }
             OutboxCommand::State { source, responder } => reply(responder, self.outbox.state(&source)),
             OutboxCommand::RestoreNotice { source, responder } => {
-                reply(responder, self.restored_outbox_notice(&source))
+                reply(responder, self.restored_outbox_notice(&source));
             }
             OutboxCommand::Begin { source, q_mgr_id, number, responder } => {
                 self.outbox.begin(&source, &q_mgr_id, number, &mut commit);

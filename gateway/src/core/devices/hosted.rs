@@ -60,10 +60,10 @@ impl Core {
                 self.inspector.refusals.record(device, action, &detail);
             }
             HostedCommand::DueWills { responder } => {
-                reply(responder, self.area.take_due_wills(turn.now.wall_ms))
+                reply(responder, self.area.take_due_wills(turn.now.wall_ms));
             }
             HostedCommand::PendingWills { device, responder } => {
-                reply(responder, self.area.pending_wills(&device))
+                reply(responder, self.area.pending_wills(&device));
             }
             HostedCommand::Will { will, put, can_wait } => {
                 if self.area.has_will(will) {

@@ -45,7 +45,7 @@ impl Core {
                 reply(responder, self.uptime.clone());
             }
             AdminCommand::Operate { change, responder } => {
-                reply(responder, (self.operate(change, turn), self.position(turn)))
+                reply(responder, (self.operate(change, turn), self.position(turn)));
             }
             AdminCommand::Reconfigure { new, responder } => {
                 reply(responder, (self.reconfigure(*new, turn), self.position(turn)));

@@ -42,7 +42,7 @@ impl Core {
                 self.devices.insert(conn, out);
             }
             DeviceCommand::Request { conn, request, frame } => {
-                self.device_request(conn, request, frame, turn)
+                self.device_request(conn, request, frame, turn);
             }
             DeviceCommand::Hello { conn, login } => self.device_hello(conn, *login, turn),
             DeviceCommand::PutsArrived { conn, puts, responder } => {

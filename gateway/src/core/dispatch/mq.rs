@@ -44,7 +44,7 @@ impl Core {
             }
             MqCommand::Secured { conn, session } => self.queue_manager.connection_secured(conn, session),
             MqCommand::Call { conn, call, verb } => {
-                self.mq_call(conn, call, verb, CallExtras::default(), turn)
+                self.mq_call(conn, call, verb, CallExtras::default(), turn);
             }
             MqCommand::Mismatched { conn, call, mismatch } => {
                 let now = turn.qmgr_now();

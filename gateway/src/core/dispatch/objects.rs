@@ -73,7 +73,7 @@ impl Core {
                 reply(responder, result);
             }
             ObjectCommand::Script { commands, should_stop, responder } => {
-                reply(responder, self.run_script(&commands, should_stop, turn))
+                reply(responder, self.run_script(&commands, should_stop, turn));
             }
             ObjectCommand::MqscAs { user, command, responder } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
@@ -82,7 +82,7 @@ impl Core {
                 reply(responder, MqscResult { outcome, after_durable });
             }
             ObjectCommand::DisplayStep { display, user, after, responder } => {
-                self.display_step(&display, user, after, responder, turn)
+                self.display_step(&display, user, after, responder, turn);
             }
             ObjectCommand::ExplainTrigger { queue, responder } => {
                 reply(responder, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));

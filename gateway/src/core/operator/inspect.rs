@@ -100,7 +100,7 @@ impl Core {
     pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
         match inspection {
             Inspection::Devices { list, responder } => {
-                self.begin_device_scan(DeviceScan::devices(list, responder))
+                self.begin_device_scan(DeviceScan::devices(list, responder));
             }
             Inspection::Messages { device, operation } => {
                 self.inspector.loading.push((device, operation, turn.now.instant + LOAD_TIME_MAX));

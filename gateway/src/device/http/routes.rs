@@ -363,7 +363,7 @@ async fn read_put(
         match name {
             "mq-incarnation" => incarnation = Some(Incarnation(parse_header(name, value)?)),
             "mq-sequence" => {
-                sequence = Some(Sequence(parse_header::<std::num::NonZeroU64>(name, value)?.get()))
+                sequence = Some(Sequence(parse_header::<std::num::NonZeroU64>(name, value)?.get()));
             }
             "mq-expiry" => metadata.expiry_s = Some(parse_header::<std::num::NonZeroU32>(name, value)?.get()),
             "mq-reply-to" => metadata.reply_to = Some(parse_header(name, value)?),

@@ -86,7 +86,7 @@ async fn batch_resolution_waits_for_durability() {
     let fixture = TestService::start().await;
     mqsc(&fixture, "DEFINE CHANNEL(LINK) CHLTYPE(RCVR)").await;
     let wait_for_status = async |text| {
-        wait_until(async || mqsc(&fixture, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await
+        wait_until(async || mqsc(&fixture, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
     };
     let batch = LastBatch { luwid: Luwid([7; 8]), sequence: 1 };
     let mut first = Sender::connect_and_resolve(&fixture, batch).await;

@@ -64,7 +64,7 @@ impl RemoteQueue {
         };
         match found {
             SyncLookup::Message { number, .. } => {
-                self.resolve_by_sync_message(core, link, &state, number).await?
+                self.resolve_by_sync_message(core, link, &state, number).await?;
             }
             SyncLookup::Foreign => {
                 return Err(Interruption::Stop(format!(

@@ -325,7 +325,7 @@ impl Consumers {
                     read_ahead: demand.is_read_ahead,
                     ..CallDetails::default()
                 };
-                let request = demand.to_get_request(*handle, &consumer.selection);
+                let request = demand.get_request(*handle, &consumer.selection);
                 let call = cx.shared.emit_call(self.conversation, request, details);
                 let (selection_index, md_version) = (consumer.selection.index, consumer.selection.md.version);
                 consumer.get =
@@ -405,7 +405,7 @@ impl Consumer {
 }
 
 impl Demand {
-    fn to_get_request(&self, handle: i32, selection: &MessageSelection) -> Request {
+    fn get_request(&self, handle: i32, selection: &MessageSelection) -> Request {
         let mut gmo = Mqgmo {
             version: 3,
             options: self.options,

@@ -87,7 +87,7 @@ impl Connection {
         let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
         let md = with_client_ccsid(md);
         let reply = self.call(Request::Get { handle, md, gmo, buffer_length }).await;
-        self.to_get_result(reply)
+        self.parse_get_reply(reply)
     }
 
     /// Sends `count` identical gets in one write, then reads their results in order. `gmo` must not wait. A
@@ -107,7 +107,7 @@ impl Connection {
         let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
         let request = Request::Get { handle, md: with_client_ccsid(md), gmo, buffer_length };
         let replies = self.pipeline(request, count).await?;
-        Ok(replies.into_iter().map(|reply| self.to_get_result(reply)).collect())
+        Ok(replies.into_iter().map(|reply| self.parse_get_reply(reply)).collect())
     }
 
     /// Gets a message of any length. Starts with a small buffer and retries with a larger one after 2080. The
@@ -208,7 +208,10 @@ impl Connection {
     }
 
     /// Interprets the reply to an MQGET.
-    fn to_get_result(&mut self, reply: Result<Reply, ClientError>) -> Result<Option<GetResult>, ClientError> {
+    fn parse_get_reply(
+        &mut self,
+        reply: Result<Reply, ClientError>,
+    ) -> Result<Option<GetResult>, ClientError> {
         match reply {
             Ok(Reply::Get { reason, md, gmo, total_length, data, .. }) => {
                 if reason != Reason::TRUNCATED_MSG_FAILED {

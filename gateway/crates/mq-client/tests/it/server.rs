@@ -99,7 +99,7 @@ impl Session {
                 match event {
                     Event::ChannelRequested(request) => match request.channel.to_string().as_str() {
                         "DEV.APP.SVRCONN" => {
-                            self.state_machine.channel_accepted(ChannelTerms::default()).unwrap()
+                            self.state_machine.channel_accepted(ChannelTerms::default()).unwrap();
                         }
                         "STOPPED" => self.state_machine.channel_refused(StatusCode::QM_UNAVAILABLE).unwrap(),
                         "FULL" => self.state_machine.channel_refused(StatusCode::CONNECTION_LIMIT).unwrap(),

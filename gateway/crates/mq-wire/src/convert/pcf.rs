@@ -90,7 +90,7 @@ fn convert_parameters(
                 out.extend_from_slice(&parameter[kind.fixed..]);
             }
             Payload::String | Payload::Strings => {
-                convert_strings(parameter, &kind, strings, &mut cached, out, start)?
+                convert_strings(parameter, &kind, strings, &mut cached, out, start)?;
             }
         }
         (rest, remaining) = (tail, remaining - 1);

@@ -230,7 +230,11 @@ impl Area {
             self.bytes -= u64::from(entry.length());
             match redrive_at {
                 None => {
-                    self.history.record_completion(found.delete_message(&entry, Counter::Purged, &mut commit))
+                    self.history.record_completion(found.delete_message(
+                        &entry,
+                        Counter::Purged,
+                        &mut commit,
+                    ));
                 }
                 Some(now) => {
                     let (outcome, pending_reports) = (Counter::Returned, &mut self.pending_reports);

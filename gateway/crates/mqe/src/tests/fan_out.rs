@@ -8,7 +8,7 @@ use crate::area::{Counter, PendingReport};
 
 fn add_devices(pair: &mut Pair, devices: impl Iterator<Item = usize>) {
     pair.turn(|area, _, batch, _| {
-        devices.for_each(|device| area.add_device(device_name(device), batch).unwrap())
+        devices.for_each(|device| area.add_device(device_name(device), batch).unwrap());
     });
 }
 

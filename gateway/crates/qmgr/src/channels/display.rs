@@ -41,7 +41,7 @@ impl QueueManager {
             match idle_state {
                 IdleState::Retrying { at, .. } => summary.retrying.push((*name, *at)),
                 IdleState::Stopped { .. } => {
-                    summary.stopped.push((*name, queue_depth(*name).unwrap_or_default()))
+                    summary.stopped.push((*name, queue_depth(*name).unwrap_or_default()));
                 }
                 IdleState::Requesting { .. } => {}
             }

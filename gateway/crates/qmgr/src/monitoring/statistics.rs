@@ -136,16 +136,16 @@ impl QueueManager {
                 self.statistics.connects_failed = self.statistics.connects_failed.saturating_add(1);
             }
             CallKind::Open(object_type) => {
-                self.count(conn, queue, by_type(|counters| &mut counters.opens, object_type))
+                self.count(conn, queue, by_type(|counters| &mut counters.opens, object_type));
             }
             CallKind::Close(object_type) => {
-                self.count(conn, None, by_type(|counters| &mut counters.closes, object_type))
+                self.count(conn, None, by_type(|counters| &mut counters.closes, object_type));
             }
             CallKind::Inquire(object_type) => {
-                self.count(conn, None, by_type(|counters| &mut counters.inquires, object_type))
+                self.count(conn, None, by_type(|counters| &mut counters.inquires, object_type));
             }
             CallKind::Set(object_type) => {
-                self.count(conn, None, by_type(|counters| &mut counters.sets, object_type))
+                self.count(conn, None, by_type(|counters| &mut counters.sets, object_type));
             }
             CallKind::Put if !succeeded => self.count(conn, None, |counters| counters.puts.fail()),
             CallKind::Put1 if !succeeded => self.count(conn, None, |counters| counters.put1s.fail()),

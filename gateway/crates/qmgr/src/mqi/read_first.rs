@@ -75,7 +75,7 @@ impl QueueManager {
         match result {
             Ok(None) => {}
             Ok(Some(Response { after_durable, reply })) => {
-                out.push(Effect::Answer { conn, call, needs: after_durable, reply })
+                out.push(Effect::Answer { conn, call, needs: after_durable, reply });
             }
             Err(reason) => out.push(Effect::Answer { conn, call, needs: None, reply: failure_reply(reason) }),
         }

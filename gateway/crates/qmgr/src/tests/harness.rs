@@ -141,7 +141,7 @@ impl Qm {
                     pending.push(PendingRead::Get(conn, call, first));
                 }
                 Effect::ReadExpired { id, place: location } => {
-                    pending.push(PendingRead::Expired(id, location))
+                    pending.push(PendingRead::Expired(id, location));
                 }
                 Effect::Answer { call, needs, reply, .. } => {
                     assert!(

@@ -131,7 +131,7 @@ impl Head {
 
     /// Returns the index entry of a message, or `None` for other records and inconsistent lengths. The body
     /// length excludes the part in a body file, which [`body_file_ref`] provides.
-    pub(crate) fn to_entry(&self, location: Location) -> Option<RecoveredMessage> {
+    pub(crate) fn index_entry(&self, location: Location) -> Option<RecoveredMessage> {
         let message = self.message?;
         let file_ref = if self.has_file() { BODY_FILE_REF } else { 0 };
         let rest = u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + file_ref)?;
@@ -431,7 +431,7 @@ pub(crate) fn parse(record: &[u8], location: Location) -> Option<ParsedRecord> {
     let mut cursor = Cursor::new(record);
     match head.kind {
         Kind::Message => {
-            let mut entry = head.to_entry(location)?;
+            let mut entry = head.index_entry(location)?;
             let file_ref = head.has_file().then(|| body_file_ref(record));
             if let Some(file_ref) = file_ref {
                 let whole = u64::from(entry.body_length).checked_add(file_ref?.length)?;

@@ -72,7 +72,7 @@ impl Row {
         head: &Head,
     ) -> Result<Self, StoreError> {
         let message = match head.has_file() {
-            false => head.to_entry(location),
+            false => head.index_entry(location),
             true => match record::parse(&segment.record(location.offset)?, location) {
                 Some(ParsedRecord::Message(message, ..)) => Some(message),
                 _ => None,

@@ -44,7 +44,7 @@ impl EntriesTicket {
                         _ => None,
                     }
                 } else {
-                    head.to_entry(location)
+                    head.index_entry(location)
                 };
                 self.collect(entry, head.unit, &mut found);
                 Ok(())

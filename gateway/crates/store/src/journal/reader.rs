@@ -104,7 +104,7 @@ impl SegmentFile {
         file: Option<&BodyFile>,
     ) -> Result<Record, StoreError> {
         let head = record::head(&bytes);
-        let entry = head.and_then(|head| head.to_entry(location)).filter(|entry| entry.id == id);
+        let entry = head.and_then(|head| head.index_entry(location)).filter(|entry| entry.id == id);
         let (Some(head), Some(entry)) = (head, entry) else {
             return Err(StoreError::NotThere { id, place: location, what: "another record" });
         };

@@ -458,7 +458,7 @@ fn restore_segment(
         match record::parse(&read_ahead.record(segment, location.offset, length)?, location) {
             Some(ParsedRecord::Keyed(_, change)) => replay.restore_keyed(unit, change, location),
             Some(ParsedRecord::Prepare { unit, deletions, note }) => {
-                replay.restore_prepare(unit, deletions, note, location)
+                replay.restore_prepare(unit, deletions, note, location);
             }
             Some(ParsedRecord::Message(message, _, name)) => {
                 replay.restore_message(message, unit, length.into(), name);

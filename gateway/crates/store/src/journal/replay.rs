@@ -169,7 +169,7 @@ impl Replay {
                 self.insert_message(entry, unit);
             }
             ParsedRecord::Keyed(unit, change) => {
-                self.ledger.add_keyed(unit, change, location, &mut committed)
+                self.ledger.add_keyed(unit, change, location, &mut committed);
             }
             ParsedRecord::Commit { unit, deletions, changes } => {
                 for id in unit.and_then(|u| self.unit_messages.remove(&u)).unwrap_or_default() {

@@ -424,7 +424,7 @@ fn affected_messages(fault: &Fault, survey: &Survey) -> AffectedMessages {
     let mut affected = AffectedMessages::default();
     let (mut ids, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for lost in &fault.lost {
-        let entry = lost.head.and_then(|head| head.to_entry(lost.location));
+        let entry = lost.head.and_then(|head| head.index_entry(lost.location));
         // A message that was deleted after the checkpoint is not a loss.
         if entry.is_some_and(|entry| survey.contents.dead.contains(&entry.id)) {
             continue;

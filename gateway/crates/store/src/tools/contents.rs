@@ -71,7 +71,7 @@ impl Contents {
     pub(crate) fn apply(&mut self, parsed: &ParsedRecord, location: Location, length: u32) {
         match parsed {
             ParsedRecord::Message(entry, unit, file) => {
-                self.add_message(*entry, length, *file, *unit, journal_offset(location))
+                self.add_message(*entry, length, *file, *unit, journal_offset(location));
             }
             ParsedRecord::Keyed(unit, change) => self.add_change(*unit, change, location),
             ParsedRecord::Commit { unit, deletions, changes } => {
@@ -195,7 +195,7 @@ impl Contents {
                 }
                 ParsedRecord::Keyed(_, change) => self.apply_moved_key(change, copy.from, location),
                 ParsedRecord::Prepare { unit, deletions, note } => {
-                    self.prepare(*unit, deletions, note, location)
+                    self.prepare(*unit, deletions, note, location);
                 }
                 ParsedRecord::Commit { .. } | ParsedRecord::BackOut(_) | ParsedRecord::Moved(_) => {}
             }

@@ -146,7 +146,7 @@ impl Lookahead {
             }
             ParsedRecord::BackOut(unit) => drop(self.backed_out.insert(*unit)),
             ParsedRecord::Moved(_) => {
-                self.visit_record(parsed, Location::default(), JournalOffset::default())
+                self.visit_record(parsed, Location::default(), JournalOffset::default());
             }
             ParsedRecord::Message(..) | ParsedRecord::Keyed(..) | ParsedRecord::Prepare { .. } => {}
         }
@@ -171,7 +171,7 @@ impl Lookahead {
 /// Returns the offset of the last lost record that may have deleted a message or decided a unit.
 fn last_lost_outcome(records: &Records) -> Option<JournalOffset> {
     let may_hold_outcome =
-        |lost: &&LostRecords| lost.head.is_none_or(|head| head.to_entry(lost.location).is_none());
+        |lost: &&LostRecords| lost.head.is_none_or(|head| head.index_entry(lost.location).is_none());
     records.lost.iter().filter(may_hold_outcome).map(|lost| journal_offset(lost.location)).max()
 }
 

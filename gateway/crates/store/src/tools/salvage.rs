@@ -227,7 +227,7 @@ fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) 
         // A message that was recovered anyway has another copy, in a start group or a moved record.
         let is_lost =
             |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
-        let entries = fault.lost.iter().filter_map(|lost| lost.head?.to_entry(lost.location));
+        let entries = fault.lost.iter().filter_map(|lost| lost.head?.index_entry(lost.location));
         let entries: Vec<_> = entries.filter(|entry| is_lost(&entry.id)).collect();
         let owners: BTreeSet<OwnerId> = entries.iter().map(|entry| entry.owner).collect();
         report.lost.push(LostPart {
@@ -281,7 +281,8 @@ impl Reader<'_> {
             return Ok(Err(Unreadable::SegmentMissing));
         };
         let bytes = segment.input.read(u64::from(location.offset), message.length as usize)?;
-        let head = record::first_verified(&bytes).and_then(|record| record::head(record)?.to_entry(location));
+        let head =
+            record::first_verified(&bytes).and_then(|record| record::head(record)?.index_entry(location));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
             return Ok(Err(Unreadable::Record));
         };

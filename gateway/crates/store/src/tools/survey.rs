@@ -170,7 +170,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
             // Without a checkpoint, a segment that was removed normally cannot be distinguished from a lost
             // one.
             Step::Hole(hole) if !has_checkpoint && journal.spans_missing_segment(hole) => {
-                surveyor.check_around_missing(hole)?
+                surveyor.check_around_missing(hole)?;
             }
             Step::Hole(hole) => surveyor.replay_hole(hole)?,
         }
@@ -335,7 +335,7 @@ impl Surveyor<'_> {
                 same && match &intact.parsed {
                     ParsedRecord::Message(entry, unit, _) => {
                         head.unit == *unit
-                            && head.to_entry(intact.location).is_some_and(|line| {
+                            && head.index_entry(intact.location).is_some_and(|line| {
                                 let body_length = entry.body_length;
                                 crate::RecoveredMessage { body_length, ..line } == *entry
                             })

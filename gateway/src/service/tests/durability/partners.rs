@@ -142,7 +142,7 @@ async fn sender_channel_confirms_and_resolves_durably() {
     mqsc(&sender, &format!("DEFINE CHANNEL(LINK) CHLTYPE(SDR) XMITQ(HQ) CONNAME('127.0.0.1({port})')")).await;
     mqsc(&sender, "START CHANNEL(LINK)").await;
     let wait_for_status = async |text| {
-        wait_until(async || mqsc(&sender, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await
+        wait_until(async || mqsc(&sender, "DISPLAY CHSTATUS(LINK) ALL").await.contains(text)).await;
     };
     wait_for_status(" STATUS(RUNNING)").await;
 

@@ -142,7 +142,7 @@ impl World {
             Some(InTransit::Responses(bytes, needs)) if *needs <= receiver.disk.durable() => {
                 let response = peer::decode_responses(bytes).unwrap().remove(0);
                 sender.turn(|area, now, batch, _| {
-                    area.peer_answered(now, gateway_name(to), &device_name(0), response, batch)
+                    area.peer_answered(now, gateway_name(to), &device_name(0), response, batch);
                 });
                 None
             }

@@ -128,7 +128,7 @@ fn footer_lines_match_record_heads() {
     let heads: Vec<_> = (0..count).map(|_| Head::read_line(&mut cursor).unwrap()).collect();
     assert_eq!(cursor.remaining(), 0);
     let (stored, message) = message();
-    let entry = heads[0].1.to_entry(LOCATION).unwrap();
+    let entry = heads[0].1.index_entry(LOCATION).unwrap();
     assert_eq!((entry.id, entry.owner, entry.tags), (stored.id, message.owner, message.tags));
     assert_eq!((entry.envelope_length, entry.body_length), (8, 8));
     assert_eq!(heads[0].1.unit, Some(unit()));

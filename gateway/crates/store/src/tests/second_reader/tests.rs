@@ -463,7 +463,7 @@ fn truncated_or_missing_file_is_rejected_or_harmless() {
             match read(&changed) {
                 Err(_) => {}
                 Ok(contents) if may_lose_data => {
-                    assert!(contents.messages.len() >= intact.messages.len() - 1)
+                    assert!(contents.messages.len() >= intact.messages.len() - 1);
                 }
                 Ok(contents) => assert_eq!(contents, intact, "{path} truncated at {cut:?}"),
             }
