@@ -66,8 +66,8 @@ pub enum Verdict {
 pub struct Chain {
     /// The pool that runs the current exits. A reload replaces it.
     pool: Mutex<Arc<Pool>>,
-    /// Each batch holds a read lock and a reload takes the write lock, so that a batch finishes with the
-    /// exits it started with.
+    /// The lock that keeps batches and reloads apart. Each batch holds it for reading and a reload for
+    /// writing, so that a batch finishes with the exits it started with.
     gate: RwLock<()>,
 }
 

@@ -43,8 +43,8 @@ pub struct RewriteOptions {
     pub only_if_qmgr: OnlyIfQMgr,
     /// Whether to refuse parts that are not valid MQ names.
     pub strict: bool,
-    /// Whether to pad names with blanks. Otherwise they are padded with zero bytes, which also end a name in
-    /// MQ.
+    /// Whether to pad names with blanks. If `false`, they are padded with zero bytes, which also end a name
+    /// in MQ.
     pub blank_fill: bool,
     /// The handling of malformed names.
     pub on_error: OnError,
@@ -66,7 +66,7 @@ pub enum OnlyIfQMgr {
     Gateway,
     /// Any name.
     Any,
-    /// These names.
+    /// Only the listed queue manager names.
     Names(Vec<QMgrName>),
 }
 

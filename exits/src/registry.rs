@@ -49,7 +49,7 @@ impl Registry {
         registry.register(AccessList::KIND, |config| Ok(Arc::new(AccessList::from_data(&config.data)?)));
         registry.register(SizeLimit::KIND, |config| Ok(Arc::new(SizeLimit::from_data(&config.data)?)));
         registry.register(Decompress::KIND, |config| Ok(Arc::new(Decompress::from_data(&config.data)?)));
-        // All instances of these two exits share one object.
+        // The `audit` and `rate-limit` exits each share one object across all instances.
         let shared = SharedExits::new();
         registry.register(RateLimit::KIND, move |config| {
             let buckets =

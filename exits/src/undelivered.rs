@@ -46,8 +46,8 @@ pub struct UndeliveredMessage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UndeliveredAction {
-    /// Hold the message in the park area until its device is known or its time runs out. If the park area is
-    /// full, dead-letter it.
+    /// Hold the message in the park area (temporary storage for undeliverable messages) until its device is
+    /// known or its time runs out. If the park area is full, dead-letter it.
     Park,
     /// Send the message's exception report, then dead-letter the message, or discard it if it has
     /// MQRO_DISCARD_MSG. If the dead-letter queue does not accept it, park it.

@@ -163,8 +163,8 @@ impl Entry {
         }
     }
 
-    /// Adds the result to an action's second line. Lists with more than one item are removed from the
-    /// details, because the first line has them.
+    /// Adds the result to the audit line that records an action's outcome. Lists with more than one item are
+    /// removed from the details, because the action's request line has them.
     pub(crate) fn with_result(mut self, mut result: Value) -> Self {
         redact_secrets(&mut result, false);
         if let Some(details) = self.details.as_object_mut() {

@@ -180,13 +180,13 @@ fn dispatch(registry: Registry) -> ExitCode {
     let cli = match Cli::parse_args(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(error) => {
-            // A failure to print the error cannot be reported anywhere.
+            // Ignore a failure to print the error, because it cannot be reported anywhere.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
     let result = match cli.command {
-        // These commands return their own exit codes, not just success or failure.
+        // The following commands return their own exit codes, not just success or failure.
         Command::Runmqsc(args) => return mq::runmqsc::run(args),
         Command::Runmqtrm(args) => return mq::runmqtrm::run(&args),
         Command::Runmqdlq(args) => return mq::runmqdlq::run(&args),

@@ -42,7 +42,7 @@ impl Shared {
 pub(crate) struct Moment {
     /// Milliseconds since the Unix epoch, for put times and expiry.
     pub(crate) wall_ms: u64,
-    /// The monotonic clock, for everything else.
+    /// The monotonic time, for everything except put times and expiry.
     pub(crate) instant: Instant,
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn split_command_line(line: &[u8]) -> Result<Vec<OsString>, SplitErro
             b'|' | b'&' | b';' | b'<' | b'>' | b'(' | b')' | b'$' | b'`' | b'*' | b'?' | b'[' | b'\n' => {
                 return Err(SplitError::Metacharacter(byte.into()));
             }
-            // At the start of a word, a shell treats these as a home directory and a comment.
+            // At the start of a word, a shell treats `~` as a home directory and `#` as a comment.
             b'~' | b'#' if word.is_none() => return Err(SplitError::Metacharacter(byte.into())),
             _ => word.get_or_insert_default().push(byte),
         }

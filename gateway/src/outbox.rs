@@ -62,13 +62,13 @@ struct OpenConnection {
     link: Link,
     sync: SyncQueue,
     dead_letters: DeadLetterWriter,
-    /// Cancelled when the core's generation ends, which invalidates the comparison with the sync message.
+    /// Cancelled when the core restarts. The outbox must then be reconciled with the sync message again.
     generation_ended: CancellationToken,
 }
 
 /// The reason why the task stops forwarding batches.
 enum Interruption {
-    /// The core's generation has ended.
+    /// The core is restarting after a journal failure.
     Recovery,
     Operator,
     Retry(String),
@@ -136,7 +136,7 @@ impl OutboxTask {
             };
             let until = match interruption {
                 Interruption::Recovery => {
-                    // The next generation has no record of the open unit of work, so close the socket to back
+                    // The restarted core has no record of the open unit of work, so close the socket to back
                     // it out.
                     self.open = None;
                     continue;
@@ -243,7 +243,8 @@ impl OutboxTask {
             return Ok(Err(LinkError::Disconnected("no connection".to_owned())));
         };
         let source = &self.settings.name;
-        // `held` has the lanes in which an entry was deferred, so that their later entries wait.
+        // `held` has the ordering keys for which an entry was deferred, so that later entries with the same
+        // key wait.
         let (mut completed, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         let mut entries = batch.entries;
         match open.put_asynchronously(&self.settings, &self.control, &entries).await {

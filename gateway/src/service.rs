@@ -91,11 +91,11 @@ fn runtime() -> anyhow::Result<Runtime> {
 enum ExitReason {
     /// A signal stopped the service.
     Stopped,
-    /// The node's term as the active node ended.
+    /// The node gave up or lost the active role.
     SteppedDown,
 }
 
-/// Opens the store and runs the service, either standalone or for one term as the active node.
+/// Opens the store and runs the service, either standalone or for as long as this node is the active one.
 async fn serve(
     config: Arc<Config>,
     invocation: Invocation,
@@ -651,8 +651,8 @@ async fn send_shutdown_command(core: &CoreHandle, command: Command) {
     }
 }
 
-/// Records a shutdown stage in the endpoints file, if the file is still at `expected_stage`. The data directory is
-/// already unlocked at the end of a shutdown, so a new process may have rewritten the file.
+/// Records a shutdown stage in the endpoints file, if the file is still at `expected_stage`. The data
+/// directory is already unlocked at the end of a shutdown, so a new process may have rewritten the file.
 fn record_stage(directory: &Path, expected_stage: Stage, endpoints: &Endpoints) {
     let expected = Endpoints { stage: expected_stage, ..endpoints.clone() };
     if admin::read_endpoints(directory).is_ok_and(|current| current == expected)

@@ -32,7 +32,7 @@ pub struct StressResult {
 }
 
 /// Runs the stress test with the given binaries, and writes `fleet.json` and `fleet.svg` to `results`. Panics
-/// unless the fleet's ledger is exact and the gateway's counters agree with it.
+/// unless the fleet's ledger shows exactly-once delivery and the gateway's counters agree with the ledger.
 pub fn run(
     gateway: &str,
     device_sim: &str,

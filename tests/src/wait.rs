@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 /// The interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `description` in the message.
+/// Polls `condition` until it returns `Some`. Panics if `within` elapses first, with `description` in the
+/// message.
 #[track_caller]
 pub fn until<T>(description: &str, within: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;

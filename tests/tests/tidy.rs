@@ -26,8 +26,8 @@ fn finds_every_package() {
     assert!(files.iter().filter(|file| file.is_rust()).count() > 40);
 }
 
-/// Readers rely on that page's table of rules and their tests, so it must not name a test that was removed or
-/// renamed.
+/// Checks that `exactly-once.md` names no test that was removed or renamed, because readers rely on its table
+/// of rules and tests.
 #[test]
 fn tests_named_in_exactly_once_page_exist() {
     let files = workspace().unwrap();

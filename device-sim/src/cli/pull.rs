@@ -13,13 +13,14 @@ use super::DeviceArgs;
 use super::stderr::note;
 use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received, Status};
 
-/// The maximum number of messages marked as used in one write.
+/// The maximum number of messages that are marked as consumed in one store write.
 const BATCH: usize = 64;
 /// The number of messages that are searched when `--queue` is given.
 const SEARCH_WINDOW: u32 = 256;
 /// The maximum wait for the final confirms of the printed messages.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The wait for the final confirms when some messages may remain undecided, so that the device never settles.
+/// The shorter wait for the final confirms. It applies when some messages may be neither accepted nor
+/// rejected, in which case the wait cannot complete.
 const SHORT_SETTLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
@@ -142,7 +143,7 @@ async fn report_reconnects(mut status: watch::Receiver<Status>, mut finished: on
     }
 }
 
-/// Accepts or rejects the messages that match `--queue`, prints them and marks them as used. Returns the
+/// Accepts or rejects the messages that match `--queue`, prints them and marks them as consumed. Returns the
 /// number printed.
 async fn print_batch(
     args: &PullArgs,
@@ -199,7 +200,8 @@ async fn close_device(
     printed: u64,
 ) -> anyhow::Result<()> {
     let status = device.status();
-    // The device never settles while messages are undecided, so wait only briefly in that case.
+    // The wait cannot complete while a message is neither accepted nor rejected, so keep it short in that
+    // case.
     let wait = if has_others || disposition == Disposition::Undecided || status.sessions == 0 {
         SHORT_SETTLE_TIMEOUT
     } else {

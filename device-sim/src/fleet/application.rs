@@ -123,8 +123,8 @@ impl Application {
                     replies.extend(received.reply(shared.payload(self.put_id(index), created_us)));
                     put = index + 1;
                 }
-                // The device crashed after the message was recorded, but before the store marked it as used.
-                // Excuse this repeat only if it came from the store, and only once.
+                // The device crashed after the message was recorded, but before the store marked it as
+                // consumed. Allow this duplicate only if it came from the store, and only once.
                 if *again && let Some(position) = unmarked.iter().position(|recorded| *recorded == id) {
                     unmarked.swap_remove(position);
                     continue;

@@ -214,7 +214,7 @@ impl SimulatedDevice {
         phase: Phase,
     ) -> anyhow::Result<StopReason> {
         // Consume all messages left in the store as one batch, because the run's state clears its list of
-        // excusable repeats all at once.
+        // allowed duplicates all at once.
         let mut messages = Vec::new();
         while messages.len() < stored_count {
             messages.push(device.next().await?);

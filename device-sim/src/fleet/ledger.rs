@@ -17,7 +17,8 @@ pub struct Ledger {
     damaged: u64,
     /// The messages that arrived at the wrong destination.
     astray: Vec<Id>,
-    /// The totals over all streams, here and in `delivered`, indexed by [`Way`].
+    /// The number of messages sent over all streams, indexed by [`Way`]. `delivered` holds the corresponding
+    /// delivery totals.
     sent: [u64; 2],
     delivered: [u64; 2],
     may_repeat: BTreeSet<Id>,

@@ -100,7 +100,7 @@ pub struct FleetOptions {
     /// Whether to drop, duplicate and swap one message each after the devices receive them. The ledger must
     /// find each fault.
     pub self_test: bool,
-    /// Whether MQ puts requests and the devices put replies. Otherwise the two directions are independent.
+    /// Whether MQ puts requests and the devices put replies. If `false`, the two directions are independent.
     pub request_reply: bool,
     /// The number of messages that must be put to the devices before they connect. With 0 they connect
     /// immediately.

@@ -14,15 +14,15 @@ use super::payload::{Id, Way};
 pub(super) enum Event {
     /// A device's application received these messages.
     Took { device: u32, got: Vec<Observation>, at_us: u64 },
-    /// The device's store has marked all received messages as used.
+    /// The device's store has marked all received messages as consumed.
     Used { device: u32 },
     /// These messages were added to a device's outbox.
     Sent(Vec<Id>),
-    /// A device lost its store after `puts` puts in total. It had not received the responses to these
-    /// confirms and puts.
+    /// A device lost its store after `puts` puts in total. It had not received the responses for the messages
+    /// in `confirming` and `putting`.
     Wiped { device: u32, puts: u64, confirming: Vec<Id>, putting: Vec<Id> },
-    /// An MQ application's state message has this generation. `None` means that the message is about to be
-    /// removed.
+    /// Records the version counter in the CorrelId of an MQ application's state message. `None` means that
+    /// the message is about to be removed.
     State { application: String, generation: Option<u32> },
     /// An MQ application is about to commit a unit of work.
     Prepared { application: String, work: UnitOfWork },
@@ -70,7 +70,7 @@ pub struct WaySample {
 /// The persistent state of a device's application.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeviceAppState {
-    /// Received messages that the store may not have marked as used, and so may deliver again.
+    /// Received messages that the store may not have marked as consumed, and so may deliver again.
     pub(super) unmarked: Vec<Id>,
     /// The number of puts made with the device's first store, if that store has been lost.
     pub(super) wiped_after: Option<u64>,

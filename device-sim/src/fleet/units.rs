@@ -100,8 +100,8 @@ impl MqSession {
         owner[..8].copy_from_slice(&shared.run.to_be_bytes());
         owner[8..].iter_mut().zip(application.bytes()).for_each(|(byte, letter)| *byte = letter);
         let recorded = shared.run_state().applications.get(&application).cloned().unwrap_or_default();
-        // Use a fresh range of generations, because an earlier process may have been killed after putting a
-        // state message but before recording it.
+        // Start a fresh range of `generation` values, because an earlier process may have been killed after
+        // putting a state message but before recording it.
         let fresh_generation = shared.run_state().restarts << 16;
         let mut session = Self {
             shared,

@@ -1,5 +1,5 @@
-//! A minimal test gateway: `mqe`'s gateway end and `Area`, an in-memory store, and a listener on the loopback
-//! interface.
+//! A minimal test gateway: the server side of the device protocol from `mqe`, its device queues (`Area`), an
+//! in-memory store, and a listener on the loopback interface.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -38,7 +38,8 @@ struct Core {
     dead_letters: Vec<Bytes>,
 }
 
-/// The body of a turn. Its last argument collects the payloads that devices put.
+/// A closure that runs as one iteration of the gateway's event loop. Its last argument collects the payloads
+/// that devices put.
 type TurnFn<'a> = Box<dyn FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>) + 'a>;
 
 #[derive(Debug)]
@@ -119,7 +120,8 @@ fn now() -> Now {
 }
 
 impl Core {
-    /// Runs one turn. Its writes are durable when it ends, so all of its output can be sent immediately.
+    /// Runs one iteration of the gateway's event loop. Its writes are durable when it ends, so all of its
+    /// output can be sent immediately.
     fn turn(&mut self, body: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
         self.boxed_turn(Box::new(body));
     }

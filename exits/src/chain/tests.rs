@@ -570,7 +570,8 @@ async fn reload_switches_exits_between_batches() {
     assert_eq!(run(&chain, &["d"]).await.len(), 1);
 }
 
-/// Otherwise frequent reloads would defeat the rate limit.
+/// A reload keeps an unchanged exit's shared state, because frequent reloads would otherwise defeat the rate
+/// limit.
 #[tokio::test(start_paused = true)]
 async fn shared_state_survives_unchanged_reload() {
     let registry = Registry::with_shipped();

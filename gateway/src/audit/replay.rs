@@ -180,8 +180,9 @@ impl History {
         )
     }
 
-    /// Adds a line to the history. An action has an `request_line` line with all its details, followed by a line
-    /// with its outcome. An action without the second line may have been applied, so it is kept.
+    /// Adds a line to the history. An action has a line with the outcome "asked" and all its details,
+    /// followed by a line with its final outcome. An action without the second line may have been applied, so
+    /// it is kept.
     fn add(&mut self, mut line: Line) {
         let result = line.result.take();
         if line.act == "backup" {

@@ -56,7 +56,7 @@ struct Receiving<'a> {
     protocol: ReceivingEnd,
     /// The messages from the last read that have not been sent to the core yet.
     messages: Vec<ReceivedMessage>,
-    /// The memory charges for the long messages in `messages`.
+    /// The memory reservations for the long messages in `messages`.
     charges: Vec<Charge>,
     upload: Upload,
     /// Whether messages have arrived whose batch is not confirmed yet.

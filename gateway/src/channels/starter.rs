@@ -27,8 +27,8 @@ impl Starter {
                 core = self.server.core.live_connection() => core,
             };
             let Ok(core) = core else { return };
-            // Register with each new generation of the core, which restarts the channels that ran before the
-            // recovery.
+            // Register again after each recovery of the core, which then restarts the channels that were
+            // running.
             let serve = Command::MessageChannel(ChannelCommand::EnableStarts);
             if core.send(Lane::Control, serve).await.is_err() {
                 continue;

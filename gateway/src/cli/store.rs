@@ -209,8 +209,8 @@ fn check(data: &DataArgs) -> anyhow::Result<()> {
     let directory = data.location.directory()?;
     let report = with_progress("check", || tools::check(&directory));
     let mut report = report.map_err(|error| explain_if_in_use(error, "check"))?;
-    // Validate these files here, because the store copies them without parsing them. In a backup, checksums
-    // cover them.
+    // Validate the users, operators and replay files here, because the store copies them without parsing
+    // them. In a backup, checksums cover them.
     let side_files = [
         (tools::USERS_FILE, users::read(&directory).err()),
         (tools::OPERATORS_FILE, crate::admin::Operators::read(&directory).err()),

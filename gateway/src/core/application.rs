@@ -18,7 +18,8 @@ use crate::core::MqCommand;
 
 /// An in-process MQ connection that makes one call at a time.
 ///
-/// If the core's generation ends, calls fail with 2009 (CONNECTION_BROKEN), as they do for any other client.
+/// If the core restarts after a journal failure, calls fail with 2009 (CONNECTION_BROKEN), as they do for any
+/// other client.
 #[derive(Debug)]
 pub(crate) struct Application {
     core: Arc<CoreHandle>,

@@ -1,7 +1,8 @@
 //! Handles commands from message channel tasks, and passes new messages to waiting channels.
 //!
 //! An idle sending channel always has a request for messages outstanding. The request is fulfilled in the
-//! turn in which a message arrives, so that the message and the record of its channel batch share one write.
+//! event loop iteration in which a message arrives, so that the message and the record of its channel batch
+//! share one write.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -128,7 +129,7 @@ pub(crate) type NextReply = oneshot::Sender<Result<Option<NextMessages>, Reason>
 #[derive(Debug)]
 pub(crate) struct NextMessages {
     pub(crate) luwid: Luwid,
-    /// The sequence number just before the first of these messages that belongs to the batch.
+    /// The sequence number that precedes the first message in `messages` that belongs to the batch.
     pub(crate) previous_sequence: u32,
     /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,
@@ -283,7 +284,8 @@ impl Core {
         }
     }
 
-    /// Assigns messages that arrived in this turn to the channels that are waiting for them.
+    /// Assigns the messages that arrived in this event loop iteration to the channels that are waiting for
+    /// messages.
     pub(super) fn feed_channels(&mut self, turn: &mut Turn) {
         if self.channels.is_empty() {
             return;

@@ -122,7 +122,7 @@ pub(crate) enum ToDevice {
     Frame { after_durable: Option<Position>, request: RequestId, frame: Frame },
     /// A message, whose envelope and payload must still be read.
     Message { after_durable: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
-    /// A hosted session has opened. Sent instead of WELCOME.
+    /// The session of an MQTT or HTTP device has opened. Sent instead of WELCOME.
     Joined { after_durable: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
     /// Closes the connection.
     Close { code: ErrorCode },
@@ -135,14 +135,14 @@ pub(crate) struct DeviceLogin {
     pub(crate) id: mqe::DeviceId,
     pub(crate) hello: mqe::frame::Hello,
     pub(crate) caller: mqe::area::Caller,
-    /// The parameters of a hosted session.
+    /// The session parameters of an MQTT or HTTP device.
     pub(crate) join: Option<Box<mqe::area::Join>>,
 }
 
 /// The MQTT-specific options of a put.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DevicePutOptions {
-    /// The put's claim on a QoS 2 packet id.
+    /// The QoS 2 packet id that the put reserves, for duplicate detection.
     pub(crate) claim: Option<(u16, mqe::area::Claim)>,
     /// The correlation data to keep for the reply.
     pub(crate) correlation: Option<Bytes>,
@@ -221,7 +221,8 @@ pub(crate) enum Delivery {
     Outbox { source: String, message: Box<DeviceMessage> },
     /// Puts the message to one of the gateway's own queues, or to the target of a reply token.
     Queue { message: Box<DeviceMessage> },
-    /// The message has no valid destination. It is always refused, so that the undelivered rule decides.
+    /// The message has no valid destination. It is always refused, so that the configured rule for
+    /// undelivered messages applies.
     Undeliverable { reason: Reason, detail: String },
     /// Puts the message to the dead-letter queue, unless its report options ask to discard it.
     DeadLetter(Reason),

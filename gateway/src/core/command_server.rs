@@ -35,7 +35,7 @@ pub(crate) struct Exchange {
     pub(crate) requested_by: Option<UserId>,
     /// The messages to put, each with the body file that holds the tail of its data, if any.
     pub(crate) puts: Vec<(UnitPut, Option<BodyFile>)>,
-    /// Whether a refused put becomes a dead letter. Otherwise it fails the whole exchange.
+    /// Whether a refused put becomes a dead letter instead of failing the whole transaction.
     pub(crate) dead_letter_on_refusal: bool,
 }
 
@@ -84,8 +84,8 @@ impl Core {
         }
     }
 
-    /// Runs commands until `should_stop` matches an outcome. Returns the outcomes and the position at which they are
-    /// durable.
+    /// Runs commands until `should_stop` matches an outcome. Returns the outcomes and the position at which
+    /// they are durable.
     pub(super) fn run_script(
         &mut self,
         commands: &[mqsc::Command],

@@ -193,7 +193,7 @@ impl Core {
             return Ok(());
         }
         let id = self.area.id_of(&device).unwrap_or(device.into());
-        // Otherwise the original headers would be passed on instead of the properties.
+        // Clear the original headers, which would be forwarded instead of the updated properties.
         message.headers = None;
         message
             .properties

@@ -17,8 +17,8 @@ use super::event_loop::{Core, Turn};
 
 impl Core {
     pub(super) fn apply(&mut self, command: Command, turn: &mut Turn) {
-        // These commands do not make the batch urgent: they are served from the open batch, or their senders
-        // wait for the position themselves.
+        // The commands listed here do not force an immediate write: they are served from the open batch, or
+        // their senders wait for durability themselves.
         turn.urgent |= !matches!(
             command,
             Command::Mq(MqCommand::Call { .. })

@@ -40,7 +40,7 @@ use crate::net::DESCRIPTORS;
 /// The size at which a batch is submitted even while the previous one is still being written.
 const BATCH_BYTES_FULL: usize = 1024 * 1024;
 
-/// The number of commands after which a turn ends even if more are queued, so that responses are sent.
+/// The maximum number of commands in one event loop iteration, so that a backlog does not delay responses.
 const TURN_COMMANDS_MAX: usize = 1024;
 
 /// The maximum number of batches at the committer: one being written, and a full one waiting.
@@ -68,7 +68,7 @@ pub(crate) struct Core {
     pub(super) remotes: Remotes,
     pub(super) outbox: Outbox,
     pub(super) targets: Targets,
-    /// The receiving half of the lanes, until [`Core::run`] takes it.
+    /// The receiving half of the command queues, until [`Core::run`] takes it.
     pub(super) lanes: Option<Lanes<Command>>,
     generation: Arc<Generation>,
     durable: Durable,
@@ -112,12 +112,12 @@ pub(crate) struct Core {
 /// The reply channel for a lock request.
 pub(super) type LockReply = oneshot::Sender<Result<Vec<LockedBody>, Reason>>;
 
-/// A pending response to an outbox task: the reply channel, the batch number, the entries (each with its lane
-/// and whether a device awaits it), and the time when held entries are due.
+/// A pending response to an outbox task: the reply channel, the batch number, the entries (each with its
+/// ordering key and whether a device awaits it), and the time when deferred entries are retried.
 pub(super) type PendingOutboxReply =
     (oneshot::Sender<NextBatch>, u64, Vec<(Id, Location, u64, bool)>, Option<Instant>);
 
-/// The output of a turn: the open batch, and the responses to send when it is submitted.
+/// The output of one event loop iteration: the open batch, and the responses to send when it is submitted.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(super) now: Moment,
@@ -155,12 +155,13 @@ impl Turn {
 }
 
 impl Core {
-    /// Creates the first generation.
+    /// Creates the core from the state recovered at startup.
     pub(super) fn new(state: RecoveredState, durable: Durable, wiring: Wiring) -> Self {
         Self::new_generation(state, durable, wiring, None)
     }
 
-    /// Creates a generation, reusing the previous one's process state if there is one.
+    /// Creates the core from recovered state. After an in-process recovery, the previous core's process state
+    /// is reused.
     pub(super) fn new_generation(
         state: RecoveredState,
         durable: Durable,
@@ -262,7 +263,7 @@ impl Core {
             let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.opened_at + BATCH_LINGER);
             let offload = self.next_offload().filter(|_| turn.is_none());
             let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
-            // While a full batch waits for the committer, new commands stay in the lanes.
+            // While a full batch waits for the committer, new commands stay queued.
             let full = turn.as_ref().is_some_and(|turn| turn.batch.bytes() >= BATCH_BYTES_FULL);
             tokio::select! {
                 biased;
@@ -272,7 +273,8 @@ impl Core {
                 () = alarm.sleep_until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
-                // Cancel before the lanes close, so that a task that finds them closed can see the cause.
+                // Cancel before the command queues close, so that a task that finds them closed can see the
+                // cause.
                 self.generation.ended.cancel();
                 return Some(error);
             }
@@ -297,7 +299,7 @@ impl Core {
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
             self.feed_channels(&mut current);
-            // Compact at most once per turn, so that commands are not delayed.
+            // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
                 && (maintained || notifier.take_turn_request())
@@ -345,7 +347,7 @@ impl Core {
     }
 
     /// Submits the batch if the committer can take it, and a response depends on it or it has been open long
-    /// enough. Otherwise returns the turn, so that it keeps filling.
+    /// enough. If the batch is not submitted, returns `turn` so that more commands can be added.
     fn submit_if_ready(&mut self, mut turn: Turn) -> Option<Turn> {
         // Send responses that depend on no write immediately, so that a non-persistent put or get never waits
         // for another client's sync.
@@ -442,8 +444,8 @@ impl Core {
             }
             let jumps = clock::jumps_accepted();
             if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
-                // Otherwise the device store would pause its sweep for a clock jump that was just held back
-                // or accepted.
+                // Run the device store's timers now, so that it does not pause its sweep for a clock jump
+                // that was just held back or accepted.
                 self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
                 self.area.resume_sweep();
             }

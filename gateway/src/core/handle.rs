@@ -1,7 +1,7 @@
 //! The handle through which other tasks send commands to the core.
 //!
 //! The core's state has *generations*: the first begins at startup, and each in-process recovery begins
-//! another. A connection and its command lanes close with their generation, so a command issued against the
+//! another. A connection and its command queues close with their generation, so a command issued against the
 //! old state is never applied to the new one.
 
 use std::sync::Arc;
@@ -24,14 +24,15 @@ use crate::audit::Audit;
 use crate::core::{AdminCommand, MqCommand};
 use crate::schema::Problem;
 
-/// The shared state of one generation of the core.
+/// The core's shared state, which is replaced by each in-process recovery.
 #[derive(Debug)]
 pub(crate) struct Generation {
     pub(super) lanes: LaneSender<Command>,
     pub(super) durable: Durable,
     /// Cancelled when the journal has failed.
     pub(super) ended: CancellationToken,
-    /// The body files. Their names include the store's start number, so they belong to one generation.
+    /// The files that hold large bodies. Their names include the store's start number, so this handle is
+    /// invalid after a recovery.
     pub(super) body_files: BodyFiles,
     pub(super) disk_space: watch::Receiver<DiskSpace>,
     pub(super) services: bool,
@@ -58,7 +59,7 @@ impl CoreHandle {
     }
 
     /// Returns a handle with a new connection id. Commands stay in order only within one connection. The
-    /// handle belongs to the latest generation, which may have ended.
+    /// handle refers to the latest core instance, which may already have failed.
     pub(crate) fn connection(&self) -> Self {
         let generation = Arc::clone(&self.generations.get());
         Self {
@@ -70,14 +71,14 @@ impl CoreHandle {
         }
     }
 
-    /// Like [`Self::connection`], but waits for a live generation if the store is recovering.
+    /// Like [`Self::connection`], but waits until any store recovery has finished.
     pub(crate) async fn live_connection(&self) -> Result<Self, Stopped> {
         let is_live = |latest: &Arc<Generation>| (!latest.ended.is_cancelled()).then_some(());
         // The sender is dropped when the core exits.
         self.generations.wait(is_live).await.map_err(|_| Stopped)?;
         let latest = self.connection();
-        // A recovery ends the generation before it closes the lanes, but a stop only closes them. Without
-        // this check, callers that reconnect in a loop would spin on a stopped core.
+        // A recovery cancels the token before it closes the command queues, but a stop only closes them.
+        // Without this check, callers that reconnect in a loop would spin on a stopped core.
         if latest.lanes.is_closed() && !latest.generation.ended.is_cancelled() {
             return Err(Stopped);
         }
@@ -119,7 +120,7 @@ impl CoreHandle {
         response.await.map_err(|_| Stopped)
     }
 
-    /// Sends a read-only command to the live generation. Waits and retries if the store is recovering.
+    /// Sends a read-only command and returns its response. Waits and retries if the store is recovering.
     pub(crate) async fn ask_with_retry<T>(
         &self,
         command: impl Fn(oneshot::Sender<T>) -> Command,
@@ -209,7 +210,7 @@ impl CoreHandle {
 
     /// Waits until there is enough disk space for new messages.
     pub(crate) async fn wait_for_disk_space(&self) -> Result<(), Stopped> {
-        // The sender is dropped when the generation ends.
+        // The sender is dropped when the core stops or restarts.
         let enough = |space: &DiskSpace| (*space == DiskSpace::Enough).then_some(());
         self.generation.disk_space.wait(enough).await.map_err(|_| Stopped)
     }

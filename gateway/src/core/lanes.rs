@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use tokio::sync::mpsc;
 
-/// The input queue for a kind of command.
+/// The priority queue ("lane") for a kind of command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Shutdown, administration and disconnects.
@@ -21,10 +21,10 @@ pub(crate) enum Lane {
 
 const LANES: usize = 3;
 
-/// The capacity of each lane. Senders wait when it is full.
+/// The capacity of each command queue. Senders wait when it is full.
 const LANE_COMMANDS_MAX: [usize; LANES] = [256, 4096, 4096];
 
-/// The maximum number of commands taken from each lane in one round, which sets the ratio between lanes.
+/// The maximum number of commands taken from each queue in one pass, which sets the ratio between the queues.
 const LANE_COMMANDS_ROUND: [usize; LANES] = [32, 128, 64];
 
 /// The error returned once the core has stopped accepting commands.
@@ -50,7 +50,7 @@ impl Drop for QueuedGuard {
     }
 }
 
-/// The sending half of the lanes, for one connection.
+/// The sending half of the command queues, for one connection.
 pub(crate) struct LaneSender<C> {
     senders: [mpsc::Sender<Queued<C>>; LANES],
     waiting: Arc<[AtomicU32; LANES]>,
@@ -67,10 +67,10 @@ impl<C> LaneSender<C> {
         Self { senders: self.senders.clone(), waiting: Arc::default() }
     }
 
-    /// Sends a command on `lane`, or on the lane that already holds commands from this connection.
+    /// Sends a command on the queue `lane`, or on the queue that already holds commands from this connection.
     ///
-    /// Using two lanes could reorder the commands: a faster lane overtakes, and so can a slower one when the
-    /// faster one has a backlog.
+    /// Using two queues could reorder the commands: a higher-priority queue overtakes, and so can a
+    /// lower-priority one when the other has a backlog.
     pub(crate) async fn send(&self, lane: Lane, command: C) -> Result<(), Stopped> {
         let in_use = (0..LANES).find(|index| self.waiting[*index].load(Ordering::Acquire) > 0);
         let lane = in_use.unwrap_or(lane as usize);
@@ -86,14 +86,14 @@ impl<C> std::fmt::Debug for LaneSender<C> {
     }
 }
 
-/// The receiving half of the lanes.
+/// The receiving half of the command queues.
 pub(crate) struct Lanes<C> {
     receivers: [mpsc::Receiver<Queued<C>>; LANES],
-    /// The command that `ready` received, held until the next round.
+    /// The command that `ready` received, held until the next call to `round`.
     first: Option<Queued<C>>,
 }
 
-/// Creates the lanes, and returns their sending and receiving halves.
+/// Creates the command queues, and returns their sending and receiving halves.
 pub(crate) fn lanes<C>() -> (LaneSender<C>, Lanes<C>) {
     let (control, control_rx) = mpsc::channel(LANE_COMMANDS_MAX[0]);
     let (complete, complete_rx) = mpsc::channel(LANE_COMMANDS_MAX[1]);
@@ -124,8 +124,8 @@ impl<C> Lanes<C> {
         self.first.is_some()
     }
 
-    /// Applies one round of queued commands in the fixed ratio, and returns their number. Each command counts
-    /// as queued for its connection until `apply` returns.
+    /// Makes one weighted pass over the queues, and returns the number of commands applied. Each command
+    /// counts as queued for its connection until `apply` returns.
     pub(crate) fn round(&mut self, mut apply: impl FnMut(C)) -> usize {
         let mut taken = 0;
         let mut one = |Queued { command, guard }: Queued<C>| {

@@ -131,7 +131,7 @@ impl Harness {
         harness
     }
 
-    /// Runs a turn with one command, and returns its journal operations.
+    /// Runs one event loop iteration with one command, and returns its journal operations.
     fn turn(&mut self, command: Command) -> Vec<Op> {
         let mut turn: Turn = self.core.begin_turn();
         self.core.check_disk_space();

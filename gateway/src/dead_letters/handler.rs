@@ -75,9 +75,9 @@ struct LetterState {
     /// The index of the current rule. `tries` counts the attempts with that rule.
     rule: usize,
     tries: u32,
-    /// The pass of the last attempt.
+    /// The number of the queue scan in which the last attempt was made.
     tried_in: u64,
-    /// The last pass that browsed this dead letter.
+    /// The number of the last queue scan that browsed this dead letter.
     seen_in: u64,
     /// Whether the dead letter is left on the queue with no further attempts.
     settled: bool,
@@ -224,7 +224,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// Starts a new pass, and forgets the dead letters that are gone from the queue.
+    /// Starts a new scan of the queue, and drops the state of dead letters that are no longer on it.
     fn begin_pass(&mut self) {
         let previous_pass = self.pass;
         self.states.retain(|_, state| state.seen_in == previous_pass);

@@ -61,7 +61,7 @@ impl Field {
         let reason = || Reason::from_name(name).filter(|_| name.starts_with("MQRC")).map(|reason| reason.0);
         let feedback = || find(Feedback::ALL, name, |code| (code.name(), code.0));
         match self {
-            // Both fields can hold either a reason code or a feedback code.
+            // The reason and feedback fields can each hold either a reason code or a feedback code.
             Self::Reason | Self::Feedback => reason().or_else(feedback),
             Self::MsgType => find(MsgType::ALL, name, |code| (code.name(), code.0)),
             Self::Persistence => find(Persistence::ALL, name, |code| (code.name(), code.0)),

@@ -166,8 +166,8 @@ impl<'a> CoreConnection<'a> {
             .await?)
     }
 
-    /// Logs in and opens a hosted session. The result must not be sent to the device until the returned
-    /// position is durable.
+    /// Logs in and opens an MQTT or HTTP session. The result must not be sent to the device until the
+    /// returned position is durable.
     pub(super) async fn join(
         &mut self,
         id: DeviceId,
@@ -196,7 +196,7 @@ impl<'a> CoreConnection<'a> {
         }
     }
 
-    /// Sends a command for the hosted session to the core.
+    /// Sends a command for the device's MQTT or HTTP session to the core.
     pub(super) async fn send_hosted(&mut self, command: HostedCommand) -> Result<(), Stopped> {
         self.core.send(Lane::Complete, Command::Hosted(command)).await
     }

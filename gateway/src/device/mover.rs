@@ -1,4 +1,4 @@
-//! The tasks for links between gateways: one per peer that sends rounds of requests, and one per incoming
+//! The tasks for links between gateways: one per peer that sends batches of requests, and one per incoming
 //! link that serves them. The only rule of device moves that they enforce is that nothing is sent before it
 //! is durable.
 
@@ -24,7 +24,7 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Connects to the peer whenever there are requests for it, until the service stops.
 pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     let work = async {
-        // Each journal recovery starts a new generation of the core.
+        // Reconnect to the core after each journal recovery.
         while let Ok(core) = server.core.live_connection().await {
             let Err(Stopped) = maintain_link(&server, &core, &mut peer).await;
             clock::sleep_until(Some(clock::now().instant + RETRY_FIRST)).await;
@@ -33,7 +33,7 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
     server.quiesce.run_until_cancelled(work).await;
 }
 
-/// Serves the rounds of requests on an incoming link.
+/// Serves the batches of requests on an incoming link.
 pub(super) async fn serve(
     core: &CoreHandle,
     budget: &IncomingBudget,

@@ -23,7 +23,7 @@ pub(crate) struct MultipartPuts {
 #[derive(Debug)]
 struct State {
     uploads: Uploads,
-    /// The puts whose connection has closed, with the time of the close and their memory charge.
+    /// The puts whose connection has closed, with the time of the close and their memory reservation.
     interrupted: BTreeMap<DeviceName, (Instant, Charge)>,
 }
 
@@ -49,8 +49,8 @@ impl MultipartPuts {
         added
     }
 
-    /// Takes over the memory charge of a put whose connection closed after `received` bytes, unless a newer
-    /// connection has resumed the put.
+    /// Takes over the memory reservation of a put whose connection closed after `received` bytes, unless a
+    /// newer connection has resumed the put.
     pub(super) fn interrupt(&self, uploader: Uploader, received: usize) {
         let mut state = self.lock();
         if state.uploads.received(&uploader.device()) == Some(received) {

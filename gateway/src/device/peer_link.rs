@@ -24,8 +24,8 @@ use crate::system;
 
 const SECRET_BYTES_MIN: usize = 32;
 const TAG_BYTES: usize = 32;
-/// The maximum size of a round of requests. A round has 1 MiB of messages plus one more message; the rest is
-/// for tombstones.
+/// The maximum size of one batch of requests to a peer. A batch has 1 MiB of messages plus one more message;
+/// the rest is for tombstones.
 const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The time without progress after which a link is considered broken.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

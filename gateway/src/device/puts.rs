@@ -106,7 +106,7 @@ pub(super) async fn prepare(
     server: &DeviceServer,
     puts: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
-    // Keep the submissions, and with them their memory charges, until the long payloads are written to files.
+    // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = run_exits(core, server, valid).await.into_iter();
@@ -240,7 +240,7 @@ fn unwrap_from_exits(
     token: Option<ReplyToken>,
     passed: ExitMessage,
 ) -> Result<DevicePutBody, Reason> {
-    // Do not use `source::split`, because an MQMDE in a device's payload belongs to the payload.
+    // Do not use `split_xqh`, because an MQMDE in a device's payload belongs to the payload.
     let (outer, data) = passed.into_parts();
     let mut reader = Reader::new(&data, Coding::detect(outer.encoding, outer.ccsid, &data));
     let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };

@@ -14,7 +14,7 @@ use super::pending_logins::PendingLogins;
 use crate::net::{DESCRIPTORS, SocketKind};
 use crate::settings::Limits;
 
-/// The number of bytes granted to a device in one round, and the minimum window.
+/// The number of bytes granted to a device in one round-robin pass, and the minimum window.
 const QUANTUM: u64 = 16 * 1024;
 /// The retry delay for a device that is refused because all connection slots are in use.
 const FULL_RETRY: Duration = Duration::from_secs(10);

@@ -208,7 +208,7 @@ fn log_refusal(limit: Limit) {
 
 struct Socket<'a> {
     server: &'a MqServer,
-    /// A handle to the generation that the socket belongs to.
+    /// A handle to the core. It becomes invalid if the core restarts.
     core: &'a CoreHandle,
     peer: SocketAddr,
     pipe: Pipe,
@@ -230,7 +230,7 @@ struct Socket<'a> {
     /// The outstanding calls, by their id in the core.
     pending: HashMap<CallId, PendingCall>,
     upload: Upload,
-    /// The memory charges for the large puts among the outstanding calls.
+    /// The memory reservations for the large puts among the outstanding calls.
     charges: Vec<(CallId, Charge)>,
     pending_ops: PendingOps<Completion>,
     next_call: u64,

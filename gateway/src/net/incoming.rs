@@ -22,7 +22,8 @@ const RESERVE_DIVISOR: usize = 8;
 const PROGRESS_BYTES: usize = 1024;
 /// The minimum size of a stalled upload that is aborted early when others wait for memory.
 const EVICTED_BYTES_MIN: usize = 16 * 1024;
-/// The minimum size of a release that wakes waiting uploads. They notice smaller ones within [`RECHECK`].
+/// The minimum number of freed bytes that wakes waiting uploads. Smaller amounts are noticed within
+/// [`RECHECK_INTERVAL`].
 const WAKING_BYTES_MIN: usize = 64 * 1024;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -244,7 +245,7 @@ impl Upload {
         }
     }
 
-    /// Records that a message of this length is complete. A long one counts until the returned charge is
+    /// Records that a message of this length is complete. A long one counts until the returned reservation is
     /// dropped, which the caller does once the message is stored or refused.
     pub(crate) fn complete(&mut self, bytes: usize) -> Option<Charge> {
         self.set_state(State::Idle);

@@ -134,7 +134,8 @@ impl AsyncWrite for PipeIo {
         self.check_stall(cx, poll)
     }
 
-    /// Without this, hyper copies each body into a buffer of its own, outside the memory budget.
+    /// Returns `true`, because hyper would otherwise copy each body into its own buffer, outside the memory
+    /// budget.
     fn is_write_vectored(&self) -> bool {
         true
     }

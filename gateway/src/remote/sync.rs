@@ -26,7 +26,7 @@ pub(crate) enum SyncDirection {
     Outbox,
 }
 
-/// Identifies the owner of a sync message.
+/// Identifies the store, source and direction that a sync message belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SyncKey {
     /// The store identity.
@@ -135,8 +135,8 @@ impl SyncQueue {
         match self.browse(link).await? {
             SyncLookup::None if !self.is_settled(link).await? => Ok(SyncLookup::Unsettled),
             // Browse again, because an old unit of work may have been committed since the first browse. No
-            // unit of work can add the message after this browse, because it would have made the queue
-            // unsettled.
+            // unit of work can add the message after this browse, because the queue would have shown
+            // uncommitted changes.
             SyncLookup::None => self.browse(link).await,
             found => Ok(found),
         }

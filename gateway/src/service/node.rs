@@ -29,7 +29,7 @@ use crate::{standby, system};
 /// A function that rejects a configuration with which the node could not serve.
 pub(crate) type ConfigCheck = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
 
-/// The resources for one term as the active node.
+/// The resources that a node holds while it is the active node.
 pub(super) struct Term {
     pub(super) active: Active,
     pub(super) state: Arc<NodeState>,

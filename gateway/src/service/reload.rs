@@ -107,8 +107,8 @@ impl Reloader {
                  require_token = true"
             );
         }
-        // These files are read for each connection. Check them now, so that an error does not first appear at
-        // the next connection.
+        // Secret files are read for each connection. Check them and the certificates now, so that an error
+        // does not first appear at the next connection.
         device::peers(&from_file)?;
         Certificates::load(&from_file)?;
         for source in &from_file.sources {

@@ -12,8 +12,8 @@ use super::{Config, Problem, Replication, Setting};
 /// The maximum length of a schema name. PostgreSQL truncates longer identifiers.
 const SCHEMA_BYTES_MAX: usize = 63;
 const NODE_BYTES_MAX: usize = 64;
-/// The minimum `bytes_max`, in segments. Space is freed a segment at a time, so a lower limit could pause
-/// intake permanently.
+/// The minimum `bytes_max`, in segments. Space is freed a segment at a time, so with a lower limit the
+/// gateway could refuse new messages permanently.
 const SEGMENTS_MIN: u64 = 4;
 
 section! {

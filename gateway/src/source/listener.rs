@@ -46,7 +46,7 @@ impl BatchLimits {
 /// The reason why a source stops moving batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Interruption {
-    /// The core's generation has ended, so the source starts again with the next one.
+    /// The core is restarting after a journal failure. The source restarts with it.
     Recovery,
     /// The service is shutting down.
     Shutdown,
@@ -61,7 +61,7 @@ pub(crate) enum Interruption {
 }
 
 impl From<Stopped> for Interruption {
-    /// Closed lanes mean that the generation has ended, or the service is stopping.
+    /// Closed command queues mean that the core is restarting, or the service is stopping.
     fn from(_: Stopped) -> Self {
         Self::Recovery
     }
@@ -164,7 +164,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             let until = match interruption {
                 Interruption::Shutdown => break,
                 Interruption::Recovery => {
-                    // The locks and the unsynced transfers were lost with the generation.
+                    // The locks and the unsynced transfers were lost when the core restarted.
                     pending_counts = PendingCounts::default();
                     continue;
                 }
@@ -189,7 +189,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         self.queue.close().await;
     }
 
-    /// Moves batches within one generation of the core, until an error or an operator interrupts.
+    /// Moves batches until the core restarts, an error occurs or an operator interrupts.
     async fn run_once(
         &mut self,
         desired: &mut watch::Receiver<DesiredState>,
@@ -316,7 +316,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 biased;
                 () = stop_or_pause_requested(desired) => return Err(Interruption::Operator),
                 chunk = &mut fetch => return chunk,
-                // An error needs no handling here, because it ends the generation.
+                // An error needs no handling here, because it restarts the core.
                 Ok(()) = core.durable(pending_counts.last_position()), if pending_counts.last_position().is_some() => {
                     pending_counts.count_durable(core, &self.control);
                 }

@@ -110,7 +110,7 @@ impl LocalQueue {
 impl TransmissionQueue for LocalQueue {
     async fn open(&mut self, core: &Arc<CoreHandle>) -> Result<(), Interruption> {
         if !self.core.as_ref().is_some_and(|current| Arc::ptr_eq(current, core)) {
-            // This is a new generation, so the old locks are gone.
+            // The core has restarted, so the old locks are gone.
             self.permit = None;
             self.core = Some(Arc::clone(core));
         }
@@ -162,7 +162,7 @@ impl TransmissionQueue for LocalQueue {
         self.permit = None;
         if let Some(core) = &self.core {
             // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
-            // generation has ended, so have its locks.
+            // core has restarted, the locks are already gone.
             let _ = core
                 .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: self.lock_owner }))
                 .await;

@@ -207,7 +207,7 @@ enum PipelineResult {
 fn get_options(link: &Link, wait: Option<Duration>) -> (Mqmd, Mqgmo) {
     let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
     options.set(GetOptions::WAIT, wait.is_some());
-    // Otherwise the queue's PROPCTL decides, and its default drops the properties of many messages.
+    // Force MQRFH2 properties, because the queue's default PROPCTL drops the properties of many messages.
     options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&link.connection));
     let gmo = Mqgmo {
         version: 2,
@@ -234,7 +234,7 @@ impl TransmissionQueue for RemoteQueue {
         if same && self.open.as_ref().is_some_and(|open| open.link.connection.is_usable()) {
             return Ok(());
         }
-        // A new generation has no record of an open unit of work, so close the socket to back it out.
+        // A restarted core has no record of an open unit of work, so close the socket to back it out.
         self.open = None;
         self.core = Some(Arc::clone(core));
         self.control.set(State::Starting, None, None);

@@ -89,8 +89,8 @@ impl UndeliveredHandler {
         if refused.reason == Reason::STORAGE_MEDIUM_FULL {
             return Err(Interruption::DiskFull);
         }
-        // Bypass the rule for these too, because they clear without intervention and a dead letter would be
-        // permanent.
+        // Also bypass the rule for the refusals below, because they clear without intervention and a dead
+        // letter would be permanent.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
             || matches!(refused.refused_by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
         {

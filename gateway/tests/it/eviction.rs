@@ -13,10 +13,10 @@ use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, ObjectName, Persistence, PutOptions, QMg
 use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
-/// A generous timeout.
+/// The timeout for expected events, which is deliberately generous.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const DEVICES: u64 = 300;
-/// Enough for only a few devices.
+/// A memory budget for the index that is enough for only a few devices.
 const INDEX_BYTES_MAX: u64 = 2_000;
 
 /// The service process and its listen addresses.

@@ -11,7 +11,7 @@ use mqe::DeviceMessage;
 use crate::running::ServiceProcess;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_mqe-gateway");
-/// A generous timeout.
+/// The timeout for expected events, which is deliberately generous.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The service process and its listen addresses.

@@ -53,8 +53,8 @@ const PING_SLICE: Duration = Duration::from_millis(250);
 /// application in a round.
 const LATENCIES: [(Duration, usize); 3] =
     [(Duration::ZERO, MESSAGES), (Duration::from_millis(1), 250), (Duration::from_millis(20), 25)];
-/// The number of rounds in the exit comparison. `EXIT_ROUND_MESSAGES` is the number of messages per application in
-/// each.
+/// The number of rounds in the exit comparison. `EXIT_ROUND_MESSAGES` is the number of messages per
+/// application in each.
 const EXIT_ROUNDS: usize = 9;
 const EXIT_ROUND_MESSAGES: usize = 1_500;
 /// Five cheap exits, typical of a fleet, with their data.

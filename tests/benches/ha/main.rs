@@ -28,7 +28,7 @@ use integration_tests::wait;
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const PARTS: [&str; 3] = ["ingest", "takeover", "size"];
 const SCHEMA: &str = "mqe_gate1";
-/// The gateway's default lease duration.
+/// The default duration of the active node's lease.
 const LEASE: Duration = Duration::from_secs(10);
 const BYTES: usize = 1024;
 const MIB: f64 = (1 << 20) as f64;

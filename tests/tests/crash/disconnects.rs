@@ -9,8 +9,8 @@ use integration_tests::{tools, wait};
 
 use crate::world::{DEAD_LETTER_QUEUE, TIMEOUT, World};
 
-/// An upper bound on the requests in a round: the gets, the dead letter, the sync message and the MQCMIT on
-/// both connections.
+/// An upper bound on the requests in one test iteration: the gets, the dead letter, the sync message and the
+/// MQCMIT on both connections.
 const ROUND_REQUESTS: u32 = 20;
 /// A lower bound on the requests needed to connect and recover.
 const RECOVERY_REQUESTS: u32 = 14;

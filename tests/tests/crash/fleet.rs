@@ -1,5 +1,5 @@
-//! Runs `device-sim fleet` with many devices and faulty connections, and checks that its ledger is exact.
-//! Also checks that the ledger detects errors.
+//! Runs `device-sim fleet` with many devices and faulty connections, and checks that its ledger shows
+//! exactly-once delivery. Also checks that the ledger detects errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -62,7 +62,7 @@ impl Fleet {
     }
 }
 
-/// Waits for a fleet to finish, asserts that its ledger is exact, and returns its report.
+/// Waits for a fleet to finish, asserts that its ledger shows exactly-once delivery, and returns its report.
 #[track_caller]
 pub(crate) fn assert_fleet_exact(fleet: Process, report: &Path, within: Duration) -> Value {
     let finished = fleet.wait(within);

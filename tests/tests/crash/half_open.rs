@@ -32,8 +32,8 @@ const PUT_REQUESTS: u32 = 4;
 const SOURCE_RECOVERY: u32 = 10;
 const OUTBOX_RECOVERY: u32 = 9;
 
-/// Closes the old connection. If `forward_held` is set, the held segment is forwarded first, and otherwise it is
-/// discarded.
+/// Closes the old connection. If `forward_held` is set, the held segment is forwarded first, and otherwise it
+/// is discarded.
 fn close_old_connection(held: HeldSegment, forward_held: bool) {
     if forward_held {
         held.finish_without_client();

@@ -1,5 +1,5 @@
-//! Crash tests. They send SIGKILL repeatedly at random moments, and then check that the ledger is exact. They
-//! are short by default, and run the full counts with `MQE_TESTS=full`.
+//! Crash tests. They send SIGKILL repeatedly at random moments, and then check that every message was
+//! delivered exactly once. They are short by default, and run the full counts with `MQE_TESTS=full`.
 
 // Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests panic on failure")]

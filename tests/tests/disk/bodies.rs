@@ -78,8 +78,8 @@ fn body_file_lives_as_long_as_message() {
     assert_clean(&service.data(), service.folder());
 }
 
-/// A get outside of a unit of work deletes the message in the same turn that reads it. The body file must
-/// still be read, even if the message is not cached in memory.
+/// A get outside of a unit of work reads and deletes the message in the same iteration of the core's event
+/// loop. The body file must still be read, even if the message is not cached in memory.
 #[test]
 fn get_without_syncpoint_reads_uncached_body_file() {
     let mut service = Service::start(GATEWAY);

@@ -1,5 +1,6 @@
-//! Tests with a full disk. Intake pauses and the status reports it. Everything that drains the store
-//! continues, even across a SIGKILL, and intake resumes automatically (store.md#a-full-or-failing-disk).
+//! Tests with a full disk. The gateway stops accepting new messages, and the status reports this. Everything
+//! that drains the store continues, even across a SIGKILL, and puts resume automatically
+//! (store.md#a-full-or-failing-disk).
 
 use std::fs;
 use std::sync::Arc;
@@ -227,7 +228,7 @@ fn kills_on_full_disk_lose_nothing() {
         let getters =
             [LOCAL, FROM_DEVICES].map(|queue| Getter::new(&options, queue, &ledger).run(&stop_getters, 20));
         devices.start(FROM_DEVICES, 5, 20_000);
-        // Intake resumes and pauses again while the store drains.
+        // Puts are accepted and refused repeatedly while the store drains.
         let arrived = ledger.arrived();
         wait::until("messages", TIMEOUT, || (ledger.arrived() > arrived + 300).then_some(()));
         service.kill();

@@ -54,7 +54,7 @@ impl Workload {
         wait::until("messages", TIMEOUT, || (self.ledger.arrived() >= arrived + messages).then_some(()));
     }
 
-    /// Stops the putters, waits until all messages have arrived, and asserts that the ledger is exact.
+    /// Stops the putters, waits until all messages have arrived, and asserts that each arrived exactly once.
     #[track_caller]
     pub(crate) fn finish(mut self, name: &str, service: &Service) {
         self.stop_putters.store(true, Ordering::Relaxed);

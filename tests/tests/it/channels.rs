@@ -248,7 +248,7 @@ fn delivery_is_exactly_once_across_disconnects() {
         channel.wait_until(&one, "INACTIVE");
     }
     assert_eq!(to.drain("DEV.QUEUE.1").len(), 0, "no message is duplicated");
-    // Not every fault fires, because some rounds finish before they reach the later segment numbers.
+    // Not every fault fires, because some iterations finish before they reach the later segment numbers.
     assert!(faults_fired >= 16, "{faults_fired} faults fired");
 }
 

@@ -66,7 +66,7 @@ fn wait_for_standby_problem(node: &Service, problem: &str) {
     assert_eq!(node.get("/readyz").0, 503);
 }
 
-/// Waits until a standby has applied every step that is in the database now, and one more.
+/// Waits until a standby has applied every mirrored write that is in the database now, and one more.
 fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
     let seq: u64 = cluster.sql(cluster.primary(), "SELECT seq FROM mqe_gate1.head").parse().unwrap();
     wait::until("the standby has caught up", TIMEOUT, || {

@@ -23,7 +23,7 @@ fn device_follows_move_to_new_gateway() {
     let device = Device::new(DEVICE_SIM, peers.gateways[0].devices(), "DEV1", peers.gateways[0].folder());
     let mut app = Mq::connect(&peers.gateways[0].connect_options("DEV.APP.SVRCONN")).unwrap();
     let mut pull = device.start_pull(&["--max", "4", "--wait", "60"]);
-    // Long enough to be stored in its own body file at each gateway.
+    // A body that is long enough to be stored in its own file at each gateway.
     let long = "forwarded ".repeat(120_000);
     for (text, move_step) in
         [("first", None), (&long, Some((0, 2))), ("back", Some((1, 1))), ("there again", Some((0, 2)))]

@@ -25,7 +25,7 @@ fn queue_manager() -> Service {
     hq
 }
 
-/// Prepares a gateway whose source has the configuration `keys`. In them, `HQ/` is replaced by the queue
+/// Prepares a gateway whose source has the configuration `keys`. `HQ/` in `keys` is replaced by the queue
 /// manager's folder.
 fn gateway(hq: &Service, keys: &str) -> Service {
     let config = format!(

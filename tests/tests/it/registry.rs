@@ -207,7 +207,7 @@ fn class_message_reaches_each_member() {
     for args in ["add PUMP1", "add PUMP2", "add PUMP3", "add DEV1", "disable PUMP3 --intake refuse"] {
         devices_command(&service, args);
     }
-    // Long enough to be stored in a body file, which the copies share.
+    // A body that is long enough to be stored in its own file, which the copies of the message share.
     let long = "x".repeat(1_100_000);
     for (mut app, text) in [(app(&hq), "short"), (app(&service), long.as_str())] {
         devices_command(&service, "pause PUMP2");

@@ -49,7 +49,7 @@ fn device_names(region: &str) -> [String; 2] {
     [1, 2].map(|number| format!("DEV.{region}{number}"))
 }
 
-/// Puts one round of messages for every device, as an application would.
+/// Puts `MESSAGES_PER_ROUND` messages for every device, as an application would.
 fn put_round(hq: &Service, round: u64, ledger: &Ledger) {
     let mut app = Mq::connect(&hq.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     for number in round * MESSAGES_PER_ROUND + 1..=(round + 1) * MESSAGES_PER_ROUND {

@@ -170,7 +170,7 @@ fn tolerates_hanging_forking_and_noisy_programs() {
     put_trigger(&mut app, &trigger_for("echo hangs >> log; cat pipe; echo", ">> hung"));
     put_trigger(&mut app, &trigger_for("head -c 1000000000 /dev/zero ; echo printed >> log; true", ""));
     for _ in 0..4 {
-        // Each of these leaves a background process that also blocks on the pipe.
+        // Each of these programs leaves a background process that also blocks on the pipe.
         put_trigger(&mut app, &trigger_for("sh -c 'echo forks >> log; cat pipe'", "> /dev/null &"));
     }
     put_trigger(&mut app, &trigger_for("echo last >> log; true", ""));

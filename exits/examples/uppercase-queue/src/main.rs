@@ -1,5 +1,4 @@
-//! A gateway with one additional exit, configured with `kind = "uppercase-queue"`. Otherwise it is the
-//! standard gateway.
+//! The standard gateway with one additional exit, which is configured with `kind = "uppercase-queue"`.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -60,8 +60,8 @@ pub enum ServerEvent {
         /// Parameters that [`Request`] has no field for.
         details: CallDetails,
     },
-    /// Cancels a get. If the get is still waiting, reply with reason 2107 immediately. Otherwise send its
-    /// normal reply.
+    /// Cancels a get. The caller replies with reason 2107 immediately if the get is still waiting, or sends
+    /// its normal reply if it has completed.
     CancelGet {
         /// The get to cancel.
         call: CallId,
@@ -98,8 +98,9 @@ pub struct CallDetails {
     pub selector: Option<String>,
     /// For a put, the delivery delay in milliseconds.
     pub delay_ms: u32,
-    /// For a get on behalf of a message listener, the round that it belongs to. Serve at most one get per
-    /// conversation and round, and reply to the others with reason 2107.
+    /// For a get on behalf of a message listener, the id shared by the gets that a conversation's listeners
+    /// issue together (a round). Serve at most one get per conversation and round, and reply to the others
+    /// with reason 2107.
     pub listener_round: Option<u64>,
     /// Whether the get reads ahead into the client's buffer. If so, and the next message is persistent, leave
     /// that message on the queue and reply with reason 2033.

@@ -43,14 +43,14 @@ const SHARED_CAP_3: CapFlags3 = CapFlags3::MULTIPLEX_SYNCGET;
 /// The protocol mode of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SharingMode {
-    /// One conversation, in TSH segments (shape A).
+    /// One conversation per socket, in TSH segments.
     Unshared {
         /// The highest FAP level offered.
         fap_level: u8,
     },
-    /// Several conversations, in TSHM segments (shape B).
+    /// Several conversations per socket, in TSHM segments.
     Shared {
-        /// Whether gets use MQGET. Otherwise they use REQUEST_MSGS.
+        /// Whether clients retrieve messages with MQGET instead of REQUEST_MSGS.
         sync_get: bool,
         /// The highest FAP level offered.
         fap_level: u8,
@@ -75,8 +75,8 @@ impl SharingMode {
         if sync_get && fap_level >= SYNC_GET_FAP_LEVEL_MIN && !terms.passwords_in_clear {
             return Self::Shared { sync_get, fap_level, conversations };
         }
-        // JMS loses most features without sharing. Other clients lose little, so they stay unshared and use
-        // MQGET.
+        // JMS clients lose most features without conversation sharing. Other clients lose little, so they get
+        // an unshared socket and use MQGET.
         let is_jms = JMS_PRODUCTS.iter().any(|product| proposal.product_id.trimmed().starts_with(product));
         if jms && is_jms && unshared.fap_level() >= SHARED_FAP_LEVEL_MIN {
             return Self::Shared { sync_get: false, fap_level: unshared.fap_level(), conversations };

@@ -21,7 +21,7 @@ pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
     if od.version < 4 {
         return Ok(od);
     }
-    // This client's API has no way to pass the contents of these strings.
+    // This client's API has no way to pass the contents of the MQOD's variable-length strings.
     if od.object_string.length != 0 {
         return Err(OBJECT_STRING_ERROR);
     }

@@ -101,7 +101,8 @@ impl Call {
             | SegmentType::MQCMIT_REPLY
             | SegmentType::MQBACK
             | SegmentType::MQBACK_REPLY => Self::Empty,
-            // These two replies carry no data, although some queue managers echo the request's body.
+            // The MQCLOSE and MQSET replies carry no data, although some queue managers echo the request's
+            // body.
             SegmentType::MQCLOSE_REPLY | SegmentType::MQSET_REPLY if body.is_empty() => Self::Empty,
             SegmentType::MQCONN | SegmentType::MQCONN_REPLY => {
                 Self::Connect(Box::new(ConnectBody::decode(body, coding)?))

@@ -155,10 +155,11 @@ struct MessageConverter<'a> {
     first: DataDescription,
     /// The header that precedes the next part.
     header: Option<PrecedingHeader>,
-    /// The state to restore on failure. It is saved before a header with `data_inherits_form`, because such a
-    /// header must stay unconverted if the data after it cannot be converted.
+    /// The state to restore on failure. It is saved before a header whose data inherits its encoding and
+    /// character set, because such a header must stay unconverted if that data cannot be converted.
     checkpoint: Option<Checkpoint>,
-    /// Whether headers were converted to the queue manager's form instead of the requested one.
+    /// Whether headers were converted to the queue manager's encoding and character set instead of the
+    /// requested ones.
     partial: bool,
 }
 
@@ -173,7 +174,8 @@ struct PrecedingHeader {
     ccsid: Ccsid,
     /// The description of the part, with special CCSID values resolved.
     description: DataDescription,
-    /// Whether the part inherits the header's form, so that the description fields are unused.
+    /// Whether the following data inherits the header's encoding and character set, so that the description
+    /// fields are unused.
     data_inherits_form: bool,
 }
 
@@ -295,7 +297,7 @@ impl MessageConverter<'_> {
         if !self.target.ccsid.is_utf_16() {
             return Ok(self.target);
         }
-        // The data after such a header shares the header's form, so it cannot be UTF-16.
+        // The data after this header inherits the header's character set, so it cannot be UTF-16.
         ensure(!header.data_inherits_form, Reason::TARGET_CCSID_ERROR)?;
         Ok(Form { encoding: Encoding::NATIVE, ccsid: self.options.q_mgr_ccsid })
     }
@@ -346,7 +348,7 @@ impl MessageConverter<'_> {
                 self.record_description(DataDescription { format, encoding: to.encoding, ccsid: to.ccsid });
                 return Ok(());
             }
-            // A byte order mark belongs to the UTF-16 form, not to the text.
+            // A byte order mark is part of the UTF-16 encoding, not of the text.
             let mark = match from.encoding.byte_order() {
                 ByteOrder::Big => [0xFE, 0xFF],
                 ByteOrder::Little => [0xFF, 0xFE],
@@ -384,8 +386,8 @@ impl MessageConverter<'_> {
         self.out.get_or_insert_with(|| self.data[..self.position].to_vec())
     }
 
-    /// Records the form of the current part in the preceding header, or in the descriptor if there is no
-    /// header.
+    /// Records the encoding and character set of the current part in the preceding header, or in the
+    /// descriptor if there is no header.
     fn record_description(&mut self, description: DataDescription) {
         let Some(header) = self.header else {
             self.first = description;

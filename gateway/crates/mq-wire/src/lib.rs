@@ -11,8 +11,9 @@
 //!
 //! PCF commands, responses and events are carried as message data, and are in the [`pcf`] module.
 //!
-//! The types that appear in the API of `mqe-exits` and `mq-client` are supported API. The rest of this crate is
-//! internal to mqe-gateway: its documented items keep working in every 0.1 release, but hidden items may change.
+//! The types that appear in the API of `mqe-exits` and `mq-client` are supported API. The rest of this crate
+//! is internal to mqe-gateway: its documented items keep working in every 0.1 release, but hidden items may
+//! change.
 
 #[macro_use]
 mod macros;

@@ -342,8 +342,8 @@ impl<S: DeviceStore> Driver<S> {
                 let _ = self.outcomes.send(outcome);
             }
             self.update_status();
-            // Send these after updating the status, so that their receivers see the new status. A receiver
-            // may have been dropped.
+            // Deliver the messages and replies after updating the status, so that their receivers see the new
+            // status. A receiver may have been dropped.
             for received in pending.to_deliver {
                 let _ = self.inbox.send(received);
             }

@@ -92,7 +92,8 @@ impl TlsError {
         rustls_cause(error).cloned().map(Self::from_rustls)
     }
 
-    /// Returns whether such an error was caused by a certificate that no trusted CA has signed.
+    /// Returns whether an error from a library that ran the handshake was caused by a certificate that no
+    /// trusted CA has signed.
     #[doc(hidden)]
     pub fn is_caused_by_untrusted_ca(error: &(dyn std::error::Error + 'static)) -> bool {
         match rustls_cause(error) {

@@ -78,7 +78,7 @@ pub(crate) fn parse(text: &str) -> Result<Pem<'_>, MalformedSection> {
 fn is_stray(line: &str) -> bool {
     let is_marker = ["BEGIN ", "END "].iter().any(|word| line.contains(word))
         && ["CERTIFICATE", "X509 CRL", "PKCS7", "PRIVATE KEY"].iter().any(|label| line.contains(label));
-    // Base64 of a DER sequence of more than 127 bytes starts like this.
+    // The Base64 encoding of a DER sequence of more than 127 bytes starts with `MI`.
     let is_body = line.len() >= 60 && line.starts_with("MI") && !line.trim_end().contains(' ');
     let is_binary = line.contains(|c: char| c.is_ascii_control() && !c.is_ascii_whitespace());
     is_binary || !line.starts_with('#') && (is_marker || is_body)

@@ -186,7 +186,7 @@ impl<C> Reloader<C> {
             time: inspection.now,
         });
         let current = lock(&self.state).register(Arc::clone(&connection));
-        // The lists may have changed during the handshake.
+        // The revocation lists may have changed during the handshake.
         if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&connection, &current.material.crls) {
             return Err(Rejection::from(Flaw::Revoked).into());
         }

@@ -281,7 +281,7 @@ pub struct Area {
     /// The most recent monotonic time passed in by the caller.
     now: Instant,
     sweep: expire::Sweep,
-    /// Devices whose delivery mark can be removed.
+    /// The devices whose delivery mark (the high-water mark of sent messages) is obsolete and can be removed.
     idle_marks: BTreeSet<u32>,
     /// Devices with a purge in progress.
     clearing: BTreeSet<u32>,

@@ -2,10 +2,10 @@
 //! clock.
 //!
 //! ```text
-//!  Disconnected ──connected──> Settling ──HELLO──> Greeting ──WELCOME──> Persisting
-//!       ^                   (all settled)                                    │ persisted, RESUME
-//!       │                                                                    v
-//!       └──── disconnected, fatal ERROR, timeout ──── Ready <──RESUMED── Resuming
+//!  Disconnected ──connected──> AwaitingDecisions ──HELLO──> AwaitingWelcome ──WELCOME──> Persisting
+//!       ^                        (all settled)                                               │ persisted,
+//!       │                                                                                    v RESUME
+//!       └──────────── disconnected, fatal ERROR, timeout ──────────── Ready <──RESUMED── Resuming
 //! ```
 //!
 //! The caller provides a socket and a durable store. It performs the [`Action`]s in order and reports when a

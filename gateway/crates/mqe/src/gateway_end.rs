@@ -2,7 +2,7 @@
 //! timeouts.
 //!
 //! ```text
-//!  Hello ──HELLO──> Greeting ──WELCOME sent──> Open ──error, time-out, close──> Ended
+//!  AwaitingHello ──HELLO──> Authenticating ──WELCOME sent──> Open ──error, time-out, close──> Ended
 //! ```
 //!
 //! `crate::area` acts on the requests. This module enforces size limits, requires HELLO first and in time,

@@ -111,7 +111,7 @@ pub struct Depth {
 struct Entry {
     location: Location,
     bytes: u32,
-    /// A hash of the device's name. Entries with the same lane are put in order.
+    /// A hash of the device's name. Entries with the same key are put in order.
     lane: u64,
 }
 
@@ -398,7 +398,7 @@ impl Outbox {
         self.targets.values().flat_map(|target| target.entries.values()).any(|entry| entry.lane == lane)
     }
 
-    /// Returns an entry's lane. Entries with the same lane belong to one device, and are put in order.
+    /// Returns an entry's ordering key. Entries with the same key belong to one device, and are put in order.
     pub fn lane(&self, target: &str, id: Id) -> Option<u64> {
         Some(self.targets.get(target)?.entries.get(&id)?.lane)
     }
@@ -490,7 +490,7 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
     Some((number, TargetState { q_mgr_id, committed, in_flight }))
 }
 
-/// Returns a device's lane. Lane 0 is reserved for entries without a device.
+/// Returns the ordering key for a device's entries. Key 0 is reserved for entries without a device.
 fn device_lane(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }

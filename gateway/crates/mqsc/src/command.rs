@@ -271,7 +271,7 @@ pub struct StopChannel {
     pub name: Name,
     /// How urgently to stop the channel.
     pub mode: StopMode,
-    /// Whether the channel stays stopped. Otherwise it becomes inactive and may restart automatically.
+    /// Whether the channel stays stopped. If `false`, it becomes inactive and may restart automatically.
     pub stays_stopped: bool,
     /// Stops only the instances connected to this queue manager (QMNAME).
     pub queue_manager: Option<Name>,

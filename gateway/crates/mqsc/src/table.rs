@@ -52,7 +52,7 @@ pub enum ValueType {
     },
     /// An object name of up to 48 characters, or blank.
     Name,
-    /// One of these keywords, each with its number in MQINQ and PCF.
+    /// One keyword from a fixed list. Each keyword has a number in MQINQ and PCF.
     Choice(&'static [(Keyword, i32)]),
     /// A bare keyword, or the keyword prefixed with NO. MQINQ and PCF use 1 and 0.
     Flag,
@@ -137,7 +137,7 @@ const fn added(kinds: Kinds, (word, attribute): AddedAttribute, selector: i32, v
     Row { word, ..set(kinds, attribute, selector, values, DefaultValue::Supplied).never() }
 }
 
-/// Builds the row for the size of a queue file or of a part of the log. Monitoring tools request these,
+/// Builds the row for the size of a queue file or of a part of the log. Monitoring tools request these sizes,
 /// although the gateway has no such files.
 const fn file_size(kinds: Kinds, added: AddedAttribute, selector: i32) -> Row {
     Row { word: added.0, ..read_only(kinds, added.1, selector, int(0, i32::MAX)) }

@@ -117,7 +117,7 @@ pub(crate) const PUBLIC_GROUP: &str = "nobody";
 pub(crate) struct Rules {
     pub(crate) authorities: Authorities,
     pub(crate) channels: ChannelRules,
-    /// The refusals of this step that have not been reported yet.
+    /// The access refusals from the current call that have not been reported yet.
     pub(crate) refusals: Vec<AccessRefusal>,
 }
 
@@ -165,8 +165,8 @@ impl QueueManager {
         listed
     }
 
-    /// Adds the default records that the store lacks. `installed_version` is the version of the default objects that it
-    /// already contains.
+    /// Adds the default records that the store lacks. `installed_version` is the version of the default
+    /// objects that it already contains.
     pub(crate) fn add_default_rules(&mut self, now_ms: u64, installed_version: u8, commit: &mut Commit) {
         for command in crate::object::defaults::rules(self.settings.dev_objects, installed_version) {
             // Errors are ignored because these commands are built in, and a test runs all of them.

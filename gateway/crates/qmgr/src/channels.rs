@@ -153,8 +153,8 @@ pub(crate) struct Channels {
     /// Whether the caller starts channels. False when it only opens the data directory of a stopped queue
     /// manager.
     pub(crate) can_start: bool,
-    /// Whether startup has reached the point at which the channel initiator starts. Restored channels may run
-    /// before that.
+    /// Whether startup has reached the point at which the channel initiator starts. Channels restored from
+    /// the store may run earlier.
     pub(crate) is_initiator_due: bool,
     last_run: u64,
     last_lock_owner: u64,
@@ -164,9 +164,10 @@ pub(crate) struct Channels {
     pub(crate) queue_readers: BTreeMap<u64, ChannelRun>,
     /// The instances whose transmission queue has received messages.
     pub(crate) ready: BTreeSet<ChannelRun>,
-    /// See [`UndeliveredCounts::retries`].
+    /// The number of pauses before retrying a put. See [`UndeliveredCounts::retries`].
     retries: u64,
-    /// See [`UndeliveredCounts::backed_out`].
+    /// The number of undeliverable messages that caused a batch to be backed out. See
+    /// [`UndeliveredCounts::backed_out`].
     backed_out: u64,
 }
 
@@ -251,8 +252,8 @@ impl ChannelInstance {
 }
 
 impl Channels {
-    /// Seeds the instance ids from the store's start number. The caller's tasks may outlive this queue
-    /// manager, so its successor must not issue the same ids.
+    /// Seeds the channel instance ids from the store's restart counter. Channel tasks may outlive this queue
+    /// manager, so the next one must not issue the same ids.
     pub(crate) fn seed_run_ids(&mut self, start: u32) {
         self.last_run = u64::from(start) << 32;
     }
@@ -262,7 +263,8 @@ impl Channels {
         ChannelRun(self.last_run)
     }
 
-    /// Returns a new lock owner for a channel. These are numbered above the ones that the caller assigns.
+    /// Returns a new lock owner id for a channel. Channels use higher numbers than the ids that the caller
+    /// assigns.
     pub(crate) fn new_lock_owner(&mut self) -> LockOwner {
         const FIRST: u64 = 1 << 32;
         self.last_lock_owner += 1;

@@ -402,7 +402,7 @@ impl QueueManager {
         let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
         let puts = self.held.take_all(puts);
         self.discard_puts(&UnitMessages { id: Some(unit), puts, gets: Vec::new() }, batch);
-        // The messages never left the held table, so only their locks need restoring.
+        // The messages are still in the table of held messages, so only their locks need restoring.
         self.locks.extend(taken);
     }
 }

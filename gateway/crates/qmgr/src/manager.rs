@@ -76,7 +76,7 @@ pub struct QueueManager {
     pub(crate) scans: Scans,
     /// The gets that have taken a message and are waiting for its record to be read.
     pub(crate) pending_reads: BTreeMap<(ConnId, CallId), PendingRead>,
-    /// The time at which the first co-operative mark expires, for each queue.
+    /// The time at which the first co-operative browse mark expires, for each queue.
     pub(crate) mark_deadlines: BTreeSet<(Instant, u64)>,
     /// The rarely used message attributes that are stored apart from the index entries.
     pub(crate) specials: SpecialsTable,
@@ -91,12 +91,12 @@ pub struct QueueManager {
     pub(crate) watched: BTreeSet<QName>,
     /// The queues that the caller drains by generic name.
     pub(crate) drained: DrainSet,
-    /// See [`Self::divert`].
+    /// The transmission queue that overrides name resolution for the current call. See [`Self::divert`].
     pub(crate) diverted: Option<QName>,
     /// The watched queues on which a message has become available since the last notification.
     pub(crate) arrived: BTreeSet<u64>,
-    /// The queues from which messages were deleted while no batch was available. The next step records the
-    /// position of that change.
+    /// The queues from which messages were deleted while no write batch was available. The next call records
+    /// the journal position of that change.
     pub(crate) dirty: BTreeSet<u64>,
     /// The start time, in wall clock milliseconds since 1970.
     pub(crate) started_ms: u64,
@@ -122,7 +122,7 @@ pub struct QueueManager {
     pub(crate) ages: Ages,
     /// The user who issued the next command, if it arrived in a message.
     pub(crate) command_user: Option<UserId>,
-    /// The time of the last step.
+    /// The time at which the queue manager last handled a call or timeout.
     pub(crate) last_step: Instant,
 }
 
@@ -448,8 +448,8 @@ impl QueueManager {
         response
     }
 
-    /// Finishes a step. Puts event and trigger messages, writes the deletions of expired messages, and
-    /// notifies the caller of available messages and refusals.
+    /// Runs at the end of every call or timeout. Puts event and trigger messages, writes the deletions of
+    /// expired messages, and notifies the caller of available messages and refusals.
     pub(crate) fn finish_step(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         self.last_step = now.instant;
         self.put_pending_events(now, batch, out);

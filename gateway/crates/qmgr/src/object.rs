@@ -16,7 +16,7 @@
 //! | `q` `c` object number (u64, big-endian) | the id up to which the queue is being cleared: version (u8, 1), u64 |
 //! | `q` `H` number (u64, big-endian) | a channel authentication record, see `authority::channels` |
 //! | `q` `R` | an authority record, see `authority::records` |
-//! | `q` `s` id (u64, big-endian) | the special attributes of a message, see `special` |
+//! | `q` `s` id (u64, big-endian) | the extra attributes of a message, see `special` |
 //! | `q` `t` | the arrival times of messages, see `ages` |
 //! | `q` and `y` or `z`, a channel | the persistent state of a message channel, see `channels` |
 //! | `q` `x` object number (u64, big-endian) | the total number of messages that have expired on the queue: u64 |

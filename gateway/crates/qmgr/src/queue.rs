@@ -94,8 +94,8 @@ pub(crate) struct LocalQueue {
     pub(crate) open: u32,
     /// Whether the queue is open for exclusive input.
     pub(crate) exclusive: bool,
-    /// The position of the last batch that changed the queue's durable contents. A "no message" reply must
-    /// wait until it is durable.
+    /// The journal position of the last batch that changed the queue's durable contents. A "no message" reply
+    /// must wait until it is durable.
     pub(crate) changed: Position,
     /// The total number of messages that have expired on this queue.
     pub(crate) expired: u64,
@@ -167,9 +167,9 @@ impl LocalQueue {
         self.index.remove(key)
     }
 
-    /// Returns the first unexpired message after `after` that matches `criteria` and is not marked for any of
-    /// `marked_for`. Expired messages found on the way are added to `expired`, and the caller must remove
-    /// them.
+    /// Returns the first unexpired message after `after` that matches `criteria` and has no browse mark in
+    /// any scope of `marked_for`. Expired messages found on the way are added to `expired`, and the caller
+    /// must remove them.
     pub(crate) fn find(
         &mut self,
         criteria: &MatchCriteria,
@@ -407,7 +407,8 @@ fn delete_expired(
     }
 }
 
-/// Returns the store's owner id for a queue's messages. Ids with the top bit set belong to other components.
+/// Returns the id under which the store files a queue's messages. Ids with the top bit set belong to other
+/// components.
 pub(crate) fn owner_id(number: u64) -> OwnerId {
     OwnerId(number)
 }

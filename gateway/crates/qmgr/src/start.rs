@@ -242,7 +242,7 @@ impl QueueManager {
                 self.sweep.schedule(number, local, entry.expiry_ms);
             }
         }
-        // Remove the special attributes of messages that no longer exist.
+        // Remove the extra attributes of messages that no longer exist.
         for id in specials.keys().map(|id| Id::from_u64(*id)).filter(|id| self.specials.get(*id).is_none()) {
             commit.remove(key::special(id));
         }
@@ -301,7 +301,7 @@ struct StoredState {
     rules: Rules,
     /// The backout counts, by message id.
     backouts: BTreeMap<u64, u16>,
-    /// The special attributes, by message id.
+    /// The extra attributes, by message id.
     specials: BTreeMap<u64, SpecialAttributes>,
     /// For each queue number, the message id up to which the queue was cleared.
     clearing: BTreeMap<u64, Id>,

@@ -31,12 +31,12 @@ impl Id {
         Self(((start as u64) << COUNTER_BITS) | (counter & COUNTER_MASK))
     }
 
-    /// Returns the number of the start that assigned the id.
+    /// Returns the start number, which identifies the opening of the store that assigned the id.
     pub const fn start(self) -> u32 {
         (self.0 >> COUNTER_BITS) as u32
     }
 
-    /// Returns the counter, which is unique within one start.
+    /// Returns the counter, which is unique among the ids with the same start number.
     pub const fn counter(self) -> u64 {
         self.0 & COUNTER_MASK
     }
@@ -114,13 +114,13 @@ impl fmt::Display for Location {
     }
 }
 
-/// The sequence number of a batch, used to track durability. Batches count from 1 in each start, and
-/// positions of an earlier start compare as smaller.
+/// The sequence number of a batch, used to track durability. Batches count from 1 each time the store is
+/// opened, and positions from an earlier opening compare as smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
-    /// The start number.
+    /// The start number, which increases each time the store is opened.
     pub start: u32,
-    /// The batch number within that start.
+    /// The batch number, counted since the store was opened.
     pub batch: u64,
 }
 

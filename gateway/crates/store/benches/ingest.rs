@@ -1,8 +1,9 @@
 //! Benchmarks durable ingest against a bare loop of write and fdatasync of the same bytes on the three kinds
 //! of baseline file. The two alternate within each run. The store is opened without a queue index.
 //!
-//! Each batch also sets a key, as a device's put updates its mark. The store's segments are new here, which
-//! corresponds to the `preallocated` baseline. The benchmark has no pass or fail threshold.
+//! Each batch also sets a key, as a put from a device updates the device's stored state. The store's segments
+//! are new here, which corresponds to the `preallocated` baseline. The benchmark has no pass or fail
+//! threshold.
 //!
 //! `cargo bench -p store --bench ingest [-- [--short] [--runs N] [--directory PATH]]`
 

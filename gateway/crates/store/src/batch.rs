@@ -21,7 +21,7 @@ use crate::{
 pub struct NewMessage {
     /// The unit that commits the message. With `None`, the message is committed as soon as it is written.
     pub unit: Option<UnitId>,
-    /// The owner of the message.
+    /// The id of the queue that holds the message.
     pub owner: OwnerId,
     /// The key that orders messages with the same owner and priority. `None` uses the message id.
     pub order: Option<u64>,
@@ -195,8 +195,8 @@ pub struct Batch {
     pub(crate) bytes: usize,
     /// The length of the body parts that are stored in body files, which the batch also keeps in memory.
     pub(crate) file_bytes: usize,
-    /// Taken from `head` when the first record is added. Until then the committer may still append a mark
-    /// group.
+    /// The write position, taken from `head` when the first record is added. Until then the committer may
+    /// still append a sync marker.
     layout: Option<Layout>,
     head: Arc<JournalHead>,
 }

@@ -1,5 +1,5 @@
 //! The journal's append offset. It is shared by the core, which lays out batches, and the committer, which
-//! appends a mark group when idle.
+//! appends a sync marker when idle.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -45,7 +45,7 @@ impl JournalHead {
         self.lock().has_open_batch = false;
     }
 
-    /// Allocates a block for a mark group, if the journal is written up to `written` and that offset is not
+    /// Allocates a block for a sync marker, if the journal is written up to `written` and that offset is not
     /// reserved.
     pub(crate) fn take_mark(&self, written: JournalOffset) -> Option<JournalOffset> {
         let mut state = self.lock();
@@ -55,7 +55,7 @@ impl JournalHead {
         state.layout.take_mark()
     }
 
-    /// Switches to the next segment, whose first block is for a mark group, and returns the end of the old
+    /// Switches to the next segment, whose first block is for a sync marker, and returns the end of the old
     /// segment. Returns `None` while a batch or a pending checkpoint has reserved the current offset.
     pub(crate) fn roll_segment(&self) -> Option<JournalOffset> {
         let mut state = self.lock();
@@ -65,7 +65,7 @@ impl JournalHead {
         Some(state.layout.roll_segment())
     }
 
-    /// Returns the offset of the next group for a checkpoint. No mark group is appended until
+    /// Returns the offset of the next group for a checkpoint. No sync marker is appended until
     /// [`JournalHead::unpin`] is called.
     pub(crate) fn pin_for_checkpoint(&self) -> JournalOffset {
         let mut state = self.lock();

@@ -18,8 +18,8 @@ const DATABASES: u64 = 4;
 const PACK_EVENTS: usize = 256;
 /// The key of a database's [`Extent`].
 const EXTENT: &[u8] = b"extent1";
-/// The name of a note (see [`Folder`]) that is non-empty while sled is being opened. If damage crashes the
-/// process at that point, the next start deletes the history.
+/// The name of a sidecar file (see [`Folder`]) that is non-empty while sled is being opened. If damage
+/// crashes the process at that point, the next startup deletes the history.
 const OPENING_NOTE: &str = "opening";
 
 /// An event. The first number is its wall-clock time in milliseconds; the caller defines the others.

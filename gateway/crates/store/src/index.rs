@@ -48,13 +48,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 5 }
 
 #[cfg(test)]
 thread_local! {
-    /// The number of starts on this thread that found an outdated index.
+    /// The number of startups on this thread that found an outdated index.
     pub(crate) static STALE_INDEXES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
-    /// The number of starts on this thread whose rebuilt index did not match the journal.
+    /// The number of startups on this thread whose rebuilt index did not match the journal.
     pub(crate) static MISMATCHED_REBUILDS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
-/// A summary of an owner's offloaded messages, which are all of its live messages with an id up to `last`.
+/// A summary of a queue's offloaded messages, which are all of its live messages with an id up to `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// The number of messages.
@@ -85,7 +85,7 @@ impl Summary {
     }
 }
 
-/// The configuration of the index: its folder, and the owners whose messages it covers.
+/// The configuration of the index: its folder, and the ids of the queues whose messages it covers.
 #[derive(Debug, Clone)]
 pub(crate) struct IndexConfig {
     pub(crate) folder: Arc<dyn Folder>,
@@ -105,7 +105,7 @@ pub(crate) struct Index {
     frozen: VecDeque<(u64, Arc<Buffer>)>,
     /// The flush of the checkpoint that is being written.
     staged: Option<Flush>,
-    /// The owners whose messages the caller may hold in memory.
+    /// The ids of the queues whose messages may be loaded in memory.
     open: HashSet<u64>,
     /// Summaries that changed since the last checkpoint.
     changed: HashMap<u64, Summary>,
@@ -122,7 +122,7 @@ pub(crate) struct RecoveredIndex {
     pub(crate) saved: Option<SavedIndex>,
     /// The rows for records that the saved index does not cover.
     pub(crate) buffer: Buffer,
-    /// The owners whose messages recovery returns to the caller.
+    /// The ids of the queues whose messages recovery returns to the caller.
     pub(crate) open: HashSet<u64>,
 }
 
@@ -274,8 +274,8 @@ impl QueueIndex<'_> {
         self.index.shared.published().view.is_some()
     }
 
-    /// Records that the caller holds none of an owner's messages, and that `summary` describes all of them.
-    /// The caller must [load](Self::load) them before it deletes one.
+    /// Records that none of a queue's messages are in memory, and that `summary` describes all of them. The
+    /// caller must [load](Self::load) them before it deletes one.
     pub fn offloaded(&mut self, owner: OwnerId, summary: Summary) {
         self.index.open.remove(&owner.0);
         self.index.changed.insert(owner.0, summary);

@@ -64,7 +64,7 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 /// The minimum segment size. Smaller settings are raised to this.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const CACHE_BYTES: usize = 8 << 20;
-/// The idle time after which the committer appends a mark group (store.md#records-units-and-groups).
+/// The idle time after which the committer appends a sync marker (store.md#records-units-and-groups).
 const MARK_AFTER: Duration = Duration::from_millis(100);
 /// Options for opening a [`Journal`].
 #[derive(Debug, Clone)]
@@ -154,7 +154,7 @@ enum Threads {
 }
 
 impl Journal {
-    /// Opens or creates a data directory. The new start is durable when this returns.
+    /// Opens or creates a data directory. The new start number is durable when this returns.
     pub fn open(options: OpenOptions) -> Result<(Self, Recovered), StoreError> {
         Self::open_on(standalone_files(&options)?, options, None, Threads::Dedicated)
     }
@@ -205,8 +205,8 @@ impl Journal {
         Self::begin_start(files, lock, options, index_config, threads, None)
     }
 
-    /// Begins a new start on a locked directory. For a recovery in a running process, `truncate_at` is the
-    /// last synced offset.
+    /// Recovers the journal in a locked directory, and opens it under a new start number. For a recovery in a
+    /// running process, `truncate_at` is the last synced offset.
     fn begin_start(
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
@@ -380,8 +380,8 @@ impl Journal {
     fn remove_restore_marker(&mut self) {
         if self.restored && self.shared.durable_position().batch > 0 {
             self.restored = false;
-            // A mirror receives the removal with its next step at the latest, and the core must not wait for
-            // that.
+            // A mirror receives the removal with its next update at the latest, and the core must not wait
+            // for that.
             let sync = |()| if self.files.is_mirrored() { Ok(()) } else { self.files.sync_directory("") };
             if let Err(error) = self.files.remove(RESTORED).and_then(sync) {
                 tracing::warn!(%error, "cannot remove the restore marker; the next start will again be treated as the first after a restore");

@@ -41,17 +41,17 @@ pub(crate) struct Layout {
     open: bool,
     record: u32,
     lines: u64,
-    /// Whether the block reserved for a mark after the last group is still unused.
+    /// Whether the block reserved for a sync marker after the last group is still unused.
     mark_free: bool,
 }
 
-/// The number of blocks that must stay free after a group: one for an idle mark, and one for the mark that
-/// seals the segment.
+/// The number of blocks that must stay free after a group: one for the sync marker written when idle, and one
+/// for the sync marker that seals the segment.
 const MARK_BLOCKS: u64 = 2;
 
 impl Layout {
     /// Creates a layout that continues at `position`, in a segment that already has `record` records and
-    /// `lines` bytes of footer lines.
+    /// `lines` bytes of footer entries.
     pub(crate) fn new(segment_bytes: u64, position: JournalOffset, record: u32, lines: u64) -> Self {
         Self {
             segment_bytes,
@@ -91,7 +91,7 @@ impl Layout {
         (location, opened)
     }
 
-    /// Switches to the next segment, whose first block is for a mark group. Returns the end of the old
+    /// Switches to the next segment, whose first block is for a sync marker. Returns the end of the old
     /// segment. No group may be open.
     pub(crate) fn roll_segment(&mut self) -> JournalOffset {
         let segment_end = self.end_of_group();
@@ -116,7 +116,7 @@ impl Layout {
         }
     }
 
-    /// Allocates the block for a mark group, if it is available.
+    /// Allocates the block for a sync marker, if it is available.
     pub(crate) fn take_mark(&mut self) -> Option<JournalOffset> {
         if self.open || !self.mark_free {
             return None;
@@ -143,7 +143,7 @@ pub(crate) fn align(offset: u64) -> u64 {
     offset.next_multiple_of(BLOCK)
 }
 
-/// Returns the size that a segment needs if its last group ends at `end` and its footer lines take `lines`
+/// Returns the size that a segment needs if its last group ends at `end` and its footer entries take `lines`
 /// bytes.
 pub(crate) fn required_segment_size(end: u64, lines: u64) -> u64 {
     align(end) + MARK_BLOCKS * BLOCK + footer::TRAILER + lines

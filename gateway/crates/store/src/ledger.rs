@@ -29,7 +29,7 @@ pub(crate) struct Ledger {
     keys: Keys,
     units: HashMap<UnitId, Unit>,
     messages: u64,
-    /// The nonce of the start that writes new segments.
+    /// The random nonce under which new segments are written.
     nonce: u64,
     /// The current locations of moved messages whose old location the caller still uses.
     moved: HashMap<Id, Location>,

@@ -93,8 +93,8 @@ pub trait Store: Send + Debug {
     /// Returns the writer for the files that hold large bodies.
     fn body_files(&self) -> BodyFiles;
 
-    /// Returns a ticket for the current messages of one owner, for a caller that has offloaded their index
-    /// entries. The I/O is deferred until the ticket is read.
+    /// Returns a ticket for reading the current messages of one owner (queue), for a caller that no longer
+    /// has their index entries in memory. The I/O is deferred until the ticket is read.
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket;
 
     /// Returns scratch space for the caller's own index entries, unless the store was opened without it.
@@ -158,7 +158,7 @@ pub enum DiskSpace {
 pub struct Moved {
     /// The message id.
     pub id: Id,
-    /// The owner of the message.
+    /// The id of the queue that holds the message.
     pub owner: OwnerId,
     /// The order key.
     pub order: u64,
@@ -206,7 +206,7 @@ pub struct PreparedUnit {
 pub struct RecoveredMessage {
     /// The message id, which is never reused.
     pub id: Id,
-    /// The owner of the message.
+    /// The id of the queue that holds the message.
     pub owner: OwnerId,
     /// The key that orders messages with the same owner and priority.
     pub order: u64,
@@ -278,7 +278,7 @@ pub trait ReadRecord: Send + Sync + Debug {
 /// A message that was read from the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The owner under which the message was stored.
+    /// The id of the queue under which the message was stored.
     pub owner: OwnerId,
     /// The caller's metadata for the body.
     pub envelope: Bytes,

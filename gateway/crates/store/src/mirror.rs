@@ -57,8 +57,8 @@ pub trait Mirror: Send + Sync + Debug {
     /// condition failed.
     fn take(&self, seen: &Head, holder: u64) -> Result<Option<Head>, MirrorError>;
 
-    /// Applies a step atomically, or confirms it if it was the last one applied. `while_in_flight` may be called
-    /// while the step is in flight.
+    /// Applies a step atomically, or confirms it if it was the last one applied. `while_in_flight` may be
+    /// called while the step is in flight.
     fn append(&self, step: &Step, while_in_flight: &mut dyn FnMut()) -> Result<Receipt, MirrorError>;
 
     /// Releases the lease, if `holder` has it.

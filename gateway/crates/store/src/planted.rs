@@ -18,7 +18,7 @@ pub(crate) enum Bug {
     CheckpointAhead,
     /// Compaction's copy of a message becomes live even if the original was deleted.
     MoveWithoutRecheck,
-    /// A group header claims data that is not synced yet.
+    /// A group header reports data as synced before it is.
     MarkBeforeSync,
     /// A failed segment sync is treated as successful.
     IgnoredSyncError,
@@ -30,11 +30,11 @@ pub(crate) enum Bug {
     BodyUnlinkedEarly,
     /// A body file is not synced.
     BodyNotSynced,
-    /// Recovery removes unreferenced body files before the new start is durable.
+    /// Recovery removes unreferenced body files before its own writes are durable.
     OrphansEarly,
     /// Recovery does not back out open units.
     NoBackout,
-    /// The start group is not synced.
+    /// The first group written at startup is not synced.
     StartNotDurable,
     /// The checkpoint is not synced again when it is read at startup.
     CheckpointNotResynced,
@@ -44,13 +44,13 @@ pub(crate) enum Bug {
     CommitKeysUncounted,
     /// A footer is accepted even if it belongs to another segment.
     FooterSegmentUnchecked,
-    /// Sync claims are ignored, so an invalid group is always treated as a torn tail.
+    /// The synced offsets in group headers are ignored, so an invalid group is always treated as a torn tail.
     ClaimsIgnored,
     /// The index is used without checking that its manifest matches the checkpoint.
     IndexUnchecked,
     /// Recovery does not compare the index's summaries with the journal.
     SummariesUncounted,
-    /// A summary remains valid after its owner's messages were loaded.
+    /// A summary remains valid after its queue's messages were loaded.
     SummaryKeptOnLoad,
     /// A node that takes over does not update the files that it already has.
     LocalFilesTrusted,

@@ -2,7 +2,8 @@
 
 use crate::DiskSpace;
 
-/// Statistics of a store. Cumulative counters begin at the current start, unless noted otherwise.
+/// Statistics of a store. Cumulative counters begin when the store is opened or recovered, unless noted
+/// otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stat {
     /// The number of live messages, including those of open and prepared units.

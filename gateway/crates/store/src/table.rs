@@ -35,14 +35,14 @@ pub(crate) trait Table: Send + Sync + Debug {
     fn discard(&self);
 }
 
-/// A folder of numbered databases, and of notes: small files that are never synced and may be lost.
+/// A folder of numbered databases, and of sidecar files, which are small, never synced and may be lost.
 pub(crate) trait Folder: Send + Sync + Debug {
     /// Returns the numbers of the databases, in ascending order.
     fn tables(&self) -> Vec<u32>;
     /// Opens or creates a database.
     fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError>;
     fn delete(&self, number: u32);
-    /// Returns the content of a note, which is empty if the note does not exist.
+    /// Returns the content of a sidecar file, which is empty if the file does not exist.
     fn read_note(&self, name: &str) -> Vec<u8>;
     fn write_note(&self, name: &str, bytes: &[u8]);
     fn append_note(&self, name: &str, bytes: &[u8]);

@@ -76,7 +76,7 @@ pub(in crate::cli) fn run(args: &DmpmqcfgArgs) -> anyhow::Result<()> {
     let export = if args.form == Form::Setmqaut { Export::Authrec } else { args.export };
     let mut out = BufWriter::new(io::stdout().lock());
     if export == Export::Authrec {
-        // Here `-t` selects the authority records for objects of that type.
+        // When exporting authority records, `-t` selects the records for objects of that type.
         let object_type = super::authority::object_type(&args.kind).ok();
         let mut records = Record::parse_all(&target.definitions("authrec", &args.name)?);
         records.retain(|record| object_type.is_none_or(|filter| filter == record.object_type));

@@ -315,7 +315,7 @@ impl Target {
         q_mgr: &str,
     ) -> anyhow::Result<RouteReport> {
         match self {
-            // `route` is never called for these targets.
+            // `route` is never called for a syntax-only or command server target.
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
             Self::Running(service) => {
                 let path = format!("/route?queue={}&q_mgr={}", percent_encode(queue), percent_encode(q_mgr));

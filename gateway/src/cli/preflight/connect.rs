@@ -47,7 +47,7 @@ impl Preflight<'_> {
         let mut connected = Connection::from_transport(stream, &options).await;
         let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
         if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
-            // A source retries a non-ASCII password in a second encoding, so do the same here.
+            // A source retries a non-ASCII password in a second encoding, so this check does too.
             connected = Connection::connect_with(&options, tls.as_ref()).await;
         }
         let connection = connected.inspect_err(|error| self.report_refusal(endpoint, error)).ok()?;

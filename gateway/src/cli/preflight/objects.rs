@@ -302,8 +302,8 @@ impl Preflight<'_> {
         Ok(false)
     }
 
-    /// Reports a check as passed if `passed` is true. If not, reports it with the outcome `failure_outcome` and the
-    /// fix.
+    /// Reports a check as passed if `passed` is true. If not, reports it with the outcome `failure_outcome`
+    /// and the fix.
     fn report_check(
         &mut self,
         passed: bool,

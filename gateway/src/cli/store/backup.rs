@@ -67,7 +67,7 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     // Create files as the service's user, so that its next incremental backup can update this one.
     owner::adopt(&directory, &[]);
     let back_up_offline = || {
-        // A running service makes this check itself.
+        // Check the target only if the service is stopped, because a running service checks it itself.
         if tools::is_in_use(&directory).is_ok_and(|is_in_use| !is_in_use) {
             backup_target::refuse_foreign_target(&directory, &request, || Identity::read_origin(&directory))?;
         }

@@ -19,8 +19,8 @@ const BACKUP_AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// more recent than this.
 const TRAIL_AGE_MAX: SignedDuration = SignedDuration::from_hours(2);
 
-/// Returns warnings about the backup in `from`, created at `created_at`, and about the audit trail that is replayed
-/// onto it.
+/// Returns warnings about the backup in `from`, created at `created_at`, and about the audit trail that is
+/// replayed onto it.
 pub(super) fn restore_warnings(
     from: &Path,
     created_at: Timestamp,

@@ -117,7 +117,7 @@ pub(crate) enum OutboxCommand {
         entry: Box<OutboxEntry>,
         responder: oneshot::Sender<Result<LocalOutcome, Reason>>,
     },
-    /// Holds back the puts of this entry's device.
+    /// Defers all outbox entries from the device that sent this entry.
     Hold { source: String, id: Id },
     /// Applies an operator's decision on the batch that was in flight when the sync message was cleared, or
     /// on the entries from a backup.
@@ -146,7 +146,7 @@ pub(crate) struct NextBatch {
 pub(crate) struct NextEntry {
     pub(crate) id: Id,
     pub(crate) body: BodyRef,
-    /// The ordering key. Entries in the same lane stay in order.
+    /// The ordering key. Entries with the same key are forwarded in order.
     pub(crate) lane: u64,
     /// Whether the entry's device is waiting for the outcome.
     pub(crate) awaited: bool,
@@ -279,7 +279,7 @@ impl Core {
         }
     }
 
-    /// Wakes the outbox tasks of these targets.
+    /// Wakes the outbox task of each source in `targets`.
     pub(in crate::core) fn wake_outboxes(&self, targets: BTreeSet<String>) {
         for shared in targets.iter().filter_map(|target| self.wiring.outboxes.get(target)) {
             shared.wakeup.notify_one();

@@ -247,7 +247,7 @@ impl Core {
                 let addressed = DeviceMessage { queue, ..(**message).clone() };
                 (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), message)
             }
-            // The source handles these cases in its own unit of work.
+            // The source task writes dead letters and discards messages in the remote unit of work.
             Delivery::DeadLetter(reason) => {
                 return Ok(Disposition::for_dead_letter(&crate::core::dead_letter(
                     &transfer.original,

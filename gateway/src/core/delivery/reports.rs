@@ -60,7 +60,8 @@ impl Core {
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
             let record = crate::core::read(body).await;
             let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
-            // If the service is stopping, the report is still pending at the next start.
+            // Ignore a failed send: if the service is stopping, the report is still pending at the next
+            // start.
             let _ =
                 sender.send(Lane::Complete, Command::Device(DeviceCommand::PendingReport { pending })).await;
         });

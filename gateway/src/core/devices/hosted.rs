@@ -1,4 +1,4 @@
-//! The core's commands for MQTT and HTTP devices, whose protocol state it keeps in hosted sessions.
+//! Handles commands for MQTT and HTTP devices, whose session state the core stores.
 
 use mq_wire::Reason;
 use mqe::area::{Counter, Step, WillId};
@@ -11,14 +11,15 @@ use super::is_temporary;
 use crate::core::command::DevicePut;
 use crate::core::event_loop::{Core, Turn, reply};
 
-/// A command for a hosted session. If there is no session, the reply channel is dropped.
+/// A command for the session of an MQTT or HTTP device. If there is no session, the reply channel is dropped.
 #[derive(Debug)]
 pub(crate) enum HostedCommand {
-    /// See [`mqe::area::Area::steps`].
+    /// Applies updates to the session's state. See [`mqe::area::Area::steps`].
     Steps { conn: ConnId, request: RequestId, steps: Vec<Step> },
-    /// Reserves an incarnation for a device that numbers its puts.
+    /// Reserves an incarnation number for a device that chooses its own put sequence numbers.
     Reserve { conn: ConnId, responder: oneshot::Sender<(Incarnation, Position)> },
-    /// See [`mqe::area::Area::number_puts`].
+    /// Selects the incarnation, and so the sequence numbering, for the next put. See
+    /// [`mqe::area::Area::number_puts`].
     NumberPuts { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
     /// Records a refusal that happened outside the core, for `devices show`.
     Refused { device: DeviceName, action: &'static str, detail: String },
@@ -32,9 +33,9 @@ pub(crate) enum HostedCommand {
     Diverted { conn: ConnId, puts: Vec<DevicePut> },
     /// QoS 0 publications that were lost with their session.
     Dropped { device: DeviceName, count: u64 },
-    /// See [`mqe::area::Area::count_failed_delivery`]. It applies to the native protocol too.
+    /// Counts a failed delivery, in any device protocol. See [`mqe::area::Area::count_failed_delivery`].
     FailedDelivery { device: DeviceName, uid: Uid },
-    /// See [`mqe::area::Area::suspect`].
+    /// Flags messages as suspected poison messages. See [`mqe::area::Area::suspect`].
     Suspect { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
     Barrier { responder: oneshot::Sender<()> },

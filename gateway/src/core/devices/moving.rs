@@ -1,4 +1,5 @@
-//! The core's part in moving devices: operator commands, and the request rounds on links between gateways.
+//! The core's part in moving devices between gateways: operator commands, and the batches of requests
+//! exchanged with peers.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use crate::core::{OperationError, OperationResult};
 /// The maximum number of stalled moves that `status` lists.
 const PROBLEMS_MAX: usize = 10;
 
-/// The requests of one round.
+/// One batch of requests to or from a peer gateway.
 type Round<B> = Vec<(DeviceName, Request<B>)>;
 /// A reply channel for a value that may be sent once the accompanying position is durable.
 type DurableReply<T> = oneshot::Sender<(T, Position)>;
@@ -26,13 +27,13 @@ type DurableReply<T> = oneshot::Sender<(T, Position)>;
 pub(crate) enum PeerCommand {
     /// Responds when there are requests to send to the peer.
     Wait { peer: QMgrName, responder: oneshot::Sender<()> },
-    /// Requests the next round to send to the peer.
+    /// Fetches the next batch of requests to send to the peer.
     Next { peer: QMgrName, responder: DurableReply<Round<BodyRef>> },
-    /// The peer's responses to a round.
+    /// The peer's responses to a batch of requests.
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)> },
     /// The link to the peer has closed.
     Closed { peer: QMgrName, error: Option<String> },
-    /// A round of requests from the peer. A fenced link gets no response.
+    /// A batch of requests from the peer. A link that a newer one has replaced gets no response.
     Requests {
         peer: QMgrName,
         link: ConnId,

@@ -207,7 +207,7 @@ impl Core {
                 Ok(Credential::Token(old)) if old != *token => {
                     return Err(OperationError::HasToken(*device));
                 }
-                // Otherwise an old list could reinstate a stolen token.
+                // Refuse revoked devices, so that an old token list cannot reinstate a stolen token.
                 Ok(Credential::Revoked) => {
                     return Err(OperationError::Revoked(*device));
                 }

@@ -156,7 +156,8 @@ impl Rules {
         let restriction = if queue.starts_with("SYSTEM.") {
             Restriction::SystemQueue
         } else if is_class(q_mgr) || parts.is_some_and(|(_, device)| is_class(device)) {
-            // Refuse this at any queue manager, because an alias or another gateway would make the copies.
+            // Refuse a put to a device class at any queue manager, because an alias or another gateway would
+            // copy the message to its members.
             Restriction::Class
         } else if patterns.iter().any(is_match) {
             return Ok(());

@@ -8,7 +8,7 @@ use crate::core::event_loop::Core;
 /// The channels that `dev_objects` defines.
 pub(crate) const DEVELOPER_CHANNELS: [&str; 2] = ["DEV.APP.SVRCONN", "DEV.ADMIN.SVRCONN"];
 
-/// Returns the warning for these developer channels, unless there are none.
+/// Returns the warning about exposed developer channels, or `None` if `channels` is empty.
 pub(crate) fn developer_warning(channels: &[&str]) -> Option<String> {
     let commands: Vec<String> = channels.iter().map(|name| format!("DELETE CHANNEL({name})")).collect();
     (!channels.is_empty()).then(|| {

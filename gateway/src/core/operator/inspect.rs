@@ -60,7 +60,7 @@ pub(crate) struct TraceResult {
     pub(crate) events_max: usize,
 }
 
-/// The owner of the inspected messages.
+/// The device whose messages are inspected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MessageOwner {
     Device(DeviceName),

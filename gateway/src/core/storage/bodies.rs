@@ -16,7 +16,8 @@ const UNIT_BYTES: usize = 1024;
 
 /// The maximum size of a short body. The limit is lower if the budget is small.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
-/// Short bodies get `1 / SHORT_PART` of the budget, and each of them at most `1 / SHORT_PART` of that.
+/// Short bodies get `1 / SHORT_DIVISOR` of the budget, and each short body at most `1 / SHORT_DIVISOR` of
+/// that share.
 const SHORT_DIVISOR: u32 = 8;
 
 /// The memory budget for bodies in flight. Clones share one budget.

@@ -15,7 +15,7 @@ use crate::core::watch;
 /// The latest state that the committer reported.
 #[derive(Debug, Clone, Default)]
 struct State {
-    /// The final durable position of the previous run.
+    /// The final durable position before the store was last reopened.
     previous_run_end: Position,
     durable: Position,
     failed: Option<Arc<StoreError>>,
@@ -32,7 +32,7 @@ impl State {
 /// across recoveries.
 #[derive(Debug)]
 pub(crate) struct DurabilityNotifier {
-    /// The channel of the current run.
+    /// The channel for the currently open store. It is replaced by each recovery.
     state: Mutex<watch::Sender<State>>,
     /// Wakes the core, so that it can submit the batch that it has collected in the meantime.
     core: Notify,
@@ -67,7 +67,7 @@ impl DurabilityNotifier {
         self.core.notified().await;
     }
 
-    /// Returns whether the store has requested a turn since the last call.
+    /// Returns whether the store has asked to wake the core since the last call.
     pub(crate) fn take_turn_request(&self) -> bool {
         self.turn_wanted.swap(false, Ordering::AcqRel)
     }
@@ -96,7 +96,7 @@ impl Watch for DurabilityNotifier {
     }
 }
 
-/// Waits for positions of one run of the store to become durable.
+/// Waits for journal positions to become durable. It is valid until the store is reopened.
 #[derive(Debug, Clone)]
 pub(crate) struct Durable {
     state: watch::Receiver<State>,

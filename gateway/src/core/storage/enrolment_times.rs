@@ -1,5 +1,5 @@
-//! Tracks approximately when devices were created. Device numbers ascend, so a few marks date all of them. An
-//! estimate is never earlier than the actual time.
+//! Tracks approximately when devices were created. Device numbers ascend, so a few timestamps date all
+//! devices. An estimate is never earlier than the actual time.
 //!
 //! | key | value |
 //! |---|---|
@@ -35,11 +35,11 @@ impl EnrolmentTimes {
     }
 
     fn add(&mut self, next_number: u32, now_ms: u64) {
-        // One mark for each second keeps the list short while a fleet is enrolled.
+        // Keep one timestamp per second, so that the list stays short while a fleet is enrolled.
         let marked_ms = now_ms.next_multiple_of(1_000);
         self.0.pop_if(|[_, last_ms]| *last_ms == marked_ms);
         self.0.push([next_number.into(), marked_ms]);
-        // Thin out the marks. When one is removed, its devices get the time of the next mark.
+        // Thin out the timestamps. When one is removed, its devices get the next timestamp.
         let mut at = 1;
         while let Some([[_, before_ms], _, [_, after_ms]]) = self.0.get(at - 1..).and_then(<[_]>::first_chunk)
         {

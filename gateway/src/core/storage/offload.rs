@@ -41,7 +41,7 @@ pub(crate) enum LoadResult {
     Scanned(Load, Result<Vec<RecoveredMessage>, StoreError>),
 }
 
-/// The pending and running loads of one generation.
+/// The pending and running loads of offloaded queues. They are discarded in a recovery.
 #[derive(Debug, Default)]
 pub(in crate::core) struct QueueLoader {
     to_look_up: VecDeque<Load>,
@@ -65,7 +65,7 @@ pub(in crate::core) struct OffloadStats {
 }
 
 impl QueueLoader {
-    /// Waits until no job is using the index. Call this only after the lanes have closed.
+    /// Waits until no job is using the index. Call this only after the command queues have closed.
     pub(in crate::core) async fn wait_for_jobs(&self) {
         self.jobs.close();
         self.jobs.wait().await;
@@ -106,8 +106,8 @@ pub(super) fn take_summaries(
 }
 
 impl Core {
-    /// Returns the time at which the core must wake to offload. While the index is not ready, the periodic
-    /// maintenance turn is enough.
+    /// Returns the time at which the core must wake to offload queues. While the index is not ready, the
+    /// periodic maintenance timer is enough.
     pub(in crate::core) fn next_offload(&self) -> Option<Instant> {
         self.area.next_offload().filter(|_| self.index_is_ready)
     }
@@ -153,7 +153,7 @@ impl Core {
 
     /// Applies the result of a job.
     pub(in crate::core) fn on_load_result(&mut self, result: LoadResult, turn: &mut Turn) {
-        // The next job starts when this turn is submitted.
+        // The next job starts when this batch is submitted.
         turn.urgent = true;
         match result {
             LoadResult::LookedUp(outcomes) => {
@@ -227,7 +227,7 @@ impl Core {
         let sender = self.sender();
         self.loader.jobs.spawn(async move {
             let result = system::blocking(work).await.ok();
-            // If the generation has ended, the result is not needed.
+            // Ignore a failed send: if the core has stopped or restarted, the result is not needed.
             let _ = sender.send(Lane::Control, Command::LoadResult(done(result))).await;
         });
     }

@@ -156,7 +156,7 @@ impl RecoveredState {
 /// The state that survives a recovery.
 #[derive(Debug)]
 pub(in crate::core) struct ProcessState {
-    /// The latest generation, for new connections.
+    /// Publishes the current core instance to new connections.
     pub(in crate::core) generations: watch::Sender<Arc<Generation>>,
     pub(in crate::core) started: Instant,
     /// The reason why the last message was parked under the gateway's own name.
@@ -167,7 +167,7 @@ pub(in crate::core) struct ProcessState {
     pub(in crate::core) offload_stats: OffloadStats,
     /// The history recorder, or `None` if the history is kept only in memory.
     pub(in crate::core) history: Option<Recorder>,
-    /// The durations of the turns that applied commands, in microseconds.
+    /// The durations of the event loop iterations that applied commands, in microseconds.
     pub(in crate::core) apply_us: store::Histogram,
 }
 
@@ -214,7 +214,7 @@ impl Core {
         Ok(self)
     }
 
-    /// Builds the next generation after a journal failure.
+    /// Rebuilds the core from the store after a journal failure.
     async fn recover(self, error: Arc<StoreError>) -> anyhow::Result<Self> {
         // A mirrored store is recovered by a takeover.
         let is_mirrored = self.wiring.lease.as_ref().inspect(|lease| lease.abandon(&error)).is_some();

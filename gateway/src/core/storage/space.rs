@@ -6,8 +6,9 @@ use store::{DiskSpace, Moved, OwnerId};
 use crate::core::event_loop::{Core, Turn};
 use crate::core::watch;
 
-/// The owner bit for the device store. If the next bit is also set, the owner is an outbox. Owners without it
-/// belong to the queue manager (architecture.md#store-keys-and-owners).
+/// The bit of an `OwnerId` that is set for records of the device store. If the next bit is also set, the
+/// record belongs to an outbox. Records without it belong to the queue manager
+/// (architecture.md#store-keys-and-owners).
 const AREA_OWNER_BIT: u64 = 1 << 63;
 
 /// The disk space state, as published to other tasks.

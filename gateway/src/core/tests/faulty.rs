@@ -117,7 +117,7 @@ impl Disk {
         self.state().recovery_fails = true;
     }
 
-    /// Sets whether scans of the store find no messages for any owner.
+    /// Sets whether scans of the store find no messages for any queue.
     pub(crate) fn hide_entries(&self, hidden: bool) {
         self.state().hides_entries = hidden;
     }
@@ -150,13 +150,13 @@ impl Disk {
         self.state().disk_space == DiskSpace::Short
     }
 
-    /// Makes compaction report this relocation in the next turn.
+    /// Makes compaction report this relocation in the next event loop iteration.
     pub(crate) fn move_message(&self, moved: Moved) {
         self.state().to_move.push(moved);
         self.notifier().turn_wanted();
     }
 
-    /// Returns the owners' responses to the relocations so far.
+    /// Returns the core's response to each relocation so far.
     pub(crate) fn move_results(&self) -> Vec<bool> {
         self.state().move_results.clone()
     }

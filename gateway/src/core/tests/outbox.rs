@@ -151,7 +151,7 @@ impl Device {
         for sequence in (1..=PUTS).filter(|sequence| !self.decided.contains_key(sequence)) {
             put(&link, sequence).await?;
         }
-        // This command follows the puts in the lane, so its response shows that the core has applied them.
+        // This command is queued after the puts, so its response shows that the core has applied them.
         let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
         link.core.ask(Lane::Intake, depths).await?;
         Ok(link)
@@ -192,7 +192,7 @@ async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
     for round in 0..100 {
         let Ok(mut link) = device.connect(root).await else { continue };
         if round % 2 == 0 {
-            // The next round detects any failure.
+            // The next loop iteration detects any failure.
             let _ = hq.connection(root, true).await;
             continue;
         }
@@ -240,7 +240,7 @@ async fn awaited_put_arrives_once_despite_journal_failures() {
     }
 }
 
-/// Otherwise the device would wait forever, because the messages of a salvaged store have new ids.
+/// A salvage gives messages new ids, so a put that waits for a missing outbox entry would never complete.
 #[test]
 fn put_with_missing_entry_counts_as_accepted() {
     let (mut store, recovered) = MemStore::new(None);

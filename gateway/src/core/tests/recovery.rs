@@ -249,7 +249,8 @@ async fn old_commands_are_dropped_after_recovery() {
     running.status().await;
     running.disk.hold(false);
     assert_eq!(app.receive().await.map(drop), Err(Disconnected));
-    // No other task has run yet, so this command is either queued when the lanes close, or finds them closed.
+    // No other task has run yet, so this command is either still queued when the command queues close, or
+    // finds them closed.
     let late_send = app.send(put("DEV.QUEUE.1", 3, PutOptions::NO_SYNCPOINT)).await;
     let latest = running.root.live_connection().await.unwrap();
     assert!(late_send.is_err() || latest.conn() > old.conn());

@@ -1,8 +1,8 @@
-//! The task that holds an HTTP device's hosted session while the device makes requests.
+//! The task that keeps an HTTP device's session open while the device makes requests.
 //!
-//! A device has one session, so a long poll and a put cannot log in separately: they would fence each other.
-//! Requests with the same credentials from the same address share a task, which exits when the device has
-//! been idle for a while or is locked out.
+//! A device has one session, so a long poll and a put cannot log in separately: each login would close the
+//! other's session. Requests with the same credentials from the same address share a task, which exits when
+//! the device has been idle for a while or is locked out.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ pub(super) enum Call {
     /// Requests the next message, waiting up to the given time. The uid is a message that the client has read
     /// but not settled.
     Next(Duration, Option<Uid>),
-    /// See [`Step::Settle`].
+    /// Confirms, rejects or releases a delivered message. See [`Step::Settle`].
     Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
     /// Reserves an incarnation.
     Reserve,

@@ -26,8 +26,8 @@ use crate::net::Charge;
 /// The maximum number of packet ids that a client may hold without releasing them. Only 3.1.1 has no stricter
 /// limit of its own.
 const CLAIMS_MAX: usize = 4_096;
-/// A claim that is more than this many puts old is treated as accepted. The core has forgotten its put, and a
-/// refusal would have released the claim.
+/// A reserved packet id that is more than this many puts old is treated as accepted. The core no longer has
+/// its put's outcome, and a refusal would have released the id.
 const CLAIM_AGE_MAX: u64 = 128;
 
 /// The outcome of a publication, ready to be acknowledged.
@@ -180,7 +180,7 @@ impl Inbound {
         Ok(())
     }
 
-    /// Releases a packet id, and returns whether it was claimed.
+    /// Releases a QoS 2 packet id, and returns whether it was in use.
     pub(super) fn unclaim(&mut self, packet: NonZeroU16) -> Result<bool, Fault> {
         match self.claims.remove(&packet.get()) {
             Some(claim) if self.is_pending(claim.sequence) => {

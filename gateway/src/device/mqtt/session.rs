@@ -1,5 +1,5 @@
-//! Runs an accepted MQTT connection: turns packets into steps of the hosted session, and the core's responses
-//! into packets.
+//! Runs an accepted MQTT connection: converts packets to updates of the stored session, and the core's
+//! responses to packets.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
@@ -39,7 +39,7 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(30);
 const QUOTA_RETRY_MS: u32 = 10_000;
 /// The time without input after which a connection counts as having caught up.
 const QUIET_TIME: Duration = Duration::from_millis(5);
-/// The request id for steps that must be durable before their reply packets are sent.
+/// The request id for session updates that must be durable before their reply packets are sent.
 const AWAITED_REQUEST: RequestId = RequestId(1);
 
 pub(super) struct Session<'a> {
@@ -51,10 +51,10 @@ pub(super) struct Session<'a> {
     inbound: Inbound,
     put_task: PutTask<'a>,
     upload: Upload,
-    /// Steps not yet sent to the core, and the reply packets to send once they are durable.
+    /// The session updates not yet sent to the core, and the reply packets to send once they are durable.
     steps: Vec<Step>,
     replies: Vec<Packet>,
-    /// The reply packets for each batch of steps sent to the core, oldest first.
+    /// The reply packets for each batch of session updates sent to the core, oldest first.
     awaiting_durable: VecDeque<Vec<Packet>>,
     /// The id of the latest request for messages, and whether another is due.
     get: RequestId,
@@ -76,7 +76,7 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Resumes a hosted session, and queues its outstanding PUBRELs first.
+    /// Resumes a stored session, and queues its outstanding PUBRELs first.
     pub(super) fn new(
         server: &'a DeviceServer,
         topics: Topics,
@@ -327,7 +327,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Sends the accumulated steps to the core as one command.
+    /// Sends the accumulated session updates to the core as one command.
     pub(super) async fn send_steps(&mut self, core_conn: &mut CoreConnection<'_>) -> Result<(), Stopped> {
         if let Some((action, detail)) = self.last_refusal.take() {
             core_conn

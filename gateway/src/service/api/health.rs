@@ -92,7 +92,7 @@ impl HealthMonitor {
             ));
             report.stalled_sources.push(StalledSource { name, kind: kind.to_owned(), seconds });
         }
-        // The core already reports these two states, in more detail.
+        // The core already reports the RETRYING and STOPPED states, in more detail.
         let is_reported = |state: &str| matches!(state, "RETRYING" | "STOPPED");
         let stalled =
             report.channels.iter().filter(|channel| channel.stalled && !is_reported(&channel.state));

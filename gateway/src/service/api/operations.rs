@@ -186,7 +186,7 @@ async fn remove_message(backend: &Backend, device: &str, id: String, force: bool
     }
 }
 
-/// An operator's decisions about the last batches of a stopped source.
+/// An operator's decisions on how to resolve the in-doubt batches of a stopped source.
 #[derive(Clone, Copy)]
 struct Recovery {
     new_queue_manager: bool,
@@ -258,7 +258,7 @@ async fn predict_recovery(backend: &Backend, name: &str, recovery: Recovery) -> 
     Ok(outbox.into_iter().chain(recovery.new_queue_manager.then(reset)).collect())
 }
 
-/// Applies an operator's decisions about the last batches.
+/// Applies an operator's decisions on how to resolve a source's in-doubt batches.
 async fn apply_recovery(
     backend: &Backend,
     name: &str,

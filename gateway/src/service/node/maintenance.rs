@@ -16,7 +16,8 @@ use crate::ha::{self, accounts};
 use crate::schema::NodeReport;
 use crate::{admin, clock};
 
-/// The number of rounds between digest updates, which have to reread the configuration and its files.
+/// The number of maintenance runs between digest updates, which have to reread the configuration and its
+/// files.
 const DIGEST_ROUNDS: u64 = 60;
 
 /// A handle that stops the maintenance thread when it is dropped.

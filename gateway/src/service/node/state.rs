@@ -16,7 +16,7 @@ pub(in crate::service) struct NodeState {
     pub(super) invocation: Invocation,
     check: ConfigCheck,
     lease_time: Duration,
-    /// The TLS connector for the database, which is kept across terms.
+    /// The TLS connector for the database, which is kept across role changes.
     connector: Option<mqe_tls::Connector>,
     current: Mutex<Current>,
 }

@@ -76,7 +76,7 @@ impl CommandServer {
                 core = self.core.live_connection() => core,
             };
             let Ok(core) = core else { return };
-            // If the core's generation has ended, its locks are gone too, so there is nothing to unlock.
+            // If the core has restarted, its message locks are gone, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
                 let _ = core
                     .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }))

@@ -182,7 +182,7 @@ impl ObjectRunner {
 
 /// Reports the id of the process that runs an object, or `None` if the object has stopped.
 async fn report_state(core: &CoreHandle, kind: ObjectKind, name: Name, process: Option<u32>) {
-    // Ignore a core that has stopped. `run` reports the state to the next generation.
+    // Ignore a core that has stopped. `run` reports the state again after the core restarts.
     let _ = core
         .send(Lane::Control, Command::Object(ObjectCommand::RunStateChanged { kind, name, process }))
         .await;

@@ -137,8 +137,8 @@ fn must_run_alone(command: &MqscCommand) -> bool {
 
 fn is_error(outcome: &Outcome) -> bool {
     match outcome {
-        // These failures are expected when a script is reapplied, because the object is already in the
-        // requested state.
+        // The "already exists" and "wrong state" failures are expected when a script is reapplied, because
+        // the object is already in the requested state.
         Outcome::Failed(Refusal::Exists { .. } | Refusal::State { .. }) => false,
         other => matches!(other, Outcome::Failed(_)),
     }

@@ -54,14 +54,14 @@ async fn on_disk_after(fixture: &TestService, work: impl Future<Output = ()>) ->
 /// hide a bug, not cause a false failure.
 async fn until_blocked(fixture: &TestService) {
     poll_until(async || fixture.disk.has_pending()).await;
-    // All tasks share this thread, so each round lets every ready task take a step.
+    // All tasks share this thread, so each iteration lets every ready task take a step.
     for _ in 0..300 {
         fixture.service.core.query(|_| ()).await.unwrap();
         tokio::task::spawn_blocking(|| ()).await.unwrap();
     }
 }
 
-/// Waits for a condition without sleeping, so that it is noticed within a round of [`until_blocked`].
+/// Waits for a condition without sleeping, so that it is noticed within one iteration of [`until_blocked`].
 async fn poll_until(condition: impl AsyncFn() -> bool) {
     let polling = async {
         while !condition().await {

@@ -1,6 +1,6 @@
 //! Tests of a gateway with a remote source. The gateway's store has injected failures, and the remote queue
-//! manager's does not. Wherever a generation ends, each message must be delivered exactly once in both
-//! directions (exactly-once.md#device-to-mq).
+//! manager's does not. Wherever a failure restarts the core, each message must be delivered exactly once in
+//! both directions (exactly-once.md#device-to-mq).
 
 use super::*;
 

@@ -14,7 +14,8 @@ use super::TIMEOUT;
 use crate::fleet::assert_fleet_exact;
 use crate::{CONFIG, DEVICE_SIM, GATEWAY};
 
-/// One kind of fleet. When a run finishes with an exact ledger, the next run starts with new devices.
+/// One kind of simulated fleet. When a run finishes with exactly-once delivery verified, the next run starts
+/// with new devices.
 struct Fleet {
     name: &'static str,
     devices: u64,
@@ -113,8 +114,8 @@ impl Load {
         }
     }
 
-    /// Waits for the fleets to finish, and asserts that their ledgers are exact and all queues are empty.
-    /// Returns the number of messages.
+    /// Waits for the fleets to finish, and asserts that delivery was exactly once and that all queues are
+    /// empty. Returns the number of messages.
     pub(super) fn finish(mut self, nodes: &mut Nodes) -> u64 {
         self.fleets.iter_mut().for_each(|fleet| fleet.check(&self.hq));
         let (down, active) = (self.fleets.iter().map(Fleet::messages_each_way).sum::<u64>(), nodes.active());
@@ -130,7 +131,7 @@ impl Load {
 }
 
 impl Fleet {
-    /// Waits for the current run to finish, and asserts that its ledger is exact.
+    /// Waits for the current run to finish, and asserts that delivery was exactly once.
     fn check(&mut self, hq: &Service) {
         if let Some(process) = self.running.take() {
             assert_fleet_exact(process, &hq.folder().join(format!("{}.json", self.name)), TIMEOUT);

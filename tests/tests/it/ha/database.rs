@@ -9,8 +9,8 @@ use super::*;
 
 const FROM_SYNC_REP_WAITERS: &str = "FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'gate'";
 
-/// Waits until a step that contains `text` is visible on the primary, which can happen before any replica has
-/// it. Runs the given SQL statement before each poll.
+/// Waits until a mirrored write that contains `text` is visible on the primary, which can happen before any
+/// replica has it. Runs the given SQL statement before each poll.
 fn wait_until_visible(cluster: &Cluster, text: &str, statement: &str) {
     let query = format!("SELECT count(*) FROM mqe_gate1.extent WHERE position('{text}' IN bytes) > 0");
     wait::until("the step is visible", TIMEOUT, || {
@@ -23,8 +23,8 @@ fn wait_until_visible(cluster: &Cluster, text: &str, statement: &str) {
 fn in_doubt_write_applies_once_after_replication() {
     let Some(mut cluster) = Cluster::start(1) else { return };
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
-    // The store writes a mark group shortly after a put. Wait for it, so that it is not the step that blocks
-    // on the replica.
+    // The store writes a sync marker shortly after a put. Wait for the marker, so that its database write is
+    // not the one that blocks on the replica.
     put(&nodes[0], "before");
     let is_marked = "SELECT length(bytes) = 4096 AND position('before' IN bytes) = 0 FROM mqe_gate1.extent \
          WHERE file = (SELECT id FROM mqe_gate1.file WHERE path = 'journal/00000001.seg') ORDER BY start DESC LIMIT 1";
@@ -202,7 +202,8 @@ fn bytes_max_blocks_puts_but_not_gets() {
     // Messages of the second size are stored in body files.
     for (bytes, expected) in [(200_000, 15..23), (1_500_000, 1..5)] {
         let (mut app, mut accepted) = (app(&nodes[0]), 0);
-        // Intake can resume after a refusal, when compaction frees the segments of the previous round.
+        // Puts can succeed again after a refusal, when compaction frees the segments of the previous
+        // iteration.
         let refusal = wait::until("the limit is reported", TIMEOUT, || {
             let refusal = loop {
                 match app.put_one(QUEUE, "", padded("filler", bytes)) {
@@ -214,7 +215,8 @@ fn bytes_max_blocks_puts_but_not_gets() {
             nodes[0].problems().contains("bytes_max").then_some(refusal)
         });
         assert!(refusal == Reason(2192) && expected.contains(&accepted), "{refusal} after {accepted}");
-        // A single commit frees all the space, and intake must resume without any further write.
+        // A single commit frees all the space, and new messages must then be accepted without any further
+        // write.
         let queue = app.open(QUEUE, "", OpenOptions::INPUT_SHARED).unwrap();
         (0..accepted)
             .for_each(|_| assert!(app.get(queue, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().is_some()));

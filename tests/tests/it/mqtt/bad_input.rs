@@ -108,7 +108,7 @@ fn reused_packet_ids_keep_exactly_once() {
     }
     (0..4)
         .for_each(|_| expect!(client, Packet::PubRec(PubRec { pkid: 1, reason: PubRecReason::Success, .. })));
-    // The packet id stays claimed for longer than the put history is kept.
+    // The packet id stays reserved for longer than the put history is kept.
     for _ in 0..300 {
         client.put(publish("devices/DEV1/out/DEV.QUEUE.2", QoS::AtLeastOnce, 2, "other"));
     }

@@ -171,7 +171,7 @@ pub(crate) fn encode_connect(config: &ClientConfig, negotiated: Negotiated, out:
         appl_name: config.appl_name,
         appl_type: config.appl_type,
         options: Some(ConnectOptionsPart {
-            // These options select MQCONNX. The value is 7 in FAP 12 and later.
+            // The option flags that select MQCONNX. Their value is 7 in FAP 12 and later.
             options: if negotiated.fap_level >= 12 { 7 } else { 3 },
             fcno: fcno.map(|(version, rest)| Fcno {
                 version,

@@ -37,10 +37,11 @@ pub struct ReceivingEnd {
     events: VecDeque<ReceivingEvent>,
     /// The last committed batch.
     last: LastBatch,
-    /// The expected sequence number of the next message. `latest` is that of the previous message.
+    /// The expected sequence number of the next message.
     expected: u32,
     latest: u32,
-    /// The expected sequence number if the peer also numbers its fast messages.
+    /// The expected sequence number if the peer also numbers the non-persistent messages that it sends
+    /// outside batches (NPMSPEED(FAST)).
     expected_with_fast: u32,
     /// The LUWID of the messages received since the last confirmation, if any.
     unit: Option<Luwid>,

@@ -54,12 +54,13 @@ pub(super) struct Consumers {
 struct Listeners {
     started: bool,
     round: u64,
-    /// Whether the caller has served or cancelled a get of this round. The next round starts when all gets of
-    /// this round have returned.
+    /// Whether one of the gets that the listeners issued together (a round) has been served or cancelled. The
+    /// next round starts when all of those gets have returned.
     round_is_ending: bool,
     /// The listener that is processing a message under syncpoint.
     busy: Option<i32>,
-    /// The listener that was served most recently, and is therefore last in the next round.
+    /// The handle of the listener that was served most recently. Its next get is issued after those of the
+    /// other listeners.
     last_served: i32,
     /// The pending reply to a notification, such as a stop. It must be sent after all messages in flight.
     pending_reply: Option<(Address, Notification)>,
@@ -77,7 +78,7 @@ struct Consumer {
     unseen: VecDeque<(u32, u32)>,
 }
 
-/// The unfulfilled part of a REQUEST_MSGS.
+/// The unfulfilled part of a REQUEST_MSGS segment.
 #[derive(Debug, Clone, Copy)]
 struct Demand {
     options: GetOptions,
@@ -176,8 +177,8 @@ impl Consumers {
         let RequestMessages { handle, requested_bytes, mut options, flags, global_index, .. } = request;
         let is_listener = !flags.contains(RequestFlags::GET);
         if options.contains(GetOptions::BROWSE_FIRST | GetOptions::BROWSE_NEXT) {
-            // Together, these options mean "the first message, then the following ones". A new handle starts
-            // at the head of the queue anyway.
+            // BROWSE_FIRST with BROWSE_NEXT means "the first message, then the following ones". A new handle
+            // starts at the head of the queue anyway.
             options.remove(if is_listener { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT });
         }
         let consumer = self.by_handle.entry(handle).or_default();

@@ -283,7 +283,7 @@ fn negotiates_sharing_and_related_options() {
     assert_eq!(second_round(|id| id.conv_per_socket = 1).unwrap().conv_per_socket, 1);
     assert!(second_round(|id| id.conv_per_socket = 4).is_err());
     assert!(second_round(|id| id.fap_level = 15).is_err());
-    // These values would make the client use REQUEST_MSGS.
+    // Reject values that would make the client use REQUEST_MSGS.
     assert!(second_round(|id| id.fap_level = 12).is_err());
     assert!(second_round(|id| id.cap_flags_3 = CapFlags3::GEN_CONNTAG_CAP).is_err());
 }

@@ -12,9 +12,9 @@ use crate::{FormatName, Reason};
 pub(super) enum Fields {
     /// A text field with this length in bytes.
     Text(usize),
-    /// This number of four-byte integers.
+    /// A run of four-byte integers, with their count.
     Integers(usize),
-    /// This number of bytes, which are not converted.
+    /// A run of bytes that are not converted, with their count.
     Bytes(usize),
 }
 

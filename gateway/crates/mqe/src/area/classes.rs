@@ -32,7 +32,8 @@ pub struct Policy {
     /// The maximum time that a message may stay in doubt before it is forcibly removed
     /// (exactly-once.md#gateway-to-device).
     pub in_doubt_age_max: Option<Duration>,
-    /// The poison limit: the number of releases after which a message becomes a dead letter.
+    /// The poison limit: the number of times that a device may return a message for redelivery before it is
+    /// dead-lettered.
     pub releases_max: u8,
     /// Whether messages are delivered in arrival order, regardless of priority.
     pub fifo: bool,
@@ -95,8 +96,8 @@ impl Classes {
     /// Returns the policy that applies to a device.
     pub fn policy(&self, device: &DeviceName) -> Policy {
         if device.is_class() {
-            // The members' policy applies only to their copies. The original must not age out or be
-            // displaced.
+            // A class's policy applies only to the members' copies of a message. The original must not age
+            // out or be dropped.
             return Policy { fifo: true, ..Policy::default() };
         }
         self.of(device).map_or(self.default, |class| class.policy)

@@ -48,7 +48,8 @@ counters! {
     LostNonPersistent, "lost_nonpersistent";
     /// Tombstones that the device settled later.
     Late, "late";
-    /// Reported uids that were ignored because they are above the delivery mark or belong to another store.
+    /// Uids reported by the device that were ignored, because they are above the highest id sent or belong to
+    /// another store.
     Strange, "strange";
     /// Puts from the device that were accepted.
     PutTaken, "put_taken";

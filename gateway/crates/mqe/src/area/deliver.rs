@@ -168,7 +168,8 @@ impl Area {
             // Update the time even if the mark already covers the message, because after a restart the
             // in-doubt age is measured from it.
             raised |= active.mark.when_ms != now.wall_ms;
-            // Hosted sessions get no resend timer, because MQTT allows a resend only on a new connection.
+            // MQTT and HTTP sessions get no resend timer, because MQTT allows a resend only on a new
+            // connection.
             let sent = (!is_hosted).then_some(now.instant);
             let time_left =
                 self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.time_left.take());

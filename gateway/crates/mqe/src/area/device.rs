@@ -112,7 +112,8 @@ pub(super) struct ActiveState {
     pub(super) tombstones: BTreeSet<Id>,
     /// The connection that messages are delivered to.
     pub(super) link: Option<Link>,
-    /// A second connection, which can only put and settle. Exactly one of the two is HTTP.
+    /// A second connection of the device, which can only put and acknowledge messages. Exactly one of the two
+    /// connections is HTTP.
     pub(super) second_link: Option<Box<Link>>,
     pub(super) timer: Option<Instant>,
     pub(super) clearing: Option<Box<Clearing>>,
@@ -165,8 +166,8 @@ pub(super) struct InDoubt {
 pub(super) struct DeliveryMark {
     pub(super) when_ms: u64,
     pub(super) orders: Vec<(u8, u64)>,
-    /// Messages below the mark that were never sent, because their unit committed after a newer message was
-    /// sent.
+    /// Messages below the delivery mark that were never sent, because their transaction committed after a
+    /// newer message was sent.
     pub(super) except: BTreeSet<Id>,
 }
 
@@ -201,7 +202,8 @@ pub(super) struct Link {
     pub(super) session: SessionId,
     pub(super) incarnation: Incarnation,
     pub(super) resumed: bool,
-    /// The hosted protocol, whose state is kept in a hosted session, or `None` for the native protocol.
+    /// The protocol of an MQTT or HTTP connection, whose session state the gateway keeps, or `None` for the
+    /// native protocol.
     pub(super) protocol: Option<Protocol>,
     /// A message that was sent repeatedly and never settled. No further message is sent while it is in doubt.
     pub(super) suspect: Option<Id>,

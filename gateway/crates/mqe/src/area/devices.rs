@@ -100,8 +100,8 @@ impl Devices {
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<Device> {
-        // `get_mut` subtracts the device from the totals, and clearing `borrowed` keeps it from being added
-        // back.
+        // `get_mut` subtracts the device from the usage totals, and clearing `borrowed` keeps it from being
+        // added back.
         let name = self.get_mut(number)?.name;
         self.borrowed = None;
         if let Ok((page, at)) = self.find(&name) {

@@ -171,7 +171,7 @@ impl Area {
             let (before, mut commit) = (record.queue.bytes(), Commit::default());
             let Some(entry) = record.queue.pop_first() else { return };
             self.index.on_dequeue(record, before);
-            // No outcome is counted for the original, because each copy has its own.
+            // No outcome is counted for the original of a class message, because each copy has its own.
             record.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
             self.pending_reports.add(

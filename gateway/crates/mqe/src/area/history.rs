@@ -168,7 +168,7 @@ impl HistorySearch {
 pub(super) struct History {
     events: VecDeque<Event>,
     events_max: usize,
-    /// The wall-clock time of the caller's current turn.
+    /// The wall-clock time that the caller last supplied, used to timestamp new events.
     pub(super) now_ms: u64,
     /// The time since which the history is complete.
     since_ms: u64,

@@ -75,7 +75,7 @@ pub struct Joined {
     pub owes_wills: bool,
 }
 
-/// The state of all hosted sessions.
+/// The state of all MQTT and HTTP sessions.
 #[derive(Debug, Default)]
 pub(super) struct HostedSessions {
     pub(super) sessions: BTreeMap<u32, Session>,
@@ -212,7 +212,7 @@ impl Area {
         self.finish_resume_after_move(number, commit);
     }
 
-    /// Prepares the slots for a new connection.
+    /// Prepares a session's in-flight messages for a new connection.
     fn check_slots(&mut self, number: u32, session: &mut Session, commit: &mut Commit) {
         // After an abandoned move, the returned messages have new ids.
         let local = self.local_uids(number);
@@ -231,7 +231,7 @@ impl Area {
         });
     }
 
-    /// Requeues the in-doubt messages that have no slot.
+    /// Requeues the in-doubt messages that have no packet id in the session.
     fn requeue_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let has_slot = |id: &Id| session.slots.iter().any(|slot| slot.id == *id);

@@ -21,7 +21,7 @@ pub(super) struct Index {
     due: BTreeSet<(u32, u32)>,
     /// The approximate memory use of all queues.
     bytes: u64,
-    /// Devices that got entries since the last round of offloading.
+    /// The devices whose entries were added to memory since the last offloading pass.
     pub(super) residents: Vec<u32>,
 }
 

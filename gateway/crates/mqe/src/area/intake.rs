@@ -146,8 +146,8 @@ impl Undelivered {
         }
     }
 
-    /// Returns whether the condition can clear without intervention. In that case all intake waits
-    /// (store.md#a-full-or-failing-disk).
+    /// Returns whether the condition can clear without intervention. In that case the gateway pauses
+    /// accepting all new messages (store.md#a-full-or-failing-disk).
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,

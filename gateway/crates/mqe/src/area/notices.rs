@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use super::Area;
 use crate::DeviceName;
 
-/// The maximum number of queued notices. The caller drains them in every turn. Further notices are dropped,
-/// but the counters stay exact.
+/// The maximum number of queued notices. The caller drains them in every iteration of its loop. Further
+/// notices are dropped, but the counters stay exact.
 const WAITING_MAX: usize = 16_384;
 
 /// An event that concerns a device.

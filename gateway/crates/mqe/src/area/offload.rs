@@ -13,10 +13,10 @@ use super::device::{Flags, number_of, owner};
 use super::{Area, RecoverError, keys, moving};
 use crate::{DeviceName, Now};
 
-/// The interval between rounds. A device is examined in the second round after it got a message, and is
-/// skipped once more if it was connected in the meantime.
+/// The interval between offloading passes. A device is examined in the second pass after it got a message,
+/// and is skipped once more if it was connected in the meantime.
 const ROUND: Duration = Duration::from_secs(1);
-/// The time between rounds while the entries in memory exceed their budget.
+/// The interval between offloading passes while the entries in memory exceed their budget.
 const SHORT_ROUND: Duration = Duration::from_millis(20);
 /// The maximum number of devices examined in one step.
 const STEP_MAX: usize = 1_000;

@@ -79,7 +79,7 @@ pub(super) struct PutWait {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PutHistory {
     high: u64,
-    /// The exceptions, of which there are almost always none.
+    /// The sequence numbers that were not simply accepted. There are almost always none.
     exceptions: Option<Box<SequenceExceptions>>,
 }
 

@@ -15,7 +15,8 @@ const REPORTS: u32 = 1 << 28;
 const DELIVERIES_SHIFT: u32 = 29;
 /// The value at which the delivery count saturates.
 pub(super) const DELIVERIES_MAX: u8 = 7;
-/// The number of entries up to which removing them individually is cheaper than a pass over the lane.
+/// The number of entries up to which removing them individually is cheaper than a pass over their priority
+/// bucket.
 const SINGLE_REMOVALS_MAX: usize = 8;
 
 /// The index entry of a stored message. Its id is also its order key.
@@ -83,7 +84,8 @@ impl Entry {
     }
 }
 
-/// The compact form of a queued entry. The priority is that of its lane, and the expiry is stored separately.
+/// The compact form of a queued entry. The priority is that of its bucket, and the expiry is stored
+/// separately.
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     id: Id,
@@ -108,17 +110,17 @@ impl Lane {
     }
 }
 
-/// The contents of a non-empty queue, with one lane per priority. There is almost always a single lane and no
-/// expiry.
+/// The contents of a non-empty queue, with one bucket per priority. There is almost always a single bucket
+/// and no expiry.
 #[derive(Debug)]
 #[expect(
     clippy::box_collection,
     reason = "few devices use these fields, and a box is smaller than an empty collection"
 )]
 struct Lanes {
-    /// The lane with the highest priority. Never empty.
+    /// The bucket with the highest priority. Never empty.
     first: Lane,
-    /// The other lanes, in descending order of priority. None is empty.
+    /// The buckets of the lower priorities, in descending order. None is empty.
     lower: Option<Box<Vec<Lane>>>,
     /// The expiry times of the messages that have one, in id order.
     expiries: Option<Box<VecDeque<(Id, u64)>>>,
@@ -211,7 +213,7 @@ impl SubQueue {
         self.lanes().filter_map(|lane| lane.slots.back()).map(|slot| slot.id).max()
     }
 
-    /// Inserts an entry in order, which is almost always at the end of its lane.
+    /// Inserts an entry in order, which is almost always at the end of its priority bucket.
     pub(super) fn insert(&mut self, entry: Entry) {
         self.insert_expecting(entry, 1);
     }
@@ -385,7 +387,7 @@ impl SubQueue {
         Entry { id, expiry_ms: expiry_ms.unwrap_or(0), location, packed, priority }
     }
 
-    /// Removes empty lanes, and shrinks buffers that are mostly unused.
+    /// Removes empty priority buckets, and shrinks buffers that are mostly unused.
     fn compact(&mut self) {
         let Some(lanes) = self.0.as_deref_mut() else { return };
         if let Some(lower) = &mut lanes.lower {
@@ -417,7 +419,7 @@ impl SubQueue {
 }
 
 impl Lanes {
-    /// Returns the lane for a priority, creating it if necessary.
+    /// Returns the bucket for a priority, creating it if necessary.
     fn lane(&mut self, priority: u8) -> &mut Lane {
         if priority == self.first.priority {
             return &mut self.first;
@@ -440,8 +442,8 @@ impl Lanes {
         &mut lower[at]
     }
 
-    /// Converts a slot that was removed from its lane into an entry, and removes its expiry time from the
-    /// list.
+    /// Converts a slot that was removed from its priority bucket into an entry, and removes its expiry time
+    /// from the list.
     fn take_entry(&mut self, priority: u8, slot: Slot) -> Entry {
         let Slot { id, location, packed } = slot;
         let expiry_ms = self.expiries.as_deref_mut().and_then(|expiries| {

@@ -208,8 +208,8 @@ impl Area {
                 // The exact delivery count is unknown, but one is enough to flag the next delivery as a
                 // resend.
                 entry.count_delivery();
-                // The mark records only the time of the last delivery, so the age limit may apply late, but
-                // never early.
+                // The delivery mark records only the time of the last delivery, so the age limit may apply
+                // late, but never early.
                 let age = Duration::from_millis(now.wall_ms.saturating_sub(active.mark.when_ms));
                 let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
                 let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));

@@ -177,7 +177,7 @@ impl Area {
             self.index.on_dequeue(device, before);
             device.commit(commit, batch, &mut self.last_change);
         }
-        // This fails while the device has messages. The next check tries again.
+        // Removing the device fails while it has messages. The next check tries again.
         let _ = self.remove_device(&name, batch, out);
         removed
     }

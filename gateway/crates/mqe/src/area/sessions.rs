@@ -237,8 +237,8 @@ impl Area {
             ended += u32::from(self.settle(number, local.get(uid).unwrap_or(uid), &mut commit));
         }
         self.prune_attempts(number, usize::MAX, &mut commit);
-        // Process refusals before the mark is cleared, because the mark shows which of the messages were
-        // sent.
+        // Process refusals before the delivery mark is cleared, because the mark shows which of the messages
+        // were sent.
         let mut rejection_effects = Vec::new();
         for (reported, refusal) in refused {
             let uid = local.get(reported).unwrap_or(reported);

@@ -201,8 +201,8 @@ impl Area {
         }
         let name = device.name;
         if let Some(doubt) = device.active().in_doubt.get_mut(&uid.id) {
-            // Do this even for a repeated rejection, because the first dead letter may have failed. If it
-            // succeeded, the second finds the message gone.
+            // Request the dead letter even for a repeated rejection, because the first attempt may have
+            // failed. If it succeeded, the second finds the message gone.
             doubt.rejected = Some(reason);
             doubt.sent = Some(self.now);
             let place = doubt.entry.location;

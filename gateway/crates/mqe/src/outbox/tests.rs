@@ -233,7 +233,8 @@ fn backoff_delays_one_device_and_keeps_order() {
     world.now.instant += Duration::from_secs(1);
 }
 
-/// Otherwise an operator could be asked to decide about a batch that has no entries left.
+/// Removing an entry clears its in-flight state, so that an operator is never asked to decide about a batch
+/// that has no entries left.
 #[test]
 fn removing_entry_clears_in_flight_and_backoff() {
     let mut world = World::new();

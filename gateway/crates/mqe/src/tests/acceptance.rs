@@ -24,7 +24,7 @@ fn step(pair: &mut Pair, conn: ConnId) -> bool {
     true
 }
 
-/// Faults at the remote queue manager are covered by the crash tests instead.
+/// Faults at the remote queue manager are not injected here, because the crash tests cover them.
 #[test]
 fn fault_at_any_step_leaves_one_copy() {
     let faults: [fn(&mut Pair, ConnId); 4] = [

@@ -50,8 +50,8 @@ fn repeated_confirm_waits_for_durable_deletion() {
     pair.carry_to_gateway(conn, 1000);
     pair.carry_to_device(conn, 1000);
     assert!(!pair.devices[0].endpoint.is_ready(), "RESUMED waits until the deletion is durable");
-    // The crash loses the deletion. The device still has the uid noted, so the message is neither lost nor
-    // duplicated.
+    // The crash loses the deletion. The device still has a record of the uid, so the message is neither lost
+    // nor duplicated.
     pair.crash_gateway();
     assert!(pair.devices[0].endpoint.state().noted.len() == 1);
     pair.connect(0);

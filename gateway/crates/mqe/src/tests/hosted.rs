@@ -31,7 +31,7 @@ enum Packet {
 pub(super) struct Client {
     conn: u64,
     outgoing: VecDeque<(Position, Packet)>,
-    /// The gateway's claim on the packet id of the client's current put.
+    /// The gateway's record that the client's current put holds its QoS 2 packet id.
     claim: Option<Claim>,
     next_put: Sequence,
     /// The messages for which PUBLISH has arrived but PUBREL has not, by packet id.

@@ -42,8 +42,8 @@ fn idle_device_mark_is_removed() {
     assert_eq!(pair.view().counters.get(Counter::Strange), 0);
 }
 
-/// Delivery stays correct if the device reconnects before its mark is removed, or if the gateway crashes
-/// before the removal is durable.
+/// Delivery stays correct if the device reconnects before its high-water mark is removed, or if the gateway
+/// crashes before the removal is durable.
 #[test]
 fn mark_removal_tolerates_reconnects_and_crashes() {
     for (steps, crash) in (0..4).flat_map(|steps| [(steps, false), (steps, true)]) {
@@ -138,7 +138,7 @@ fn released_message_is_waiting_after_restart() {
     assert_eq!(pair.received(0), [1]);
 }
 
-/// After a crash with many connected devices, their marks are removed in steps.
+/// After a crash with many connected devices, their high-water marks are removed in batches.
 #[test]
 fn marks_are_removed_in_steps() {
     let mut pair = Pair::with(|settings| settings.onboarding.devices_max = 10_000);
@@ -184,7 +184,7 @@ fn resume_and_get(pair: &mut Pair, conn: u64, incarnation: u32) -> Vec<Uid> {
     })
 }
 
-/// A mark that is due for removal is kept if the device reconnects and is sent a message first.
+/// A high-water mark that is due for removal is kept if the device reconnects and is sent a message first.
 #[test]
 fn new_delivery_cancels_mark_removal() {
     let mut pair = Pair::new();

@@ -206,7 +206,7 @@ impl Pair {
 
     // --- gateway ---
 
-    /// Runs `f` as one turn of the core, then submits its batch and handles its effects.
+    /// Runs `f` as one iteration of the core's loop, then submits its batch and handles its effects.
     pub(super) fn turn<T>(
         &mut self,
         f: impl FnOnce(&mut Area, Now, &mut Batch, &mut Vec<AreaEffect>) -> T,
@@ -298,7 +298,7 @@ impl Pair {
             let decision = (number.parse().unwrap(), will_commit.parse().unwrap());
             self.prepared.insert(prepared.unit, decision);
         }
-        // These messages were lost before they were acknowledged.
+        // The unsynced messages were lost before they were acknowledged.
         for (_, number) in self.unsynced.drain(..) {
             self.ledger.forget_unsynced(number);
         }

@@ -176,7 +176,7 @@ fn python_device_gets_and_puts_exactly_once() {
     assert!(lines[0].contains("taken") && lines[1].contains("first") && lines[2].contains("second"));
     assert_eq!(gateway.area.device(&name).unwrap().in_doubt, 2);
 
-    // The device reconnects with the uids that it noted, so nothing is printed or put a second time.
+    // The device reconnects with the uids that it recorded, so nothing is printed or put a second time.
     gateway.disconnect_at_confirm = false;
     gateway.enqueue(name, "third");
     let lines = run_device(&mut gateway, &listener, &state, &[]);

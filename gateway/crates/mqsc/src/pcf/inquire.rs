@@ -117,7 +117,7 @@ fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, Co
 /// The options are ignored. The response is always the effective authority from all profiles and groups
 /// combined.
 fn parse_entity(display: &mut Display, arguments: &mut Arguments<'_>) -> Result<(), CommandError> {
-    // These are required, but clients send them in different orders.
+    // The options, entity and object type parameters are required, but clients send them in different orders.
     let mut require =
         |id| arguments.optional(id).ok_or(CommandError::parameter(Reason::CCF_PARM_MISSING, id));
     require(ParameterId::IACF_AUTH_OPTIONS)?;

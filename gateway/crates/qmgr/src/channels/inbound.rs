@@ -126,7 +126,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<CalledChannel, CallRefusal> {
-        // The name becomes part of a store key, of log lines and of the commands that they suggest. A blank
+        // The partner's name becomes part of a store key, of log lines and of suggested commands. A blank
         // name is reserved for "no partner yet".
         if call.partner.is_blank() || QMgrName::new(&call.partner.to_string()).ok() != Some(call.partner) {
             return Err(CallRefusal::Nameless);
@@ -269,8 +269,8 @@ impl QueueManager {
         let run = self.add_instance(name, kind, attributes.clone(), false, connection, now);
         if let Some(run) = self.channels.instances.get_mut(&run) {
             (run.partner, run.tls) = (call.partner, tls);
-            // A server that was started locally keeps retrying, because the requester may have abandoned this
-            // connection in favour of ours.
+            // A server channel that was started locally keeps retrying, because the requester may have
+            // abandoned this inbound connection in favour of the outbound one.
             if let Some(retries_left) = retries_left {
                 (run.is_outbound, run.retries_left) = (true, retries_left);
             }

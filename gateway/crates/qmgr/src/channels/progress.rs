@@ -27,8 +27,8 @@ pub struct ChannelProgress {
 
 impl QueueManager {
     /// Lists the message channels, without the `SYSTEM.*` defaults. A sending channel is stalled when a
-    /// message has waited for `stall_threshold` and nothing was taken from its queue in that time. A receiving
-    /// channel is stalled while it waits to retry a put.
+    /// message has waited for `stall_threshold` and nothing was taken from its queue in that time. A
+    /// receiving channel is stalled while it waits to retry a put.
     pub fn channel_progress(&self, now: Now, stall_threshold: Duration) -> Vec<ChannelProgress> {
         let instances: BTreeMap<Name, &ChannelInstance> =
             self.channels.instances.values().map(|instance| (instance.name, instance)).collect();

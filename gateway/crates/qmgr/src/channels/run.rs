@@ -151,8 +151,8 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Declares that the caller starts channels from now on. The first ones are those that were running when
-    /// the queue manager ended, and those whose retry is due.
+    /// Allows channels to be started from now on. The first to start are those that were running when the
+    /// queue manager ended, and those whose retry is due.
     pub fn serve_channels(&mut self) {
         self.channels.can_start = true;
     }

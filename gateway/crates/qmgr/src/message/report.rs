@@ -157,8 +157,9 @@ impl fmt::Display for DroppedReport {
     }
 }
 
-/// Builds the report that a message requests, or returns `None` if it does not request this kind. `local_q_mgr` is
-/// the reporting queue manager, and `expiry` is the message's remaining lifetime in tenths of a second.
+/// Builds the report that a message requests, or returns `None` if it does not request this kind.
+/// `local_q_mgr` is the reporting queue manager, and `expiry` is the message's remaining lifetime in tenths
+/// of a second.
 pub fn report_message(
     now: Now,
     local_q_mgr: QMgrName,

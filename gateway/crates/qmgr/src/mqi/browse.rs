@@ -25,7 +25,7 @@ impl QueueManager {
         let Some(local) = self.directory.local_mut(queue) else { return };
         let mut locked = Vec::with_capacity(messages.len());
         for (key, _) in messages {
-            // The message keeps its marks, because it is still on the queue.
+            // The message keeps its browse marks, because it is still on the queue.
             let Some(entry) = local.index.remove(key) else { continue };
             local.locked.increment(entry.priority);
             locked.push(self.held.add(HeldMessage { queue, key, entry }));
@@ -149,13 +149,13 @@ impl QueueManager {
         self.offer(now, available, batch, out);
     }
 
-    /// Returns when a co-operative mark that is set now expires, according to MARKINT.
+    /// Returns when a co-operative browse mark that is set now expires, according to MARKINT.
     pub(crate) fn mark_deadline(&self, now: Now) -> Option<Instant> {
         let ms = u64::try_from(self.int_attribute(Attribute::MARKINT)).ok()?;
         now.instant.checked_add(Duration::from_millis(ms))
     }
 
-    /// Updates the timer for the first mark that expires on a queue.
+    /// Updates the timer for the first browse mark that expires on a queue.
     pub(crate) fn update_mark_timer(&mut self, queue: u64) {
         let Some(local) = self.directory.local_mut(queue) else { return };
         let first = local.marks.next_expiry();
@@ -171,7 +171,7 @@ impl QueueManager {
         }
     }
 
-    /// Removes the expired marks of all queues.
+    /// Removes the expired browse marks of all queues.
     pub(crate) fn expire_marks(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while let Some((_, queue)) = self.mark_deadlines.first().copied().filter(|(at, _)| *at <= now.instant)
         {
@@ -184,7 +184,7 @@ impl QueueManager {
         }
     }
 
-    /// Removes the expired marks of one queue.
+    /// Removes the expired browse marks of one queue.
     pub(crate) fn expire_queue_marks(
         &mut self,
         now: Now,
@@ -199,7 +199,7 @@ impl QueueManager {
         self.offer_unmarked(now, queue, expired, batch, out);
     }
 
-    /// Offers messages that have lost their marks to waiting gets.
+    /// Dispatches messages whose browse marks were removed to waiting gets.
     pub(crate) fn offer_unmarked(
         &mut self,
         now: Now,
@@ -219,7 +219,7 @@ impl QueueManager {
         self.offer(now, available, batch, out);
     }
 
-    /// Releases the locks and marks of a handle that is closed or has lost its connection.
+    /// Releases the browse locks and browse marks of a handle that is closed or has lost its connection.
     pub(crate) fn release_browse_state(
         &mut self,
         now: Now,

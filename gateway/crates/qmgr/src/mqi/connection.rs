@@ -31,10 +31,10 @@ pub(crate) struct Connection {
     pub(crate) handles: BTreeMap<i32, Handle>,
     next_handle: i32,
     pub(crate) unit: Unit,
-    /// The connection's waiting gets, by queue and `Turn`.
+    /// The connection's waiting gets, by queue and waiter sequence number.
     pub(crate) waits: BTreeSet<(u64, Turn)>,
-    /// The lowest round number with which a message listener's get is still served. See
-    /// `CallExtras::listener_round`.
+    /// The lowest `CallExtras::listener_round` that is still served. A message listener's gets with a lower
+    /// number are cancelled.
     pub(crate) listener_round: u64,
     /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail (2202).
     pub(crate) quiescing: bool,

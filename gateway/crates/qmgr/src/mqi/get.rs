@@ -40,12 +40,12 @@ pub(crate) struct GetPlan {
     pub(crate) required_hashes: [Option<u64>; 2],
     /// Only messages after this key match.
     pub(crate) after: Option<Key>,
-    /// Only messages that have no mark in any of these scopes match.
+    /// The browse mark scopes to skip. A message that is marked in any of them does not match.
     pub(crate) unmarked_for: Vec<MarkScope>,
     /// The newest message that must be examined before the get can finish. Set only if the handle's selector
     /// applies.
     pub(crate) horizon: Option<Id>,
-    /// See [`CallExtras`].
+    /// The number shared by the gets that a message listener issues together. See [`CallExtras`].
     pub(crate) listener_round: Option<u64>,
     pub(crate) read_ahead: bool,
 }

@@ -15,7 +15,7 @@ use crate::queue::index::{Index, Key};
 /// Identifies a handle by its connection and its number on that connection.
 pub(crate) type HandleId = (ConnId, i32);
 
-/// The scope of a set of marks.
+/// The scope of a set of browse marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MarkScope {
     /// Marks shared by the co-operating handles.
@@ -28,7 +28,7 @@ pub(crate) enum MarkScope {
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     sets: BTreeMap<MarkScope, MarkSet>,
-    /// Co-operative marks, ordered by expiry time.
+    /// Co-operative browse marks, ordered by expiry time.
     by_time: BTreeSet<(Instant, Key)>,
 }
 
@@ -75,7 +75,7 @@ impl Marks {
         }
     }
 
-    /// Removes a mark. Returns `true` if it existed.
+    /// Removes a browse mark. Returns `true` if it existed.
     pub(crate) fn unmark(&mut self, scope: MarkScope, key: Key) -> bool {
         let Some(set) = self.sets.get_mut(&scope) else { return false };
         let Some(mark) = set.marked.remove(&key) else { return false };
@@ -100,7 +100,7 @@ impl Marks {
         }
     }
 
-    /// Drops the marks of the message that was removed from `key`.
+    /// Drops the browse marks of the message that was removed from `key`.
     pub(crate) fn on_remove(&mut self, key: Key) {
         let by_time = &mut self.by_time;
         self.sets.retain(|_, set| {
@@ -124,12 +124,12 @@ impl Marks {
         keys
     }
 
-    /// Returns the earliest expiry time of any mark.
+    /// Returns the earliest expiry time of any browse mark.
     pub(crate) fn next_expiry(&self) -> Option<Instant> {
         self.by_time.first().map(|(expires_at, _)| *expires_at)
     }
 
-    /// Removes the expired marks and returns their keys.
+    /// Removes the expired browse marks and returns their keys.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<Key> {
         let expired: Vec<Key> = self
             .by_time

@@ -112,7 +112,7 @@ impl QueueManager {
         let priority = md.priority.clamp(0, 9) as u8;
         let expiry_ms = crate::queue::expiry_ms(now, got.expiry);
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        // The special attributes are committed together with the message, as in the original put.
+        // The extra attributes are committed together with the message, as in the original put.
         let unit = got.special.is_some().then(|| batch.new_unit());
         let stored = batch.message(NewMessage {
             unit,

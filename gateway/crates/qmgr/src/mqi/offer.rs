@@ -1,4 +1,4 @@
-//! Dispatches newly available messages to waiting gets, and ends waits.
+//! Dispatches newly available messages to waiting gets, and cancels or fails waiting gets.
 
 use mq_wire::{GroupId, Reason};
 use store::{Batch, Position};
@@ -177,7 +177,8 @@ impl QueueManager {
         out.push(Effect::Answer { conn, call, needs: after_durable, reply });
     }
 
-    /// Cancels a listener's other gets in the same round, after one of them has received a message.
+    /// Cancels the other gets that a message listener issued together, after one of them has received a
+    /// message.
     pub(crate) fn end_round(&mut self, conn: ConnId, plan: &GetPlan, out: &mut Vec<Effect>) {
         if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
             connection.listener_round = round.saturating_add(1);

@@ -104,8 +104,8 @@ pub struct CallExtras {
     pub selector: Option<Arc<MessageSelector>>,
     /// The delivery delay of a put, in milliseconds.
     pub delay_ms: u32,
-    /// The round number of a listener's get. At most one get per connection and round is served, and the
-    /// others fail with 2107. Round numbers increase.
+    /// The number shared by a set of gets that a message listener issues together. At most one get per
+    /// connection and number is served, and the others fail with 2107. Later sets have higher numbers.
     pub listener_round: Option<u64>,
     /// Whether the get fills a client's read-ahead buffer. Such a get returns no message if the next one is
     /// persistent.
@@ -175,7 +175,7 @@ pub struct Put1Request {
     pub pmo: Mqpmo,
     /// The message data.
     pub body: Bytes,
-    /// See [`PutRequest::passed`].
+    /// The context to pass on with MQPMO_PASS_*. See [`PutRequest::passed`].
     pub passed: Option<Box<Context>>,
     /// The message properties at the start of the data.
     pub properties: Properties,

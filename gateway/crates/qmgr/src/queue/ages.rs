@@ -15,7 +15,7 @@ use crate::mqi::verb::Now;
 /// A sample is dropped if the gap between its neighbours is at most its age divided by this value.
 const PRECISION: u64 = 64;
 const STORED_PRECISION: u64 = 8;
-/// The number of samples at which thinning first runs.
+/// The number of samples at which downsampling first runs.
 const THIN_THRESHOLD: usize = 1_024;
 /// The minimum interval between writes to the store, in microseconds.
 const STORE_INTERVAL_US: u64 = 60_000_000;
@@ -107,7 +107,7 @@ impl Ages {
     }
 }
 
-/// Returns the samples without those whose neighbours are close together.
+/// Drops each sample whose neighbours are close together in time, and returns the rest.
 fn thin_samples(samples: &[Sample], now: u64, precision: u64) -> Vec<Sample> {
     let mut kept: Vec<Sample> = Vec::new();
     for (at, sample) in samples.iter().enumerate().rev() {

@@ -10,7 +10,7 @@ use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 use crate::queue::held::HeldMessage;
 
-/// The maximum number of messages to release in one step.
+/// The maximum number of delayed messages to make available in one step.
 const RELEASES_MAX: usize = 1_000;
 /// The maximum interval between checks, in milliseconds. Due times use the wall clock, which may jump.
 const CHECK_MS_MAX: u64 = 1_000;

@@ -32,7 +32,7 @@ pub(crate) struct UnitMessages {
 pub(crate) struct HeldTable(BTreeMap<Id, HeldMessage>);
 
 impl HeldTable {
-    /// Adds a message, and returns the id for its holder to keep.
+    /// Adds a message, and returns its id.
     pub(crate) fn add(&mut self, held: HeldMessage) -> Id {
         self.0.insert(held.entry.id, held);
         held.entry.id

@@ -261,7 +261,7 @@ impl Index {
         true
     }
 
-    /// Inserts a message. `special` holds its special attributes, if the entry is flagged as having any.
+    /// Inserts a message. `special` holds its extra attributes, if the entry is flagged as having any.
     pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&SpecialAttributes>) {
         let at = self.classes.partition_point(|(class, _)| *class < key.class);
         if self.classes.get(at).is_none_or(|(class, _)| *class != key.class) {

@@ -1,6 +1,6 @@
-//! Special attributes, which few messages have: requested reports, a position in a group or segmented
-//! message, message properties and a delivery delay. They are kept outside the index entry, so that they cost
-//! other messages nothing.
+//! Extra attributes, which few messages have: requested reports, a position in a group or segmented message,
+//! message properties and a delivery delay. They are kept outside the index entry, so that they cost other
+//! messages nothing.
 //!
 //! For a message that survives a restart, they are stored as keyed state. The record is written in the unit
 //! that commits the message, and deleted with the message. It has 11 bytes, or 63 with a group, and is
@@ -59,7 +59,7 @@ pub(crate) struct GroupFields {
 }
 
 impl SpecialAttributes {
-    /// Returns the special attributes of a message, or `None` if it has none.
+    /// Returns the extra attributes of a message, or `None` if it has none.
     pub(crate) fn from_message(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
         let mut report = md.report;
         if !ReportKind::Delivery.is_wanted(md) {
@@ -177,7 +177,7 @@ impl GroupFields {
 
 const VERSION: u8 = 1;
 
-/// The special attributes of all messages, whether queued, held, expired or being cleared.
+/// The extra attributes of all messages, whether queued, held, expired or being cleared.
 #[derive(Debug, Default)]
 pub(crate) struct SpecialsTable(BTreeMap<Id, SpecialAttributes>);
 
@@ -190,7 +190,7 @@ impl SpecialsTable {
         self.0.get(&id)
     }
 
-    /// Returns the special attributes of the message with this entry.
+    /// Returns the extra attributes of the message with this entry.
     pub(crate) fn for_entry(&self, entry: &Entry) -> Option<&SpecialAttributes> {
         if entry.flags.contains(Flags::SPECIAL) { self.get(entry.id) } else { None }
     }
@@ -207,7 +207,7 @@ impl SpecialsTable {
         }
     }
 
-    /// Adds a message's special attributes to the record that commits it, if the message survives a restart.
+    /// Adds a message's extra attributes to the record that commits it, if the message survives a restart.
     pub(crate) fn write(&self, entry: &Entry, commit: &mut Commit) {
         if !entry.flags.contains(Flags::SPECIAL) || !entry.survives_restart() {
             return;

@@ -120,7 +120,8 @@ impl Qm {
         self.store.as_ref().unwrap()
     }
 
-    /// Runs `act` as one turn of the core, submits its batch and collects its effects.
+    /// Runs `act` on the queue manager with a new write batch, then submits the batch and collects the
+    /// effects.
     pub(super) fn turn<T>(
         &mut self,
         act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T,

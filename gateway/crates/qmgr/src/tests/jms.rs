@@ -1,4 +1,4 @@
-//! Tests of JMS features: selector scans, listener rounds, read-ahead, interrupts and delivery delay.
+//! Tests of JMS features: selector scans, message listeners, read-ahead, interrupts and delivery delay.
 
 use std::sync::Arc;
 

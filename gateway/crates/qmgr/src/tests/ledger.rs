@@ -41,7 +41,8 @@ enum Step {
         messages: usize,
     },
     Unlock,
-    /// Removes the locked messages and puts a new one in a single unit, which is either committed or dropped.
+    /// Removes the locked messages and puts a new one in a single transaction, which is either committed or
+    /// aborted.
     Transfer {
         committed: bool,
     },

@@ -151,7 +151,8 @@ fn rejects_store_of_another_queue_manager() {
     assert!(matches!(error, StartError::OtherName { .. }), "{error}");
 }
 
-/// The queue manager's messages have the top bit of their owner id clear. It ignores all other messages.
+/// The queue manager's messages have the top bit of their store owner id clear. Recovery ignores all other
+/// messages, which belong to other components.
 #[test]
 fn recovery_ignores_messages_of_other_owners() {
     let mut qm = Qm::new();

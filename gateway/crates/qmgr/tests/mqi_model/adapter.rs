@@ -131,7 +131,8 @@ impl Engine {
         assert!(matches!(outcome, mqsc::Outcome::Done { .. }), "{text}: {outcome:?}");
     }
 
-    /// Runs `act` as one turn of the core, submits its batch and handles its effects.
+    /// Runs `act` on the queue manager with a new write batch, then submits the batch and handles the
+    /// effects.
     fn turn<T>(&mut self, act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T) -> T {
         let store = self.store.as_mut().expect("a store");
         let (mut batch, mut out) = (store.begin(), Vec::new());

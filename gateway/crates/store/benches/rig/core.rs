@@ -76,7 +76,8 @@ impl Core {
         (Self { store: Box::new(journal), watcher, started, maintained_ms: 0, locations }, recovered)
     }
 
-    /// Runs one turn: fills a batch, runs any maintenance and compaction that is due, and submits the batch.
+    /// Runs one iteration of the core's loop: fills a batch, runs any maintenance and compaction that is due,
+    /// and submits the batch.
     pub(crate) fn turn(&mut self, fill: impl FnOnce(&mut BatchBuilder<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut BatchBuilder { batch: &mut batch, locations: &mut self.locations });
@@ -91,7 +92,7 @@ impl Core {
         self.store.submit(batch)
     }
 
-    /// Runs one turn without maintenance or compaction, even if they are due.
+    /// Runs one loop iteration without maintenance or compaction, even if they are due.
     pub(crate) fn bare_turn(&mut self, fill: impl FnOnce(&mut BatchBuilder<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut BatchBuilder { batch: &mut batch, locations: &mut self.locations });
@@ -122,7 +123,7 @@ impl Core {
         }
     }
 
-    /// Runs empty turns for `span`, like an idle core.
+    /// Runs empty loop iterations for `span`, like an idle core.
     pub(crate) fn idle(&mut self, span: Duration) {
         let until = Instant::now() + span;
         loop {
@@ -142,7 +143,7 @@ impl Core {
         }
     }
 
-    /// Waits 200 ms without running turns, so that the store's threads can finish their work.
+    /// Sleeps for 200 ms, so that the store's threads can finish their work.
     pub(crate) fn settle(&self) {
         let until = Instant::now() + Duration::from_millis(200);
         let mut state = self.watcher.state();

@@ -12,14 +12,14 @@ const PREFIX: usize = 16;
 /// The state of the journal at one offset: its live records and undecided units.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Checkpoint {
-    /// The number and the nonce of the start that wrote the checkpoint.
+    /// The start number and the random nonce of the store instance that wrote the checkpoint.
     pub(crate) start: u32,
     pub(crate) nonce: u64,
     /// The journal offset up to which the lists below are complete.
     pub(crate) position: JournalOffset,
     /// The checksum of the group that ends at `position`.
     pub(crate) previous: u32,
-    /// The next message and unit counters of that start.
+    /// The next message and unit counters under that start number.
     pub(crate) next_id: u64,
     pub(crate) next_unit: u64,
     pub(crate) segments: Vec<SegmentEntry>,
@@ -34,7 +34,7 @@ pub(crate) struct SegmentEntry {
     /// The offset at which the checkpoint's coverage of the segment ends.
     pub(crate) end: u32,
     pub(crate) records: u32,
-    /// The nonce of the start that wrote the segment, or `None` in a checkpoint of format 1.
+    /// The random nonce of the store instance that wrote the segment, or `None` in a checkpoint of format 1.
     pub(crate) nonce: Option<u64>,
     /// A bitmap with one bit per record. A set bit means that the record is dead.
     pub(crate) dead: Vec<u8>,

@@ -1,5 +1,5 @@
-//! The footer of a sealed segment. It has one *line* (a copy of the record's head, with its offset) per
-//! record, so that startup need not read the records.
+//! The footer of a sealed segment. It has one entry per record (a *line*: a copy of the record's header, with
+//! its offset), so that startup need not read the records.
 //!
 //! The footer ends with a trailer, which is at the end of the file and identifies the segment.
 
@@ -11,12 +11,12 @@ pub(crate) const TRAILER: u64 = 40;
 
 const MAGIC: &[u8; 8] = b"MQEFOOT1";
 
-/// The fixed-size end of a footer, which locates and checksums its lines.
+/// The fixed-size end of a footer, which locates and checksums the footer's entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trailer {
     pub(crate) segment: u32,
     pub(crate) start: u32,
-    /// The offset at which the last group ends and the lines begin.
+    /// The offset at which the last group ends and the footer's entries begin.
     pub(crate) end: u32,
     pub(crate) records: u32,
     pub(crate) lines_length: u32,
@@ -56,7 +56,7 @@ impl Trailer {
         (crc32fast::hash(checked) == cursor.u32()?).then_some(trailer)
     }
 
-    /// Verifies that `bytes` are the footer lines that this trailer describes.
+    /// Verifies that `bytes` are the footer entries that this trailer describes.
     pub(crate) fn verify_lines(&self, bytes: Vec<u8>) -> Option<Lines> {
         if bytes.len() != self.lines_length as usize || crc32fast::hash(&bytes) != self.lines_checksum {
             return None;
@@ -70,7 +70,7 @@ impl Trailer {
     }
 }
 
-/// The verified lines of a footer. They are parsed lazily, which takes a third of the memory of a parsed
+/// The verified entries of a footer. They are parsed lazily, which takes a third of the memory of a parsed
 /// list.
 #[derive(Debug)]
 pub(crate) struct Lines(Vec<u8>);

@@ -15,10 +15,10 @@ const CHECKED: usize = HEADER as usize - 4;
 pub(crate) enum GroupKind {
     /// A group that holds records from batches.
     Records,
-    /// An empty group that only records how far the journal is synced, in its header's `claim`.
+    /// An empty group that only records how far the journal is synced, in its header's `claim` field.
     Mark,
-    /// The first group of a start. The journal continues from the offset `from`, and the group holds copies
-    /// of the records that survived after that offset.
+    /// The first group written after the store is opened (the *start group*). The journal continues from the
+    /// offset `from`, and the group holds copies of the records that survived after that offset.
     Start { from: JournalOffset },
 }
 
@@ -27,7 +27,8 @@ pub(crate) struct GroupHeader {
     pub(crate) kind: GroupKind,
     pub(crate) start: u32,
     pub(crate) position: JournalOffset,
-    /// The random nonce of the start, which prevents a message body from being mistaken for a group.
+    /// A random nonce chosen when the store was opened, which prevents a message body from being mistaken for
+    /// a group.
     pub(crate) nonce: u64,
     /// The checksum of the previous group's header, which may be in the previous segment.
     pub(crate) previous: u32,
@@ -125,7 +126,7 @@ impl GroupHeader {
         u32::from_le_bytes([a, b, c, d])
     }
 
-    /// Returns whether this is the first group of a start.
+    /// Returns whether this is the first group written after the store was opened.
     pub(crate) fn is_start(&self) -> bool {
         matches!(self.kind, GroupKind::Start { .. })
     }

@@ -22,8 +22,8 @@ pub(crate) const MESSAGE_HEAD: u64 = 72;
 pub(crate) const SHORT_HEAD: u64 = 24;
 /// The length of the head of a commit, prepare or moved record.
 pub(crate) const LONG_HEAD: u64 = 32;
-/// The length of a footer line for a message, and (`SHORT_LINE`) for any other record. A line is the record's
-/// head with the offset in place of the checksum.
+/// The length of the footer entry for a message, and (`SHORT_LINE`) for any other record. An entry is the
+/// record's header with the offset in place of the checksum.
 pub(crate) const MESSAGE_LINE: u64 = MESSAGE_HEAD;
 pub(crate) const SHORT_LINE: u64 = SHORT_HEAD;
 
@@ -112,7 +112,7 @@ impl Head {
         Some(head)
     }
 
-    /// Reads one footer line, and returns the record's offset and head.
+    /// Reads one footer entry, and returns the record's offset and header.
     pub(crate) fn read_line(cursor: &mut Cursor<'_>) -> Option<(u32, Self)> {
         let offset = cursor.u32()?;
         let length = cursor.u32()?;
@@ -202,7 +202,7 @@ pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
     LONG_HEAD + moved.iter().map(|m| OLD_LOCATION + m.bytes.len() as u64).sum::<u64>()
 }
 
-/// Returns the length of the footer lines for a moved record and its copies.
+/// Returns the length of the footer entries for a moved record and its copies.
 pub(crate) fn moved_lines_length(moved: &[MovedRecord]) -> u64 {
     let line = |m: &MovedRecord| if is_message(&m.bytes) { MESSAGE_LINE } else { SHORT_LINE };
     SHORT_LINE + moved.iter().map(line).sum::<u64>()
@@ -369,8 +369,8 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
     finish_record(out, at);
 }
 
-/// Appends the footer lines for `record` and for the changes or copies nested in it, and returns the number
-/// of lines. `offset` is the record's offset in its segment.
+/// Appends the footer entries for `record` and for the changes or copies nested in it, and returns the number
+/// of entries. `offset` is the record's offset in its segment.
 pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 {
     let mut line = |offset: u32, record: &[u8]| {
         let head = if record[CHECKED_FROM] == Kind::Message as u8 { MESSAGE_HEAD } else { SHORT_HEAD };

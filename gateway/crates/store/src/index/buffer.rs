@@ -11,9 +11,9 @@ use crate::{Location, Op, OwnerId};
 #[derive(Debug)]
 pub(crate) struct Buffer {
     owners: RangeInclusive<u64>,
-    /// The rows, each with the index of the previous row of the same owner.
+    /// The rows, each with the index of the previous row of the same queue.
     rows: Vec<(Row, Option<u32>)>,
-    /// The index in `rows` of each owner's newest row.
+    /// The index in `rows` of each queue's newest row.
     newest: HashMap<u64, u32>,
 }
 
@@ -112,7 +112,7 @@ impl Buffer {
         self.rows.len()
     }
 
-    /// Returns whether the buffer contains a message of an indexed owner.
+    /// Returns whether the buffer contains a message of an indexed queue.
     pub(super) fn has_messages(&self) -> bool {
         !self.newest.is_empty()
     }

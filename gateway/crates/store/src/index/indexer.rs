@@ -40,7 +40,7 @@ pub(super) struct Flush {
     pub(super) checkpoint: Checkpoint,
     pub(super) segments: Vec<IndexedSegment>,
     pub(super) buffers: Vec<Arc<Buffer>>,
-    /// The changed summaries by owner. A later entry replaces an earlier one.
+    /// The changed summaries by queue id. A later entry replaces an earlier one.
     pub(super) summaries: Vec<(u64, Summary)>,
     pub(super) open: Vec<u64>,
     /// The checkpoint's segments, if the index must be rebuilt.
@@ -94,7 +94,8 @@ pub(super) struct PublishedState {
 pub(super) struct Shared {
     folder: Arc<dyn Folder>,
     published: Mutex<PublishedState>,
-    /// The content of [`REOPENED_NOTE`], with the epoch of each load.
+    /// The queues that were loaded since the saved manifest, with the epoch of each load. Their ids are also
+    /// in [`REOPENED_NOTE`].
     reopened: Mutex<Vec<(u64, u64)>>,
     /// Whether the next flush must rebuild the index.
     pub(super) is_damaged: AtomicBool,
@@ -125,7 +126,7 @@ impl Shared {
         self.folder.append_note(REOPENED_NOTE, &owner.to_le_bytes());
     }
 
-    /// Removes the loads that a durable manifest already covers.
+    /// Removes the queue loads that a durable manifest already covers from the list of recent loads.
     fn forget_reopened(&self, saved_epoch: u64) {
         let mut reopened = lock(&self.reopened);
         reopened.retain(|(_, epoch)| *epoch > saved_epoch);

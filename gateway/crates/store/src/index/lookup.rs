@@ -1,4 +1,4 @@
-//! Reads an owner's entries from the index, outside the core.
+//! Reads a queue's entries from the index, outside the core.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -25,7 +25,7 @@ const OPEN: u64 = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexedSegment {
     pub(crate) number: u32,
-    /// The nonce of the start that wrote the segment, which ties the index to this store.
+    /// The random nonce of the store instance that wrote the segment, which ties the index to this store.
     pub(crate) nonce: u64,
     pub(crate) records: u32,
     /// The number and total size of the messages among those records, including deleted ones.
@@ -35,7 +35,7 @@ pub(crate) struct IndexedSegment {
 
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
-    /// The nonce of the start that took the checkpoint.
+    /// The random nonce of the store instance that took the checkpoint.
     pub(super) nonce: u64,
     pub(super) position: JournalOffset,
     pub(super) owners: (u64, u64),
@@ -43,7 +43,7 @@ pub(super) struct Manifest {
     /// The runs of index entries, oldest first.
     pub(super) entry_runs: Vec<RunInfo>,
     pub(super) summary_runs: Vec<RunInfo>,
-    /// The owners that may have messages not covered by their summary, in ascending order.
+    /// The ids of the queues that may have messages not covered by their summary, in ascending order.
     pub(super) open: Vec<u64>,
 }
 
@@ -114,7 +114,7 @@ pub struct IndexStat {
     pub position: (u32, u32),
     /// The number of entries that have not been written to sled yet.
     pub buffered_entries: u64,
-    /// The number of times that an owner's messages were loaded.
+    /// The number of times that a queue's messages were loaded.
     pub lookups: u64,
     /// The number of entries that lookups have read from sled.
     pub entries_read: u64,

@@ -24,7 +24,7 @@ pub(super) struct RunInfo {
     pub(super) last_id: u64,
     /// The exclusive end of the journal range that the run covers, as a segment number and record index.
     pub(super) end: u64,
-    /// The number of live records in that range when the run was written.
+    /// The number of live records in the run's journal range when the run was written.
     pub(super) live: u64,
 }
 

@@ -12,11 +12,11 @@ use crate::format::checkpoint::Checkpoint;
 use crate::planted::{Bug, is_planted};
 use crate::table::{Table, TableError};
 
-/// The note that lists the owners loaded after the manifest's checkpoint, whose summaries are therefore
-/// invalid. If it is lost, the message count does not match at startup and the index is rebuilt.
+/// The sidecar file that lists the queues loaded after the manifest's checkpoint, whose summaries are
+/// therefore invalid. If it is lost, the message count does not match at startup and the index is rebuilt.
 pub(super) const REOPENED_NOTE: &str = "reopened";
-/// The name of a note that is non-empty while sled is being opened. If damage crashes the process at that
-/// point, the next start discards the index.
+/// The name of a sidecar file that is non-empty while sled is being opened. If damage crashes the process at
+/// that point, the next startup discards the index.
 const OPENING_NOTE: &str = "opening";
 
 /// The reason why the saved index cannot be used.

@@ -1,6 +1,6 @@
 //! Finds the valid groups after the checkpoint (store.md#start-and-recovery, steps 1 and 2). It locates the
-//! start groups, follows the checksum chain between them, and checks the end against the sync claims in later
-//! headers.
+//! start groups (the first group written at each startup), follows the checksum chain between them, and
+//! checks the end against the synced offsets that later headers record.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -40,8 +40,8 @@ pub(crate) struct Chain {
     pub(crate) claim: JournalOffset,
 }
 
-/// A contiguous part of the journal. It begins at the checkpoint or at a start group, and ends where the next
-/// start continues from.
+/// A contiguous part of the journal. It begins at the checkpoint or at the first group of a startup, and ends
+/// at the offset from which the next startup continues.
 struct Piece {
     begin: JournalOffset,
     limit: Option<JournalOffset>,
@@ -56,8 +56,8 @@ impl JournalView {
         view.starts.insert((checkpoint.start, checkpoint.nonce));
         for (number, segment) in segments {
             view.segments.insert(*number, (Arc::clone(segment), segment.length()?));
-            // A segment belongs to one start, and its header at offset 0 can be trusted because no message
-            // data is stored there.
+            // A segment is written under one start number only, and its header at offset 0 can be trusted
+            // because no message data is stored there.
             if let Some((header, _)) = view.raw_header(JournalOffset { segment: *number, offset: 0 })? {
                 view.starts.insert((header.start, header.nonce));
             }
@@ -75,7 +75,7 @@ impl JournalView {
         self.segments.get(&number).map(|s| &s.0)
     }
 
-    /// Returns the nonce of the start that wrote a listed segment, and checks it against the checkpoint. A
+    /// Returns the nonce under which a listed segment was written, and checks it against the checkpoint. A
     /// segment from another store could have the same number and valid groups.
     pub(crate) fn segment_nonce(&self, entry: &SegmentEntry) -> Result<u64, StoreError> {
         let at = JournalOffset { segment: entry.number, offset: 0 };
@@ -145,8 +145,8 @@ impl JournalView {
         }
     }
 
-    /// Splits the journal after `checkpoint_at` into pieces, and returns them oldest first. The search runs backwards,
-    /// because each start group records where the previous piece ends.
+    /// Splits the journal after `checkpoint_at` into contiguous spans, and returns them oldest first. The
+    /// search runs backwards, because the first group of each startup records where the previous span ends.
     fn pieces(&self, checkpoint_at: JournalOffset) -> Result<Vec<Piece>, StoreError> {
         let mut pieces = Vec::new();
         let mut limit: Option<JournalOffset> = None;
@@ -186,8 +186,8 @@ impl JournalView {
         Ok(pieces)
     }
 
-    /// Returns the beginning of the segment in which the journal continues after `at`, if any. `last_checksum` is the
-    /// checksum of the previous group.
+    /// Returns the beginning of the segment in which the journal continues after `at`, if any.
+    /// `last_checksum` is the checksum of the previous group.
     fn next_segment(
         &self,
         at: JournalOffset,

@@ -109,7 +109,7 @@ impl Committer {
         self.write_checkpoint()
     }
 
-    /// Does the idle-time work. Appends a mark group to record the synced offset
+    /// Does the idle-time work. Appends a sync marker to record the synced offset
     /// (store.md#records-units-and-groups), unless an open batch or a pending checkpoint has reserved the end
     /// of the journal.
     pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
@@ -137,7 +137,7 @@ impl Committer {
         self.writer.space.is_low_on_space() || self.shared.disk_space() == DiskSpace::Short
     }
 
-    /// Checks for free space once a second, for as long as intake is paused
+    /// Checks for free space once a second, for as long as new messages are refused
     /// (store.md#a-full-or-failing-disk).
     fn check_disk_space(&mut self) {
         if self.is_low_on_space() && self.space_checked_at.elapsed() >= SPACE_CHECK_INTERVAL {
@@ -222,7 +222,7 @@ impl Committer {
         }
     }
 
-    /// Like `accept_checkpoint`, without checking that the journal is synced. Used only for a planted bug.
+    /// Like `accept_checkpoint`, without checking that the journal is synced. Used only for fault injection.
     fn accept_checkpoint_unchecked(&mut self, mut pending: PendingCheckpoint) {
         self.shared.head.unpin();
         pending.checkpoint.previous = self.writer.last_checksum;
@@ -292,7 +292,7 @@ impl Committer {
     }
 }
 
-/// Returns the length of an operation's record, and of its footer lines.
+/// Returns the length of an operation's record, and of its footer entries.
 fn sizes(op: &Op) -> (u64, u64) {
     match op {
         Op::Message(_, message) => (record::message_length(message), record::MESSAGE_LINE),

@@ -183,8 +183,8 @@ fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Loca
 
 /// Visits the records of a segment, using its footer if it has one.
 ///
-/// Otherwise this reads the groups up to `end`. Without `end` it stops at the first invalid group, which
-/// suits the segment that is still being written.
+/// Without a footer, this reads the groups up to `end`. Without `end` it stops at the first invalid group,
+/// which suits the segment that is still being written.
 pub(crate) fn visit_records(
     segment: &SegmentFile,
     end: Option<u32>,

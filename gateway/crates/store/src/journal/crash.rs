@@ -145,8 +145,8 @@ fn flipped_bit_is_reported_or_harmless() {
     }
 }
 
-/// Flips one bit at a time in a store whose groups are all claimed, and checks that each flip is reported or
-/// harmless.
+/// Flips one bit at a time in a store whose groups are all recorded as synced, and checks that each flip is
+/// reported or harmless.
 fn check_bit_flips(seed: u64) -> CheckResult {
     let mut world = World::new(seed);
     world.run_until_claimed()?;

@@ -1,8 +1,8 @@
 //! Startup and recovery: reads the data directory, and continues the journal in a new segment
 //! (store.md#start-and-recovery).
 //!
-//! Nothing is served or removed before the start group, its mark group and the checkpoint are durable. Any
-//! failure aborts the start, and the next start evaluates the journal again.
+//! Nothing is served or removed before the new segment's first group, its sync marker and the checkpoint are
+//! durable. Any failure aborts the startup, and the next one evaluates the journal again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) struct OpenedJournal {
 pub(crate) enum Attempt {
     Opened(Box<OpenedJournal>),
     /// The index's summaries do not match the journal, so recovery must be repeated without them. If the
-    /// attempt has written its start group, it is treated as a start that crashed.
+    /// attempt has already written its first group, it is treated as a startup that crashed.
     IndexIsStale {
         has_written: bool,
         next: IndexPlan,
@@ -103,7 +103,8 @@ pub(crate) fn open(
         };
         match recover(files, lock, space, &params)? {
             Attempt::Opened(opened) => return Ok((*opened, nonce)),
-            // A start group already records the truncation point, so the next attempt does not need it.
+            // The first group that this attempt wrote records the truncation point, so the next attempt does
+            // not need it.
             Attempt::IndexIsStale { has_written, next } => {
                 (truncate_at, index_plan) = (truncate_at.filter(|_| !has_written), next);
             }
@@ -168,7 +169,7 @@ fn write_version(files: &dyn Files) -> Result<(), StoreError> {
 #[derive(Debug)]
 pub(crate) struct RecoveryParams {
     pub(crate) segment_bytes: u64,
-    /// The random nonce of the new start.
+    /// The random nonce for the groups that are written after this recovery.
     pub(crate) nonce: u64,
     /// The directory's format version.
     pub(crate) version: u32,
@@ -177,7 +178,7 @@ pub(crate) struct RecoveryParams {
     pub(crate) truncate_at: Option<JournalOffset>,
     /// Whether this is a recovery in a running process.
     pub(crate) is_recovery: bool,
-    /// A planted bug that treats every valid group as durable.
+    /// An injected bug that treats every valid group as durable.
     pub(crate) trusts_cache: bool,
     pub(crate) index: Option<IndexConfig>,
     pub(crate) index_plan: IndexPlan,
@@ -239,7 +240,7 @@ fn deleted_by(
     Ok(deleted)
 }
 
-/// Replays the journal, and begins a new start after it.
+/// Replays the journal, and continues it under a new start number.
 pub(crate) fn recover(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
@@ -378,8 +379,8 @@ fn resume_index(
     RecoveredIndex { saved, buffer, open }
 }
 
-/// Removes the body files that no live record refers to. They all belong to earlier starts, because this one
-/// has not written any yet.
+/// Removes the body files that no live record refers to. They all predate this startup, which has not written
+/// any yet.
 fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     let names = match files.list(bodies::DIRECTORY) {
         Ok(names) => names,
@@ -522,7 +523,7 @@ fn restore_segment(
     })
 }
 
-/// Reads the footer's lines. Returns `None` if the footer is missing or invalid, or belongs to another
+/// Reads the footer's entries. Returns `None` if the footer is missing or invalid, or belongs to another
 /// segment.
 pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>, StoreError> {
     let length = segment.length()?;

@@ -80,7 +80,7 @@ impl Messages {
     }
 }
 
-/// Returns whether a message is covered by its owner's summary.
+/// Returns whether a message is covered by its queue's summary.
 pub(crate) fn is_covered(summaries: &HashMap<u64, Summary>, message: &RecoveredMessage) -> bool {
     summaries.get(&message.owner.0).is_some_and(|summary| message.id <= summary.last)
 }

@@ -1,8 +1,8 @@
 //! Manages spare disk space: an emergency reserve, and old segments that are kept for reuse.
 //!
 //! The reserve is a preallocated file with no content. When the disk is full, it is shrunk in steps so that
-//! the store can still be drained (store.md#a-full-or-failing-disk). Intake then pauses until the reserve is
-//! restored and some additional space is free.
+//! the store can still be drained (store.md#a-full-or-failing-disk). New messages are then refused until the
+//! reserve is restored and some additional space is free.
 //!
 //! An unneeded segment is kept as a spare, because overwriting its blocks is cheaper than allocating new
 //! ones, and other processes cannot take that space.
@@ -19,8 +19,8 @@ use crate::files::{File, Files, failed};
 /// commits, compaction) are small.
 const RESERVE_PART_BYTES: u64 = 8 << 20;
 const RESERVE_PARTS: u64 = 3;
-/// The free space required in addition to a full reserve before intake resumes, so that it does not pause
-/// again immediately.
+/// The free space required in addition to a full reserve before new messages are accepted again, so that the
+/// disk is not immediately full again.
 const HEADROOM_PARTS: u64 = 1;
 /// The maximum number of spare segments. One is enough, because it is reused before the next segment becomes
 /// free.
@@ -41,7 +41,7 @@ pub(crate) struct Space {
     /// The paths and sizes of the spare segments.
     spares: Vec<(String, u64)>,
     next_spare: u32,
-    /// The minimum size of the reserve. The last part is kept for the next start and its checkpoint.
+    /// The minimum size of the reserve. The last part is kept for the next startup and its checkpoint.
     floor: u64,
     /// The lowest segment number that may be recycled. Readers from before a recovery may still hold earlier
     /// segments.
@@ -61,7 +61,7 @@ impl Space {
         Arc::clone(&self.files)
     }
 
-    /// Finds the reserve and the spares of an earlier start. Nothing is allocated yet, because recovery may
+    /// Finds the existing reserve file and spare segments. Nothing is allocated yet, because recovery may
     /// need the space.
     pub(crate) fn open(files: &Arc<dyn Files>, segment_bytes: u64) -> Result<Self, StoreError> {
         let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
@@ -110,7 +110,8 @@ impl Space {
         self.recyclable_from = number;
     }
 
-    /// Protects the last part of the reserve for the next start. Called once the current start is complete.
+    /// Protects the last part of the reserve for the next startup. Called once the current startup is
+    /// complete.
     pub(crate) fn keep_for_next_start(&mut self) {
         self.floor = self.part_bytes;
     }
@@ -120,7 +121,7 @@ impl Space {
         self.reserve_bytes.saturating_sub(self.floor)
     }
 
-    /// Returns whether intake must pause for lack of space.
+    /// Returns whether new messages must be refused for lack of space.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.low_on_space || self.files.is_over_quota()
     }
@@ -135,7 +136,7 @@ impl Space {
             Ok(()) => self.low_on_space = false,
             Err(error) if is_full(&error) => self.low_on_space = true,
             Err(error) => {
-                // The disk is not full, so intake can continue.
+                // The disk is not full, so new messages can still be accepted.
                 tracing::warn!(%error, path = self.files.display_path(RESERVE), "cannot create the disk reserve");
                 self.low_on_space = false;
             }
@@ -148,7 +149,7 @@ impl Space {
         }
         let Some(file) = &self.reserve else { return Ok(()) };
         if self.reserve_bytes > full_size {
-            // An earlier start with larger segments left a larger reserve.
+            // The store previously ran with larger segments, and left a larger reserve.
             file.set_length(full_size)?;
             self.reserve_bytes = full_size;
         }

@@ -43,9 +43,9 @@ pub(crate) struct Writer {
     pub(crate) written: JournalOffset,
     /// The offset up to which the journal is durable.
     pub(crate) synced: JournalOffset,
-    /// The highest sync claim in a durable group header.
+    /// The highest synced offset that a durable group header records.
     claimed: JournalOffset,
-    /// The end of the last group that is not a mark.
+    /// The end of the last group that is not a sync marker.
     records_end: JournalOffset,
     lines: Vec<u8>,
     records: u32,
@@ -58,7 +58,7 @@ pub(crate) struct Writer {
     pub(crate) stats: WriteStats,
 }
 
-/// Write statistics since the current start.
+/// Write statistics since the store was opened.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct WriteStats {
     pub(crate) groups: u64,
@@ -72,15 +72,15 @@ pub(crate) struct WriteStats {
     pub(crate) sync_us: Histogram,
 }
 
-/// The point from which a new start continues the journal: an offset, and the checksum of the group that ends
-/// there.
+/// The point from which the journal continues after a restart: an offset, and the checksum of the group that
+/// ends there.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ResumePoint {
     pub(crate) position: JournalOffset,
     pub(crate) checksum: u32,
 }
 
-/// Identifies one start of the store in the groups that it writes.
+/// The start number and nonce, which identify one opening of the store in the groups that it writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StartIdentity {
     pub(crate) start: u32,
@@ -88,8 +88,9 @@ pub(crate) struct StartIdentity {
 }
 
 impl Writer {
-    /// Begins a new segment with a start group that holds `copies`, and makes it durable. The order is: start
-    /// group, fdatasync, directory sync, mark group, fdatasync (store.md#start-and-recovery).
+    /// Begins a new segment at startup, with a first group that holds `copies`, and makes it durable. The
+    /// order is: first group, fdatasync, directory sync, sync marker, fdatasync
+    /// (store.md#start-and-recovery).
     pub(crate) fn start(
         segments: Arc<Segments>,
         mut space: Space,
@@ -101,8 +102,8 @@ impl Writer {
     ) -> Result<Self, StoreError> {
         let files = space.files();
         let payload: u64 = copies.iter().map(|c| c.len() as u64).sum();
-        // A record's footer line is never longer than the record. The extra block is for the mark after the
-        // start group.
+        // A record's footer entry is never longer than the record. The extra block is for the sync marker
+        // after the first group.
         let required = required_segment_size(align(group::HEADER + payload) + crate::format::BLOCK, payload);
         let limit = required.max(segment_bytes);
         let reserved = preallocation_length(required, segment_bytes, limit);
@@ -155,7 +156,7 @@ impl Writer {
         }
     }
 
-    /// Returns the length of the segment's footer lines so far, which the layout must account for.
+    /// Returns the length of the segment's footer entries so far, which the layout must account for.
     pub(crate) fn lines_length(&self) -> u64 {
         self.lines.len() as u64
     }
@@ -236,12 +237,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns whether some durable records are not yet covered by the sync claim of a durable header.
+    /// Returns whether some durable records lie beyond the synced offset that the durable headers record.
     pub(crate) fn has_unclaimed_records(&self) -> bool {
         self.claimed < self.records_end && self.records_end <= self.synced
     }
 
-    /// Appends a mark group, which has no records and only carries a sync claim.
+    /// Appends a sync marker, which is an empty group that only records the synced offset.
     pub(crate) fn append_mark(&mut self, position: JournalOffset) -> Result<(), StoreError> {
         self.begin_group(position, self.records)?;
         self.end_group(GroupKind::Mark)
@@ -276,7 +277,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Like `flush`, without the sync. Used only for a planted bug.
+    /// Like `flush`, without the sync. Used only for fault injection.
     fn flush_without_sync(&mut self) -> Result<(), StoreError> {
         let written = self.segment.file.write_at(&self.buffer, u64::from(self.buffer_at));
         written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
@@ -286,10 +287,10 @@ impl Writer {
     }
 
     /// Switches to a new segment. `payload` and `lines` are the sizes of its first group's records and footer
-    /// lines.
+    /// entries.
     ///
-    /// The old segment is synced, marked and sealed before the new one is created. The new one's directory
-    /// entry is synced before anything is written to it.
+    /// The old segment is synced, given a sync marker and sealed before the new one is created. The new one's
+    /// directory entry is synced before anything is written to it.
     pub(crate) fn roll(&mut self, number: u32, payload: u64, lines: u64) -> Result<(), StoreError> {
         self.seal()?;
         let required = required_segment_size(group::HEADER + payload, lines);
@@ -304,7 +305,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Seals the segment by appending a mark group and the footer, and syncs it.
+    /// Seals the segment by appending a sync marker and the footer, and syncs it.
     pub(crate) fn seal(&mut self) -> Result<(), StoreError> {
         self.flush()?;
         self.append_mark(self.written)?;
@@ -334,8 +335,8 @@ impl Writer {
         self.space.retire(number, slot, self.segment_bytes);
     }
 
-    /// Preallocates space for the buffered groups, and for the marks and footer that may follow, so that
-    /// those cannot fail on a full disk.
+    /// Preallocates space for the buffered groups, and for the sync markers and footer that may follow, so
+    /// that those writes cannot fail on a full disk.
     ///
     /// This does not sync. The fdatasync that acknowledges the groups also makes the new length durable,
     /// because the length is needed to read the data. A crash before then may leave any length between the

@@ -7,7 +7,7 @@ use crate::index::IndexedSegment;
 #[derive(Debug, Default)]
 pub(crate) struct Segment {
     pub(crate) end: u32,
-    /// The nonce of the start that wrote the segment.
+    /// The random nonce of the store instance that wrote the segment.
     pub(super) nonce: u64,
     records: u32,
     dead: Vec<u8>,
@@ -20,7 +20,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Creates an empty segment for the start with this nonce.
+    /// Creates an empty segment that is written under this nonce.
     pub(super) fn new(nonce: u64) -> Self {
         Self { nonce, ..Self::default() }
     }

@@ -75,7 +75,7 @@ fn follow(replica: &mut Replica) -> Result<(Head, bool), ReplicaError> {
 fn try_take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Result<Active, ReplicaError> {
     let mut replica = replica(directory, mirror)?;
     loop {
-        // The previous lease holder may still write a mark.
+        // The previous lease holder may still write a sync marker.
         let (head, _) = follow(&mut replica)?;
         if let Some(active) = replica.take_over(&head, LeaseOptions::new(FOREVER))? {
             return Ok(active);

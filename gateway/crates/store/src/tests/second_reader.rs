@@ -89,7 +89,7 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
         .and_then(|file| checkpoint::read(&file))
         .map_err(|description| damaged("checkpoint", 0, description))?;
 
-    // Leftover segments are not read, not even to identify starts.
+    // Leftover segments are not read, not even to collect start numbers.
     let listed_numbers: BTreeSet<u32> = checkpoint.segments.iter().map(|listed| listed.number).collect();
     let files = numbers
         .into_iter()
@@ -178,7 +178,7 @@ fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record
     Ok(all)
 }
 
-/// A contiguous part of the journal, bounded by start groups.
+/// A contiguous part of the journal, between two startups.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
     from: JournalOffset,
@@ -187,7 +187,8 @@ struct Piece {
     limit: Option<JournalOffset>,
 }
 
-/// Splits the journal into pieces at its start groups (step 2 of "Reading a store").
+/// Splits the journal into contiguous spans, at the first group of each startup (step 2 of "Reading a
+/// store").
 fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec<Piece>, ReadError> {
     let mut pieces = Vec::new();
     let mut limit = None;
@@ -199,8 +200,8 @@ fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec
                 "a start group continues from before the checkpoint's position",
             ));
         }
-        // A start group cannot continue from itself or a later offset. This also ensures that the search
-        // terminates.
+        // The first group of a startup cannot continue from itself or a later offset. This also ensures that
+        // the search terminates.
         if continues_from >= location {
             return Err(damaged_at(location, "a start group continues from itself or a later offset"));
         }
@@ -286,8 +287,9 @@ impl<'a> JournalCursor<'a> {
             return Ok(Next::Group(group));
         }
         if start_group {
-            // This is damage, because a start group claims the data from which it continues. Treating it as
-            // the end of the journal would silently discard everything after the start group's limit.
+            // This is damage, because the first group of a startup implies that the data from which it
+            // continues was synced. Treating it as the end of the journal would silently discard everything
+            // after that group's limit.
             return Err(damaged_at(location, "a start group names the wrong previous group"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
@@ -306,7 +308,7 @@ impl<'a> JournalCursor<'a> {
     }
 }
 
-/// Checks that no header claims data beyond the end of the journal (step 4 of "Reading a store").
+/// Checks that no header records a synced offset beyond the end of the journal (step 4 of "Reading a store").
 fn check_claims(segments: &Segments, end: JournalOffset) -> Result<(), ReadError> {
     match segments.valid_headers_from(end).find(|header| header.claim > end) {
         None => Ok(()),

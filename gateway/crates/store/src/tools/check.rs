@@ -85,7 +85,7 @@ pub struct AffectedMessages {
     pub records: u64,
     /// The ids of the affected messages, where known. At most 100 are listed.
     pub ids: Vec<Id>,
-    /// The owners of the affected messages. At most 100 are listed.
+    /// The ids of the queues that hold the affected messages. At most 100 are listed.
     pub owners: Vec<OwnerId>,
 }
 

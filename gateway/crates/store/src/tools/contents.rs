@@ -149,7 +149,7 @@ impl Contents {
         }
     }
 
-    /// Applies a restart, which backs out the units that earlier starts left open.
+    /// Applies a restart, which backs out the units that were still open before it.
     pub(crate) fn apply_restart(&mut self, start: u32, lookahead: &Lookahead) {
         self.handle_last_gap(lookahead);
         let open = self.open_units().into_iter().filter(|unit| unit.0.start() < start);

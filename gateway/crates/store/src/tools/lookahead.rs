@@ -38,7 +38,7 @@ pub(crate) struct Lookahead {
 pub(super) struct StepInfo {
     /// The earliest offset at which the batch of this step's records can begin.
     pub(super) batch_start: JournalOffset,
-    /// The start number, if this step is a start group.
+    /// The start number, if this step is the first group written at a startup.
     pub(super) start: Option<u32>,
     /// A gap to handle after this step: the offset where it ends, and whether its content is unknown (`false`
     /// if it was read elsewhere).

@@ -60,7 +60,7 @@ pub struct SavedMessage {
     pub id: Id,
     /// The message's id in the new store.
     pub new_id: Id,
-    /// The message's owner.
+    /// The id of the queue that holds the message.
     pub owner: OwnerId,
 }
 
@@ -77,7 +77,7 @@ pub struct LostPart {
     pub records: String,
     /// The ids of the lost messages, where known.
     pub ids: Vec<Id>,
-    /// The owners of the messages in `ids`.
+    /// The ids of the queues that held the messages in `ids`.
     pub owners: Vec<OwnerId>,
 }
 
@@ -86,7 +86,7 @@ pub struct LostPart {
 pub struct DoubtfulMessage {
     /// The message's id in the old store.
     pub id: Id,
-    /// The message's owner.
+    /// The id of the queue that holds the message.
     pub owner: OwnerId,
     /// The reason why the message is doubtful.
     pub why: &'static str,
@@ -135,7 +135,8 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
     Ok(report)
 }
 
-/// Checks the target and reads the store. Returns the staging directory, the survey and a partial report.
+/// Checks the target and reads the store. Returns the staging directory, the scan result and a partial
+/// report.
 fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, SalvageReport), StoreError> {
     ensure_empty(to, "salvage into")?;
     let directory = staging_directory(to)?;
@@ -224,7 +225,7 @@ fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) 
         if !journal && !live {
             continue;
         }
-        // A message that was recovered anyway has another copy, in a start group or a moved record.
+        // A message that was recovered anyway has another copy, written at a startup or by compaction.
         let is_lost =
             |id: &Id| !survey.contents.messages.contains_key(id) && !survey.contents.dead.contains(id);
         let entries = fault.lost.iter().filter_map(|lost| lost.head?.index_entry(lost.location));

@@ -33,7 +33,7 @@ pub(crate) fn parse_segment_number(name: &str) -> Option<u32> {
 /// The directory that holds the segments.
 pub(crate) const DIRECTORY: &str = "journal";
 
-/// The lines of a footer: the offset and head of each record.
+/// The entries of a footer: the offset and header of each record.
 pub(crate) type FooterLines = Vec<(u32, Head)>;
 
 /// A segment's open file.
@@ -222,7 +222,7 @@ pub(crate) struct Payload<'a> {
 }
 
 impl Payload<'_> {
-    /// Parses the records, using the footer's lines to locate them if available.
+    /// Parses the records, using the footer's entries to locate them if available.
     pub(crate) fn records(&self, lines: Option<&FooterLines>) -> Records {
         let range = self.first.record as usize..self.first.record as usize + self.count as usize;
         match lines.and_then(|lines| lines.get(range)) {

@@ -461,7 +461,7 @@ impl BackupWriter<'_> {
     }
 
     /// Reuses a sealed segment of the earlier backup if its trailer equals `trailer`. A trailer includes the
-    /// checksum of the footer's lines, so it covers the offset and head of every record.
+    /// checksum of the footer's entries, so it covers the offset and header of every record.
     fn try_reuse_sealed(
         &mut self,
         number: u32,

@@ -2,8 +2,8 @@
 //! segments. All their records are dead, but they show which messages were deleted and which units were
 //! decided.
 //!
-//! They may include groups that a recovery discarded, which must be ignored. A group is therefore used only
-//! if a header of the same start claims that it was synced.
+//! Stale groups may include groups that a recovery discarded, which must be ignored. A group is therefore
+//! used only if a header with the same start number records that it was synced.
 
 use std::collections::{BTreeMap, BTreeSet};
 

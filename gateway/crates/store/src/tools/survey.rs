@@ -102,10 +102,11 @@ pub(crate) fn read_checkpoint(source: &Source) -> Result<CheckpointState, StoreE
     }))
 }
 
-/// Options for a survey.
+/// Options for scanning a store.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options {
-    /// Whether to trust starts that the rules in disk-format.md do not identify (see [`JournalReader::new`]).
+    /// Whether to trust start numbers that the rules in disk-format.md do not identify (see
+    /// [`JournalReader::new`]).
     pub(crate) lenient: bool,
     /// Whether to continue past gaps, treating units that may have been decided in a gap as committed.
     pub(crate) salvage: bool,
@@ -325,7 +326,7 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// Returns `true` if the footer's lines match the records, or there is no valid footer.
+    /// Returns `true` if the footer's entries match the records, or there is no valid footer.
     fn footer_matches(&self, records: &Records, footer: &Footer) -> bool {
         let Footer::Valid(_, lines) = footer else { return true };
         records.intact.iter().all(|intact| {

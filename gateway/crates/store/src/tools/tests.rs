@@ -65,7 +65,7 @@ impl Rig {
         (self.journal, self.waiter) = (Some(journal), waiter);
     }
 
-    /// Runs one turn of the core, and waits until its batch is durable.
+    /// Runs one iteration of the core's loop, and waits until its batch is durable.
     fn turn<T>(&mut self, work: impl FnOnce(&mut Batch) -> T) -> T {
         let journal = self.journal.as_mut().unwrap();
         let mut batch = journal.begin();

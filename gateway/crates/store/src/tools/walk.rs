@@ -10,7 +10,7 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::group::{GroupHeader, GroupKind};
 use crate::layout::JournalOffset;
 
-/// The segments of a journal, and the known starts.
+/// The segments of a journal, and the known start numbers with their nonces.
 #[derive(Debug)]
 pub(crate) struct JournalReader {
     pub(crate) segments: BTreeMap<u32, Segment>,
@@ -133,8 +133,8 @@ impl JournalReader {
         let claim = headers.iter().map(|(header, _)| header.claim).chain([position]).max();
         let claim = claim.unwrap_or(position);
         let mut walk = Walk { claim, ..Walk::default() };
-        // Split the journal at its start groups. Each piece ends at the offset from which the next one
-        // continues.
+        // Split the journal at the first group of each startup. Each piece ends at the offset from which the
+        // next one continues.
         let mut pieces = Vec::new();
         let mut limit: Option<JournalOffset> = None;
         for (header, _) in headers.iter().rev() {
@@ -143,7 +143,7 @@ impl JournalReader {
             if header.position.segment <= position.segment || header.position.offset != 0 || beyond {
                 continue;
             }
-            // If a header claims this start group, it was synced. Use it even if it now fails verification.
+            // If a header records this group as synced, use it even if it now fails verification.
             if !self.is_intact(header)? && claim <= header.position {
                 continue;
             }
@@ -230,7 +230,8 @@ impl JournalReader {
             }
             let reason = match evidence(end) {
                 Some(reason) => reason,
-                // No claim is needed here, because a segment is removed only after a later one is durable.
+                // No recorded synced offset is needed here, because a segment is removed only after a later
+                // one is durable.
                 None if previous_unknown && self.continues_after_missing(end, next.map(|n| n.0))? => {
                     "the journal continues after a missing segment".to_owned()
                 }

@@ -40,8 +40,8 @@ impl Input {
         }
     }
 
-    /// Returns the next line without its terminator, or `None` at end of input. `is_continuation` means that the line
-    /// continues an unfinished command.
+    /// Returns the next line without its terminator, or `None` at end of input. `is_continuation` means that
+    /// the line continues an unfinished command.
     pub(super) fn read_line(&mut self, is_continuation: bool) -> anyhow::Result<Option<String>> {
         match self {
             Self::Bytes(name, lines) => {

@@ -245,8 +245,8 @@ mod tests {
             all_chars.as_str(),
             "\u{e4}\u{ff}\u{80}",
         ];
-        // The last two have an unclosed quote. The command is then invalid, but message data must still not
-        // be executed.
+        // The last two commands have an unclosed quote. Such a command is invalid, but message data must
+        // still not be executed.
         let programs = ["printf %s", "printf '%s' 2> /dev/null", "printf '%s", "printf \"%s"];
         for program in programs {
             for data in hostile {

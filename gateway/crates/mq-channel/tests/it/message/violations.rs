@@ -150,7 +150,7 @@ fn unrelated_error_leaves_batch_in_doubt() {
         let _ = end.handle_bytes(now, &status(code.0, None));
         assert_eq!(end.is_in_doubt(), in_doubt, "{code}");
     }
-    // Such an error does not resolve a RESYNC either.
+    // An unrelated error does not resolve a RESYNC either.
     let (mut end, now) = (sender(), Instant::now());
     end.resolve(now, LastBatch::default());
     end.handle_bytes(now, &status(StatusCode::CHANNEL_UNAVAILABLE.0, None)).unwrap_err();

@@ -187,7 +187,8 @@ fn converts_fixed_length_headers() {
         vec![I(0), T("LTERM   "), T("MFSMAP  "), T("MQSTR   "), T("PASSWORD"), B(&[0xC1; 16]), T(" 0C ")];
     let (big, mut little) = encode_both(&header_parts("IIH ", 1, names));
     let found = converted(FormatName::IMS, &[&big[..], &ebcdic("x")].concat());
-    // The data inherits the header's form, so the reserved description fields stay unchanged.
+    // The data inherits the header's encoding and character set, so the reserved description fields stay
+    // unchanged.
     little.extend(b"x");
     assert_eq!((&found.data[..], found.warning), (&little[..], Reason::NONE));
     for (version, more) in [(1, vec![]), (2, vec![I(1), I(2), I(3), I(0)])] {

@@ -15,7 +15,7 @@ const WHAT: &str = "hosted session";
 /// The maximum number of requests per device whose correlation data is kept.
 pub const CORRELATIONS_MAX: usize = 64;
 
-/// A protocol whose state is kept in a hosted session.
+/// A protocol whose session state the gateway keeps on behalf of the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Protocol {
@@ -73,7 +73,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Creates a claim.
+    /// Creates the record of a put that holds a QoS 2 packet id.
     pub fn new(sequence: Sequence, digest: u64) -> Self {
         Self { sequence, digest }
     }
@@ -87,8 +87,8 @@ impl Claim {
     }
 }
 
-/// The state of a hosted session. Claims and correlation data are stored under separate keys, so that a put
-/// does not rewrite the rest.
+/// The state of an MQTT or HTTP session. QoS 2 packet ids and correlation data are stored under separate
+/// keys, so that a put does not rewrite the rest.
 #[derive(Debug, Default)]
 pub(in crate::area) struct Session {
     /// The protocol that the slots belong to, or `None` for the native protocol, which has no slots.
@@ -144,7 +144,7 @@ impl Session {
         slot.to_request()
     }
 
-    /// Discards the MQTT session's subscriptions and claims.
+    /// Discards the MQTT session's subscriptions and the QoS 2 packet ids that its puts hold.
     pub(super) fn clear(&mut self, number: u32, commit: &mut Commit) {
         (self.expiry_s, self.ended_ms, self.filters) = Default::default();
         for packet in std::mem::take(&mut self.claims).into_keys() {

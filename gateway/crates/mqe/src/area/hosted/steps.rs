@@ -15,7 +15,7 @@ use crate::area::{Area, AreaEffect, keys};
 use crate::frame::{ErrorCode, Frame, Refusal};
 use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 
-/// One action of a device in a hosted session.
+/// One action of a device in an MQTT or HTTP session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
@@ -82,7 +82,7 @@ impl Area {
         let Some(link) = self.devices.get(number).and_then(|device| device.link_for(conn)) else { return };
         let (protocol, is_http, will) = (link.protocol, link.is_http(), WillId(number, link.session.0));
         let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
-        // Set aside the slots of the other protocol, which this connection must not change.
+        // Set aside the other protocol's in-flight messages, which this connection must not change.
         let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
         let (mut commit, mut changed, mut missing) = (Commit::default(), false, Vec::new());
         let mut get = None;

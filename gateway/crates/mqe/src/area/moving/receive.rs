@@ -24,8 +24,8 @@ struct PeerBatch {
 }
 
 impl Area {
-    /// Handles a round of requests from an authenticated peer. Send the responses only once this batch and
-    /// all earlier ones are durable. Returns `None` if a newer connection has fenced this one.
+    /// Handles a list of requests from an authenticated peer. Send the responses only once the current store
+    /// batch and all earlier ones are durable. Returns `None` if a newer connection has fenced this one.
     pub fn peer_requests(
         &mut self,
         now: Now,
@@ -173,8 +173,8 @@ impl Area {
         let (_, first) = messages.first().ok_or(RequestError::EmptyBatch)?;
         let bytes = first.payload.len() as u64;
         self.check_message(&device, first)
-            // Skip the total limit when regaining a device. Its own remaining messages may fill this gateway,
-            // and cannot drain until these are back.
+            // Skip the total limit when a device's messages come back after an abandoned move. Its own
+            // remaining messages may fill this gateway, and cannot drain until the transferred ones are back.
             .and_then(|_| {
                 if role == Role::Regaining {
                     Ok(())

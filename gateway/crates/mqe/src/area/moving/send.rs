@@ -20,16 +20,16 @@ use crate::frame::ErrorCode;
 use crate::peer::{DeliveryState, Handover, Request, Response};
 use crate::{DeviceName, Now, SessionId, Uid};
 
-/// The maximum number of devices in one round.
+/// The maximum number of devices in one batch of requests to a peer.
 const DEVICES_MAX: usize = 64;
-/// The maximum number of messages in one round. No further message is added once their size reaches
-/// `BYTES_MAX`.
+/// The maximum number of messages in one batch of requests to a peer. No further message is added once their
+/// size reaches `BYTES_MAX`.
 const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 1024 * 1024;
 /// The maximum retry delay. The back-off starts at 1/32 of it.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(8);
 
-/// The remaining capacity of a round.
+/// The remaining capacity of a batch of requests to a peer.
 struct RoundBudget {
     messages: usize,
     bytes: usize,
@@ -41,7 +41,7 @@ impl Area {
         self.moves.due.get(&peer)?.first().map(|(at, _)| *at)
     }
 
-    /// Returns the next round of requests for a peer. `in_outbox` returns whether the outbox holds a message
+    /// Returns the next batch of requests for a peer. `in_outbox` returns whether the outbox holds a message
     /// from a device.
     pub fn next_requests(
         &mut self,
@@ -78,7 +78,7 @@ impl Area {
         requests
     }
 
-    /// Handles the response to one request of the last round.
+    /// Handles a peer's response to one request of the last batch.
     pub fn peer_answered(
         &mut self,
         now: Now,
@@ -126,7 +126,8 @@ impl Area {
             }
             // The peer is now returning the device, so there is nothing more to send.
             (Response::Returning, Role::Regaining) => return,
-            // While regaining, this response can only come from a peer that has lost its store.
+            // While the messages of an abandoned move are coming back, this response can only come from a
+            // peer that has lost its store.
             (Response::NeverBegun, Role::Abandoning | Role::Regaining) => {
                 state.transferred.splice(0..0, std::mem::take(&mut state.incoming));
                 self.set_role(now, number, Role::Home, Commit::default(), batch);

@@ -96,8 +96,8 @@ fn status_shows_protocol_and_subscription() {
     assert_eq!(pair.area.hosted_session(&device_name(0)), Some((Protocol::Http, true)));
 }
 
-/// After a forced removal, only a QoS 2 slot survives a reconnect, so only a QoS 2 device can still report on
-/// the message.
+/// After a forced removal, only a QoS 2 packet id survives a reconnect, so only a QoS 2 device can still
+/// report on the message.
 #[test]
 fn tombstone_survives_only_with_slot() {
     for (qos, expected) in [(1, 0), (2, 1)] {

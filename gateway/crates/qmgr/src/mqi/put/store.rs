@@ -68,7 +68,7 @@ pub(crate) struct PreparedPut {
     parts: Parts,
     file: Option<BodyFile>,
     properties: Properties,
-    /// See [`SpecialAttributes::due_ms`].
+    /// The time at which a delayed message becomes available. See [`SpecialAttributes::due_ms`].
     pub(crate) due_ms: u64,
 }
 
@@ -183,7 +183,7 @@ impl QueueManager {
     ) -> Result<Vec<HeldMessage>, Reason> {
         let needs_coa = !route.remote && ReportKind::Arrival.is_wanted(&prepared.md);
         let properties = if route.remote { Properties::default() } else { prepared.properties };
-        // On a transmission queue the MQXQH hides the original descriptor, so the only special attribute is a
+        // On a transmission queue the MQXQH hides the original descriptor, so the only extra attribute is a
         // requested expiry report.
         let special = match route.remote {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),

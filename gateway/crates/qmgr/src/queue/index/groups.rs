@@ -20,23 +20,24 @@ use crate::queue::special::GroupFields;
 /// A condition on a message's group position and completeness that a get can require, in addition to ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// The first segment of the first logical message of its group.
+    /// The message is the first segment of the first logical message of its group.
     Start,
-    /// A segment of a complete logical message.
+    /// The message is a segment of a complete logical message.
     Message,
-    /// The first segment of a logical message that can be reassembled.
+    /// The message is the first segment of a logical message that can be reassembled.
     Head,
-    /// A member of a complete group.
+    /// The message is a member of a complete group.
     Group,
-    /// [`Readiness::Start`] of a complete logical message.
+    /// The message starts its group, and its logical message is complete.
     StartOfMessage,
-    /// [`Readiness::Start`] of a complete group.
+    /// The message starts its group, and the group is complete.
     StartOfGroup,
-    /// [`Readiness::Head`] in a complete group.
+    /// The message is the first segment of a logical message that can be reassembled, and its group is
+    /// complete.
     HeadInGroup,
-    /// Both [`Readiness::Start`] and [`Readiness::Head`].
+    /// The message starts its group, and its logical message can be reassembled.
     StartHead,
-    /// Both [`Readiness::StartOfGroup`] and [`Readiness::Head`].
+    /// The message starts a complete group, and its logical message can be reassembled.
     StartHeadOfGroup,
 }
 
@@ -98,7 +99,7 @@ struct LogicalMessage {
     /// these bytes that are message properties.
     bytes: u64,
     properties: u64,
-    /// The offset and key of its last segment. There can be several, because of duplicates.
+    /// The offset and key of the logical message's last segment. There can be several, because of duplicates.
     last_segments: BTreeSet<(i32, Key)>,
     is_complete: bool,
 }

@@ -71,9 +71,9 @@ fn add_prepared_deletions(
 }
 
 impl Indexer {
-    /// Indexes the live records of all segments, and returns the covered part of each segment. An owner gets
-    /// a summary unless it is open (held in memory). It becomes open if `opens_owner` returns `true` for one
-    /// of its rows.
+    /// Indexes the live records of all segments, and returns the covered part of each segment. An owner
+    /// (queue) gets a summary unless it is loaded in memory. It counts as loaded if `opens_owner` returns
+    /// `true` for one of its rows.
     pub(super) fn rebuild(
         &mut self,
         flush: &mut Flush,

@@ -9,7 +9,7 @@ use crate::index::{IndexConfig, MISMATCHED_REBUILDS, STALE_INDEXES};
 use crate::table::sim::{Content, SimFolder};
 use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
 
-/// The owners of the simulated messages. The first owner is not indexed.
+/// The queue ids of the simulated messages. The first queue is not indexed.
 pub(super) const OWNERS: [OwnerId; 4] = [OwnerId(7), OwnerId(8), OwnerId(9), OwnerId(10)];
 
 pub(super) fn owner_of(id: Id) -> OwnerId {
@@ -42,7 +42,7 @@ impl IndexClient {
         self.offloaded.get(&owner_of(id)).is_some_and(|summary| id <= summary.last)
     }
 
-    /// Clears the in-memory state of the previous start.
+    /// Clears the in-memory state from before a restart.
     pub(super) fn reset(&mut self) {
         self.offloaded.clear();
         self.loading.clear();

@@ -382,7 +382,7 @@ impl World {
                 batch.keyed(None, KeyedChange { key, value: value.map(Bytes::from) });
             }),
             // A transfer: atomically add a message with the old one's body, delete the old one, and update a
-            // mark.
+            // key.
             _ => {
                 if let Some(id) = self.pick_free_message() {
                     let change = self.random_change();
@@ -452,7 +452,7 @@ impl World {
             let Some(journal) = journal else { return };
             journal.compact(batch, &mut |moved| {
                 coverage.moved += 1;
-                // An offloaded message is found through the index, unless its owner is being loaded.
+                // An offloaded message is found through the index, unless its queue is being loaded.
                 let is_accepted = match index_client.is_offloaded(moved.id) {
                     true => !index_client.loading.contains_key(&moved.owner),
                     false => random.one_in(2),
@@ -651,7 +651,7 @@ impl World {
         self.journal.take().into_iter().for_each(|journal| drop(journal.close()));
     }
 
-    /// Runs a random workload without faults, and stops when every group is claimed.
+    /// Runs a random workload without faults, and stops when every group is recorded as synced.
     pub(super) fn run_until_claimed(&mut self) -> CheckResult {
         self.start_store()?;
         for _ in 0..60 {

@@ -15,7 +15,8 @@ struct Content {
     prepared: usize,
 }
 
-/// Builds a small store with two starts, a sealed segment, a body file, and prepared and open units.
+/// Builds a small store that was opened twice, with a sealed segment, a body file, and prepared and open
+/// units.
 fn small_store() -> Rig {
     let mut rig = Rig::new();
     let first: Vec<Stored> = (0..5).map(|number| rig.put(100 * number)).collect();
@@ -139,8 +140,8 @@ fn missing_or_resized_files_lose_nothing_silently() {
         let files = rig.files.fork(1);
         files.set_content(&path, [bytes.as_slice(), &bytes].concat());
         check(files, "doubled");
-        // Truncation of data that no later group claims is undetectable (see "Reading a store" in
-        // disk-format.md). Therefore truncate the last segment only after its mark.
+        // Truncation is undetectable unless a later group records the data as synced (see "Reading a store"
+        // in disk-format.md). Therefore truncate the last segment only after its sync marker.
         let last = rig.headers(2).iter().map(|h| h.end().offset as usize).max().unwrap_or(0);
         for length in (0..bytes.len()).step_by(487).chain([1, 4095, 4096, 4097]) {
             if length >= bytes.len() || (path.ends_with("00000002.seg") && length < last) {

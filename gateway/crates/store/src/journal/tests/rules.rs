@@ -1,4 +1,4 @@
-//! Tests of groups, claims, start groups, damage and torn tails, checkpoints and segment removal. See
+//! Tests of groups, sync markers, restarts, damage and torn tails, checkpoints and segment removal. See
 //! store.md#records-units-and-groups and the sections after it.
 
 use super::super::shared::Job;
@@ -132,7 +132,8 @@ fn restart_continues_in_new_segment() {
     rig.reopen().unwrap();
     let log = rig.files.take_log();
     let first = log.iter().position(|l| l == "create journal/00000002.seg").unwrap();
-    // Nothing is removed before the start group, its mark and the checkpoint are durable.
+    // Nothing is removed before the new segment's first group, its sync marker and the checkpoint are
+    // durable.
     let expected = [
         "create journal/00000002.seg",
         "write journal/00000002.seg",
@@ -150,7 +151,8 @@ fn restart_continues_in_new_segment() {
     assert_eq!(log[first..first + expected.len()], expected);
     assert_eq!(log[first + expected.len()..], ["rename journal/spare-1"]);
     let headers = rig.headers(2);
-    // No group claims the put, so the start group continues from before it and contains a copy.
+    // No header records the put as synced, so the new segment continues from before the put and contains a
+    // copy of it.
     let from = JournalOffset { segment: 1, offset: end.offset - 4096 };
     assert_eq!(headers[0].kind, GroupKind::Start { from });
     assert_eq!((headers[0].start, headers[0].records), (2, 1));
@@ -177,8 +179,8 @@ fn crash_loop_does_not_accumulate_segments() {
     }
 }
 
-/// Returns a journal with five puts in separate groups, and the stored messages. With `claimed`, a mark
-/// follows them.
+/// Returns a journal with five puts in separate groups, and the stored messages. With `claimed`, a sync
+/// marker follows them.
 fn five_puts(claimed: bool) -> (Rig, Vec<Stored>) {
     let mut rig = Rig::new();
     let stored = (0..5).map(|_| rig.put(3000)).collect();
@@ -223,7 +225,7 @@ fn corruption_before_start_group_is_damage() {
     let (mut rig, stored) = five_puts(true);
     let before = rig.files.content("checkpoint").unwrap();
     rig.reopen().unwrap();
-    // Simulate a crash before the new start wrote its checkpoint.
+    // Simulate a crash before the restart wrote its checkpoint.
     let files = rig.files.fork(2);
     files.set_content("checkpoint", before);
     files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
@@ -254,7 +256,8 @@ fn torn_unclaimed_start_group_is_ignored() {
     rig.journal().idle_inline();
     rig.journal = None;
     rig.files.kill();
-    // Allow the checkpoint's two syncs and the segment's creation, then crash while writing the start group.
+    // Allow the checkpoint's two syncs and the segment's creation, then crash while writing the segment's
+    // first group.
     rig.files.set_crash_after(Some(3));
     assert!(matches!(rig.open(), Err(StoreError::Io { .. })));
     rig.files.power_loss();
@@ -266,7 +269,7 @@ fn torn_unclaimed_start_group_is_ignored() {
 #[test]
 fn body_cannot_forge_group_header() {
     let mut rig = Rig::new();
-    // Put a forged header with an excessive claim at every block boundary inside the body.
+    // Put a forged header with an excessive synced offset at every block boundary inside the body.
     let mut body = vec![b'x'; 20_000];
     let begin = 2 * 4096 + 80 + 72 + 8;
     for at in (3 * 4096..begin + 16_000).step_by(4096) {
@@ -288,7 +291,7 @@ fn body_cannot_forge_group_header() {
     let stored = rig.write(|batch| batch.message(NewMessage { body, ..message(0) }));
     assert_eq!(stored.place.offset as usize + 72 + 8, begin);
     rig.files.flip("journal/00000001.seg", begin + 100, 1);
-    // The group is damaged and no valid header claims it, so it counts as a torn tail.
+    // The group is damaged and no valid header records it as synced, so it counts as a torn tail.
     assert_eq!(rig.reopen().unwrap().messages.len(), 0);
 }
 
@@ -451,7 +454,7 @@ fn clean_close_leaves_nothing_to_replay() {
 }
 
 /// Covers a race: the core reads the next group's offset for a checkpoint, and the committer goes idle before
-/// it receives the checkpoint. The committer must not write a mark at that offset.
+/// it receives the checkpoint. The committer must not write a sync marker at that offset.
 #[test]
 fn idle_mark_does_not_invalidate_checkpoint() {
     for idle_first in [true, false] {
@@ -479,7 +482,8 @@ fn idle_mark_does_not_invalidate_checkpoint() {
     }
 }
 
-/// Covers the race between a mark and the final checkpoint, while an earlier checkpoint is still in progress.
+/// Covers the race between a sync marker and the final checkpoint, while an earlier checkpoint is still in
+/// progress.
 #[test]
 fn idle_mark_does_not_invalidate_final_checkpoint() {
     let mut rig = Rig::new();
@@ -547,7 +551,7 @@ fn crash_discards_open_units() {
     rig.journal().idle_inline();
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
     assert_eq!(rig.journal().ledger.units(), (vec![], vec![]));
-    // A late commit has no effect, because the unit belongs to an earlier start.
+    // A late commit has no effect, because the unit predates the restart.
     rig.write(|batch| batch.commit(Commit { unit: Some(unit), ..Commit::default() }));
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
     assert_eq!(rig.segments().len(), 1);

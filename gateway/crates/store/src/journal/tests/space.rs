@@ -116,8 +116,8 @@ fn write_without_space_fails_without_loss() {
     }
 }
 
-/// Intake pauses, draining continues from the reserve, and intake resumes automatically
-/// (store.md#a-full-or-failing-disk).
+/// New messages are refused, draining continues from the reserve, and new messages are accepted again
+/// automatically (store.md#a-full-or-failing-disk).
 #[test]
 fn full_disk_pauses_intake_but_allows_draining() {
     let mut rig = Rig::new();
@@ -166,7 +166,8 @@ fn startup_on_full_disk_uses_reserve() {
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
 }
 
-/// A step is preallocated before the group that needs it is written. A mark never needs a new step.
+/// Space is preallocated before the group that needs it is written. A sync marker never needs a further
+/// preallocation.
 #[test]
 fn segment_grows_only_when_needed() {
     let mut rig = Rig::new();

@@ -7,7 +7,7 @@ use super::raw::{Cursor, crc32};
 use super::segments::JournalOffset;
 
 const MAGIC: &[u8] = b"MQECKPT2";
-/// The magic of version 1, whose segment list has no random bits.
+/// The magic of version 1, whose segment list has no nonces.
 const MAGIC_1: &[u8] = b"MQECKPT1";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) struct ListedSegment {
     pub(super) number: u32,
     pub(super) end: u32,
     pub(super) records: u32,
-    /// The random bits of the start that wrote the segment. `None` in version 1.
+    /// The random nonce under which the segment was written. `None` in version 1.
     pub(super) bits: Option<u64>,
     dead: Vec<u8>,
 }

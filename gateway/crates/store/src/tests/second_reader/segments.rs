@@ -92,14 +92,14 @@ pub(super) struct Group<'a> {
 #[derive(Debug)]
 pub(super) struct Segments {
     files: BTreeMap<u32, Vec<u8>>,
-    /// The number and random bits of each known start.
+    /// The known start numbers, each with its random nonce.
     starts: BTreeSet<(u32, u64)>,
 }
 
 impl Segments {
     pub(super) fn new(files: BTreeMap<u32, Vec<u8>>, start: u32, nonce: u64) -> Self {
         let mut starts = BTreeSet::from([(start, nonce)]);
-        // A stale header, which names another segment, does not identify a start.
+        // A stale header, which names another segment, does not contribute a start number.
         let first = |(segment, file): (&u32, &Vec<u8>)| {
             Header::read(file, JournalOffset { segment: *segment, offset: 0 })
         };
@@ -111,7 +111,7 @@ impl Segments {
         self.files.get(&number).map(Vec::as_slice)
     }
 
-    /// Returns the random bits in a segment's first header.
+    /// Returns the nonce in a segment's first header.
     pub(super) fn first_bits(&self, number: u32) -> Option<u64> {
         Header::read(self.file(number)?, JournalOffset { segment: number, offset: 0 })
             .map(|header| header.bits)
@@ -189,7 +189,7 @@ impl Segments {
         if !is_length_exact || crc32(lines) != checksum || crc32(trailer.get(..36)?) != trailer_checksum {
             return None;
         }
-        // A footer is invalid if its number of lines differs from the trailer's count.
+        // A footer is invalid if its number of entries differs from the trailer's count.
         let mut cursor = Cursor::new(lines);
         let mut lines = Vec::new();
         while !cursor.rest.is_empty() {
@@ -217,7 +217,8 @@ pub(super) struct Line<'a> {
 }
 
 impl Footer<'_> {
-    /// Parses the record that a line describes. The record must match the line, and end before the footer.
+    /// Parses the record that a footer entry describes. The record must match the entry, and end before the
+    /// footer.
     pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let range = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));

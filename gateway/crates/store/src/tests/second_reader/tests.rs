@@ -47,7 +47,7 @@ fn check_damaged(store: &Directory, expected_path: &str, expected_offset: usize)
     }
 }
 
-/// Returns a writer for the first start of a new store.
+/// Returns a journal writer for a new store.
 fn first_start() -> JournalWriter {
     JournalWriter::new(1, 1, (0, 0), 0, &[])
 }
@@ -262,8 +262,8 @@ fn start_group_replaces_unclaimed_tail() {
     old.mark();
     let continues_from = old.next_offset();
     let previous_checksum = old.previous_checksum;
-    // The first group below is unclaimed, so the start group copies its records, except those of the open
-    // unit. The groups after it are discarded.
+    // No header records the first group below as synced, so the restart copies its records, except those of
+    // the open unit. The groups after it are discarded.
     old.group(&[message(3, 0, b"three"), message(4, 5, b"four"), set("a", "1", 0)]);
     old.group(&[message(5, 0, b"void")]);
     old.roll(2);
@@ -277,7 +277,7 @@ fn start_group_replaces_unclaimed_tail() {
     let store = new.store(None);
     check(&store, "3=three 7=seven a=1");
 
-    // A third start, which continues from the end of the second start's first group.
+    // A third startup, which continues from the end of the second startup's first group.
     let last = JournalWriter::new(
         3,
         9,
@@ -288,25 +288,25 @@ fn start_group_replaces_unclaimed_tail() {
     let mut third = store.clone();
     third.0.insert(path(9), last.files[&9].clone());
     check(&third, "1=one 3=three a=1");
-    // A start group that fails verification is ignored.
+    // A startup whose first group fails verification is ignored.
     third.segment(9).truncate(50);
     check(&third, "3=three 7=seven a=1");
 
-    // A start group claims the data from which it continues.
+    // The first group of a startup implies that the data from which it continues was synced.
     let mut broken = store.clone();
     broken.segment(1)[BLOCK + 90] ^= 1;
     check_damaged(&broken, &path(1), BLOCK);
     let mut cut = store.clone();
     cut.segment(1).truncate(2 * BLOCK);
     check_damaged(&cut, &path(1), 2 * BLOCK);
-    // A start group must name the checksum of the group that precedes it.
+    // The first group of a startup must name the checksum of the group that precedes it.
     let mut mismatched = store.clone();
     mismatched.0.insert(
         path(4),
         JournalWriter::new(2, 4, continues_from, previous_checksum ^ 1, &copies).files[&4].clone(),
     );
     check_damaged(&mismatched, &path(4), 0);
-    // A start group must not continue from before the checkpoint, or from itself.
+    // The first group of a startup must not continue from before the checkpoint, or from itself.
     let mut early = new.store(Some(&old.checkpoint()));
     check_damaged(&early, &path(4), 0);
     early.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
@@ -349,7 +349,7 @@ fn ignores_torn_tail() {
         let expected = if written { &store } else { &intact };
         assert_eq!(read(&torn), read(expected), "truncated at {cut}");
     }
-    // Part of the group is missing. A valid group follows, but does not claim the damaged one.
+    // Part of the group is missing. A valid group follows, but does not record the damaged one as synced.
     let mut hole = store.clone();
     hole.segment(1)[3 * BLOCK..].fill(0);
     let claim = journal.claim;
@@ -374,7 +374,7 @@ fn corrupt_claimed_group_is_damage() {
     store.segment(1)[BLOCK + 100] ^= 1;
     check_damaged(&store, &path(1), BLOCK);
 
-    // A claim from a later segment also counts, even if the earlier segment is truncated.
+    // A synced offset recorded in a later segment also counts, even if the earlier segment is truncated.
     journal.roll(2);
     journal.group(&[message(2, 0, b"two")]);
     let store = journal.store(None);
@@ -383,7 +383,8 @@ fn corrupt_claimed_group_is_damage() {
         let mut truncated = store.clone();
         truncated.segment(1).truncate(cut);
         if cut < 80 {
-            // The start's first header is missing, but the second segment's header also identifies the start.
+            // The first segment's header is missing, but the second segment's header has the same start
+            // number and nonce.
             check_damaged(&truncated, &path(0), 0);
         } else if cut < BLOCK + 80 + message(1, 0, b"one").len() {
             check_damaged(&truncated, &path(1), BLOCK);
@@ -391,7 +392,8 @@ fn corrupt_claimed_group_is_damage() {
     }
 }
 
-/// Builds a small store with two starts, sealed segments, a checkpoint, a prepared unit and a body file.
+/// Builds a small store that was opened twice, with sealed segments, a checkpoint, a prepared unit and a body
+/// file.
 fn small_store() -> Directory {
     let mut old = first_start();
     old.group(&[message(1, 0, b"one"), set("a", "1", 0), message(2, 5, b"two"), set("b", "1", 5)]);
@@ -443,7 +445,8 @@ fn flipped_bit_is_rejected_or_harmless() {
         }
     }
     assert!(refused > 5000, "{refused}");
-    // Every group is claimed and each start is identified more than once, so no flip may lose data silently.
+    // Every group is recorded as synced and each start number is stored more than once, so no flip may lose
+    // data silently.
     assert_eq!(silent_losses, []);
 }
 
@@ -452,7 +455,8 @@ fn truncated_or_missing_file_is_rejected_or_harmless() {
     let store = small_store();
     let intact = read(&store).unwrap();
     for (path, bytes) in store.0.iter().filter(|(path, _)| *path != "lock") {
-        // Truncating or removing the newest segment is undetectable, because nothing else claims its content.
+        // Truncating or removing the newest segment is undetectable, because nothing else records its content
+        // as synced.
         let may_lose_data = *path == writer::path(5);
         let check_cut = |cut: Option<usize>| {
             let mut changed = store.clone();
@@ -482,7 +486,7 @@ fn loss_of_unclaimed_group_is_undetected() {
     let mut store = journal.store(None);
     store.segment(1)[2 * BLOCK + 100] ^= 1;
     check(&store, "1=one");
-    // The loss is also undetectable if the later groups that claim it are lost too.
+    // The loss is also undetectable if the later groups that record it as synced are lost too.
     journal.roll(2);
     journal.group(&[message(3, 0, b"three")]);
     let mut store = journal.store(None);
@@ -493,9 +497,9 @@ fn loss_of_unclaimed_group_is_undetected() {
     check(&store, "1=one");
 }
 
-/// A start that no checkpoint or second segment names is known from only one header. If that header is
-/// damaged, the format reads as a shorter journal, regardless of any marks. A writer must therefore
-/// acknowledge nothing before the start's first checkpoint.
+/// A start number that no checkpoint or second segment names is known from only one header. If that header is
+/// damaged, the format reads as a shorter journal, regardless of any sync markers. A writer must therefore
+/// acknowledge nothing before its first checkpoint after startup.
 #[test]
 fn damaged_first_header_is_undetected_without_checkpoint() {
     let mut journal = first_start();
@@ -505,7 +509,7 @@ fn damaged_first_header_is_undetected_without_checkpoint() {
     check(&store, "1=one");
     store.segment(1)[75] ^= 1;
     check(&store, "");
-    // If a checkpoint names the start, the damage is detected.
+    // If a checkpoint has the start number, the damage is detected.
     let checkpoint = Checkpoint { position: (0, 0), previous_checksum: 0, ..journal.checkpoint() };
     store.0.insert("checkpoint".to_owned(), checkpoint.encode());
     check_damaged(&store, &path(0), 0);

@@ -73,7 +73,7 @@ fn flipped_byte_is_found_or_harmless() {
                     let context = format!("{} at {at}: {report:?}", path.display());
                     match load_contents(&rig.data()) {
                         Ok(actual) if actual == expected => {}
-                        // Damage to the last group is undetectable while nothing claims it
+                        // Damage to the last group is undetectable until a later header records it as synced
                         // (store.md#how-it-is-tested).
                         Ok(mut actual)
                             if killed && *path == newest && at as u32 >= last.place.offset - 80 =>

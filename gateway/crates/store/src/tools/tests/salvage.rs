@@ -218,7 +218,7 @@ fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     for (order, content) in &expected.messages {
         let saved = found.messages.get(order);
-        // A decided unit may be saved as still prepared. Its owner then has to resolve it again.
+        // A decided unit may be saved as still prepared. The store's user then has to resolve it again.
         let saved = saved.or_else(|| found.prepared.iter().find_map(|unit| unit.1.get(order)));
         assert_eq!(saved, Some(content), "message {order} is missing");
         assert!(

@@ -127,7 +127,7 @@ fn flattened(record: &[u8]) -> Vec<(usize, &[u8])> {
 
 // The journal writer.
 
-/// Writes the journal of one start.
+/// Writes the journal of one opening of the store.
 #[derive(Debug, Clone)]
 pub(super) struct JournalWriter {
     pub(super) start: u32,
@@ -141,7 +141,7 @@ pub(super) struct JournalWriter {
 }
 
 impl JournalWriter {
-    /// Begins a start in `segment` by writing its start group.
+    /// Creates a writer, and writes the first group of a startup to `segment`.
     pub(super) fn new(
         start: u32,
         segment: u32,
@@ -176,7 +176,8 @@ impl JournalWriter {
         self.next_record
     }
 
-    /// Appends a group and returns its offset. The next group will claim everything before this one.
+    /// Appends a group and returns its offset. The next group will record everything before this one as
+    /// synced.
     pub(super) fn group(&mut self, records: &[Vec<u8>]) -> JournalOffset {
         self.raw_group(0, records, (0, 0))
     }
@@ -253,7 +254,7 @@ impl JournalWriter {
         directory
     }
 
-    /// Returns a checkpoint of this start at the current offset, with empty lists.
+    /// Returns a checkpoint at the current offset, with empty lists.
     pub(super) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             start: self.start,
