@@ -47,7 +47,7 @@ pub(crate) use delivery::tokens::reply_token;
 pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_as};
 pub(crate) use devices::hosted::HostedCommand;
 pub(crate) use devices::moving::PeerCommand;
-pub(crate) use devices::rights::{DeviceRights, TopicRules};
+pub(crate) use devices::permissions::{DeviceRights, TopicRules};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
 pub(crate) use event_loop::Core;
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};

@@ -4,7 +4,7 @@
 pub(super) mod hosted;
 pub(super) mod moving;
 pub(super) mod registry;
-pub(super) mod rights;
+pub(super) mod permissions;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
 use mqe::area::{Accepted, Counter, PutConflict, Undelivered};

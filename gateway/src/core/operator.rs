@@ -5,7 +5,7 @@ pub(super) mod error;
 pub(super) mod exposure;
 pub(super) mod inspect;
 pub(super) mod listing;
-mod near_miss;
+mod name_suggestion;
 pub(super) mod operate;
 mod predict;
 pub(super) mod scan;

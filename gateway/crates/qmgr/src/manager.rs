@@ -31,7 +31,7 @@ use crate::queue::clearing::ClearedMessages;
 use crate::queue::delayed::DelayedMessages;
 use crate::queue::hash::hash;
 use crate::queue::held::HeldTable;
-use crate::queue::special::SpecialsTable;
+use crate::queue::extra_attributes::SpecialsTable;
 use crate::queue::sweep::Sweep;
 use crate::queue::{Directory, ExpiredMessages, LocalQueue, position_to_await};
 use crate::settings::Settings;

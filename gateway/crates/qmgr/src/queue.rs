@@ -8,7 +8,7 @@ pub(super) mod hash;
 pub(super) mod held;
 pub(super) mod index;
 pub(super) mod selection;
-pub(super) mod special;
+pub(super) mod extra_attributes;
 pub(super) mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use crate::mqi::waiting::WaitList;
 use crate::object::{CachedAttributes, Definition, key};
 use crate::queue::index::{Entry, Flags, Index, Key, MatchCriteria};
 use crate::queue::selection::Selection;
-use crate::queue::special::SpecialsTable;
+use crate::queue::extra_attributes::SpecialsTable;
 use crate::trigger::TriggerHistory;
 
 /// A queue of any type.

@@ -27,7 +27,7 @@ use crate::queue::clearing::ClearedMessages;
 use crate::queue::delayed::DelayedMessages;
 use crate::queue::held::{HeldMessage, HeldTable};
 use crate::queue::index::{Entry, Flags};
-use crate::queue::special::{SpecialAttributes, SpecialsTable};
+use crate::queue::extra_attributes::{SpecialAttributes, SpecialsTable};
 use crate::queue::sweep::Sweep;
 use crate::queue::{Directory, ExpiredMessages, QueueObject};
 use crate::settings::Settings;

@@ -11,7 +11,7 @@ use mqe::frame::{ErrorCode, Frame, Hello, Put};
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
-use super::rights::{Forbidden, QueueLocation, Rules, TopicRules};
+use super::permissions::{Forbidden, QueueLocation, Rules, TopicRules};
 use crate::audit::{Actor, Entry};
 use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::event_loop::{Core, Turn};

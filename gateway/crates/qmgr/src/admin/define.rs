@@ -11,7 +11,7 @@ use crate::mqi::marks::Marks;
 use crate::mqi::verb::{Effect, Now};
 use crate::object::{CachedAttributes, Definition, DefinitionType};
 use crate::queue::QueueObject;
-use crate::queue::special::SpecialsTable;
+use crate::queue::extra_attributes::SpecialsTable;
 use crate::trigger::TriggerEvent;
 
 impl QueueManager {

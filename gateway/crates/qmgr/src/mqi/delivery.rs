@@ -12,7 +12,7 @@ use crate::mqi::read_first::PendingRead;
 use crate::mqi::verb::{CallId, ConnId, GetResult, Now, Part};
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags, Key};
-use crate::queue::special::SpecialAttributes;
+use crate::queue::extra_attributes::SpecialAttributes;
 use crate::queue::{QueueObject, delete_message};
 
 /// The length of an MQMDE in bytes.

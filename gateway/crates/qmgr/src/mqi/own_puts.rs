@@ -16,7 +16,7 @@ use crate::mqi::get::{GetPlan, SyncpointMode};
 use crate::mqi::verb::{CallId, ConnId, Effect, Now};
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Key, MatchCriteria};
-use crate::queue::special::SpecialsTable;
+use crate::queue::extra_attributes::SpecialsTable;
 
 /// The uncommitted puts of a unit of work, indexed for its own gets.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use crate::admin::running::RunRequest;
 pub(crate) use crate::authority::Rights;
 use crate::authority::{AccessRefusal, ConnectionOrigin};
 use crate::channels::ChannelRequest;
-use crate::queue::special::SpecialAttributes;
+use crate::queue::extra_attributes::SpecialAttributes;
 use crate::selector::MessageSelector;
 
 /// The current time, supplied by the caller.

@@ -20,7 +20,7 @@ use crate::mqi::verb::{Effect, Now};
 use crate::object::key;
 use crate::queue::delete_message;
 use crate::queue::index::{Entry, Index, Key};
-use crate::queue::special::SpecialsTable;
+use crate::queue::extra_attributes::SpecialsTable;
 
 /// Cleared messages that await deletion, by queue number. Queue numbers are never reused.
 #[derive(Debug, Default)]

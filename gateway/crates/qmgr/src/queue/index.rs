@@ -21,7 +21,7 @@ use store::{Id, Location};
 use self::chunks::Chunks;
 use self::groups::Groups;
 pub(crate) use self::groups::{GroupPosition, Member, Readiness};
-use crate::queue::special::SpecialAttributes;
+use crate::queue::extra_attributes::SpecialAttributes;
 
 /// The position of a message in its queue: first its class, then the store's order key. The class is 9 minus
 /// the priority, or 0 on a FIFO queue. Class 0 is delivered first.

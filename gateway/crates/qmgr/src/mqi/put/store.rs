@@ -26,7 +26,7 @@ use crate::mqi::verb::{Now, Properties};
 use crate::object::DefinitionType;
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags};
-use crate::queue::special::SpecialAttributes;
+use crate::queue::extra_attributes::SpecialAttributes;
 use crate::queue::{expiry_ms, owner_id};
 use crate::trigger::is_dead_lettered_trigger_for;
 

@@ -15,7 +15,7 @@ use std::ops::Bound::{Excluded, Included};
 use mq_wire::{Feedback, GroupId, MessageFlags};
 
 use super::Key;
-use crate::queue::special::GroupFields;
+use crate::queue::extra_attributes::GroupFields;
 
 /// A condition on a message's group position and completeness that a get can require, in addition to ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
