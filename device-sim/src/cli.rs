@@ -74,7 +74,7 @@ enum Command {
 #[derive(Debug, Clone, Args)]
 struct DeviceArgs {
     /// Address of the gateway's device listener, or of several nodes separated by commas
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = parse_addresses)]
     gateway: String,
     /// The device's id
     #[arg(long, value_name = "D")]
@@ -89,7 +89,7 @@ struct DeviceArgs {
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Exit after this long without activity; until then the device reconnects automatically
-    #[arg(long, value_name = "SECS", default_value = "15", value_parser = seconds)]
+    #[arg(long, value_name = "SECS", default_value = "15", value_parser = parse_seconds)]
     wait: Duration,
     #[command(flatten)]
     tls: mqe_tls::TlsArgs,
@@ -192,7 +192,7 @@ fn format_error(error: &anyhow::Error) -> String {
 
 /// Parses `host:port`, or a comma-separated list of them. Only one host has to resolve, because the name of a
 /// failed node may not.
-fn address(text: &str) -> anyhow::Result<String> {
+fn parse_addresses(text: &str) -> anyhow::Result<String> {
     let addresses =
         text.split(',').map(|entry| host_and_port(entry.trim())).collect::<Result<Vec<_>, _>>()?;
     let resolved = addresses.iter().map(|address| address.to_socket_addrs().map(drop));
@@ -214,7 +214,7 @@ fn host_and_port(text: &str) -> anyhow::Result<String> {
 }
 
 /// Parses a number of seconds, or a duration with a unit.
-fn seconds(text: &str) -> anyhow::Result<Duration> {
+fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
     let number = text.parse().ok().and_then(|number| Duration::try_from_secs_f64(number).ok());
     number
         .or_else(|| user_input::value::duration(text, Duration::from_secs(1)))

@@ -40,14 +40,16 @@ use anyhow::Context;
 use tokio::task::JoinSet;
 use tokio::time::{self, Instant};
 
+#[doc(hidden)]
+pub use crate::released::fleet::*;
 pub use faults::{Faults, FaultsError};
-pub use ledger::{Account, Arrival, Findings, Ledger};
+pub use ledger::{Arrival, DeliverySummary, Ledger, MessageIdList};
 pub use options::{Direction, FleetOptions};
 pub use pattern::Pattern;
-pub use payload::{Id, Label, Stream, Unreadable, Way};
+pub use payload::{Id, Label, LabelError, MessageDirection, Stream};
 pub use protocols::{FleetProtocols, Protocol};
-pub use report::{Latency, Report, WayReport};
-pub use run_state::{Sample, WaySample};
+pub use report::{DirectionReport, Latency, Report};
+pub use run_state::{DirectionSample, Sample};
 pub use shared::Progress;
 pub use tls::FleetTls;
 pub use tokens::Tokens;
@@ -189,7 +191,7 @@ async fn run_applications(shared: Arc<Shared>) -> anyhow::Result<()> {
     let direction = shared.options.direction;
     let putters = workers(direction.is_down()).map(|worker| putter::run(Arc::clone(&shared), worker));
     let getters = workers(direction.is_up()).map(|worker| getter::run(Arc::clone(&shared), worker));
-    let put = async { join(putters.collect()).await.map(|()| shared.all_put.send_replace(true)) };
+    let put = async { join(putters.collect()).await.map(|()| shared.puts_done.send_replace(true)) };
     tokio::try_join!(put, join(getters.collect())).map(drop)
 }
 

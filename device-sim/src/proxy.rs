@@ -36,7 +36,7 @@ const SLOW_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The connection is closed.
-    Cut(Cut),
+    Cut(DisconnectPoint),
     /// Forwarding pauses without notifying either end. It then resumes, even if one end has disconnected in
     /// the meantime.
     Stall {
@@ -51,8 +51,8 @@ pub enum Fault {
     Reconfirm,
 }
 
-impl From<Cut> for Fault {
-    fn from(cut: Cut) -> Self {
+impl From<DisconnectPoint> for Fault {
+    fn from(cut: DisconnectPoint) -> Self {
         Self::Cut(cut)
     }
 }
@@ -72,7 +72,7 @@ pub struct InjectedFaults {
 
 /// The point at which the proxy closes a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cut {
+pub enum DisconnectPoint {
     /// The proxy does not close the connection.
     Never,
     /// After forwarding this many bytes to the gateway. The next byte is lost.
@@ -84,8 +84,8 @@ pub enum Cut {
     Answer(u64),
 }
 
-impl Cut {
-    /// Chooses a connection's [`Cut`] from the seed. All kinds occur, and early ones are more frequent than
+impl DisconnectPoint {
+    /// Chooses a connection's [`DisconnectPoint`] from the seed. All kinds occur, and early ones are more frequent than
     /// late ones.
     pub fn from_seed(seed: u64, connection: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ connection.wrapping_mul(0x9E37_79B9_7F4A_7C15));
@@ -191,7 +191,7 @@ async fn forward(
     mut fault: Fault,
     counts: &InjectedFaults,
 ) -> io::Result<bool> {
-    let cut = if let Fault::Cut(cut) = fault { cut } else { Cut::Never };
+    let cut = if let Fault::Cut(cut) = fault { cut } else { DisconnectPoint::Never };
     let mut repeater = (fault == Fault::Reconfirm).then(ConfirmRepeater::new);
     if fault == Fault::Slow {
         // Shrink the buffer, or the kernel would absorb the data and the gateway would see no backpressure.
@@ -207,7 +207,7 @@ async fn forward(
             Fault::Stall { at, time } if up_bytes + down_bytes == at => {
                 counts.stalls.fetch_add(1, Ordering::Relaxed);
                 time::sleep(time).await;
-                fault = Cut::Never.into();
+                fault = DisconnectPoint::Never.into();
                 CHUNK
             }
             Fault::Stall { at, .. } => bytes_left(at, up_bytes + down_bytes),
@@ -215,15 +215,17 @@ async fn forward(
             Fault::Cut(_) | Fault::Reconfirm => CHUNK,
         };
         let up_left = match cut {
-            Cut::Up(at) => bytes_left(at, up_bytes),
-            Cut::Never | Cut::Down(_) | Cut::Answer(_) => step,
+            DisconnectPoint::Up(at) => bytes_left(at, up_bytes),
+            DisconnectPoint::Never | DisconnectPoint::Down(_) | DisconnectPoint::Answer(_) => step,
         };
         let down_left = match cut {
-            Cut::Down(at) => bytes_left(at, down_bytes),
-            Cut::Answer(at) if up_bytes >= at => 0,
-            Cut::Never | Cut::Up(_) | Cut::Answer(_) => CHUNK,
+            DisconnectPoint::Down(at) => bytes_left(at, down_bytes),
+            DisconnectPoint::Answer(at) if up_bytes >= at => 0,
+            DisconnectPoint::Never | DisconnectPoint::Up(_) | DisconnectPoint::Answer(_) => CHUNK,
         };
-        if matches!(cut, Cut::Up(_)) && up_left == 0 || matches!(cut, Cut::Down(_)) && down_left == 0 {
+        if matches!(cut, DisconnectPoint::Up(_)) && up_left == 0
+            || matches!(cut, DisconnectPoint::Down(_)) && down_left == 0
+        {
             return Ok(true);
         }
         // While a write to one side blocks, nothing is read from the other. This cannot deadlock, because
@@ -328,15 +330,19 @@ mod tests {
 
     #[tokio::test]
     async fn closes_at_exact_byte() {
-        assert_eq!(exchange(Cut::Never).await, (10, 10));
+        assert_eq!(exchange(DisconnectPoint::Never).await, (10, 10));
         for at in 0..10 {
-            assert_eq!(exchange(Cut::Up(at as u64)).await, (at, 0), "up {at}");
-            assert_eq!(exchange(Cut::Down(at as u64)).await, (if at == 0 { 0 } else { 10 }, at), "down {at}");
+            assert_eq!(exchange(DisconnectPoint::Up(at as u64)).await, (at, 0), "up {at}");
+            assert_eq!(
+                exchange(DisconnectPoint::Down(at as u64)).await,
+                (if at == 0 { 0 } else { 10 }, at),
+                "down {at}"
+            );
         }
         // The whole request arrives, but none of the response.
-        assert_eq!(exchange(Cut::Answer(10)).await, (10, 0));
+        assert_eq!(exchange(DisconnectPoint::Answer(10)).await, (10, 0));
         // The request is shorter than the threshold, so the response arrives.
-        assert_eq!(exchange(Cut::Answer(11)).await, (10, 10));
+        assert_eq!(exchange(DisconnectPoint::Answer(11)).await, (10, 10));
     }
 
     #[tokio::test]
@@ -359,11 +365,14 @@ mod tests {
 
     #[test]
     fn seed_determines_disconnect_points() {
-        let plan = |seed| (0..100).map(|connection| Cut::from_seed(seed, connection)).collect::<Vec<_>>();
+        let plan = |seed| {
+            (0..100).map(|connection| DisconnectPoint::from_seed(seed, connection)).collect::<Vec<_>>()
+        };
         assert_eq!(plan(7), plan(7));
         assert_ne!(plan(7), plan(8));
-        for kind in [Cut::Up(0), Cut::Down(0), Cut::Answer(0)] {
-            let is_kind = |cut: &Cut| std::mem::discriminant(cut) == std::mem::discriminant(&kind);
+        for kind in [DisconnectPoint::Up(0), DisconnectPoint::Down(0), DisconnectPoint::Answer(0)] {
+            let is_kind =
+                |cut: &DisconnectPoint| std::mem::discriminant(cut) == std::mem::discriminant(&kind);
             assert!(plan(7).iter().any(is_kind), "{kind:?}");
         }
     }

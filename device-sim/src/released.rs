@@ -3,10 +3,17 @@
 use std::sync::Arc;
 
 use crate::fleet::{Fleet, Report};
-use crate::proxy::{Cut, InjectedFaults, Proxy};
+use crate::proxy::{DisconnectPoint, InjectedFaults, Proxy};
+
+pub(crate) mod fleet {
+    pub use crate::fleet::{
+        DeliverySummary as Account, DirectionReport as WayReport, DirectionSample as WaySample,
+        LabelError as Unreadable, MessageDirection as Way, MessageIdList as Findings,
+    };
+}
 
 pub(crate) mod proxy {
-    pub use crate::proxy::InjectedFaults as Struck;
+    pub use crate::proxy::{DisconnectPoint as Cut, InjectedFaults as Struck};
 }
 
 impl Fleet {
@@ -23,7 +30,7 @@ impl Proxy {
     }
 }
 
-impl Cut {
+impl DisconnectPoint {
     #[doc(hidden)]
     pub fn of_seed(seed: u64, connection: u64) -> Self {
         Self::from_seed(seed, connection)

@@ -22,13 +22,13 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// queue manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessList {
-    queues: Lists,
-    devices: Lists,
-    users: Lists,
+    queues: AllowDenyLists,
+    devices: AllowDenyLists,
+    users: AllowDenyLists,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Lists {
+struct AllowDenyLists {
     allow: Option<Vec<String>>,
     deny: Vec<String>,
 }
@@ -42,7 +42,10 @@ impl AccessList {
         let mut options = DataOptions::parse(data)?;
         let mut lists = |kind: &str, check| {
             let mut list = |verb: &str| options.take_patterns(&format!("{verb}_{kind}"), check);
-            Ok::<_, ExitError>(Lists { allow: list("allow")?, deny: list("deny")?.unwrap_or_default() })
+            Ok::<_, ExitError>(AllowDenyLists {
+                allow: list("allow")?,
+                deny: list("deny")?.unwrap_or_default(),
+            })
         };
         let list = Self {
             queues: lists("queues", name_pattern)?,
@@ -62,7 +65,7 @@ impl AccessList {
     }
 }
 
-impl Lists {
+impl AllowDenyLists {
     fn allows(&self, name: &str) -> bool {
         let is_listed = |list: &[String]| list.iter().any(|pattern| matches(pattern, name));
         !is_listed(&self.deny) && self.allow.as_deref().is_none_or(is_listed)
@@ -139,7 +142,7 @@ mod tests {
     use super::*;
     use crate::testing::{Harness, TestMessage};
 
-    async fn passes(data: &str, queue: &str, device: &str, user: &str) -> bool {
+    async fn is_allowed(data: &str, queue: &str, device: &str, user: &str) -> bool {
         let mut harness = Harness::new(AccessList::from_data(data).unwrap());
         let message =
             TestMessage::to(queue, device).descriptor(|md| md.user_identifier = Chars::truncated(user));
@@ -148,13 +151,13 @@ mod tests {
 
     #[tokio::test]
     async fn refuses_denied_and_unlisted_names() {
-        assert!(passes("", "Q", "DEV1", "joe").await);
-        assert!(!passes("deny_queues=ADMIN*|SYSTEM*", "ADMIN.Q", "DEV1", "joe").await);
-        assert!(passes("deny_queues=ADMIN*|SYSTEM*", "Q.ADMIN", "DEV1", "joe").await);
-        assert!(passes("allow_devices=DEV*|PUMP7", "Q", "PUMP7", "joe").await);
-        assert!(!passes("allow_devices=DEV*|PUMP7", "Q", "PUMP77", "joe").await);
-        assert!(!passes("allow_devices=* deny_devices=DEV1", "Q", "DEV1", "joe").await);
-        assert!(!passes("allow_users=app*", "Q", "DEV1", "joe").await);
+        assert!(is_allowed("", "Q", "DEV1", "joe").await);
+        assert!(!is_allowed("deny_queues=ADMIN*|SYSTEM*", "ADMIN.Q", "DEV1", "joe").await);
+        assert!(is_allowed("deny_queues=ADMIN*|SYSTEM*", "Q.ADMIN", "DEV1", "joe").await);
+        assert!(is_allowed("allow_devices=DEV*|PUMP7", "Q", "PUMP7", "joe").await);
+        assert!(!is_allowed("allow_devices=DEV*|PUMP7", "Q", "PUMP77", "joe").await);
+        assert!(!is_allowed("allow_devices=* deny_devices=DEV1", "Q", "DEV1", "joe").await);
+        assert!(!is_allowed("allow_users=app*", "Q", "DEV1", "joe").await);
     }
 
     #[tokio::test]

@@ -68,7 +68,7 @@ pub struct Chain {
     pool: Mutex<Arc<Pool>>,
     /// The lock that keeps batches and reloads apart. Each batch holds it for reading and a reload for
     /// writing, so that a batch finishes with the exits it started with.
-    gate: RwLock<()>,
+    reload_lock: RwLock<()>,
 }
 
 /// Configures and starts a [`Chain`].
@@ -100,7 +100,7 @@ impl ExecutionMode {
 
 /// An exit's configuration and constructor.
 #[derive(Clone)]
-pub(crate) struct ExitPlan {
+pub(crate) struct ExitSpec {
     config: ExitConfig,
     constructor: Constructor,
 }
@@ -131,14 +131,14 @@ impl<'a> ChainBuilder<'a> {
                 .registry
                 .constructor(&config.kind)
                 .map_err(|error| error.during_startup(config.display_name()))?;
-            exits.push(ExitPlan { config, constructor });
+            exits.push(ExitSpec { config, constructor });
         }
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let instances = self.instances.map_or(cores, NonZeroUsize::get);
         // Create the chain first, so that if startup fails, dropping the chain shuts down the exits that did
         // start.
         let pool = Arc::new(Pool::new(exits, self.gateway_names.into(), cores, self.mode));
-        let chain = Chain { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
+        let chain = Chain { pool: Mutex::new(Arc::clone(&pool)), reload_lock: RwLock::default() };
         pool.start(instances).await?;
         Ok(chain)
     }
@@ -180,7 +180,7 @@ impl Chain {
         if batch.is_empty() {
             return Vec::new();
         }
-        let _batch = self.gate.read().await;
+        let _batch = self.reload_lock.read().await;
         let pool = self.pool();
         if pool.has_no_exits() {
             return batch.into_iter().map(Verdict::Pass).collect();
@@ -198,7 +198,7 @@ impl Chain {
     /// not change.
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
         let pool = Arc::new(self.pool().clone_unstarted());
-        let chain = Self { pool: Mutex::new(Arc::clone(&pool)), gate: RwLock::default() };
+        let chain = Self { pool: Mutex::new(Arc::clone(&pool)), reload_lock: RwLock::default() };
         pool.start(1).await?;
         let verdict = chain.run(vec![message]).await.pop();
         chain.term().await;
@@ -216,7 +216,7 @@ impl Chain {
     pub async fn reload(&self, other: Self) {
         let new = other.pool();
         let old = {
-            let _exclusive = self.gate.write().await;
+            let _exclusive = self.reload_lock.write().await;
             std::mem::replace(&mut *lock(&self.pool), Arc::clone(&new))
         };
         // Swap the old pool into `other`, because dropping `other` closes the pool that it holds.

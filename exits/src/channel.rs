@@ -32,11 +32,13 @@ use mq_wire::{ChannelName, QMgrName};
 
 use crate::ExitError;
 
+#[doc(hidden)]
+pub use crate::released::channel::*;
 pub use allow_partners::AllowPartners;
 pub use auto_definition::{AutoDefinitionExit, AutoDefinitionResponse, ChannelDefinition};
 pub use deflate::Deflate;
 pub use host::{ChannelExits, ExitHost};
-pub use message::Suppressed;
+pub use message::SuppressedMessage;
 pub use retry::{FailedPut, RetryExit, RetryResponse};
 pub use security::{SECURITY_BYTES_MAX, SecurityExit, SecurityResponse};
 pub use segment::{EXIT_SPACE_MAX, SegmentExit, SegmentResponse};
@@ -134,7 +136,7 @@ impl fmt::Display for NamedExit {
 
 /// The reason why an exit ended its channel.
 #[derive(Debug, thiserror::Error)]
-pub enum EndedByExit {
+pub enum ChannelExitError {
     /// An exit asked to close the channel.
     #[error("AMQ9536: {exit} ended the channel: {why}")]
     Closed {

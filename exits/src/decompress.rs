@@ -14,7 +14,7 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 /// |---|---|
 /// | `format` | `gzip` (RFC 1952; the default), `zlib` (RFC 1950), `deflate` (RFC 1951) |
 /// | `max` | The maximum decompressed size in bytes: 1 to 104857600, default 4194304 (the limit for a device) |
-/// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail` (undelivered with 2110) |
+/// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail_on_other_format` (undelivered with 2110) |
 ///
 /// If the message has an MQRFH2 with properties, the data after it is decompressed and the properties are
 /// kept. A message that exceeds `max` is undelivered with 2030; decompression stops at that limit.
@@ -22,7 +22,7 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 pub struct Decompress {
     format: Format,
     max: u64,
-    fail: bool,
+    fail_on_other_format: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Decompress {
         let exit = Self {
             format: options.take_choice("format", &formats)?,
             max: options.take_amount("max", "bytes", 1, 104_857_600)?.unwrap_or(4_194_304),
-            fail: options.take_choice("other", &[("pass", false), ("fail", true)])?,
+            fail_on_other_format: options.take_choice("other", &[("pass", false), ("fail", true)])?,
         };
         options.finish(&["format", "max", "other"])?;
         Ok(exit)
@@ -79,7 +79,7 @@ impl ReceiveExit for Decompress {
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why });
             }
             Ok(decompressed) => decompressed,
-            Err(_) if !self.fail => return Ok(ExitResponse::Ok),
+            Err(_) if !self.fail_on_other_format => return Ok(ExitResponse::Ok),
             Err(error) => {
                 let why = format!("cannot decompress the data: {error}");
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::FORMAT_ERROR, why });

@@ -17,7 +17,7 @@ use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitRes
 /// |---|---|
 /// | `device`, `queue` | `property:NAME`, `bytes:OFFSET+LENGTH`, `json:/POINTER` (RFC 6901) |
 /// | `prefix`, `suffix` | Text added before and after the value to form the device name |
-/// | `on_missing` | `fail` (undelivered with 2087; the default), `pass` (the address is unchanged) |
+/// | `on_missing` | `fail` (undelivered with 2087; the default), `pass_if_missing` (the address is unchanged) |
 ///
 /// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that
 /// are addressed to one of the gateway's names. Values are read in the data's code page, and surrounding
@@ -28,7 +28,7 @@ pub struct DestinationFrom {
     queue: Option<NameLocation>,
     prefix: String,
     suffix: String,
-    pass: bool,
+    pass_if_missing: bool,
 }
 
 /// The location of a name within a message.
@@ -135,7 +135,7 @@ impl DestinationFrom {
             queue,
             prefix: affix(&mut options, "prefix")?,
             suffix: affix(&mut options, "suffix")?,
-            pass: options.take_choice("on_missing", &[("fail", false), ("pass", true)])?,
+            pass_if_missing: options.take_choice("on_missing", &[("fail", false), ("pass", true)])?,
         };
         options.finish(&["device", "queue", "prefix", "suffix", "on_missing"])?;
         Ok(exit)
@@ -182,7 +182,7 @@ impl ReceiveExit for DestinationFrom {
                 }
                 Ok(ExitResponse::Ok)
             }
-            Ok(None) if self.pass => Ok(ExitResponse::Ok),
+            Ok(None) if self.pass_if_missing => Ok(ExitResponse::Ok),
             Ok(None) => undelivered("the message has no device name at the configured location".to_owned()),
             Err(why) => undelivered(why.to_string()),
         }

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
     use crate::{Direction, InitContext, Origin};
 
-    async fn stamped(data: &str, identity_before: &str) -> (String, String) {
+    async fn run_stamp(data: &str, identity_before: &str) -> (String, String) {
         let exit = HeaderStamp::from_data(data).unwrap();
         let origin = Origin::new("XMITQ", Direction::FromMq);
         let init = InitContext::new(data, &[QMgrName::new("GATE1").unwrap()]);
@@ -99,11 +99,11 @@ mod tests {
     #[tokio::test]
     async fn stamps_configured_values() {
         let pair = |identity: &str, origin: &str| (identity.to_owned(), origin.to_owned());
-        assert_eq!(stamped("", "").await, pair("GATE1", ""));
-        assert_eq!(stamped("", "payroll").await, pair("payroll", ""));
-        assert_eq!(stamped("overwrite=yes", "payroll").await, pair("GATE1", ""));
-        assert_eq!(stamped("origin=GW1", "").await, pair("", "GW1"));
-        assert_eq!(stamped("identity=\"VIA GATE1\" origin=GW1", "").await, pair("VIA GATE1", "GW1"));
+        assert_eq!(run_stamp("", "").await, pair("GATE1", ""));
+        assert_eq!(run_stamp("", "payroll").await, pair("payroll", ""));
+        assert_eq!(run_stamp("overwrite=yes", "payroll").await, pair("GATE1", ""));
+        assert_eq!(run_stamp("origin=GW1", "").await, pair("", "GW1"));
+        assert_eq!(run_stamp("identity=\"VIA GATE1\" origin=GW1", "").await, pair("VIA GATE1", "GW1"));
     }
 
     #[test]

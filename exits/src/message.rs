@@ -107,8 +107,8 @@ impl ExitMessage {
     /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view
     /// is dropped, and the bytes of other fields are preserved exactly.
     pub fn xqh_mut(&mut self) -> Result<XqhMut<'_>, DecodeError> {
-        let before = self.xqh()?;
-        Ok(XqhMut { header: before.clone(), before, message: self })
+        let original = self.xqh()?;
+        Ok(XqhMut { header: original.clone(), original, message: self })
     }
 
     /// Returns the bytes after the MQXQH: an MQMDE, if present, and the application's data.
@@ -150,12 +150,12 @@ impl ExitMessage {
 
     /// Splits the message into its descriptor and bytes.
     pub fn into_parts(mut self) -> (Mqmd, Bytes) {
-        self.share();
+        self.freeze();
         (Arc::unwrap_or_clone(self.descriptor), self.shared)
     }
 
     /// Freezes modified bytes, so that clones are cheap again.
-    pub(crate) fn share(&mut self) {
+    pub(crate) fn freeze(&mut self) {
         if let Some(owned) = self.owned.take() {
             self.shared = owned.freeze();
         }
@@ -167,7 +167,7 @@ impl ExitMessage {
 #[derive(Debug)]
 pub struct XqhMut<'a> {
     message: &'a mut ExitMessage,
-    before: Mqxqh,
+    original: Mqxqh,
     header: Mqxqh,
 }
 
@@ -177,7 +177,7 @@ impl XqhMut<'_> {
 
     /// Discards the changes.
     pub fn discard(mut self) {
-        self.header.clone_from(&self.before);
+        self.header.clone_from(&self.original);
     }
 }
 
@@ -196,11 +196,11 @@ impl DerefMut for XqhMut<'_> {
 
 impl Drop for XqhMut<'_> {
     fn drop(&mut self) {
-        if self.header == self.before {
+        if self.header == self.original {
             return;
         }
         let coding = self.message.coding();
-        let (before, after) = (encoded(&self.before, coding), encoded(&self.header, coding));
+        let (before, after) = (encoded(&self.original, coding), encoded(&self.header, coding));
         let bytes = self.message.bytes_mut();
         // Copy only the changed fields, to preserve characters that the built-in EBCDIC tables cannot
         // represent.
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn views_read_and_write_every_coding() {
+    fn views_handle_all_byte_orders_and_code_pages() {
         for (encoding, ccsid) in [
             (Encoding::BIG, Ccsid::LATIN_1),
             (Encoding::LITTLE, Ccsid::UTF_8),

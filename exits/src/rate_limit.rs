@@ -34,7 +34,7 @@ pub struct RateLimit {
     per_second: f64,
     burst: f64,
     per_device: bool,
-    refuses: bool,
+    refuse_when_limited: bool,
     buckets: Mutex<Buckets>,
 }
 
@@ -44,11 +44,11 @@ struct Buckets {
     last_scan: Option<Instant>,
 }
 
-/// A token bucket's level at time `at`. The level is negative while messages wait for tokens.
+/// A token bucket's level at time `updated_at`. The level is negative while messages wait for tokens.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
     tokens: f64,
-    at: Instant,
+    updated_at: Instant,
 }
 
 impl RateLimit {
@@ -65,7 +65,7 @@ impl RateLimit {
             per_second: per_second as f64,
             burst: burst as f64,
             per_device: options.take_choice("per", &[("device", true), ("total", false)])?,
-            refuses: options.take_choice("action", &[("wait", false), ("refuse", true)])?,
+            refuse_when_limited: options.take_choice("action", &[("wait", false), ("refuse", true)])?,
             buckets: Mutex::default(),
         };
         options.finish(&["per_second", "burst", "per", "action"])?;
@@ -86,17 +86,17 @@ impl RateLimit {
             }
             if buckets.by_device.len() < DEVICES_MAX { name } else { SHARED.to_owned() }
         };
-        let bucket = buckets.by_device.entry(name).or_insert(Bucket { tokens: self.burst, at: now });
+        let bucket = buckets.by_device.entry(name).or_insert(Bucket { tokens: self.burst, updated_at: now });
         let tokens = self.tokens_at(*bucket, now) - 1.0;
-        if tokens < 0.0 && self.refuses {
+        if tokens < 0.0 && self.refuse_when_limited {
             return Duration::from_secs_f64(-tokens / self.per_second);
         }
-        *bucket = Bucket { tokens, at: now };
+        *bucket = Bucket { tokens, updated_at: now };
         Duration::from_secs_f64((-tokens / self.per_second).max(0.0))
     }
 
     fn tokens_at(&self, bucket: Bucket, now: Instant) -> f64 {
-        let elapsed = now.saturating_duration_since(bucket.at).as_secs_f64();
+        let elapsed = now.saturating_duration_since(bucket.updated_at).as_secs_f64();
         (bucket.tokens + elapsed * self.per_second).min(self.burst)
     }
 }
@@ -120,7 +120,7 @@ impl ReceiveExit for RateLimit {
         if wait.is_zero() {
             return Ok(ExitResponse::Ok);
         }
-        if self.refuses {
+        if self.refuse_when_limited {
             let why = format!("more than {} messages per second", self.per_second);
             return Ok(ExitResponse::SuppressFunction { reason: Reason::STORAGE_NOT_AVAILABLE, why });
         }

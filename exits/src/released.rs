@@ -3,12 +3,16 @@
 use mq_wire::QMgrName;
 
 use crate::ReceiveExit;
-use crate::channel::{ChannelExits, EndedByExit};
+use crate::channel::{ChannelExitError, ChannelExits};
 use crate::testing::Harness;
+
+pub(crate) mod channel {
+    pub use crate::channel::{ChannelExitError as EndedByExit, SuppressedMessage as Suppressed};
+}
 
 impl ChannelExits {
     #[doc(hidden)]
-    pub async fn partner_is(&self, partner: QMgrName) -> Result<(), EndedByExit> {
+    pub async fn partner_is(&self, partner: QMgrName) -> Result<(), ChannelExitError> {
         self.set_partner(partner).await
     }
 }

@@ -41,7 +41,7 @@ pub(crate) use context::RequestContext;
 pub use endpoints::{ENDPOINTS_FILE, Endpoints, Stage, read_endpoints, write_endpoints};
 pub(crate) use operators::{Operators, Role};
 pub use serve::AdminBounds;
-pub(crate) use serve::{Access, serve_api, serve_monitoring};
+pub(crate) use serve::{AccessConfig, serve_api, serve_monitoring};
 pub(crate) use socket::{AdminSocket, connect_to_socket};
 pub(crate) use standby::StandbyAdmin;
 pub use token::{TOKEN_FILE, ensure_token, read_token};
@@ -94,7 +94,7 @@ pub enum BackupError {
 
 impl From<BackupError> for Problem {
     fn from(error: BackupError) -> Self {
-        schema::Problem::from(error).frozen()
+        schema::Problem::from(error).into_public()
     }
 }
 

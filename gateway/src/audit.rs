@@ -35,7 +35,7 @@ const SECRET_WORDS: [&str; 4] = ["token", "password", "secret", "credential"];
 
 /// A handle to the audit trail. Clones share the trail, and the default value discards all events.
 #[derive(Debug, Clone, Default)]
-pub struct Audit(Option<Arc<Trail>>);
+pub struct Audit(Option<Arc<AuditTrail>>);
 
 /// An audit line, without its timestamp.
 #[derive(Debug, Clone, Serialize)]
@@ -67,12 +67,12 @@ pub struct Actor {
 }
 
 #[derive(Debug)]
-struct Trail {
+struct AuditTrail {
     directory: PathBuf,
     file_bytes_max: u64,
     state: Mutex<State>,
     /// Held while a file is written or renamed.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -85,13 +85,13 @@ struct State {
 }
 
 impl Actor {
-    pub(crate) fn named(via: &'static str, name: impl ToString) -> Self {
+    pub(crate) fn with_name(via: &'static str, name: impl ToString) -> Self {
         Self { via, operator: None, name: Some(name.to_string()), address: None }
     }
 
     /// Returns the user who runs this process directly on a data directory.
-    pub(crate) fn this_process() -> Self {
-        Self::named("data-directory", login_name())
+    pub(crate) fn current_process() -> Self {
+        Self::with_name("data-directory", login_name())
     }
 }
 
@@ -132,24 +132,24 @@ impl Entry {
     }
 
     /// Marks an action that was requested and is about to be performed.
-    pub(crate) fn requested(self) -> Self {
+    pub(crate) fn mark_requested(self) -> Self {
         Self { outcome: "asked", ..self }
     }
 
     /// Marks an action that was refused.
-    pub(crate) fn refused(self, reason: impl ToString) -> Self {
+    pub(crate) fn mark_refused(self, reason: impl ToString) -> Self {
         Self { outcome: "refused", reason: Some(reason.to_string()), ..self }
     }
 
     /// Marks an operation that may or may not have been applied.
-    pub(crate) fn unknown(self, reason: impl ToString) -> Self {
-        Self { outcome: "unknown", ..self.refused(reason) }
+    pub(crate) fn mark_outcome_unknown(self, reason: impl ToString) -> Self {
+        Self { outcome: "unknown", ..self.mark_refused(reason) }
     }
 
     /// Adds the outcome of an operation, and its result.
     pub(crate) fn with_outcome_and_result<T: Serialize>(self, outcome: &Result<T, Problem>) -> Self {
         let entry = match outcome {
-            Err(problem) if problem.is_unavailable() => self.unknown(problem),
+            Err(problem) if problem.is_unavailable() => self.mark_outcome_unknown(problem),
             _ => self.with_outcome(outcome),
         };
         entry.with_result(json!(outcome.as_ref().ok()))
@@ -159,7 +159,7 @@ impl Entry {
     pub(crate) fn with_outcome<T, E: std::fmt::Display>(self, outcome: &Result<T, E>) -> Self {
         match outcome {
             Ok(_) => self,
-            Err(reason) => self.refused(reason),
+            Err(reason) => self.mark_refused(reason),
         }
     }
 
@@ -189,8 +189,13 @@ impl Entry {
 impl Audit {
     /// Creates the audit trail of a data directory. Each file is rotated when it reaches the given size.
     pub fn new(directory: &Path, file_bytes_max: u64) -> Self {
-        let (state, writing) = Default::default();
-        Self(Some(Arc::new(Trail { directory: directory.to_owned(), file_bytes_max, state, writing })))
+        let (state, write_lock) = Default::default();
+        Self(Some(Arc::new(AuditTrail {
+            directory: directory.to_owned(),
+            file_bytes_max,
+            state,
+            write_lock,
+        })))
     }
 
     /// Records an action before and after running `work`. The first line is synced, so that a crash cannot
@@ -202,7 +207,7 @@ impl Audit {
     ) -> Result<T, Problem> {
         // Ignore a write error, because a full disk must not stop an operator from freeing space. The line is
         // then in the log.
-        let _ = self.record(entry.clone().requested()).await;
+        let _ = self.record(entry.clone().mark_requested()).await;
         let outcome = work.await;
         self.record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         outcome
@@ -253,9 +258,9 @@ impl Audit {
     }
 }
 
-impl Trail {
+impl AuditTrail {
     fn write_action(&self, entry: &Entry, sync: bool) -> io::Result<()> {
-        let _writing = lock(&self.writing);
+        let _writing = lock(&self.write_lock);
         let line = entry.line();
         let written = self.append(ACTIONS_FILE, &line, sync);
         lock(&self.state).failure = written.as_ref().err().map(|error| format!("{ACTIONS_FILE}: {error}"));
@@ -265,12 +270,13 @@ impl Trail {
     }
 
     fn write_access(&self) {
-        let _writing = lock(&self.writing);
+        let _writing = lock(&self.write_lock);
         let mut state = lock(&self.state);
         let (mut lines, dropped) = (std::mem::take(&mut state.buffered), std::mem::take(&mut state.dropped));
         drop(state);
         if dropped > 0 {
-            lines += &Entry::new(Actor::this_process(), "lines-left-out", json!({ "lines": dropped })).line();
+            lines +=
+                &Entry::new(Actor::current_process(), "lines-left-out", json!({ "lines": dropped })).line();
         }
         if let Err(error) = self.append(ACCESS_FILE, &lines, false) {
             tracing::warn!(%error, lines = lines.lines().count(), "cannot write {ACCESS_FILE}");
@@ -326,7 +332,7 @@ mod tests {
     use super::*;
 
     fn entry(details: Value) -> Entry {
-        Entry::new(Actor::named("device", "A\nB"), "try", details)
+        Entry::new(Actor::with_name("device", "A\nB"), "try", details)
     }
 
     fn lines(directory: &Path, name: &str) -> Vec<Value> {

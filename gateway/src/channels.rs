@@ -33,22 +33,22 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mq_channel::message::{AgreedTerms, MessageTerms, OpenChannel};
+use mq_channel::message::{MessageChannelConfig, NegotiatedChannelParams, OpenChannel};
 use mq_wire::{Ccsid, ChannelName, Chars, QMgrName};
-use mqe_exits::channel::{EndedByExit, ExitHost};
+use mqe_exits::channel::{ChannelExitError, ExitHost};
 use mqe_exits::{Direction, Origin};
 use mqsc::{Attribute, Attributes, Keyword};
-use qmgr::{ChannelEnding, ChannelRun, NegotiatedParameters};
+use qmgr::{ChannelEndReason, ChannelInstanceId, NegotiatedParameters};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{Bodies, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
+use crate::core::{BodyBudget, ChannelCommand, Command, ConnectionCount, CoreHandle, Lane, Stopped};
 use crate::net::{Certificates, Pipe};
 
 pub(crate) use exits::{exit_names, named_exits};
 pub(crate) use in_doubt::{ResolveRequest, resolve};
 pub(crate) use inbound::serve;
-pub(crate) use starter::Starter;
+pub(crate) use starter::ChannelStarter;
 
 use error::{ChannelError, NotEncrypted};
 use link::Link;
@@ -72,7 +72,7 @@ pub(crate) struct ChannelServer {
     pub(crate) requires_tls: bool,
     /// The host that starts channel exits, including those of server-connection channels.
     pub(crate) exits: ExitHost,
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: BodyBudget,
     pub(crate) incoming: crate::net::IncomingBudget,
     /// Cancelled when the queue manager is stopping, so that channels stop between batches.
     pub(crate) quiesce: CancellationToken,
@@ -86,12 +86,12 @@ pub(crate) struct ChannelServer {
     pub(crate) count: Arc<ConnectionCount>,
     pub(crate) running: RunningChannels,
     /// The sockets of server-connection channels.
-    pub(crate) clients: instances::Instances,
+    pub(crate) clients: instances::InstanceCounter,
 }
 
 /// Cancellation handles for the running channels.
 #[derive(Debug, Default)]
-pub(crate) struct RunningChannels(Mutex<HashMap<ChannelRun, StopTokens>>);
+pub(crate) struct RunningChannels(Mutex<HashMap<ChannelInstanceId, StopTokens>>);
 
 /// The tokens that stop one channel.
 #[derive(Debug, Clone)]
@@ -102,13 +102,13 @@ pub(crate) struct StopTokens {
 }
 
 impl RunningChannels {
-    fn lock(&self) -> MutexGuard<'_, HashMap<ChannelRun, StopTokens>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<ChannelInstanceId, StopTokens>> {
         // Ignore poisoning, because each critical section is one map operation, which leaves no partial
         // state.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn stop(&self, run: ChannelRun, immediate: bool) {
+    fn stop(&self, run: ChannelInstanceId, immediate: bool) {
         if let Some(stop_tokens) = self.lock().get(&run) {
             if immediate { stop_tokens.immediate.cancel() } else { stop_tokens.quiesce.cancel() }
         }
@@ -125,7 +125,7 @@ impl ChannelServer {
     }
 
     /// Registers a channel as running, and returns its stop tokens.
-    fn register(&self, run: ChannelRun) -> StopTokens {
+    fn register(&self, run: ChannelInstanceId) -> StopTokens {
         let stop_tokens =
             StopTokens { quiesce: self.quiesce.child_token(), immediate: self.stop.child_token() };
         self.running.lock().insert(run, stop_tokens.clone());
@@ -133,11 +133,11 @@ impl ChannelServer {
     }
 
     /// Returns the terms that a channel definition proposes to the partner.
-    fn terms(&self, channel: ChannelName, attributes: &Attributes) -> MessageTerms {
+    fn terms(&self, channel: ChannelName, attributes: &Attributes) -> MessageChannelConfig {
         let number = |attribute| {
             attributes.int(attribute).and_then(|number| u32::try_from(number).ok()).unwrap_or_default()
         };
-        MessageTerms {
+        MessageChannelConfig {
             channel,
             qmgr_name: self.q_mgr,
             qmgr_id: self.q_mgr_id,
@@ -162,7 +162,7 @@ impl ChannelServer {
 const LENGTH_MAX: u32 = 104_857_600;
 
 /// Converts the negotiated terms to the queue manager's type.
-fn to_negotiated_parameters(terms: &AgreedTerms) -> NegotiatedParameters {
+fn to_negotiated_parameters(terms: &NegotiatedChannelParams) -> NegotiatedParameters {
     NegotiatedParameters {
         partner: terms.partner.qmgr_name,
         product: terms.partner.product_id,
@@ -174,18 +174,18 @@ fn to_negotiated_parameters(terms: &AgreedTerms) -> NegotiatedParameters {
 }
 
 /// Sends a channel command to the core, and waits for the response.
-async fn ask_core<T>(
+async fn call_core<T>(
     core: &CoreHandle,
     command: impl FnOnce(oneshot::Sender<T>) -> ChannelCommand,
 ) -> Result<T, Stopped> {
-    core.ask(Lane::Complete, |responder| Command::MessageChannel(command(responder))).await
+    core.call(Lane::Completion, |responder| Command::MessageChannel(command(responder))).await
 }
 
 /// A running channel, from connection to close.
 struct Channel<'a> {
     server: &'a ChannelServer,
     core: &'a CoreHandle,
-    run: ChannelRun,
+    run: ChannelInstanceId,
     name: ChannelName,
     attributes: &'a Attributes,
     stop_tokens: &'a StopTokens,
@@ -196,20 +196,20 @@ impl Channel<'_> {
     async fn transfer(&self, mut opened: OpenChannel, mut link: Link) -> Result<(), ChannelError> {
         let terms = to_negotiated_parameters(opened.terms());
         let partner = terms.partner;
-        let (sync_state, after_durable) = ask_core(self.core, |responder| ChannelCommand::Bound {
+        let (sync_state, after_durable) = call_core(self.core, |responder| ChannelCommand::Bound {
             run: self.run,
             parameters: terms,
             responder,
         })
         .await?;
-        let sync_state = sync_state.ok_or(ChannelError::Stopped { in_doubt: false })?;
+        let sync_state = sync_state.ok_or(ChannelError::Stopped { with_in_doubt: false })?;
         let sync_state = sync_state.map_err(|other| ChannelError::InDoubtWithOther { partner, other })?;
         // Wait for durability, because the sender forgets a batch once its outcome is reported to it.
         let durable =
-            self.stop_tokens.immediate.run_until_cancelled(self.core.durable(Some(after_durable))).await;
+            self.stop_tokens.immediate.run_until_cancelled(self.core.wait_durable(Some(after_durable))).await;
         durable
-            .ok_or(ChannelError::Stopped { in_doubt: false })?
-            .map_err(|_| ChannelError::Core { in_doubt: false })?;
+            .ok_or(ChannelError::Stopped { with_in_doubt: false })?
+            .map_err(|_| ChannelError::Core { with_in_doubt: false })?;
         link.open(&mut opened);
         tracing::info!(%partner, sends = opened.sends(), "channel started");
         let outcome = if opened.sends() {
@@ -227,7 +227,7 @@ impl Channel<'_> {
     }
 
     async fn notify_core(&self, command: ChannelCommand) -> Result<(), ChannelError> {
-        Ok(self.core.send(Lane::Complete, Command::MessageChannel(command)).await?)
+        Ok(self.core.send(Lane::Completion, Command::MessageChannel(command)).await?)
     }
 
     /// Logs how the channel stopped, and reports it to the queue manager.
@@ -235,13 +235,13 @@ impl Channel<'_> {
         self.server.running.lock().remove(&self.run);
         let in_doubt = outcome.as_ref().is_err_and(ChannelError::is_in_doubt);
         let ending = match &outcome {
-            _ if self.server.quiesce.is_cancelled() => ChannelEnding::WithQueueManager { in_doubt },
-            Ok(()) => ChannelEnding::InOrder,
-            Err(ChannelError::CallsBack) => ChannelEnding::CallsBack,
-            Err(ChannelError::Exit { error: EndedByExit::Closed { .. }, .. }) => {
-                ChannelEnding::ByExit { in_doubt }
+            _ if self.server.quiesce.is_cancelled() => ChannelEndReason::WithQueueManager { in_doubt },
+            Ok(()) => ChannelEndReason::InOrder,
+            Err(ChannelError::CallbackExpected) => ChannelEndReason::CallsBack,
+            Err(ChannelError::Exit { error: ChannelExitError::Closed { .. }, .. }) => {
+                ChannelEndReason::ByExit { in_doubt }
             }
-            Err(_) => ChannelEnding::Failed { in_doubt },
+            Err(_) => ChannelEndReason::Failed { in_doubt },
         };
         match outcome {
             Ok(()) => tracing::info!("AMQ9001: channel ended"),

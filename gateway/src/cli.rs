@@ -265,7 +265,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
             telemetry::print_error(format_args!("{PROGRAM}: {line}"));
         }
     } else if error.downcast_ref::<AlreadyReported>().is_none() {
-        telemetry::print_error(format_args!("{PROGRAM}: {}", one_line(&format_chain(error))));
+        telemetry::print_error(format_args!("{PROGRAM}: {}", join_lines(&format_chain(error))));
     }
     ExitCode::FAILURE
 }
@@ -285,7 +285,7 @@ fn format_chain(error: &anyhow::Error) -> String {
 
 /// Joins the lines of `text`, because an error is printed as one line but third-party messages may have
 /// several.
-fn one_line(text: &str) -> String {
+fn join_lines(text: &str) -> String {
     text.split('\n').map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ")
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Sleep;
 
-use guard::{Change, Guard, Jump};
+use guard::{ClockEvent, Guard, Jump};
 
 /// The clock-jump guard. It is set only in the service; commands and simulations use the system clock
 /// directly.
@@ -17,8 +17,8 @@ static GUARD: OnceLock<Shared> = OnceLock::new();
 
 struct Shared {
     guard: Mutex<Guard>,
-    started: Instant,
-    /// The last trusted value of the system clock minus the time since `started`, or [`JUMPED`] during a
+    started_at: Instant,
+    /// The last trusted value of the system clock minus the time since `started_at`, or [`JUMPED`] during a
     /// jump. Readings that agree with this offset need no lock.
     offset_ms: AtomicI64,
 }
@@ -28,8 +28,8 @@ const JUMPED: i64 = i64::MIN;
 const DRIFT_MS_MAX: u64 = 1_000;
 
 impl Shared {
-    fn offset_at(&self, moment: Moment) -> i64 {
-        moment.wall_ms as i64 - moment.instant.saturating_duration_since(self.started).as_millis() as i64
+    fn offset_at(&self, moment: ClockReading) -> i64 {
+        moment.wall_ms as i64 - moment.instant.saturating_duration_since(self.started_at).as_millis() as i64
     }
 
     fn guard(&self) -> MutexGuard<'_, Guard> {
@@ -39,21 +39,21 @@ impl Shared {
 
 /// A point in time on both the wall clock and the monotonic clock.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct ClockReading {
     /// Milliseconds since the Unix epoch, for put times and expiry.
     pub(crate) wall_ms: u64,
     /// The monotonic time, for everything except put times and expiry.
     pub(crate) instant: Instant,
 }
 
-impl From<Moment> for mqe::Now {
-    fn from(Moment { wall_ms, instant }: Moment) -> Self {
+impl From<ClockReading> for mqe::Now {
+    fn from(ClockReading { wall_ms, instant }: ClockReading) -> Self {
         Self { wall_ms, instant }
     }
 }
 
-impl From<Moment> for qmgr::Now {
-    fn from(Moment { wall_ms, instant }: Moment) -> Self {
+impl From<ClockReading> for qmgr::Now {
+    fn from(ClockReading { wall_ms, instant }: ClockReading) -> Self {
         Self { wall_ms, instant }
     }
 }
@@ -73,29 +73,29 @@ pub(crate) async fn sleep_until(moment: Option<Instant>) {
 #[derive(Debug)]
 pub(crate) struct Alarm {
     sleep: Pin<Box<Sleep>>,
-    at: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 impl Alarm {
     pub(crate) fn new() -> Self {
-        Self { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at: None }
+        Self { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), deadline: None }
     }
 
     /// Like [`sleep_until`], but may return early. Cancel safe.
     pub(crate) async fn sleep_until(&mut self, moment: Option<Instant>) {
         let Some(moment) = moment else { return std::future::pending().await };
-        if self.at.is_none_or(|at| moment < at) {
+        if self.deadline.is_none_or(|at| moment < at) {
             self.sleep.as_mut().reset(moment.into());
-            self.at = Some(moment);
+            self.deadline = Some(moment);
         }
         self.sleep.as_mut().await;
         // The timer has fired, so the next call must reset it.
-        self.at = None;
+        self.deadline = None;
     }
 }
 
 /// Reads both clocks. In the service, the wall-clock time ignores a recent jump (see [`guard`]).
-pub(crate) fn now() -> Moment {
+pub(crate) fn now() -> ClockReading {
     let moment = system_now();
     let differs = |shared: &&Shared| {
         shared.offset_at(moment).abs_diff(shared.offset_ms.load(Ordering::Relaxed)) > DRIFT_MS_MAX
@@ -103,7 +103,7 @@ pub(crate) fn now() -> Moment {
     let Some(shared) = GUARD.get().filter(differs) else { return moment };
     let mut guard = shared.guard();
     // Read the clocks again under the lock, so that the guard sees the readings in order.
-    let moment @ Moment { instant, .. } = system_now();
+    let moment @ ClockReading { instant, .. } = system_now();
     let (wall_ms, change) = guard.read(moment.wall_ms, instant);
     shared
         .offset_ms
@@ -111,30 +111,30 @@ pub(crate) fn now() -> Moment {
     drop(guard);
     match change {
         None => {}
-        Some(Change::Jumped(by_ms)) => tracing::warn!(
+        Some(ClockEvent::Jumped(by_ms)) => tracing::warn!(
             seconds = by_ms / 1_000,
             "the system clock jumped; expiry and age limits ignore the jump for ten minutes, or until `accept-clock`"
         ),
-        Some(Change::Reverted) => tracing::warn!("the system clock is back at the expected time"),
-        Some(Change::Accepted(by_ms)) => {
+        Some(ClockEvent::Reverted) => tracing::warn!("the system clock is back at the expected time"),
+        Some(ClockEvent::Accepted(by_ms)) => {
             tracing::warn!(seconds = by_ms / 1_000, "the service now uses the new system time");
         }
     }
-    Moment { wall_ms, instant }
+    ClockReading { wall_ms, instant }
 }
 
 /// Makes subsequent calls to [`now`] ignore jumps of the system clock.
-pub(crate) fn guard_against_jumps() {
-    let Moment { wall_ms, instant } = now();
+pub(crate) fn enable_jump_guard() {
+    let ClockReading { wall_ms, instant } = now();
     GUARD.get_or_init(|| Shared {
         guard: Mutex::new(Guard::new(wall_ms, instant)),
-        started: instant,
+        started_at: instant,
         offset_ms: AtomicI64::new(wall_ms as i64),
     });
 }
 
 /// Returns the jump that is being ignored, if any.
-pub(crate) fn jump() -> Option<Jump> {
+pub(crate) fn pending_jump() -> Option<Jump> {
     now();
     GUARD.get()?.guard().jump
 }
@@ -146,14 +146,14 @@ pub(crate) fn accept_jump() -> Option<Jump> {
 }
 
 /// Returns the number of jumps that were accepted since startup.
-pub(crate) fn jumps_accepted() -> u64 {
-    GUARD.get().map_or(0, |shared| shared.guard().accepted)
+pub(crate) fn accepted_jump_count() -> u64 {
+    GUARD.get().map_or(0, |shared| shared.guard().accepted_count)
 }
 
-fn system_now() -> Moment {
+fn system_now() -> ClockReading {
     let wall_ms = u64::try_from(since_unix_epoch().as_millis()).unwrap_or(u64::MAX);
     // Use tokio's clock, because tests can pause it.
-    Moment { wall_ms, instant: tokio::time::Instant::now().into_std() }
+    ClockReading { wall_ms, instant: tokio::time::Instant::now().into_std() }
 }
 
 fn since_unix_epoch() -> Duration {

@@ -208,51 +208,51 @@ impl Config {
 
     /// Returns `true` if every device needs a token.
     pub fn requires_tokens(&self) -> bool {
-        self.full().requires_tokens()
+        self.to_settings().requires_tokens()
     }
 
     /// Returns the transmission queue that the gateway drains.
     pub fn transmission_queue(&self) -> QName {
-        self.full().transmission_queue()
+        self.to_settings().transmission_queue()
     }
 
     /// Returns the source that receives device puts with no queue manager name, if any.
     pub fn device_puts(&self) -> Option<String> {
-        self.full().device_puts()
+        self.to_settings().device_puts()
     }
 
     /// Returns the gateway's name followed by its aliases.
     pub fn gateway_names(&self) -> Arc<[QMgrName]> {
-        self.full().gateway_names()
+        self.to_settings().gateway_names()
     }
 
     /// Returns the effective exit chain.
     pub fn chain(&self) -> Vec<ExitConfig> {
-        self.full().chain()
+        self.to_settings().chain()
     }
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
-        self.full().onboarding()
+        self.to_settings().onboarding()
     }
 
     /// Returns the listeners that other hosts can reach, except a device listener that requires tokens. TLS
     /// settings are not part of this view, so they are not considered.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
-        self.full().exposed()
+        self.to_settings().exposed()
     }
 
     /// Returns the effective name of a source.
     pub fn source_name(&self, source: &SourceSection) -> String {
-        self.full().source_name(&source.clone().into())
+        self.to_settings().source_name(&source.clone().into())
     }
 
     /// Returns the transmission queue that a source drains.
     pub fn transmission_queue_of(&self, source: &SourceSection) -> QName {
-        self.full().transmission_queue_of(&source.clone().into())
+        self.to_settings().transmission_queue_of(&source.clone().into())
     }
 
-    fn full(&self) -> settings::Config {
+    fn to_settings(&self) -> settings::Config {
         self.clone().into()
     }
 }

@@ -31,21 +31,21 @@ mod watch;
 mod wiring;
 
 pub(crate) use application::Application;
-pub(crate) use channels::{ChannelCommand, NextMessages, ToChannels};
+pub(crate) use channels::{ChannelCommand, ChannelStarterRequest, NextMessages};
 pub(crate) use command::{
-    BatchLimits, Change, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DevicePut,
-    DevicePutBody, DevicePutOptions, LockedBody, MessageKey, MqReply, MqscResult, Refused, RefusedBy,
-    ToDevice, ToMq, Transfer, TransferResult,
+    BatchLimits, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DeviceOutput, DevicePut,
+    DevicePutBody, DevicePutOptions, LockedBody, MessageKey, MqReply, MqResponse, MqscResult, RefusalSource,
+    RefusedMessage, StateMutation, Transfer, TransferResult,
 };
-pub(crate) use command_server::{DisplayPage, Exchange};
+pub(crate) use command_server::{DisplayPage, ReplaceMessages};
 pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
 pub(crate) use delivery::reports::FALLBACK_EXPIRY;
 pub(crate) use delivery::tokens::reply_token;
-pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_as};
-pub(crate) use devices::hosted::HostedCommand;
+pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name};
+pub(crate) use devices::hosted::SessionCommand;
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::permissions::{DeviceRights, TopicRules};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};
@@ -55,13 +55,15 @@ pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use operator::error::{OperationError, OperationResult};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
-pub(crate) use operator::inspect::{InspectedMessage, Inspection, MessageOperation, MessageOwner};
-pub(crate) use operator::listing::Listing;
+pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
+pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;
-pub(crate) use storage::bodies::{Bodies, MemoryPermit, Records, has_same_tail, read, write_body_file};
-pub(crate) use storage::durable::{DurabilityNotifier, Durable};
+pub(crate) use storage::bodies::{
+    BodyBudget, MemoryPermit, MessageRecords, has_same_tail, read, write_body_file,
+};
+pub(crate) use storage::durable::{DurabilityNotifier, DurabilityWatcher};
 pub(crate) use storage::identity::Identity;
 pub(crate) use storage::recovery::{StateFactory, StateMachines};
 pub(crate) use storage::uptime::Uptime;
-pub(crate) use wiring::Wiring;
+pub(crate) use wiring::CoreContext;

@@ -53,11 +53,11 @@ pub(crate) async fn run_handler(
     let dry_run = settings.dry_run;
     let handler = Handler::open(connection, queue, settings, &mut out).await;
     let totals = handler.with_context(|| format!("cannot open {queue}"))?.run().await?;
-    let Totals { put, discarded, left } = totals;
+    let Totals { put, discarded, remaining } = totals;
     if dry_run {
-        writeln!(out, "{queue}: {left} dead letters; dry run, nothing was changed")?;
+        writeln!(out, "{queue}: {remaining} dead letters; dry run, nothing was changed")?;
     } else {
-        writeln!(out, "{queue}: {put} put, {discarded} discarded, {left} left")?;
+        writeln!(out, "{queue}: {put} put, {discarded} discarded, {remaining} left")?;
     }
     Ok(totals)
 }

@@ -34,11 +34,11 @@ pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
 pub(crate) use puts::AddressingRules;
-pub(crate) use traffic::Traffic;
+pub(crate) use traffic::TrafficLimiter;
 
-use crate::clock::Moment;
-use crate::core::{Bodies, ConnectionCount, CoreHandle, Identity};
-use crate::net::{self, Accepted, Certificates, IncomingBudget, Listener};
+use crate::clock::ClockReading;
+use crate::core::{BodyBudget, ConnectionCount, CoreHandle, Identity};
+use crate::net::{self, AcceptedConnection, Certificates, IncomingBudget, Listener};
 use crate::settings::{CertificateName, Config};
 use crate::supervisor::Supervisor;
 use peer_link::Peer;
@@ -51,7 +51,7 @@ pub(crate) struct DeviceServer {
     /// The limits passed to each protocol state machine.
     pub(crate) limits: Limits,
     /// The connection and rate limits that all devices share.
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: TrafficLimiter,
     pub(crate) incoming: IncomingBudget,
     pub(crate) parts: MultipartPuts,
     /// The peer gateways that may also connect to the native listener.
@@ -61,7 +61,7 @@ pub(crate) struct DeviceServer {
     pub(crate) certificate_name: CertificateName,
     /// The time allowed for a new connection to send HELLO.
     pub(crate) handshake_timeout: Duration,
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: BodyBudget,
     /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,
     pub(crate) names: AddressingRules,
@@ -118,7 +118,7 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
     listener: Listener,
     server: &Arc<DeviceServer>,
     tasks: &Supervisor,
-    serve: impl Fn(Arc<DeviceServer>, Accepted) -> F + Send + 'static,
+    serve: impl Fn(Arc<DeviceServer>, AcceptedConnection) -> F + Send + 'static,
 ) {
     // No limit here, because a connection counts against the device limit only once it logs in.
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
@@ -131,12 +131,12 @@ fn listen<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Builds the device store from the configuration and the recovered state.
-pub(crate) fn build_area(
+pub(crate) fn build_device_store(
     config: &Config,
     rules: FleetRules,
     identity: &Identity,
     recovered: &Recovered,
-    now: Moment,
+    now: ClockReading,
     batch: &mut Batch,
 ) -> Result<Area, RecoverError> {
     let settings = AreaSettings {

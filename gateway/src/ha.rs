@@ -16,7 +16,7 @@ use crate::settings::{Config, Replication, SecretFile};
 
 /// Checks the files of `[ha]`, and prepares a connection to the database.
 pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
-    database_with(config, connector(config)?)
+    database_with_connector(config, connector(config)?)
 }
 
 /// Loads the certificate files of `[ha]`, if it names any.
@@ -26,7 +26,10 @@ pub(crate) fn connector(config: &Config) -> anyhow::Result<Option<Connector>> {
 }
 
 /// Like [`database`], with certificates that are already loaded.
-pub(crate) fn database_with(config: &Config, connector: Option<Connector>) -> anyhow::Result<Database> {
+pub(crate) fn database_with_connector(
+    config: &Config,
+    connector: Option<Connector>,
+) -> anyhow::Result<Database> {
     let ha = &config.ha;
     let servers = ha
         .postgres

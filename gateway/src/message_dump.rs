@@ -15,14 +15,14 @@ mod tests;
 use mq_client::GetResult;
 use mq_wire::{Ccsid, Converter, DataDescription, EbcdicNewline, FormatName, Mqmd};
 
-use self::chain::Parts;
+use self::chain::MessageParts;
 use self::field::Field;
 
 /// A message decoded for display.
 pub(crate) struct Message<'a> {
     number: u64,
     descriptor: Vec<Field>,
-    parts: Parts,
+    parts: MessageParts,
     /// The headers and data that were retrieved, which may be truncated to the channel's limit.
     bytes: &'a [u8],
     /// The full length of the headers and data in bytes.
@@ -32,13 +32,13 @@ pub(crate) struct Message<'a> {
 
 impl<'a> Message<'a> {
     fn new(number: u64, md: &Mqmd, bytes: &'a [u8]) -> Self {
-        let parts = Parts::parse(DataDescription::from_md(md), bytes);
+        let parts = MessageParts::parse(DataDescription::from_md(md), bytes);
         let total_length = bytes.len();
         Self { number, descriptor: structures::md(md), parts, bytes, total_length, max_bytes: None }
     }
 
     /// Decodes a browsed message. At most `max_bytes` of its data will be shown.
-    pub(crate) fn browsed(number: u64, received: &'a GetResult, max_bytes: Option<usize>) -> Self {
+    pub(crate) fn from_get_result(number: u64, received: &'a GetResult, max_bytes: Option<usize>) -> Self {
         let total_length = received.data.len().max(received.total_length as usize);
         Self { total_length, max_bytes, ..Self::new(number, &received.md, &received.data) }
     }

@@ -23,9 +23,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use descriptors::Slot;
+use descriptors::DescriptorPermit;
 pub(crate) use descriptors::{DESCRIPTORS, SocketKind};
-pub(crate) use incoming::{Charge, IncomingBudget, PartialMessage, SenderKind, Upload, UploadError};
+pub(crate) use incoming::{
+    IncomingBudget, MemoryReservation, PartialMessage, SenderKind, Upload, UploadError,
+};
 pub(crate) use pipe_io::{PipeIo, ReadReceipt};
 use send_queue::{SendQueue, StallDetector, peer_read_all_output};
 pub(crate) use tls::{Certificates, handshake_counts};
@@ -102,7 +104,7 @@ pub(crate) fn set_backlog(listener: &TcpListener, backlog: Option<i32>) -> io::R
 
 /// A limit on connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Limit {
+pub(crate) enum ConnectionLimit {
     /// The listener's configured limit.
     Configured,
     /// The process's limit of open files.
@@ -110,12 +112,12 @@ pub(crate) enum Limit {
 }
 
 /// A connection from the accept loop.
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedConnection {
     pub(crate) pipe: Pipe,
     /// The remote address.
     pub(crate) peer: SocketAddr,
     /// The limit that the connection exceeds, if any. It must then be refused in its own protocol.
-    pub(crate) over_limit: Option<Limit>,
+    pub(crate) over_limit: Option<ConnectionLimit>,
     /// Whether the connection came through the admin listener, which has checked its token.
     pub(crate) admin: bool,
     /// Whether other hosts can reach the listener.
@@ -138,7 +140,7 @@ pub(crate) async fn accept<F, Fut>(
     stop: CancellationToken,
     serve: F,
 ) where
-    F: Fn(Accepted) -> Fut,
+    F: Fn(AcceptedConnection) -> Fut,
     Fut: Future<Output = ()> + Send + 'static,
 {
     let exposed = listener.is_exposed();
@@ -165,9 +167,9 @@ pub(crate) async fn accept<F, Fut>(
                 let permit = Arc::clone(&connections).try_acquire_owned().ok();
                 let short = DESCRIPTORS.is_exceeded(kind, 0);
                 let over_limit = if short {
-                    Some(Limit::OpenFiles)
+                    Some(ConnectionLimit::OpenFiles)
                 } else {
-                    permit.is_none().then_some(Limit::Configured)
+                    permit.is_none().then_some(ConnectionLimit::Configured)
                 };
                 // On Linux, the socket inherits the listener's options.
                 if !cfg!(target_os = "linux")
@@ -177,7 +179,14 @@ pub(crate) async fn accept<F, Fut>(
                     continue;
                 }
                 let pipe = Pipe { _slot: slot, ..Pipe::new(stream) };
-                tracker.spawn(serve(Accepted { pipe, peer, over_limit, exposed, permit, admin: false }));
+                tracker.spawn(serve(AcceptedConnection {
+                    pipe,
+                    peer,
+                    over_limit,
+                    exposed,
+                    permit,
+                    admin: false,
+                }));
             }
             Err(error) => {
                 // This usually means that descriptors have run out. Existing connections continue, and free
@@ -365,7 +374,7 @@ pub(crate) struct Pipe {
     has_received: bool,
     client_attempted_tls: bool,
     /// Declared after the stream, so that the socket is closed before its slot is released.
-    _slot: Option<Slot>,
+    _slot: Option<DescriptorPermit>,
 }
 
 impl Pipe {
@@ -386,7 +395,7 @@ impl Pipe {
 
     /// Wraps a socket that did not come from an accept loop, and counts it in the descriptor budget.
     pub(crate) fn with_own_slot(stream: Stream) -> Self {
-        Self { _slot: DESCRIPTORS.take(SocketKind::Own), ..Self::new(stream) }
+        Self { _slot: DESCRIPTORS.take(SocketKind::Internal), ..Self::new(stream) }
     }
 
     /// Returns the TLS session, if there is one.
@@ -413,7 +422,7 @@ impl Pipe {
             Ok(Ok(1..)) => return Some(mqe_tls::is_handshake(first[0])),
             Ok(_) => {
                 self.is_eof = true;
-                self.count_if_no_input();
+                self.record_if_empty_connection();
                 tracing::debug!("closed without sending anything");
             }
             Err(_) => {
@@ -444,7 +453,7 @@ impl Pipe {
     }
 
     /// Counts the connection if the peer closed it without sending a byte, and returns whether it did.
-    pub(crate) fn count_if_no_input(&self) -> bool {
+    pub(crate) fn record_if_empty_connection(&self) -> bool {
         let is_empty = self.is_eof && !self.has_received;
         EMPTY_CONNECTIONS.fetch_add(is_empty.into(), Ordering::Relaxed);
         is_empty

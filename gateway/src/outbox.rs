@@ -52,7 +52,7 @@ pub(crate) struct OutboxTask {
     unit_limit: UnitLimit,
     open: Option<OpenConnection>,
     /// The reason why one device's puts are held back while others continue.
-    held: Option<String>,
+    deferral_reason: Option<String>,
     /// The number and counts of a batch whose MQCMIT has no known outcome.
     in_doubt: Option<(u64, Counts)>,
 }
@@ -63,7 +63,7 @@ struct OpenConnection {
     sync: SyncQueue,
     dead_letters: DeadLetterWriter,
     /// Cancelled when the core restarts. The outbox must then be reconciled with the sync message again.
-    generation_ended: CancellationToken,
+    core_restarted: CancellationToken,
 }
 
 /// The reason why the task stops forwarding batches.
@@ -103,7 +103,7 @@ impl OutboxTask {
             backoff,
             unit_limit: UnitLimit::default(),
             open: None,
-            held: None,
+            deferral_reason: None,
             in_doubt: None,
         }
     }
@@ -168,7 +168,7 @@ impl OutboxTask {
         let Ok(core) = self.core.live_connection().await else { return Interruption::Stop(String::new()) };
         tokio::select! {
             biased;
-            () = core.ended() => Interruption::Recovery,
+            () = core.wait_for_journal_failure() => Interruption::Recovery,
             interruption = self.forward_batches(&core, desired) => interruption.err().unwrap_or(Interruption::Operator),
         }
     }
@@ -190,22 +190,22 @@ impl OutboxTask {
                 ready = self.ensure_connected(core) => ready?,
             }
             let batch = self.next_batch(core).await?;
-            if batch.due.is_none() {
-                self.held = None;
+            if batch.retry_at.is_none() {
+                self.deferral_reason = None;
             }
-            self.control.set(State::Running, self.held.clone(), None);
+            self.control.set(State::Running, self.deferral_reason.clone(), None);
             if batch.entries.is_empty() {
                 let probe_at = clock::now().instant + PROBE_EVERY;
                 tokio::select! {
                     biased;
                     () = stop_or_pause_requested(desired) => return Ok(()),
                     () = self.shared.wakeup.notified() => {}
-                    () = clock::sleep_until(batch.due) => {}
+                    () = clock::sleep_until(batch.retry_at) => {}
                     () = clock::sleep_until(Some(probe_at)) => self.probe().await?,
                 }
                 continue;
             }
-            core.durable(Some(batch.after_durable)).await.map_err(|_| Interruption::Recovery)?;
+            core.wait_durable(Some(batch.after_durable)).await.map_err(|_| Interruption::Recovery)?;
             let messages = batch.entries.len();
             if let Err(failure) = self.put_batch(core, batch).await? {
                 self.unit_limit.record_failure(&self.settings.name, &failure, messages);
@@ -230,7 +230,7 @@ impl OutboxTask {
         let next = |responder| Command::Outbox {
             command: OutboxCommand::Next { source, messages_max, bytes_max, responder },
         };
-        Ok(core.ask(Lane::Complete, next).await?)
+        Ok(core.call(Lane::Completion, next).await?)
     }
 
     /// Puts a batch in one unit of work.
@@ -255,9 +255,9 @@ impl OutboxTask {
             Ok(false) => {}
             Err(failure) => return Ok(Err(failure)),
         }
-        for NextEntry { id, body, lane, awaited } in entries {
+        for NextEntry { id, body, ordering_key, is_device_waiting } in entries {
             self.control.record_progress(Duration::ZERO);
-            if held.contains(&lane) {
+            if held.contains(&ordering_key) {
                 continue;
             }
             let entry = match read_entry(body).await {
@@ -268,15 +268,15 @@ impl OutboxTask {
                          puts: {detail}; restore it from a backup (`mqe-gateway store restore`), or discard \
                          it with `mqe-gateway sources drop {source} {id}`"
                     );
-                    self.held = Some(description.clone());
+                    self.deferral_reason = Some(description.clone());
                     core.send(Lane::Control, Command::Damaged { id, description }).await?;
-                    hold(core, source, id).await?;
-                    held.insert(lane);
+                    defer_device_entries(core, source, id).await?;
+                    held.insert(ordering_key);
                     continue;
                 }
             };
             let queue = entry.message.queue;
-            let detail = match open.put(&self.settings, &entry, awaited).await {
+            let detail = match open.put(&self.settings, &entry, is_device_waiting).await {
                 Ok(PutResult::Done(completion)) => {
                     counts.add(completion);
                     completed.push(id);
@@ -298,9 +298,9 @@ impl OutboxTask {
                 Err(failure) => return Ok(Err(failure)),
             };
             tracing::info!(source, %id, %queue, why = detail, "outbox entry deferred");
-            self.held = Some(format!("a device's puts to {queue} are blocked: {detail}"));
-            hold(core, source, id).await?;
-            held.insert(lane);
+            self.deferral_reason = Some(format!("a device's puts to {queue} are blocked: {detail}"));
+            defer_device_entries(core, source, id).await?;
+            held.insert(ordering_key);
         }
         if completed.is_empty() {
             return Ok(open.link.connection.back().await.map_err(LinkError::from));
@@ -316,7 +316,7 @@ impl OutboxTask {
         }
         open.dead_letters.count_dropped(core).await?;
         match open.link.connection.commit().await.map_err(LinkError::from) {
-            Ok(()) => open.sync.committed(),
+            Ok(()) => open.sync.record_commit(),
             // Whatever the error, the sync message shows the outcome after reconnecting.
             Err(failure) => {
                 self.in_doubt = Some((batch.number, counts));
@@ -346,7 +346,7 @@ impl OutboxTask {
         if self
             .open
             .as_ref()
-            .is_some_and(|open| open.link.connection.is_usable() && !open.generation_ended.is_cancelled())
+            .is_some_and(|open| open.link.connection.is_usable() && !open.core_restarted.is_cancelled())
         {
             return Ok(());
         }
@@ -354,7 +354,7 @@ impl OutboxTask {
         let source = self.settings.name.clone();
         let restored =
             |responder| Command::Outbox { command: OutboxCommand::RestoreNotice { source, responder } };
-        if let Some(detail) = core.ask(Lane::Control, restored).await? {
+        if let Some(detail) = core.call(Lane::Control, restored).await? {
             return Err(Interruption::Stop(detail));
         }
         self.control.set(State::Starting, None, None);
@@ -377,7 +377,8 @@ impl OutboxTask {
         let mut sync = sync.map_err(|failure| Interruption::Retry(failure.description().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
         let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        self.open = Some(OpenConnection { link, sync, dead_letters, generation_ended: core.end_token() });
+        self.open =
+            Some(OpenConnection { link, sync, dead_letters, core_restarted: core.journal_failure_token() });
         Ok(())
     }
 
@@ -389,7 +390,7 @@ impl OutboxTask {
     ) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
         let state = |responder| Command::Outbox { command: OutboxCommand::State { source, responder } };
-        let TargetState { q_mgr_id, committed, in_flight } = core.ask(Lane::Control, state).await?;
+        let TargetState { q_mgr_id, committed, in_flight } = core.call(Lane::Control, state).await?;
         let name = &self.settings.name;
         if !q_mgr_id.is_empty() && q_mgr_id != link.q_mgr_id {
             return Err(Interruption::Stop(format!(
@@ -423,7 +424,7 @@ impl OutboxTask {
                  another gateway uses the same name"
                     .to_owned(),
             )),
-            SyncLookup::Unsettled => {
+            SyncLookup::UncommittedChanges => {
                 let detail = "recovery is waiting for an earlier unit of work to finish";
                 Err(Interruption::Retry(detail.to_owned()))
             }
@@ -439,7 +440,7 @@ impl OutboxTask {
                 }
                 sync.replace(link, committed, &[]).await.map_err(retry)?;
                 link.connection.commit().await.map_err(|error| retry(error.into()))?;
-                sync.committed();
+                sync.record_commit();
                 self.begin(core, link, committed).await
             }
         }
@@ -450,8 +451,8 @@ impl OutboxTask {
         let begin = |responder| Command::Outbox {
             command: OutboxCommand::Begin { source, q_mgr_id, number, responder },
         };
-        let after_durable = core.ask(Lane::Complete, begin).await?;
-        core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
+        let after_durable = core.call(Lane::Completion, begin).await?;
+        core.wait_durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }
 
     /// Closes the connection. Backs out first, because MQDISC would commit an open unit of work.
@@ -490,9 +491,9 @@ async fn read_entry(body: BodyRef) -> Result<OutboxEntry, ReadError> {
     Ok(OutboxEntry { message, ..entry })
 }
 
-async fn hold(core: &CoreHandle, source: &str, id: Id) -> Result<(), Interruption> {
+async fn defer_device_entries(core: &CoreHandle, source: &str, id: Id) -> Result<(), Interruption> {
     let command = OutboxCommand::Hold { source: source.to_owned(), id };
-    Ok(core.send(Lane::Complete, Command::Outbox { command }).await?)
+    Ok(core.send(Lane::Completion, Command::Outbox { command }).await?)
 }
 
 /// Asks the core to resolve an entry that can never be put remotely. The inner error is the reason why it
@@ -508,7 +509,7 @@ async fn resolve_locally(
     let local_outcome = |responder| Command::Outbox {
         command: OutboxCommand::Undelivered { source, id, reason, entry, responder },
     };
-    Ok(core.ask(Lane::Complete, local_outcome).await?)
+    Ok(core.call(Lane::Completion, local_outcome).await?)
 }
 
 async fn complete_batch(
@@ -522,6 +523,6 @@ async fn complete_batch(
         |responder| Command::Outbox { command: OutboxCommand::Committed { source, number, ids, responder } };
     // No need to wait for the disk here: the next batch is recorded after this, and is awaited before any
     // further put.
-    core.ask(Lane::Complete, completion).await?;
+    core.call(Lane::Completion, completion).await?;
     Ok(())
 }

@@ -359,20 +359,20 @@ pub struct Problem {
 /// Converts the message of a request that the service understood but refused.
 impl From<String> for Problem {
     fn from(detail: String) -> Self {
-        schema::Problem::refused(detail).frozen()
+        schema::Problem::refused(detail).into_public()
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        self.current().into_response()
+        self.into_internal().into_response()
     }
 }
 
 impl Problem {
     /// Converts to the service's type. This type has no field for an MQ reason code, so the code is taken
     /// from text such as `2085 (MQRC_UNKNOWN_OBJECT_NAME)`.
-    pub(crate) fn current(self) -> schema::Problem {
+    pub(crate) fn into_internal(self) -> schema::Problem {
         let Self { status, title, detail } = self;
         let reason =
             detail.split_once(" (MQRC_").and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
@@ -381,7 +381,7 @@ impl Problem {
 }
 
 impl schema::Problem {
-    pub(crate) fn frozen(self) -> Problem {
+    pub(crate) fn into_public(self) -> Problem {
         Problem { status: self.status, title: self.title, detail: self.detail }
     }
 }

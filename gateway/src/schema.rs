@@ -37,7 +37,7 @@ pub use operation::{
     ClearedOutbox, MqscAnswer, MqscRequest, ParkAct, RouteReport, SourceAct, TriggerConditionReport,
     TriggerPastReport, TriggerReport,
 };
-pub(crate) use operation::{DeviceChange, MoveTarget, Replay};
+pub(crate) use operation::{DeviceChange, MoveTarget, ReplayAction};
 pub(crate) use operation::{Operation, OperationReport, ParkedReport};
 pub(crate) use problem::Problem;
 pub(crate) use registry::long_name_warning;

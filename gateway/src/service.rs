@@ -21,7 +21,7 @@ use crate::core::Identity;
 use api::backend::Backend;
 use api::dry_run::RouteContext;
 use api::health::HealthMonitor;
-use node::Term;
+use node::ActiveTerm;
 use objects::command_server::CommandServer;
 pub(crate) use objects::scripts::read as read_script_file;
 pub(crate) use offline::Offline;
@@ -52,11 +52,11 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{self, Endpoints, Stage};
-use crate::channels::{ChannelServer, RunningChannels, Starter, exit_names};
+use crate::channels::{ChannelServer, ChannelStarter, RunningChannels, exit_names};
 use crate::clock;
 use crate::core::{
-    Bodies, Command, ConnectionCount, Core, CoreHandle, DurabilityNotifier, Durable, Lane, ObjectCommand,
-    OutboxShared, ToChannels, Wiring,
+    BodyBudget, ChannelStarterRequest, Command, ConnectionCount, Core, CoreContext, CoreHandle,
+    DurabilityNotifier, DurabilityWatcher, Lane, ObjectCommand, OutboxShared,
 };
 use crate::device::{self, DeviceServer};
 use crate::mq::{self, MqServer};
@@ -100,7 +100,7 @@ async fn serve(
     config: Arc<Config>,
     invocation: Invocation,
     signals: &mut Signals,
-    term: Option<&Term>,
+    term: Option<&ActiveTerm>,
 ) -> anyhow::Result<ExitReason> {
     let directory = config.store.directory.clone();
     let active = term.map(|term| term.active.clone());
@@ -132,7 +132,7 @@ async fn serve(
     let tasks = service.tasks.clone();
     let (watchdog, retirement) =
         (systemd::feed_watchdog(service.core.connection()), retire::run(Arc::clone(&service.backend)));
-    let stop = service.intake.clone();
+    let stop = service.quiesce.clone();
     tasks.spawn("watchdog and retirement", async move {
         stop.run_until_cancelled(async { tokio::join!(watchdog, retirement) }).await;
     });
@@ -142,7 +142,7 @@ async fn serve(
                 SignalRequest::Stop => break,
                 SignalRequest::Reload => service.reload_in_background(),
             },
-            Some(()) = async { term?.wait_for_end().await; Some(()) } => {
+            Some(()) = async { term?.wait_for_step_down().await; Some(()) } => {
                 service.step_down().await;
                 return close_store(core_task).await.map(|()| ExitReason::SteppedDown);
             }
@@ -180,7 +180,7 @@ async fn serve(
 /// lease meanwhile.
 async fn close_after_signal(
     core_task: JoinHandle<anyhow::Result<Core>>,
-    term: Option<&Term>,
+    term: Option<&ActiveTerm>,
 ) -> anyhow::Result<ExitReason> {
     match close_store(core_task).await {
         Err(error) if term.is_some() => tracing::warn!("the store was not closed cleanly: {error:#}"),
@@ -192,7 +192,7 @@ async fn close_after_signal(
 /// Enables the clock-jump guard and sets up the file descriptor budget. Logs if the budget is below the
 /// configured connection limits.
 fn prepare_process(config: &Config) {
-    clock::guard_against_jumps();
+    clock::enable_jump_guard();
     let configured =
         u64::from(config.limits.mq_connections_max) + u64::from(config.limits.device_connections_max);
     DESCRIPTORS.use_process_limit(configured);
@@ -233,13 +233,13 @@ const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct CoreParts {
     core: CoreHandle,
     identity: Identity,
-    bodies: Bodies,
+    bodies: BodyBudget,
     message_arrived: Arc<Notify>,
-    redriven: Arc<Notify>,
+    redrive_notify: Arc<Notify>,
     tasks: Supervisor,
     command_arrived: Arc<Notify>,
     run_requests: mpsc::UnboundedReceiver<RunRequest>,
-    channel_requests: mpsc::UnboundedReceiver<ToChannels>,
+    channel_requests: mpsc::UnboundedReceiver<ChannelStarterRequest>,
     state_factory: ConfigStateFactory,
     outboxes: BTreeMap<String, Arc<OutboxShared>>,
     serving: Arc<AtomicBool>,
@@ -269,13 +269,13 @@ pub(crate) async fn start_core_with_store(
     store: Box<dyn Store>,
     recovered: Recovered,
     notifier: Arc<DurabilityNotifier>,
-    durable: Durable,
+    durable: DurabilityWatcher,
     lease: Option<Arc<Lease>>,
 ) -> anyhow::Result<(Core, CoreParts)> {
-    let bodies = Bodies::new(config.limits.in_flight_bytes_max);
+    let bodies = BodyBudget::new(config.limits.in_flight_bytes_max);
     let (message_arrived, command_arrived, serving) =
         <(Arc<Notify>, Arc<Notify>, Arc<AtomicBool>)>::default();
-    let (redriven, tasks) = <(Arc<Notify>, Supervisor)>::default();
+    let (redrive_notify, tasks) = <(Arc<Notify>, Supervisor)>::default();
     let outbox_shared = |source: &SourceSection| OutboxShared {
         put_wait: source.put_wait,
         q_mgr: source.queue_manager,
@@ -293,11 +293,11 @@ pub(crate) async fn start_core_with_store(
         exits,
         users: Arc::new(Users::open(&config.store.directory)?),
     };
-    let wiring = Wiring {
+    let wiring = CoreContext {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         notifier,
-        arrived: Arc::clone(&message_arrived),
-        redriven: Arc::clone(&redriven),
+        message_arrived: Arc::clone(&message_arrived),
+        redrive_arrived: Arc::clone(&redrive_notify),
         tasks: tasks.clone(),
         drains_local_queue: config.gateway.local,
         commands: Arc::clone(&command_arrived),
@@ -318,7 +318,7 @@ pub(crate) async fn start_core_with_store(
         identity,
         bodies,
         message_arrived,
-        redriven,
+        redrive_notify,
         tasks,
         command_arrived,
         run_requests,
@@ -343,13 +343,13 @@ pub(crate) struct Service {
     run_requests: Option<mpsc::UnboundedReceiver<RunRequest>>,
     /// The number of running SERVICE programs that stop with the queue manager.
     programs: Arc<ConnectionCount>,
-    channels: Option<Starter>,
+    channels: Option<ChannelStarter>,
     chain: Arc<Chain>,
     certificates: Arc<Certificates>,
     /// Cancelled when shutdown begins. Stops accepting new work and draining the transmission queue.
-    intake: CancellationToken,
+    quiesce: CancellationToken,
     /// Closes all connections, including those with a call in progress.
-    connections: CancellationToken,
+    close_connections: CancellationToken,
     /// Stops the admin API. Cancelled last.
     admin_stop: CancellationToken,
     tasks: Supervisor,
@@ -372,7 +372,7 @@ impl Service {
         parts.node.iter().for_each(|node| node.watch_certificates(&certificates));
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
         let listeners = sockets.addresses()?;
-        let (intake, connections) = (tasks.stopping.clone(), CancellationToken::new());
+        let (quiesce, close_connections) = (tasks.stopping.clone(), CancellationToken::new());
         let write_stall = Duration::from_secs(config.limits.write_stall_seconds_max.into());
         let handshake = Duration::from_secs(config.limits.handshake_seconds_max.into());
         let count = Arc::new(ConnectionCount::default());
@@ -389,13 +389,13 @@ impl Service {
             sni: config.queue_manager.sni,
             requires_tls: config.queue_manager.require_tls,
             bodies: bodies.clone(),
-            quiesce: intake.clone(),
-            stop: connections.clone(),
+            quiesce: quiesce.clone(),
+            stop: close_connections.clone(),
             handshake_timeout: handshake,
             write_stall,
             count: Arc::clone(&count),
             running: RunningChannels::default(),
-            clients: crate::channels::instances::Instances::default(),
+            clients: crate::channels::instances::InstanceCounter::default(),
         });
         let mq = Arc::new(MqServer {
             incoming: incoming.clone(),
@@ -403,8 +403,8 @@ impl Service {
             config: Arc::new(mq::server_config(&config.queue_manager, identity.qmgr_id, handshake)?),
             bodies: bodies.clone(),
             users: Arc::clone(&state_factory.users),
-            quiesce: intake.clone(),
-            stop: connections.clone(),
+            quiesce: quiesce.clone(),
+            stop: close_connections.clone(),
             count,
             write_stall,
             tls: certificates.mq.clone(),
@@ -414,7 +414,7 @@ impl Service {
             core: core.connection(),
             limits: device::limits(config),
             peers: device::peers(config)?,
-            traffic: device::Traffic::new(&config.limits),
+            traffic: device::TrafficLimiter::new(&config.limits),
             parts: device::MultipartPuts::new(incoming.clone()),
             incoming,
             certificates: Arc::clone(&certificates),
@@ -426,8 +426,8 @@ impl Service {
             names: device::AddressingRules::from_config(config),
             bodies: bodies.clone(),
             chain: Arc::clone(&chain),
-            quiesce: intake.clone(),
-            stop: connections.clone(),
+            quiesce: quiesce.clone(),
+            stop: close_connections.clone(),
             count: Arc::new(ConnectionCount::default()),
             write_stall,
         });
@@ -436,7 +436,7 @@ impl Service {
             bodies: bodies.clone(),
             command_arrived: parts.command_arrived,
             certificates: Arc::clone(&certificates),
-            stop: intake.clone(),
+            stop: quiesce.clone(),
         };
         let sources = Arc::new(sources);
         let backend = Arc::new(Backend {
@@ -445,8 +445,8 @@ impl Service {
             node: parts.node,
             origin: identity.origin(),
             listeners,
-            listening: Arc::default(),
-            devices: Arc::clone(&devices.count),
+            open_listeners: Arc::default(),
+            device_connections: Arc::clone(&devices.count),
             health: HealthMonitor::new(config, Arc::clone(&sources), Arc::clone(&certificates)),
             sources,
             mq_server: Arc::clone(&mq),
@@ -465,7 +465,7 @@ impl Service {
                 changed: Notify::new(),
                 needs_restart: Default::default(),
             }),
-            started: clock::now().instant,
+            started_at: clock::now().instant,
         });
         Ok(Self {
             core,
@@ -478,15 +478,15 @@ impl Service {
             command_server: Some(command_server),
             run_requests: Some(parts.run_requests),
             programs: Arc::default(),
-            channels: Some(Starter {
+            channels: Some(ChannelStarter {
                 server: channels,
                 requests: parts.channel_requests,
                 tracker: tasks.tracker.clone(),
             }),
             chain,
             certificates,
-            intake,
-            connections,
+            quiesce,
+            close_connections,
             admin_stop: CancellationToken::new(),
             tasks,
             names: (config.queue_manager.name.to_string(), config.gateway.name.to_string()),
@@ -510,7 +510,7 @@ impl Service {
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
         objects::scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;
-        startup::before_serving(&self.backend, directory).await?;
+        startup::finish_startup(&self.backend, directory).await?;
         let token = admin::ensure_token(directory)?;
         admin::write_endpoints(directory, &self.endpoints())?;
         if let Some(command_server) = self.command_server.take() {
@@ -519,12 +519,12 @@ impl Service {
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
         self.register_listeners(config, &sockets)?;
-        self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.intake.clone()));
+        self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.quiesce.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
         // Keep accepting while the queue manager quiesces, so that new clients get the reason in response to
         // MQCONN.
-        let stop = self.connections.clone();
+        let stop = self.close_connections.clone();
         let accept = net::accept(
             sockets.mq,
             net::SocketKind::Mq,
@@ -551,7 +551,7 @@ impl Service {
 
     /// Returns the admin API's backend and the task supervisor, for the simulation.
     #[cfg(test)]
-    pub(crate) fn controls(&self) -> (Arc<Backend>, Supervisor) {
+    pub(crate) fn backend_and_supervisor(&self) -> (Arc<Backend>, Supervisor) {
         (self.backend.clone(), self.tasks.clone())
     }
 
@@ -589,7 +589,7 @@ impl Service {
     /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the
     /// next node.
     async fn step_down(self) {
-        self.connections.cancel();
+        self.close_connections.cancel();
         self.shut_down(Duration::ZERO).await;
     }
 
@@ -597,7 +597,7 @@ impl Service {
     /// the remaining connections.
     async fn shut_down(self, grace: Duration) {
         self.set_serving(false);
-        self.intake.cancel();
+        self.quiesce.cancel();
         send_shutdown_command(&self.core, Command::Quiesce).await;
         self.tasks.tracker.close();
         // Admin connections are not waited for. The admin API stays available during a slow shutdown.
@@ -616,7 +616,7 @@ impl Service {
             send_shutdown_command(&self.core, Command::Stopping).await;
             let _ = tokio::time::timeout(FINAL_RESPONSE_TIMEOUT, wait_until_idle()).await;
         }
-        self.connections.cancel();
+        self.close_connections.cancel();
         self.admin_stop.cancel();
         if tokio::time::timeout(Duration::from_secs(5), self.tasks.tracker.wait()).await.is_err() {
             tracing::warn!(tasks = self.tasks.tracker.len(), "tasks did not stop in time");

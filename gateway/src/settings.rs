@@ -67,7 +67,7 @@ pub const DEFAULT_FILE: &str = "mqe-gateway.toml";
 pub const ANNOTATED: &str = include_str!("../mqe-gateway.toml");
 
 /// The maximum file size for which parsing continues after a syntax error.
-const RECOVERED_BYTES_MAX: usize = 512 << 10;
+const ERROR_RECOVERY_BYTES_MAX: usize = 512 << 10;
 
 /// The complete configuration.
 #[derive(Debug, Clone, PartialEq)]
@@ -182,7 +182,7 @@ impl Config {
         let mut source = Source::new(file, text);
         // Stop at the first syntax error in a large file, because collecting them all takes a hundred times
         // the file's size in memory.
-        if text.len() > RECOVERED_BYTES_MAX
+        if text.len() > ERROR_RECOVERY_BYTES_MAX
             && let Err(error) = DeTable::parse(text)
         {
             source.syntax_error(error.span().unwrap_or_default(), error.message());
@@ -213,7 +213,7 @@ impl Config {
     }
 
     /// Returns the name patterns of the additional transmission queues that the gateway drains.
-    pub(crate) fn further_queue_patterns(&self) -> Arc<[Pattern]> {
+    pub(crate) fn extra_queue_patterns(&self) -> Arc<[Pattern]> {
         self.gateway.further_transmission_queues.iter().map(|pattern| pattern.0).collect()
     }
 

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::net::{self, Accepted, Certificates, Listener, Pipe, SocketKind};
+use crate::net::{self, AcceptedConnection, Certificates, Listener, Pipe, SocketKind};
 use crate::settings::Config;
 use crate::{clock, device, mq};
 
@@ -63,7 +63,7 @@ pub(crate) async fn refuse(
     let listen = async |listener: Option<Listener>, protocol: Protocol, acceptor: &Option<Acceptor>| {
         let Some(listener) = listener else { return };
         let kind = if matches!(protocol, Protocol::Mq(_)) { SocketKind::Mq } else { SocketKind::Device };
-        let serve = |Accepted { pipe, peer, over_limit, permit, .. }| {
+        let serve = |AcceptedConnection { pipe, peer, over_limit, permit, .. }| {
             let (refusal, stop) =
                 (send_refusal(pipe, protocol.clone(), acceptor.clone(), timeout), stop.clone());
             async move {

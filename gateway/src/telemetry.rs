@@ -35,7 +35,7 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
     std::thread::Builder::new().name("log-rate-limit".to_owned()).spawn(|| {
         loop {
             std::thread::sleep(rate_limit::INTERVAL);
-            limit.end_interval();
+            limit.rotate_interval();
         }
     })?;
     // Replace the default hook, which writes directly to standard error. A thread that panics, for example in
@@ -66,7 +66,7 @@ pub(crate) fn print_error(line: std::fmt::Arguments<'_>) {
 /// Waits a bounded time for the buffered log to be written, and closes it.
 pub(crate) fn flush() {
     if let Some((output, limit)) = BUFFERED.get() {
-        limit.end_interval();
+        limit.rotate_interval();
         output.close();
     }
 }

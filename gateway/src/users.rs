@@ -42,7 +42,7 @@ pub(crate) struct Users {
     cache: Mutex<Cache>,
     /// Incremented whenever the file is reloaded.
     version: AtomicU64,
-    checks: Semaphore,
+    check_permits: Semaphore,
     /// Two random keys for the digests of verified passwords.
     secrets: [RandomState; 2],
 }
@@ -51,7 +51,7 @@ pub(crate) struct Users {
 struct Cache {
     users: Arc<UserTable>,
     /// The file's identity when it was last read.
-    stamp: Option<Stamp>,
+    file_version: Option<FileVersion>,
     /// A digest of each user's last verified password, keyed with this process's secrets. When thousands of
     /// clients reconnect after an outage, Argon2 then runs once per user instead of once per connection.
     verified: HashMap<String, [u64; 2]>,
@@ -59,9 +59,9 @@ struct Cache {
 
 /// Identifies a version of the file by inode, modification time and length. This is sufficient because the
 /// file is always replaced as a whole.
-type Stamp = (u64, i64, i64, u64);
+type FileVersion = (u64, i64, i64, u64);
 
-fn stamp(metadata: &Metadata) -> Stamp {
+fn file_version(metadata: &Metadata) -> FileVersion {
     (metadata.ino(), metadata.mtime(), metadata.mtime_nsec(), metadata.len())
 }
 
@@ -72,7 +72,7 @@ impl Users {
             file: directory.join(USERS_FILE),
             cache: Mutex::default(),
             version: AtomicU64::new(1),
-            checks: Semaphore::new(CHECKS_MAX),
+            check_permits: Semaphore::new(CHECKS_MAX),
             secrets: [RandomState::new(), RandomState::new()],
         };
         users.reload_if_changed()?;
@@ -93,16 +93,16 @@ impl Users {
 
     fn reload_if_changed(&self) -> anyhow::Result<()> {
         let found = match std::fs::metadata(&self.file) {
-            Ok(metadata) => Some(stamp(&metadata)),
+            Ok(metadata) => Some(file_version(&metadata)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(anyhow::Error::new(error).context(self.file.display().to_string())),
         };
         let mut cache = self.cache();
-        if cache.stamp == found {
+        if cache.file_version == found {
             return Ok(());
         }
         // Update the stamp first, so that an invalid file is reported only once.
-        cache.stamp = found;
+        cache.file_version = found;
         cache.users = Arc::new(file::read_file(&self.file)?);
         cache.verified.clear();
         self.version.fetch_add(1, Ordering::Release);
@@ -131,7 +131,7 @@ impl Users {
             return (id, Login::Right);
         }
         // The number of waiters is bounded by `mq_connections_max`. The semaphore is never closed.
-        let Ok(_permit) = self.checks.acquire().await else { return (id, Login::Wrong) };
+        let Ok(_permit) = self.check_permits.acquire().await else { return (id, Login::Wrong) };
         let is_defined = known_hash.is_some();
         // Verify a dummy hash for an unknown user, so that timing does not reveal which names exist.
         let stored_hash = known_hash.unwrap_or_else(|| hash::DUMMY_HASH.to_owned());

@@ -9,9 +9,9 @@
 
 use std::time::{Duration, Instant};
 
-use integration_tests::linked::{Pair, app};
+use integration_tests::linked::{QueueManagerPair, app};
 use integration_tests::mq::{Mq, persistent};
-use integration_tests::ping::{Ping, Sizes, echo};
+use integration_tests::ping::{PacketSizes, PingClient, start_echo_server};
 use integration_tests::service::Service;
 use integration_tests::wait;
 use mq_wire::{GetOptions, Mqmd, OpenOptions, Persistence, PutOptions};
@@ -23,7 +23,7 @@ const LATENCY_SAMPLES: usize = 200;
 const CHANNELS: usize = 200;
 const MESSAGES_PER_CHANNEL: usize = 500;
 const ROUNDS: usize = 9;
-const PING: Sizes = Sizes { request: 64, response: 64 };
+const PING: PacketSizes = PacketSizes { request: 64, response: 64 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Puts `count` messages in units of work, and returns the rate in messages per second.
@@ -45,10 +45,10 @@ fn put(app: &mut Mq, queue: &str, q_mgr: &str, md: &Mqmd, count: usize) -> f64 {
 
 /// Sends a backlog through the channel, with `attributes` set at both ends. Returns the rate in messages per
 /// second.
-fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
-    let Pair { one, two } = pair;
+fn drain(pair: &QueueManagerPair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
+    let QueueManagerPair { one, two } = pair;
     for attributes in ["BATCHSZ(50) MSGEXIT(' ') SENDEXIT(' ') RCVEXIT(' ')", attributes] {
-        Pair::CHANNEL.alter(one, attributes, two, attributes);
+        QueueManagerPair::CHANNEL.alter(one, attributes, two, attributes);
     }
     let (mut sender, mut receiver) = (app(one), app(two));
     put(&mut sender, "DEV.QUEUE.1", "QM.TWO", md, messages);
@@ -56,7 +56,7 @@ fn drain(pair: &Pair, attributes: &str, md: &Mqmd, messages: usize) -> f64 {
     put(&mut sender, "DEV.QUEUE.2", "QM.TWO", md, 1);
     let marker_queue = receiver.open("DEV.QUEUE.2", "", OpenOptions::INPUT_SHARED).unwrap();
     let started = Instant::now();
-    Pair::CHANNEL.start(one, two);
+    QueueManagerPair::CHANNEL.start(one, two);
     receiver.get_one(marker_queue, TIMEOUT);
     let rate = messages as f64 / started.elapsed().as_secs_f64();
     pair.stop_channel();
@@ -70,15 +70,15 @@ fn main() {
     // Keep the default segment size.
     let [one, two] = ["QM.ONE", "QM.TWO"].map(|name| {
         let config = format!("[queue_manager]\nname = \"{name}\"\n");
-        let mut service = Service::prepare(GATEWAY).named(name, "GATE1").with_config(&config);
+        let mut service = Service::prepare(GATEWAY).with_names(name, "GATE1").with_config(&config);
         service.restart();
         service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(999999999)");
         service
     });
-    Pair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
+    QueueManagerPair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
     one.mqsc("ALTER QLOCAL(QM.TWO) MAXDEPTH(999999999)");
     let mut sender = app(&one);
-    let mut pair = Pair { one, two };
+    let mut pair = QueueManagerPair { one, two };
     let fast = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..persistent() };
     let variants = [
         ("BATCHSZ(50)", persistent()),
@@ -116,7 +116,7 @@ fn main() {
 
 /// Measures latency by putting one message at a time, and getting it at the other end before the next put.
 fn measure_latency(one: &Service, two: &Service, sender: &mut Mq) {
-    Pair::CHANNEL.start(one, two);
+    QueueManagerPair::CHANNEL.start(one, two);
     let mut receiver = app(two);
     let to = sender.open("DEV.QUEUE.1", "QM.TWO", OpenOptions::OUTPUT).unwrap();
     let from = receiver.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
@@ -132,7 +132,7 @@ fn measure_latency(one: &Service, two: &Service, sender: &mut Mq) {
         remote_time.push(started.elapsed());
         receiver.commit().unwrap();
     }
-    let mut ping = Ping::connect(echo(PING), PING);
+    let mut ping = PingClient::connect(start_echo_server(PING), PING);
     let span = Duration::from_millis(500);
     let ping_us = span.as_secs_f64() * 1e6 / ping.round_trips_for(span) as f64;
     let [remote_time, local_time] = [remote_time, local_time].map(|mut all| {
@@ -161,7 +161,7 @@ fn measure_many_channels(one: &Service, two: &mut Service, sender: &mut Mq) {
     }
     let before = two.resident_kib();
     // Freeze the receiver so that no channel has a head start.
-    two.process().while_frozen(|| {
+    two.process().while_suspended(|| {
         for number in 0..CHANNELS {
             one.mqsc(&format!("START CHANNEL(C{number})"));
         }

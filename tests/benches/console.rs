@@ -87,7 +87,7 @@ fn deliver(service: &Service, is_open: bool) -> Duration {
 fn run(service: &Service, program: &str, args: &str) {
     let mut command = Command::new(program);
     command.args(args.split(' ')).current_dir(service.folder());
-    Process::run("load", command, service.folder(), Duration::from_secs(600)).succeeded();
+    Process::run("load", command, service.folder(), Duration::from_secs(600)).assert_success();
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

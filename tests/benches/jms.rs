@@ -29,14 +29,17 @@ fn main() {
     let _brokers = JOURNAL_BUFFER_NS.map(|timeout| {
         let (folder, port) = (process::folder(), free_address().port().to_string());
         let mut broker =
-            java.start_measured(&[""; 0], "Artemis", &[port.clone(), timeout.to_owned()], folder.path());
+            java.start_for_benchmark(&[""; 0], "Artemis", &[port.clone(), timeout.to_owned()], folder.path());
         while broker.line(TIMEOUT).unwrap() != "ready" {}
         args.push(port);
         (broker, folder)
     });
     let options = [format!("-Dport={}", service.mq().port())];
-    let output =
-        java.start_measured(&options, "Throughput", &args, service.folder()).wait(TIMEOUT).succeeded().stdout;
+    let output = java
+        .start_for_benchmark(&options, "Throughput", &args, service.folder())
+        .wait(TIMEOUT)
+        .assert_success()
+        .stdout;
     let mut rates: BTreeMap<(&str, &str, usize), Vec<f64>> = BTreeMap::new();
     for line in output.lines() {
         let words: Vec<_> = line.split(' ').collect();

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, LeanDevice};
+use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -58,7 +58,7 @@ async fn measure_backlog(devices: usize) {
     for per_device in [10, 100] {
         let started_at = Instant::now();
         for _ in stored..per_device {
-            swarm::feed(&service, &numbers, 1, BODY_BYTES).await;
+            swarm::put_backlog(&service, &numbers, 1, BODY_BYTES).await;
         }
         let rate = ((per_device - stored) * devices) as f64 / started_at.elapsed().as_secs_f64();
         stored = per_device;
@@ -67,7 +67,7 @@ async fn measure_backlog(devices: usize) {
             [service.resident_kib(), service.process().peak_kib()].map(|kib| kib as f64 / 1024.0);
         let mut starts = Vec::new();
         for device in unused.by_ref().take(STARTS) {
-            service.stop().succeeded();
+            service.stop().assert_success();
             starts.push(time_first_delivery(&mut service, device, per_device).await);
         }
         starts.sort_by(f64::total_cmp);
@@ -76,9 +76,9 @@ async fn measure_backlog(devices: usize) {
         // Kill an active store: some devices have drained, and new messages are not flushed yet.
         let drained: Vec<usize> = unused.by_ref().take(devices / 100).collect();
         let started_at = Instant::now();
-        swarm::drain(LeanDevice::many(&service, &drained, 64), 50, per_device).await;
+        swarm::drain(MinimalDevice::create_many(&service, &drained, 64), 50, per_device).await;
         let drain_rate = (drained.len() * per_device) as f64 / started_at.elapsed().as_secs_f64();
-        swarm::feed(&service, &drained, per_device, BODY_BYTES).await;
+        swarm::put_backlog(&service, &drained, per_device, BODY_BYTES).await;
         service.kill();
         let after_kill = time_first_delivery(&mut service, drained[0], per_device).await;
         let start = starts[STARTS / 2];
@@ -100,7 +100,7 @@ async fn measure_backlog(devices: usize) {
 async fn measure_rebuild(devices: usize, per_device: usize) {
     let (mut service, numbers) = (Service::start(GATEWAY), Vec::from_iter(0..devices));
     for _ in 0..20 {
-        swarm::feed(&service, &numbers, per_device / 20, BODY_BYTES).await;
+        swarm::put_backlog(&service, &numbers, per_device / 20, BODY_BYTES).await;
     }
     // Wait for compaction to finish, because it would inflate the results of the normal start.
     let mut written = -1.0;
@@ -108,7 +108,7 @@ async fn measure_rebuild(devices: usize, per_device: usize) {
         wait::pause(SETTLE_TIME);
     }
     let [(normal, normal_s), (rebuilt, rebuilt_s)] = [true, false].map(|has_index| {
-        service.stop().succeeded();
+        service.stop().assert_success();
         if !has_index {
             std::fs::remove_dir_all(service.data().join("index")).unwrap();
         }
@@ -119,7 +119,7 @@ async fn measure_rebuild(devices: usize, per_device: usize) {
         wait::pause(SETTLE_TIME);
         (service.process().peak_kib() as f64 / 1024.0, seconds)
     });
-    swarm::drain(LeanDevice::many(&service, &[0], 100), 1, per_device).await;
+    swarm::drain(MinimalDevice::create_many(&service, &[0], 100), 1, per_device).await;
     println!(
         "{} messages for {devices} devices: a start peaks at {normal:.0} MiB and is ready after {normal_s:.2} s; \
          without the index {rebuilt:.0} MiB and {rebuilt_s:.2} s, {:.2} x the memory (target 2)",
@@ -132,7 +132,7 @@ async fn measure_rebuild(devices: usize, per_device: usize) {
 async fn time_first_delivery(service: &mut Service, device: usize, messages: usize) -> f64 {
     let started_at = Instant::now();
     service.restart();
-    swarm::drain(LeanDevice::many(service, &[device], 100), 1, messages).await;
+    swarm::drain(MinimalDevice::create_many(service, &[device], 100), 1, messages).await;
     started_at.elapsed().as_secs_f64()
 }
 
@@ -153,11 +153,11 @@ async fn measure_disk_usage(devices: usize) {
         );
     };
     for _ in 0..MESSAGES_PER_DEVICE / 5 {
-        swarm::feed(&service, &numbers, 5, BYTES).await;
+        swarm::put_backlog(&service, &numbers, 5, BYTES).await;
     }
     wait::pause(SETTLE_TIME);
     row("stored");
-    swarm::drain(LeanDevice::many(&service, &numbers, 64), 50, MESSAGES_PER_DEVICE).await;
+    swarm::drain(MinimalDevice::create_many(&service, &numbers, 64), 50, MESSAGES_PER_DEVICE).await;
     wait::pause(2 * SETTLE_TIME);
     row("30 s after the drain (target 10 %)");
 }

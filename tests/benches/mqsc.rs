@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use integration_tests::mq::Mq;
-use integration_tests::ping::{Ping, Sizes, echo};
+use integration_tests::ping::{PacketSizes, PingClient, start_echo_server};
 use integration_tests::service::Service;
 use mq_wire::{Mqmd, OpenOptions, PutOptions};
 
@@ -31,7 +31,7 @@ const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
 const GROUP_BYTES: usize = 1 << 20;
 const SAMPLE_TIME: Duration = Duration::from_secs(2);
 /// The sizes of a definition command and its response.
-const PING: Sizes = Sizes { request: 512, response: 256 };
+const PING: PacketSizes = PacketSizes { request: 512, response: 256 };
 
 fn main() {
     let short = std::env::args().any(|arg| arg == "--short");
@@ -48,7 +48,7 @@ fn main() {
 /// Returns a service with only the default objects, and the time that it takes to start.
 fn empty_service() -> (Service, Duration) {
     let mut service = Service::start(GATEWAY);
-    service.stop().succeeded();
+    service.stop().assert_success();
     let time = restart(&mut service);
     (service, time)
 }
@@ -69,7 +69,7 @@ fn start_with_definitions(service: &mut Service, prefix: &str, count: usize) -> 
     std::fs::write(&file, script).unwrap();
     let mut command = service.command();
     command.arg("--mqsc").arg(&file).stdout(Stdio::piped()).stderr(Stdio::null());
-    service.stop().succeeded();
+    service.stop().assert_success();
     let started = Instant::now();
     let mut child = command.spawn().unwrap();
     let mut line = String::new();
@@ -108,7 +108,7 @@ fn measure_define(service: &mut Service, count: usize, empty: Duration) {
 }
 
 fn measure_runmqsc(service: &Service, count: usize) {
-    let mut ping = Ping::connect(echo(PING), PING);
+    let mut ping = PingClient::connect(start_echo_server(PING), PING);
     let mut file = File::create(service.folder().join("floor")).unwrap();
     let started = Instant::now();
     let mut rounds = 0;
@@ -146,7 +146,7 @@ fn run_script(data: &Path, args: &[&str], script: &Path) {
 
 fn measure_start(service: &mut Service, many: usize, empty: Duration) {
     start_with_definitions(service, "MANY", many);
-    service.stop().succeeded();
+    service.stop().assert_success();
     let full = restart(service);
     println!(
         "start with {many} objects: {:.2} s (at most {:.2} s: three times the empty one and a second)",

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::process::{Finished, Process};
+use crate::process::{Process, ProcessOutput};
 
 /// The timeout for a device process, generous enough for a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -63,7 +63,7 @@ impl Device {
     #[track_caller]
     pub fn pull_up_to(&self, count: usize, wait: Duration) -> Vec<Value> {
         let (count, wait) = (count.to_string(), wait.as_secs().to_string());
-        let finished = self.start_pull(&["--max", &count, "--wait", &wait]).wait(TIMEOUT).succeeded();
+        let finished = self.start_pull(&["--max", &count, "--wait", &wait]).wait(TIMEOUT).assert_success();
         parse_lines(&finished)
     }
 
@@ -79,13 +79,13 @@ impl Device {
 
     /// Pushes a message for each line, and waits until all are confirmed.
     #[track_caller]
-    pub fn push(&self, to: &str, lines: &[String]) -> Finished {
-        self.start_push(to, lines, &[]).wait(TIMEOUT).succeeded()
+    pub fn push(&self, to: &str, lines: &[String]) -> ProcessOutput {
+        self.start_push(to, lines, &[]).wait(TIMEOUT).assert_success()
     }
 }
 
 #[track_caller]
-fn parse_lines(finished: &Finished) -> Vec<Value> {
+fn parse_lines(finished: &ProcessOutput) -> Vec<Value> {
     let parse = |line: &str| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
     finished.stdout.lines().map(parse).collect()
 }

@@ -38,19 +38,19 @@ impl Disk {
 
     /// Creates a thinly provisioned disk of `mib` MiB. Only `backed_mib` MiB, plus the file system's
     /// metadata, can be written before the device fails.
-    pub fn thin(mib: u64, backed_mib: u64) -> Option<Self> {
+    pub fn thin_provisioned(mib: u64, backed_mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("backing/disk.img")?;
         if !disk.mount_backing(mib) {
             return None;
         }
         disk.format(mib);
         disk.allocate_metadata();
-        disk.resize_backing(disk.backed_bytes() + backed_mib * MIB);
+        disk.resize_backing(disk.allocated_bytes() + backed_mib * MIB);
         disk.mount_image().then_some(disk)
     }
 
-    /// Creates a disk that is healthy until [`Disk::break_from`] is called.
-    pub fn breakable(mib: u64) -> Option<Self> {
+    /// Creates a disk that is healthy until [`Disk::fail_writes_from`] is called.
+    pub fn with_fault_injection(mib: u64) -> Option<Self> {
         let mut disk = Self::prepare("backing/disk.img")?;
         if !disk.mount_backing(mib) {
             return None;
@@ -104,7 +104,7 @@ impl Disk {
     /// blocks.
     ///
     /// The blocks must not hold data yet, because they will read as zeros.
-    pub fn break_from(&self, file: &Path, offset: u64) -> bool {
+    pub fn fail_writes_from(&self, file: &Path, offset: u64) -> bool {
         // Sync first, because blocks under delayed allocation have no physical location yet.
         File::open(file).unwrap().sync_all().unwrap();
         let listed = output(Command::new("filefrag").args(["-e", "-b4096"]).arg(file));
@@ -120,7 +120,7 @@ impl Disk {
             }
         }
         // Shrink the tmpfs to its current usage, so that the holes cannot be filled again.
-        self.resize_backing(self.backed_bytes());
+        self.resize_backing(self.allocated_bytes());
         broken > 0
     }
 
@@ -179,7 +179,7 @@ impl Disk {
     }
 
     /// Returns the number of bytes of the image that are allocated on the tmpfs.
-    fn backed_bytes(&self) -> u64 {
+    fn allocated_bytes(&self) -> u64 {
         let stat = statvfs(self.folder.path().join("backing")).unwrap();
         (stat.f_blocks - stat.f_bfree) * stat.f_frsize
     }

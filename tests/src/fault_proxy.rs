@@ -73,12 +73,12 @@ struct State {
     next_fault: Option<Fault>,
     requests: u32,
     commits: u32,
-    from_server: u32,
+    server_segments: u32,
     all_fired: bool,
     held: Option<HeldSegment>,
     /// The number of connections that sent MQDISC, which commits implicitly, with an uncommitted get. Never
     /// reset.
-    disconnected_in_unit: u32,
+    uncommitted_disconnects: u32,
 }
 
 /// A proxy that injects a [`Fault`] into MQ connections.
@@ -115,7 +115,7 @@ struct Connection {
     closed: AtomicBool,
     /// Whether a message was retrieved since the last MQCMIT or MQBACK. `queue` is the handle of the unit's
     /// first get.
-    in_unit: AtomicBool,
+    has_uncommitted_get: AtomicBool,
     queue: AtomicU32,
     rewrite: Rewrite,
 }
@@ -147,7 +147,7 @@ impl FaultProxy {
 
     /// Arms `fault` to fire once. If `then` is given, it is armed after `fault` has fired.
     pub fn arm(&self, fault: Fault, then: Option<Fault>) {
-        locked(&self.state).arm(Some(fault), then);
+        lock_state(&self.state).arm(Some(fault), then);
     }
 
     /// Waits until a segment is held, and returns it.
@@ -158,34 +158,34 @@ impl FaultProxy {
 
     /// Returns the held segment, if there is one.
     pub fn try_held(&self) -> Option<HeldSegment> {
-        locked(&self.state).held.take()
+        lock_state(&self.state).held.take()
     }
 
     /// Returns the number of connections that sent MQDISC with an uncommitted get, which MQDISC would commit.
-    pub fn disconnected_in_unit(&self) -> u32 {
-        locked(&self.state).disconnected_in_unit
+    pub fn uncommitted_disconnects(&self) -> u32 {
+        lock_state(&self.state).uncommitted_disconnects
     }
 
     /// Returns `true` once all armed faults have fired.
     pub fn all_fired(&self) -> bool {
-        locked(&self.state).all_fired
+        lock_state(&self.state).all_fired
     }
 }
 
-fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock_state(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
     fn arm(&mut self, fault: Option<Fault>, next_fault: Option<Fault>) {
-        let Self { held, disconnected_in_unit, .. } = std::mem::take(self);
-        *self = Self { fault, next_fault, held, disconnected_in_unit, ..Self::default() };
+        let Self { held, uncommitted_disconnects, .. } = std::mem::take(self);
+        *self = Self { fault, next_fault, held, uncommitted_disconnects, ..Self::default() };
     }
 
     /// Counts a segment from the server, and returns whether to hold it.
     fn should_hold_from_server(&mut self) -> bool {
-        self.from_server += 1;
-        self.fault.take_if(|fault| *fault == Fault::HoldFromServer(self.from_server)).is_some()
+        self.server_segments += 1;
+        self.fault.take_if(|fault| *fault == Fault::HoldFromServer(self.server_segments)).is_some()
     }
 
     fn action_for_request(&mut self, kind: u8) -> Action {
@@ -220,7 +220,7 @@ fn serve(client: TcpStream, server: TcpStream, state: &Arc<Mutex<State>>) -> io:
         hold_reply: AtomicBool::default(),
         client_detached: AtomicBool::default(),
         closed: AtomicBool::default(),
-        in_unit: AtomicBool::default(),
+        has_uncommitted_get: AtomicBool::default(),
         queue: AtomicU32::default(),
         rewrite: Rewrite::default(),
     });
@@ -235,7 +235,7 @@ impl Connection {
         while let Some(mut segment) = read_segment(&mut from_client) {
             let at = type_offset(&segment);
             self.track_request(&segment);
-            let action = locked(&self.state).action_for_request(segment[at]);
+            let action = lock_state(&self.state).action_for_request(segment[at]);
             match action {
                 Action::Pass => {}
                 Action::Disconnect => break,
@@ -286,9 +286,9 @@ impl Connection {
                 write_field(&mut segment, REASON, reason);
             }
             if kind == MQGET_REPLY && read_field(&segment, COMPLETION) != MQCC_FAILED {
-                self.in_unit.store(true, Ordering::SeqCst);
+                self.has_uncommitted_get.store(true, Ordering::SeqCst);
             }
-            let should_hold = locked(&self.state).should_hold_from_server();
+            let should_hold = lock_state(&self.state).should_hold_from_server();
             if (should_hold || self.hold_reply.swap(false, Ordering::SeqCst)) && !self.hold(&segment) {
                 break;
             }
@@ -300,11 +300,11 @@ impl Connection {
     }
 
     fn track_request(&self, segment: &[u8]) {
-        let in_unit = self.in_unit.load(Ordering::SeqCst);
+        let in_unit = self.has_uncommitted_get.load(Ordering::SeqCst);
         match segment[type_offset(segment)] {
             MQGET if !in_unit => self.queue.store(read_field(segment, HANDLE), Ordering::SeqCst),
-            MQCMIT | MQBACK => self.in_unit.store(false, Ordering::SeqCst),
-            MQDISC => locked(&self.state).disconnected_in_unit += u32::from(in_unit),
+            MQCMIT | MQBACK => self.has_uncommitted_get.store(false, Ordering::SeqCst),
+            MQDISC => lock_state(&self.state).uncommitted_disconnects += u32::from(in_unit),
             _ => {}
         }
     }
@@ -312,7 +312,7 @@ impl Connection {
     /// Blocks until the test releases the segment. Returns `false` if the connection must be closed instead.
     fn hold(self: &Arc<Self>, segment: &[u8]) -> bool {
         let (release, released) = channel();
-        locked(&self.state).held = Some(HeldSegment::new(self, segment, release));
+        lock_state(&self.state).held = Some(HeldSegment::new(self, segment, release));
         released.recv().is_ok()
     }
 

@@ -26,9 +26,9 @@ pub struct StressResult {
     /// The report in human-readable form.
     pub table: String,
     /// The peak resident memory of each gateway process, in KiB.
-    pub service_kib: Vec<u64>,
+    pub gateway_peak_kib: Vec<u64>,
     /// The peak resident memory of the simulator up to the last kill, in KiB.
-    pub simulator_kib: u64,
+    pub simulator_peak_kib: u64,
 }
 
 /// Runs the stress test with the given binaries, and writes `fleet.json` and `fleet.svg` to `results`. Panics
@@ -60,7 +60,7 @@ pub fn run(
     command.current_dir(results).args(line.split(' ')).arg(service.folder().join("fleet"));
     let mut fleet = Process::start("fleet", command, service.folder());
     let delivered = |service: &Service| service.status()["area"]["ends"]["delivered"].as_u64().unwrap_or(0);
-    let (mut service_kib, mut simulator_kib) = (Vec::new(), 0);
+    let (mut gateway_peak_kib, mut simulator_peak_kib) = (Vec::new(), 0);
     for kill in 1..=KILLS {
         wait::until("enough deliveries for the next kill", TIMEOUT, || {
             assert!(fleet.is_running(), "the fleet exited early:\n{}", fleet.log());
@@ -68,19 +68,19 @@ pub fn run(
             wait::pause(Duration::from_micros(devices * 10));
             (delivered(&service) >= messages * kill / (KILLS + 1)).then_some(())
         });
-        service_kib.push(service.process().peak_kib());
-        simulator_kib = fleet.peak_kib();
+        gateway_peak_kib.push(service.process().peak_kib());
+        simulator_peak_kib = fleet.peak_kib();
         service.kill();
         service.restart();
     }
     let finished = fleet.wait(TIMEOUT);
     assert!(finished.status.success(), "{}\n{}", finished.stdout, finished.stderr);
-    service_kib.push(service.process().peak_kib());
+    gateway_peak_kib.push(service.process().peak_kib());
     assert_eq!(delivered(&service), messages);
     assert_eq!(service.status()["area"]["messages"], 0);
     for queue in ["GATE1", "DEV.QUEUE.1", "DEV.DEAD.LETTER.QUEUE"] {
         assert_eq!(service.depth(queue), 0, "{queue}");
     }
     let report = serde_json::from_slice(&std::fs::read(results.join("fleet.json")).unwrap()).unwrap();
-    StressResult { report, table: finished.stderr + &finished.stdout, service_kib, simulator_kib }
+    StressResult { report, table: finished.stderr + &finished.stdout, gateway_peak_kib, simulator_peak_kib }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use toml::{Table, Value};
 
 use crate::postgres::{self, Cluster};
-use crate::process::{self, Finished, Process};
+use crate::process::{self, Process, ProcessOutput};
 use crate::service::Service;
 use crate::wait;
 
@@ -153,7 +153,7 @@ impl Node {
 
     /// Runs `mqe-gateway ha ARGS` to completion.
     #[track_caller]
-    pub fn ha(&self, args: &[&str]) -> Finished {
+    pub fn ha(&self, args: &[&str]) -> ProcessOutput {
         Process::run("ha", self.ha_command(args), process::folder().path(), TIMEOUT)
     }
 }

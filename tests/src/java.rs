@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::process::{Finished, Process};
+use crate::process::{Process, ProcessOutput};
 use crate::tools;
 
 /// The version of IBM's clients that the wire protocol was recorded with.
@@ -26,7 +26,7 @@ impl Java {
     /// missing.
     pub fn prepare(folder: &Path) -> Option<Self> {
         let jars = client_jars("com.ibm.mq.allclient", "javax/jms")?;
-        Self::compile(folder, &interop().join("java"), &jars, &["-nowarn"])
+        Self::compile(folder, &interop_dir().join("java"), &jars, &["-nowarn"])
     }
 
     /// Compiles the Java files in `sources` into `folder/classes`.
@@ -41,7 +41,7 @@ impl Java {
         command.args(QUICK_START.map(|option| format!("-J{option}"))).arg("-proc:none");
         command.args(options).args(["-encoding", "UTF-8", "-cp", &class_path, "-d"]).arg(&classes);
         command.args(files(sources, "java"));
-        Process::run("javac", command, folder, COMPILE_TIMEOUT).succeeded();
+        Process::run("javac", command, folder, COMPILE_TIMEOUT).assert_success();
         Some(Self { java, class_path })
     }
 
@@ -59,11 +59,11 @@ impl Java {
         folder: &Path,
     ) -> Process {
         let options: Vec<&str> = options.iter().map(AsRef::as_ref).chain(QUICK_START).collect();
-        self.start_measured(&options, program, args, folder)
+        self.start_for_benchmark(&options, program, args, folder)
     }
 
     /// Starts a program with only the given JVM options, for measuring its speed.
-    pub fn start_measured(
+    pub fn start_for_benchmark(
         &self,
         options: &[impl AsRef<std::ffi::OsStr>],
         program: &str,
@@ -78,19 +78,25 @@ impl Java {
 
     /// Runs a program with the JVM's default options, for measuring its speed.
     #[track_caller]
-    pub fn run_measured(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
-        self.start_measured(&[""; 0], program, args, folder).wait(within)
+    pub fn run_for_benchmark(
+        &self,
+        program: &str,
+        args: &[String],
+        folder: &Path,
+        within: Duration,
+    ) -> ProcessOutput {
+        self.start_for_benchmark(&[""; 0], program, args, folder).wait(within)
     }
 
     /// Runs a program to completion.
     #[track_caller]
-    pub fn run(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> Finished {
+    pub fn run(&self, program: &str, args: &[String], folder: &Path, within: Duration) -> ProcessOutput {
         self.start(program, args, folder).wait(within)
     }
 }
 
 /// Returns the directory of the interoperability programs.
-pub(crate) fn interop() -> PathBuf {
+pub(crate) fn interop_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("interop")
 }
 

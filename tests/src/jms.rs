@@ -1,4 +1,4 @@
-//! Compiles the JMS programs of `interop` for either of IBM's JMS clients, and starts a gateway with their
+//! Compiles the JMS programs of `interop_dir` for either of IBM's JMS clients, and starts a gateway with their
 //! queues.
 
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use crate::process::Process;
 use crate::service::Service;
 use crate::tools;
 
-/// The number of queues named `DEV.JMS.n`. Each check uses fresh ones.
+/// The number of queues named `DEV.JMS.line_number`. Each check uses fresh ones.
 const QUEUES: usize = 250;
 /// The timeout for Maven, which may have to download dependencies first.
 const MAVEN_TIMEOUT: Duration = Duration::from_secs(900);
@@ -26,7 +26,7 @@ pub enum Api {
 }
 
 impl Api {
-    /// Compiles the `sources` directories of `interop` into `folder`, with additional `jars`. Warnings are
+    /// Compiles the `sources` directories of `interop_dir` into `folder`, with additional `jars`. Warnings are
     /// errors. Reports a skip and returns `None` if Java or the client is missing.
     pub fn compile(self, folder: &Path, sources: &[&str], mut jars: Vec<PathBuf>) -> Option<Java> {
         let (client, renamed): (_, &[_]) = match self {
@@ -44,7 +44,8 @@ impl Api {
         // Copy the sources into the class path, so that their resource files are found there too.
         let copies = folder.join("classes");
         std::fs::create_dir_all(&copies).unwrap();
-        for file in sources.iter().flat_map(|name| std::fs::read_dir(java::interop().join(name)).unwrap()) {
+        for file in sources.iter().flat_map(|name| std::fs::read_dir(java::interop_dir().join(name)).unwrap())
+        {
             let file = file.unwrap();
             let text = std::fs::read_to_string(file.path()).unwrap();
             let text = renamed.iter().fold(text, |text, (from, to)| text.replace(from, to));
@@ -81,10 +82,10 @@ pub fn maven(project: &Path, args: &[&str], log_folder: &Path) -> Option<()> {
     Some(())
 }
 
-/// Returns the dependencies of a project in `interop`, which Maven fetches if necessary.
+/// Returns the dependencies of a project in `interop_dir`, which Maven fetches if necessary.
 pub fn maven_class_path(project: &str, folder: &Path) -> Option<Vec<PathBuf>> {
     let file = folder.join("class-path");
     let output = format!("-Dmdep.outputFile={}", file.display());
-    maven(&java::interop().join(project), &["dependency:build-classpath", &output], folder)?;
+    maven(&java::interop_dir().join(project), &["dependency:build-classpath", &output], folder)?;
     Some(std::env::split_paths(&std::fs::read_to_string(file).unwrap()).collect())
 }

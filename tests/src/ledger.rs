@@ -37,7 +37,7 @@ struct Entry {
     put: Option<(PutStatus, u64)>,
     received: u32,
     /// The number of times the message was retrieved in a unit of work whose outcome is unknown.
-    maybe_received: u32,
+    in_doubt_gets: u32,
     /// Whether a getter has started to commit the message.
     is_committing: bool,
 }
@@ -90,7 +90,7 @@ impl Ledger {
     pub fn record_in_doubt_get(&self, bytes: &[u8]) {
         let mut state = self.state();
         if let Some(name) = state.verified_name(bytes) {
-            state.entries.entry(name).or_default().maybe_received += 1;
+            state.entries.entry(name).or_default().in_doubt_gets += 1;
         }
     }
 
@@ -104,12 +104,12 @@ impl Ledger {
     }
 
     /// Returns the number of messages that must arrive but have not.
-    pub fn missing(&self) -> usize {
+    pub fn missing_count(&self) -> usize {
         self.state().entries.values().filter(|entry| entry.is_missing()).count()
     }
 
     /// Returns the number of messages that have arrived.
-    pub fn arrived(&self) -> usize {
+    pub fn arrived_count(&self) -> usize {
         self.state().entries.values().filter(|entry| entry.received > 0).count()
     }
 
@@ -119,7 +119,7 @@ impl Ledger {
     }
 
     /// Returns the names of the acknowledged messages that the store must still have.
-    pub fn must_be_stored(&self) -> Vec<String> {
+    pub fn required_messages(&self) -> Vec<String> {
         let state = self.state();
         let is_awaited = |entry: &Entry| {
             entry.is_missing()
@@ -133,7 +133,7 @@ impl Ledger {
     /// Creates a ledger for checking the contents of a store. The messages in `required` are required. Every
     /// other message in `original` is optional, unless it was refused. No message may arrive twice.
     #[must_use]
-    pub fn expecting(required: &[String], original: &Ledger) -> Self {
+    pub fn with_required(required: &[String], original: &Ledger) -> Self {
         let ledger = Self::default();
         for (name, entry) in &original.state().entries {
             if entry.put.is_none_or(|(put, _)| put != PutStatus::Refused) {
@@ -149,12 +149,12 @@ impl Ledger {
     /// Panics if a message was lost, duplicated, corrupted or reordered, or if only part of a unit of work
     /// arrived.
     #[track_caller]
-    pub fn assert_exact(&self) {
+    pub fn assert_exactly_once(&self) {
         let state = self.state();
         let mut errors = state.errors.clone();
         let mut units: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
         for (name, entry) in &state.entries {
-            let Entry { put, received, maybe_received, .. } = entry;
+            let Entry { put, received, in_doubt_gets, .. } = entry;
             let Some((put, unit)) = put else {
                 errors.push(format!("{name} arrived, but was never put"));
                 continue;
@@ -165,11 +165,11 @@ impl Ledger {
             if *received > 1 {
                 errors.push(format!("{name} arrived {received} times"));
             }
-            if *put == PutStatus::Refused && received + maybe_received > 0 {
+            if *put == PutStatus::Refused && received + in_doubt_gets > 0 {
                 errors.push(format!("{name} was refused, but arrived"));
             }
             if *put == PutStatus::InDoubt {
-                units.entry(*unit).or_default()[usize::from(received + maybe_received > 0)] += 1;
+                units.entry(*unit).or_default()[usize::from(received + in_doubt_gets > 0)] += 1;
             }
         }
         let torn = units.values().filter(|[absent, present]| *absent > 0 && *present > 0).count();
@@ -188,7 +188,7 @@ impl Ledger {
 impl Entry {
     fn is_missing(&self) -> bool {
         self.put.is_some_and(|(put, _)| matches!(put, PutStatus::StoredOnDevice | PutStatus::Acknowledged))
-            && self.received + self.maybe_received == 0
+            && self.received + self.in_doubt_gets == 0
     }
 }
 
@@ -228,7 +228,7 @@ mod tests {
         for number in received {
             ledger.record_get(&message("s", *number, 100).1);
         }
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exact()));
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exactly_once()));
         assert_eq!(outcome.is_ok(), expected, "{put:?} {received:?}");
     }
 
@@ -249,16 +249,18 @@ mod tests {
         let ledger = Ledger::default();
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::StoredOnDevice);
         assert_eq!(
-            (ledger.missing(), ledger.must_be_stored().len()),
+            (ledger.missing_count(), ledger.required_messages().len()),
             (1, 0),
             "the gateway may not have the message yet"
         );
         ledger.record_put(&["s/1/100".to_owned()], PutStatus::Acknowledged);
-        assert_eq!((ledger.missing(), ledger.must_be_stored().len()), (1, 1));
+        assert_eq!((ledger.missing_count(), ledger.required_messages().len()), (1, 1));
         let mut changed = message("s", 1, 100).1;
         changed[99] ^= 1;
         ledger.record_get(&changed);
-        assert_eq!(ledger.arrived(), 0);
-        assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exact())).is_err());
+        assert_eq!(ledger.arrived_count(), 0);
+        assert!(
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| ledger.assert_exactly_once())).is_err()
+        );
     }
 }

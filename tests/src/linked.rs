@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Prepares a queue manager called `name`, without starting it.
 pub fn queue_manager(program: &str, name: &'static str) -> Service {
     let config = format!("[queue_manager]\nname = \"{name}\"\n[store]\nsegment_bytes = 1048576\n");
-    Service::prepare(program).named(name, "GATE1").with_config(&config)
+    Service::prepare(program).with_names(name, "GATE1").with_config(&config)
 }
 
 /// Connects an application with administrator permissions.
@@ -42,16 +42,16 @@ pub fn wait_for_log(service: &Service, text: &str) {
 
 /// Two queue managers, with a sender channel from QM.ONE to a receiver channel on QM.TWO.
 #[derive(Debug)]
-pub struct Pair {
+pub struct QueueManagerPair {
     /// The sending end.
     pub one: Service,
     /// The receiving end.
     pub two: Service,
 }
 
-impl Pair {
+impl QueueManagerPair {
     /// The channel between the two queue managers.
-    pub const CHANNEL: Channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
+    pub const CHANNEL: Channel = Channel { name: "ONE.TWO", kind: ChannelKind::SenderReceiver };
 
     /// Starts both queue managers and defines the channel.
     pub fn new(program: &str) -> Self {
@@ -92,7 +92,7 @@ impl Pair {
 
 /// The channel types at the two ends of a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ChannelKind {
     /// SDR to RCVR: the sending end connects.
     SenderReceiver,
     /// SVR to RCVR: the sending end connects.
@@ -103,9 +103,9 @@ pub enum Kind {
     SenderRequester,
 }
 
-impl Kind {
+impl ChannelKind {
     /// Returns `true` if the receiving end starts the channel.
-    pub fn is_requested(self) -> bool {
+    pub fn is_receiver_initiated(self) -> bool {
         matches!(self, Self::ServerRequester | Self::SenderRequester)
     }
 }
@@ -116,16 +116,16 @@ pub struct Channel {
     /// The channel name.
     pub name: &'static str,
     /// The channel types at its ends.
-    pub kind: Kind,
+    pub kind: ChannelKind,
 }
 
 impl Channel {
     /// One channel of each kind.
     pub const ALL: [Self; 4] = [
-        Self { name: "SDR.RCVR", kind: Kind::SenderReceiver },
-        Self { name: "SVR.RCVR", kind: Kind::ServerReceiver },
-        Self { name: "SVR.RQSTR", kind: Kind::ServerRequester },
-        Self { name: "SDR.RQSTR", kind: Kind::SenderRequester },
+        Self { name: "SDR.RCVR", kind: ChannelKind::SenderReceiver },
+        Self { name: "SVR.RCVR", kind: ChannelKind::ServerReceiver },
+        Self { name: "SVR.RQSTR", kind: ChannelKind::ServerRequester },
+        Self { name: "SDR.RQSTR", kind: ChannelKind::SenderRequester },
     ];
 
     /// Defines both ends and the transmission queue. Each service is paired with the address at which the
@@ -144,10 +144,10 @@ impl Channel {
         // Nothing listens at the first address in the list.
         let conname = |address: SocketAddr| format!("CONNAME('127.0.0.1(9),127.0.0.1({})')", address.port());
         let (sender_type, receiver_type) = match kind {
-            Kind::SenderReceiver => (format!("SDR) {}", conname(to_receiving)), "RCVR)".to_owned()),
-            Kind::ServerReceiver => (format!("SVR) {}", conname(to_receiving)), "RCVR)".to_owned()),
-            Kind::ServerRequester => ("SVR)".to_owned(), format!("RQSTR) {}", conname(to_sending))),
-            Kind::SenderRequester => {
+            ChannelKind::SenderReceiver => (format!("SDR) {}", conname(to_receiving)), "RCVR)".to_owned()),
+            ChannelKind::ServerReceiver => (format!("SVR) {}", conname(to_receiving)), "RCVR)".to_owned()),
+            ChannelKind::ServerRequester => ("SVR)".to_owned(), format!("RQSTR) {}", conname(to_sending))),
+            ChannelKind::SenderRequester => {
                 (format!("SDR) {}", conname(to_receiving)), format!("RQSTR) {}", conname(to_sending)))
             }
         };
@@ -167,9 +167,12 @@ impl Channel {
         receiving: &Service,
         receiver_attributes: &str,
     ) {
-        let sender_type =
-            if matches!(self.kind, Kind::SenderReceiver | Kind::SenderRequester) { "SDR" } else { "SVR" };
-        let receiver_type = if self.kind.is_requested() { "RQSTR" } else { "RCVR" };
+        let sender_type = if matches!(self.kind, ChannelKind::SenderReceiver | ChannelKind::SenderRequester) {
+            "SDR"
+        } else {
+            "SVR"
+        };
+        let receiver_type = if self.kind.is_receiver_initiated() { "RQSTR" } else { "RCVR" };
         for (kind, service, attributes) in
             [(sender_type, sending, sender_attributes), (receiver_type, receiving, receiver_attributes)]
         {
@@ -180,7 +183,7 @@ impl Channel {
     /// Starts the channel at its initiating end. Does nothing if it is already running.
     #[track_caller]
     pub fn start(self, sending: &Service, receiving: &Service) {
-        let initiator = if self.kind.is_requested() { receiving } else { sending };
+        let initiator = if self.kind.is_receiver_initiated() { receiving } else { sending };
         initiator.mqsc(&format!("START CHANNEL({}) IGNSTATE(YES)", self.name));
     }
 

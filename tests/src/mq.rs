@@ -160,7 +160,7 @@ impl Mq {
     }
 
     /// Backs out the unit of work.
-    pub fn back(&mut self) -> Result<(), ClientError> {
+    pub fn back_out(&mut self) -> Result<(), ClientError> {
         self.runtime.block_on(self.connection.back())
     }
 

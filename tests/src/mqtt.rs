@@ -33,7 +33,7 @@ pub fn publish(topic: &str, qos: QoS, pkid: u16, payload: &str) -> Publish {
 }
 
 /// Encodes an MQTT 3.1.1 packet from its first byte and the parts of a short body.
-pub fn v3(first: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub fn encode_v3_packet(first: u8, parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
     [&[first, body.len().try_into().ok().filter(|length| *length < 128).unwrap()], &body[..]].concat()
 }
@@ -100,7 +100,7 @@ impl Client {
     #[track_caller]
     pub fn connect_v3(service: &Service, id: &str) -> Self {
         let mut client = Self::open(service);
-        client.send_bytes(&v3(0x10, &[&string("MQTT"), &[4, 0, 0, 0], &string(id)]));
+        client.send_bytes(&encode_v3_packet(0x10, &[&string("MQTT"), &[4, 0, 0, 0], &string(id)]));
         assert!(matches!(client.receive_bytes(4)[..], [0x20, 2, _, 0]));
         client
     }

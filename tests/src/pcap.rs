@@ -33,7 +33,7 @@ pub struct Flow {
     client: SocketAddrV4,
     server: SocketAddrV4,
     /// The next TCP sequence numbers of the client and the server.
-    next: [u32; 2],
+    next_sequence: [u32; 2],
 }
 
 /// The side of a connection that sent a segment.
@@ -60,7 +60,7 @@ impl Capture {
 
     /// Records the three-way handshake of a new connection.
     pub fn record_connect(&mut self, client: SocketAddrV4, server: SocketAddrV4) -> io::Result<Flow> {
-        let mut flow = Flow { client, server, next: [1000, 2000] };
+        let mut flow = Flow { client, server, next_sequence: [1000, 2000] };
         self.segment(&mut flow, Sender::Client, SYN, &[])?;
         self.segment(&mut flow, Sender::Server, SYN | ACK, &[])?;
         self.segment(&mut flow, Sender::Client, ACK, &[])?;
@@ -83,8 +83,8 @@ impl Capture {
             Sender::Client => (flow.client, flow.server, 0, 1),
             Sender::Server => (flow.server, flow.client, 1, 0),
         };
-        let acknowledged = if flags & ACK == 0 { 0 } else { flow.next[other] };
-        let tcp = tcp_header(from, to, flow.next[own], acknowledged, flags);
+        let acknowledged = if flags & ACK == 0 { 0 } else { flow.next_sequence[other] };
+        let tcp = tcp_header(from, to, flow.next_sequence[own], acknowledged, flags);
         let length = 20 + tcp.len() + payload.len();
         let ip = ip_header(*from.ip(), *to.ip(), u16::try_from(length).map_err(io::Error::other)?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
@@ -101,7 +101,7 @@ impl Capture {
         self.file.write_all(payload)?;
         let sequence_length =
             u32::try_from(payload.len()).map_err(io::Error::other)? + u32::from(flags & (SYN | FIN) != 0);
-        flow.next[own] = flow.next[own].wrapping_add(sequence_length);
+        flow.next_sequence[own] = flow.next_sequence[own].wrapping_add(sequence_length);
         Ok(())
     }
 }
@@ -157,6 +157,6 @@ mod tests {
         capture.record_close(&mut flow, Sender::Server).unwrap();
         // Six segments: three for the handshake, two with data, and one FIN.
         assert_eq!(std::fs::read(&path).unwrap().len(), 24 + 6 * (16 + 54) + 2000);
-        assert_eq!(flow.next, [1000 + 1 + 2000, 2000 + 1 + 1]);
+        assert_eq!(flow.next_sequence, [1000 + 1 + 2000, 2000 + 1 + 1]);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::process::{Finished, Process};
+use crate::process::{Process, ProcessOutput};
 use crate::service::Service;
 
 /// The name of the file with the shared secret, in each service's folder.
@@ -58,7 +58,7 @@ impl Peers {
         let (address_one, address_two) = (one.devices(), two.devices());
         let gateways = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(|(service, own, other, address)| {
             std::fs::write(service.folder().join(SECRET_FILE), "0123456789abcdef".repeat(2)).unwrap();
-            let mut service = service.named("QM1", own).with_config(&format!(
+            let mut service = service.with_names("QM1", own).with_config(&format!(
                 "[gateway]\nname = '{own}'\n[store]\nsegment_bytes = 1048576\n[[peer]]\nname = '{other}'\naddress = '{}'\n\
                  address_for_devices = '{address}'\nsecret_file = '{SECRET_FILE}'",
                 proxy.forward_to(address)
@@ -70,13 +70,13 @@ impl Peers {
     }
 
     /// Runs `devices move` on gateway `at`, with the space-separated arguments in `args`.
-    pub fn move_device(&self, at: usize, args: &str) -> Finished {
+    pub fn move_device(&self, at: usize, args: &str) -> ProcessOutput {
         move_device(&self.gateways[at], args)
     }
 }
 
 /// Runs `devices move` with the space-separated arguments in `args`.
-pub fn move_device(gateway: &Service, args: &str) -> Finished {
+pub fn move_device(gateway: &Service, args: &str) -> ProcessOutput {
     let mut command = Command::new(gateway.program());
     command.args(["devices", "move"]).args(args.split(' ')).arg("--data").arg(gateway.data());
     Process::run("move", command, gateway.folder(), Duration::from_secs(90))

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// The sizes of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sizes {
+pub struct PacketSizes {
     /// The size of a request, in bytes.
     pub request: usize,
     /// The size of a response, in bytes.
@@ -16,7 +16,7 @@ pub struct Sizes {
 
 /// Starts a server that responds to every request, with one thread per connection, and returns its address.
 /// It runs until the process exits.
-pub fn echo(sizes: Sizes) -> SocketAddr {
+pub fn start_echo_server(sizes: PacketSizes) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = listener.local_addr().expect("the listener is bound");
     std::thread::spawn(move || {
@@ -33,15 +33,15 @@ pub fn echo(sizes: Sizes) -> SocketAddr {
 
 /// A bare TCP connection to an echo server.
 #[derive(Debug)]
-pub struct Ping {
+pub struct PingClient {
     stream: TcpStream,
     request: Vec<u8>,
     response: Vec<u8>,
 }
 
-impl Ping {
-    /// Connects to an [`echo`] server that was started with the same sizes.
-    pub fn connect(address: SocketAddr, sizes: Sizes) -> Self {
+impl PingClient {
+    /// Connects to an [`start_echo_server`] server that was started with the same sizes.
+    pub fn connect(address: SocketAddr, sizes: PacketSizes) -> Self {
         let stream = TcpStream::connect(address).expect("the echo server listens");
         stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self { stream, request: vec![0; sizes.request], response: vec![0; sizes.response] }

@@ -49,7 +49,7 @@ pub fn bin_dir() -> Option<PathBuf> {
     found
 }
 
-/// Returns a directory in which [`unprivileged`] commands can write.
+/// Returns a directory in which [`unprivileged_command`] commands can write.
 pub fn private_folder() -> TempDir {
     let folder = process::folder();
     chown_to_nobody(folder.path());
@@ -68,7 +68,7 @@ fn memory_folder() -> Option<TempDir> {
 
 /// Returns a command that does not run as root, and that receives SIGQUIT when the thread that started it
 /// exits.
-pub fn unprivileged(program: impl AsRef<Path>, folder: &Path) -> Command {
+pub fn unprivileged_command(program: impl AsRef<Path>, folder: &Path) -> Command {
     let mut command = Command::new("setpriv");
     if rustix::process::geteuid().is_root() {
         command.args([&format!("--reuid={NOBODY}"), &format!("--regid={NOBODY}"), "--clear-groups"]);
@@ -116,7 +116,7 @@ impl std::fmt::Debug for Backup {
 
 impl Backup {
     fn from_directory(directory: &Path) -> Self {
-        Self(run(unprivileged("tar", directory).args(["-c", "."]), b""))
+        Self(run(unprivileged_command("tar", directory).args(["-c", "."]), b""))
     }
 
     /// Returns the data directory that every server starts from. `initdb` runs once per test binary.
@@ -124,7 +124,7 @@ impl Backup {
         static INITIAL: OnceLock<Backup> = OnceLock::new();
         INITIAL.get_or_init(|| {
             let folder = private_folder();
-            let command = |name| unprivileged(bin_dir.join(name), folder.path());
+            let command = |name| unprivileged_command(bin_dir.join(name), folder.path());
             run(
                 command("initdb").args([
                     "-D",
@@ -292,7 +292,7 @@ impl Cluster {
     #[track_caller]
     pub fn start_server(&mut self, server: usize) {
         assert!(self.servers[server].process.is_none(), "server {server} is running");
-        let mut command = unprivileged(self.bin_dir.join("postgres"), self.folder.path());
+        let mut command = unprivileged_command(self.bin_dir.join("postgres"), self.folder.path());
         command.arg("-D").arg(self.directory(server)).arg("-k").arg(self.folder.path());
         command.args(["-p", &self.port(server).to_string()]);
         self.servers[server].process =
@@ -359,7 +359,7 @@ impl Cluster {
     /// Replaces a stopped server's directory with `backup`.
     #[track_caller]
     pub fn restore(&self, server: usize, backup: &Backup) {
-        run(unprivileged("tar", &self.empty_directory(server)).arg("-xp"), &backup.0);
+        run(unprivileged_command("tar", &self.empty_directory(server)).arg("-xp"), &backup.0);
     }
 
     /// Returns a server's whole log.
@@ -374,12 +374,12 @@ impl Cluster {
         if directory.exists() {
             std::fs::remove_dir_all(&directory).unwrap();
         }
-        run(unprivileged("mkdir", self.folder.path()).arg("-m700").arg(&directory), b"");
+        run(unprivileged_command("mkdir", self.folder.path()).arg("-m700").arg(&directory), b"");
         directory
     }
 
     fn client(&self, name: &str, server: usize) -> Command {
-        let mut command = unprivileged(self.bin_dir.join(name), self.folder.path());
+        let mut command = unprivileged_command(self.bin_dir.join(name), self.folder.path());
         command.arg("-h").arg(self.folder.path()).args([
             "-U",
             "postgres",
@@ -394,7 +394,7 @@ impl Cluster {
     }
 
     fn make_replica(&self, server: usize) {
-        run(unprivileged("touch", &self.directory(server)).arg("standby.signal"), b"");
+        run(unprivileged_command("touch", &self.directory(server)).arg("standby.signal"), b"");
         self.append_setting(server, &format!("primary_conninfo = '{}'", self.upstream()));
     }
 

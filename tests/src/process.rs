@@ -42,7 +42,7 @@ pub fn folder() -> TempDir {
 
 /// The result of a process that has exited.
 #[derive(Debug)]
-pub struct Finished {
+pub struct ProcessOutput {
     /// The exit status.
     pub status: ExitStatus,
     /// The standard output.
@@ -51,10 +51,10 @@ pub struct Finished {
     pub stderr: String,
 }
 
-impl Finished {
+impl ProcessOutput {
     /// Panics with the process's output unless it exited successfully.
     #[track_caller]
-    pub fn succeeded(self) -> Self {
+    pub fn assert_success(self) -> Self {
         assert!(self.status.success(), "{}\n{}\n{}", self.status, self.stdout, self.stderr);
         self
     }
@@ -100,7 +100,7 @@ impl Process {
 
     /// Runs the command to completion.
     #[track_caller]
-    pub fn run(name: &str, command: Command, folder: &Path, within: Duration) -> Finished {
+    pub fn run(name: &str, command: Command, folder: &Path, within: Duration) -> ProcessOutput {
         Self::start(name, command, folder).wait(within)
     }
 
@@ -151,13 +151,13 @@ impl Process {
 
     /// Waits for the process to exit, and returns its status and output.
     #[track_caller]
-    pub fn wait(mut self, within: Duration) -> Finished {
+    pub fn wait(mut self, within: Duration) -> ProcessOutput {
         let deadline = Instant::now() + within;
         while self.line(deadline.saturating_duration_since(Instant::now())).is_some() {}
         let description = format!("the exit of {}", self.name);
         let status = wait::until(&description, within, || self.child.try_wait().unwrap());
         self.exit_status = Some(status);
-        Finished { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
+        ProcessOutput { status, stdout: std::mem::take(&mut self.stdout), stderr: self.log() }
     }
 
     /// Requests a graceful shutdown with SIGTERM.
@@ -171,7 +171,7 @@ impl Process {
     }
 
     /// Runs `work` while the process is suspended with SIGSTOP.
-    pub fn while_frozen<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn while_suspended<T>(&self, work: impl FnOnce() -> T) -> T {
         self.freeze();
         let outcome = work();
         self.resume();

@@ -14,7 +14,7 @@ const CHUNK: usize = 64 * 1024;
 
 /// A capturing proxy. It runs until the test process exits.
 #[derive(Debug)]
-pub struct Relay {
+pub struct CapturingProxy {
     address: SocketAddr,
     capture: Arc<Mutex<Capture>>,
     traffic: Arc<Traffic>,
@@ -25,11 +25,11 @@ pub struct Relay {
 struct Traffic {
     client: AtomicUsize,
     server: AtomicUsize,
-    /// The bytes that clients have sent since [`Relay::record`] started.
+    /// The bytes that clients have sent since [`CapturingProxy::record`] started.
     recording: Mutex<Option<Vec<u8>>>,
 }
 
-impl Relay {
+impl CapturingProxy {
     /// Listens on an ephemeral port, forwards connections to `target`, and writes the capture to `file`.
     pub fn start(target: SocketAddr, file: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

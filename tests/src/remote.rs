@@ -14,7 +14,7 @@ pub const DEFINITIONS: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ) MAXDEPTH(999999
 
 /// Prepares a queue manager named HQ with the objects that a gateway needs, without starting it.
 pub fn queue_manager(program: &str) -> Service {
-    let service = Service::prepare(program).named("HQ", "GATEHQ").with_config(QUEUE_MANAGER);
+    let service = Service::prepare(program).with_names("HQ", "GATEHQ").with_config(QUEUE_MANAGER);
     let script = service.folder().join("gateway.mqsc");
     std::fs::write(&script, DEFINITIONS).unwrap();
     service.with_args(&["--mqsc", &script.display().to_string()])

@@ -7,9 +7,9 @@ use crate::process::processor_time;
 /// The measurements of one variant. Each round has the elapsed time, the server's CPU time and the clients'
 /// CPU time, in seconds.
 #[derive(Debug, Default)]
-pub struct Rounds(Vec<[f64; 3]>);
+pub struct RoundTimings(Vec<[f64; 3]>);
 
-impl Rounds {
+impl RoundTimings {
     /// Runs and records one round. `server` is the server's process id.
     pub async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
         let started = Instant::now();
@@ -37,7 +37,7 @@ impl Rounds {
 }
 
 /// Formats a line that states whether a performance target was met.
-pub fn budget(is_met: bool, target: &str) -> String {
+pub fn format_target_result(is_met: bool, target: &str) -> String {
     format!("budget {target}: {}", if is_met { "met" } else { "MISSED" })
 }
 

@@ -12,7 +12,7 @@ use mq_client::ConnectOptions;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Finished, Process};
+use crate::process::{Process, ProcessOutput};
 use crate::wait;
 
 /// The timeout for startup, including recovery. It is generous because a debug build on a busy host is slow.
@@ -71,7 +71,7 @@ impl Service {
 
     /// Sets the queue manager and gateway names to expect. They must match the configuration.
     #[must_use]
-    pub fn named(mut self, queue_manager: &'static str, gateway: &'static str) -> Self {
+    pub fn with_names(mut self, queue_manager: &'static str, gateway: &'static str) -> Self {
         self.names = (queue_manager, gateway);
         self
     }
@@ -190,7 +190,7 @@ impl Service {
 
     /// Sends SIGTERM and waits for the service to exit.
     #[track_caller]
-    pub fn stop(&mut self) -> Finished {
+    pub fn stop(&mut self) -> ProcessOutput {
         let process = self.process.take().expect("the service is running");
         process.terminate();
         process.wait(STOP_TIMEOUT)
@@ -198,7 +198,7 @@ impl Service {
 
     /// Waits for the service to exit without being signalled.
     #[track_caller]
-    pub fn wait_for_exit(&mut self) -> Finished {
+    pub fn wait_for_exit(&mut self) -> ProcessOutput {
         self.process.take().expect("the service was started").wait(STOP_TIMEOUT)
     }
 

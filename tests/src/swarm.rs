@@ -75,7 +75,7 @@ pub fn sender_destinations(devices: &[usize], sender: usize, messages: usize) ->
 }
 
 /// Puts `messages` persistent messages for each device, and waits until all are on the devices' own queues.
-pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
+pub async fn put_backlog(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
     let (options, body) = (service.connect_options("DEV.APP.SVRCONN"), Bytes::from(vec![b'x'; bytes]));
     let senders = (0..SENDERS)
         .map(|sender| (options.clone(), body.clone(), sender_destinations(devices, sender, messages)));
@@ -103,7 +103,7 @@ pub async fn feed(service: &Service, devices: &[usize], messages: usize, bytes: 
 }
 
 /// Makes each device connect, receive and confirm `messages` messages, and disconnect.
-pub async fn drain(devices: Vec<LeanDevice>, concurrency: usize, messages: usize) -> Vec<LeanDevice> {
+pub async fn drain(devices: Vec<MinimalDevice>, concurrency: usize, messages: usize) -> Vec<MinimalDevice> {
     map_concurrent(devices, concurrency, move |mut device| async move {
         device.receive(messages, || {}).await;
         device.stream = None;
@@ -113,7 +113,7 @@ pub async fn drain(devices: Vec<LeanDevice>, concurrency: usize, messages: usize
 }
 
 /// Makes each device receive and confirm `messages` messages, and stay connected.
-pub async fn receive(devices: Vec<LeanDevice>, concurrency: usize, messages: usize) -> Vec<LeanDevice> {
+pub async fn receive(devices: Vec<MinimalDevice>, concurrency: usize, messages: usize) -> Vec<MinimalDevice> {
     map_concurrent(devices, concurrency, move |mut device| async move {
         device.receive(messages, || {}).await;
         device
@@ -122,7 +122,7 @@ pub async fn receive(devices: Vec<LeanDevice>, concurrency: usize, messages: usi
 }
 
 /// Makes all devices connect at once, receive `messages` messages, and stay connected with a pending GET.
-pub async fn receive_and_wait(devices: Vec<LeanDevice>, messages: usize) -> Vec<LeanDevice> {
+pub async fn receive_and_wait(devices: Vec<MinimalDevice>, messages: usize) -> Vec<MinimalDevice> {
     let all = devices.len();
     map_concurrent(devices, all, move |mut device| async move {
         device.receive(messages, || {}).await;
@@ -135,7 +135,7 @@ pub async fn receive_and_wait(devices: Vec<LeanDevice>, messages: usize) -> Vec<
 
 /// Measures fairness. All devices connect at once, and then receive their backlog as fast as they can.
 /// Returns the lowest count that any device had received when the first one finished.
-pub async fn measure_fairness(devices: Vec<LeanDevice>, backlog: usize) -> usize {
+pub async fn measure_fairness(devices: Vec<MinimalDevice>, backlog: usize) -> usize {
     let all = devices.len();
     let connected = receive(devices, all, 0);
     let received: Arc<[AtomicUsize]> = (0..all).map(|_| AtomicUsize::new(0)).collect();
@@ -161,7 +161,7 @@ pub async fn measure_fairness(devices: Vec<LeanDevice>, backlog: usize) -> usize
 
 /// A minimal device without a store.
 #[derive(Debug)]
-pub struct LeanDevice {
+pub struct MinimalDevice {
     gateway: SocketAddr,
     protocol: Box<Device>,
     stream: Option<Box<dyn Transport>>,
@@ -175,12 +175,12 @@ pub struct ClientTls {
     /// The connector, which holds the certificates.
     pub connector: Connector,
     /// Whether the client resumes TLS sessions.
-    pub resumes: bool,
+    pub resume_sessions: bool,
 }
 
-impl LeanDevice {
+impl MinimalDevice {
     /// Creates new devices that each request up to `window_messages` messages at a time.
-    pub fn many(service: &Service, numbers: &[usize], window_messages: u32) -> Vec<Self> {
+    pub fn create_many(service: &Service, numbers: &[usize], window_messages: u32) -> Vec<Self> {
         let new = |number: &usize| {
             let defaults = DeviceSettings::new(device_name(*number).parse().unwrap());
             let settings = DeviceSettings { receive: false, window_messages, ..defaults };
@@ -249,10 +249,10 @@ impl LeanDevice {
 pub async fn connect(address: SocketAddr, tls: Option<&ClientTls>) -> Box<dyn Transport> {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();
-    let Some(ClientTls { connector, resumes }) = tls else { return Box::new(stream) };
+    let Some(ClientTls { connector, resume_sessions }) = tls else { return Box::new(stream) };
     let server = Server::new(address.ip().to_string());
     let handshake = async {
-        match resumes {
+        match resume_sessions {
             true => connector.connect(stream, &server.host, TIMEOUT).await,
             false => connector.connect_to(stream, &server, TIMEOUT).await,
         }

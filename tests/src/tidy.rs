@@ -16,15 +16,20 @@ mod tree;
 pub use layers::layer_violations;
 pub use manifests::{Package, manifest_violations, members, packages};
 pub use rust::{Path, Source};
-pub use text::{headers_and_lengths, host_paths, placeholders};
+pub use text::{check_headers_and_lengths, host_paths, placeholders};
 pub use tree::{File, read_tree};
 
 /// Runs all checks, and returns each violation as `file:line: message`.
 pub fn problems(files: &[File]) -> Vec<String> {
     let members = members(files);
     let mut problems = manifest_violations(&members);
-    let checks =
-        [modules::module_layers, links::dangling_references, headers_and_lengths, placeholders, host_paths];
+    let checks = [
+        modules::module_layers,
+        links::dangling_references,
+        check_headers_and_lengths,
+        placeholders,
+        host_paths,
+    ];
     // Each check reads every file, so they run in parallel.
     std::thread::scope(|scope| {
         let running = checks.map(|check| scope.spawn(move || check(files)));

@@ -57,13 +57,13 @@ impl Pki {
     }
 
     /// Returns a connector that trusts the CA and presents no certificate.
-    pub fn anonymous(&self) -> Connector {
+    pub fn anonymous_connector(&self) -> Connector {
         Connector::new(Files::default().with_ca(self.ca.ca_file())).unwrap()
     }
 
     /// Runs a program in the directory, with space-separated arguments.
     #[track_caller]
-    pub fn run(&self, program: &str, args: &str) -> process::Finished {
+    pub fn run(&self, program: &str, args: &str) -> process::ProcessOutput {
         let mut command = Command::new(program);
         command.args(args.split_whitespace()).current_dir(self.folder()).stdin(std::process::Stdio::null());
         // Each run gets its own log.
@@ -78,13 +78,13 @@ impl Pki {
         if !trust.exists() {
             let import =
                 format!("-importcert -noprompt -file ca.pem -keystore trust.p12 -storepass {PASSWORD}");
-            self.run("keytool", &import).succeeded();
+            self.run("keytool", &import).assert_success();
         }
         let mut stores = vec![("trust", trust)];
         if let Some(name) = identity {
             self.ca.client(name).unwrap();
             let export = format!("pkcs12 -export -in {name}.pem -inkey {name}.key -out {name}.p12");
-            self.run("openssl", &format!("{export} -passout pass:{PASSWORD}")).succeeded();
+            self.run("openssl", &format!("{export} -passout pass:{PASSWORD}")).assert_success();
             stores.push(("key", self.file(&format!("{name}.p12"))));
         }
         let mut options =

@@ -28,9 +28,9 @@ pub enum Outcome {
     /// The unit of work was committed.
     Committed,
     /// The store is full (reason 2192).
-    Full,
+    StoreFull,
     /// The connection was lost or could not be opened.
-    Broken,
+    ConnectionLost,
 }
 
 /// A connection with an open queue, established on demand.
@@ -93,7 +93,7 @@ impl Putter {
     pub fn put(&mut self, sizes: &[usize]) -> Outcome {
         let is_single = sizes.len() == 1;
         let options = if is_single { PutOptions::NO_SYNCPOINT } else { PutOptions::SYNCPOINT };
-        let Some((app, handle)) = self.queue.get() else { return Outcome::Broken };
+        let Some((app, handle)) = self.queue.get() else { return Outcome::ConnectionLost };
         let mut names = Vec::new();
         let mut result = Ok(());
         for size in sizes {
@@ -111,16 +111,18 @@ impl Putter {
         }
         let (put, outcome) = match &result {
             Ok(()) => (PutStatus::Acknowledged, Outcome::Committed),
-            Err(error) if is_broken(error) && (is_single || needs_commit) => {
-                (PutStatus::InDoubt, Outcome::Broken)
+            Err(error) if is_connection_error(error) && (is_single || needs_commit) => {
+                (PutStatus::InDoubt, Outcome::ConnectionLost)
             }
-            Err(error) if is_broken(error) => (PutStatus::Refused, Outcome::Broken),
+            Err(error) if is_connection_error(error) => (PutStatus::Refused, Outcome::ConnectionLost),
             Err(error) if error.reason() == Reason::STORAGE_MEDIUM_FULL => {
-                (PutStatus::Refused, Outcome::Full)
+                (PutStatus::Refused, Outcome::StoreFull)
             }
             Err(error) => panic!("{}: {error}", self.sequence),
         };
-        if outcome == Outcome::Full && !is_single && app.back().is_err() || outcome == Outcome::Broken {
+        if outcome == Outcome::StoreFull && !is_single && app.back_out().is_err()
+            || outcome == Outcome::ConnectionLost
+        {
             self.queue.connection = None;
         }
         self.ledger.record_put(&names, put);
@@ -181,7 +183,7 @@ impl Getter {
             match app.get(handle, GetOptions::SYNCPOINT, wait) {
                 Ok(Some(got)) => messages.push(got),
                 Ok(None) => break,
-                Err(error) if is_broken(&error) => return None,
+                Err(error) if is_connection_error(&error) => return None,
                 Err(error) => panic!("get: {error}"),
             }
         }
@@ -189,7 +191,7 @@ impl Getter {
         let committed = app.commit();
         match &committed {
             Ok(()) => messages.iter().for_each(|got| self.ledger.record_get(&got.data)),
-            Err(error) if is_broken(error) => {
+            Err(error) if is_connection_error(error) => {
                 messages.iter().for_each(|got| self.ledger.record_in_doubt_get(&got.data));
             }
             Err(error) => panic!("commit: {error}"),
@@ -212,7 +214,7 @@ impl Getter {
 }
 
 /// Returns `true` if the call failed because the connection broke or is shutting down.
-fn is_broken(error: &ClientError) -> bool {
+fn is_connection_error(error: &ClientError) -> bool {
     error.is_broken()
         || matches!(
             error.reason(),

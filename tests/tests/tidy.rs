@@ -38,7 +38,8 @@ fn tests_named_in_exactly_once_page_exist() {
         .split("\n## ")
         .find(|section| section.starts_with("Tests of the rules"))
         .expect("the section exists");
-    let names: Vec<&str> = table.lines().filter(|line| line.starts_with('|')).flat_map(quoted).collect();
+    let names: Vec<&str> =
+        table.lines().filter(|line| line.starts_with('|')).flat_map(backticked_spans).collect();
     assert!(names.len() > 20, "{names:?}");
     for name in names {
         let definition = format!("fn {name}(");
@@ -47,12 +48,12 @@ fn tests_named_in_exactly_once_page_exist() {
 }
 
 /// Returns the parts of `line` that are enclosed in backticks.
-fn quoted(line: &str) -> impl Iterator<Item = &str> {
+fn backticked_spans(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2)
 }
 
 #[test]
-fn detects_planted_violations() {
+fn detects_injected_violations() {
     let mut files = workspace().unwrap();
     files.retain(File::is_manifest);
     let before = problems(&files).len();

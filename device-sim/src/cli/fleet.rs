@@ -17,10 +17,10 @@ use serde::Serialize;
 
 use super::security::SecurityArgs;
 use super::stderr::{self, note};
-use super::{address, seconds};
+use super::{parse_addresses, parse_seconds};
 use crate::fleet::{
-    Direction, Faults, Fleet, FleetOptions, FleetProtocols, Latency, Pattern, Progress, Protocol, Report,
-    Tokens, Way,
+    Direction, Faults, Fleet, FleetOptions, FleetProtocols, Latency, MessageDirection, Pattern, Progress,
+    Protocol, Report, Tokens,
 };
 
 /// The refresh interval of the progress bar.
@@ -31,22 +31,22 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Args)]
 pub(super) struct FleetArgs {
     /// Address of the gateway's device listener, or of several nodes separated by commas
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = address)]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = parse_addresses)]
     gateway: String,
     /// The devices' protocol
     #[arg(long, value_enum, default_value_t)]
     protocol: Protocol,
     /// Address of the gateway's MQTT listener, or of several nodes
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:1883", value_parser = address)]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:1883", value_parser = parse_addresses)]
     mqtt: String,
     /// Address of the gateway's HTTP listener for devices, or of several nodes
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", value_parser = address)]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", value_parser = parse_addresses)]
     http: String,
     /// QoS of the MQTT devices: 1, 2, or 1,2 for both in turn. At QoS 1, repeats are counted and allowed
     #[arg(long, value_name = "LEVELS", default_value = "2", value_delimiter = ',', value_parser = clap::value_parser!(u8).range(1..=2))]
     qos: Vec<u8>,
     /// The queue manager, as CHANNEL/TCP/host(port), with further host(port) after commas
-    #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = connect)]
+    #[arg(long, value_name = "WHERE", default_value = "DEV.APP.SVRCONN/TCP/127.0.0.1(1414)", value_parser = parse_mq_addresses)]
     mq: MqAddresses,
     /// Give up a connection that is silent for this long, and try the next address [default: 15 if a list is
     /// given]
@@ -85,7 +85,7 @@ pub(super) struct FleetArgs {
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     arrivals: Pattern,
     /// Short for --arrivals steady=R; 0 means as fast as possible
-    #[arg(long, value_name = "R", conflicts_with = "arrivals", value_parser = rate)]
+    #[arg(long, value_name = "R", conflicts_with = "arrivals", value_parser = parse_rate)]
     rate: Option<Pattern>,
     /// Seed for all random choices; by default one is generated and printed
     #[arg(long, value_name = "S")]
@@ -112,10 +112,10 @@ pub(super) struct FleetArgs {
     #[arg(long, value_name = "FILE", value_parser = tokens)]
     token_file: Option<Tokens>,
     /// Write a chart of stored and delivered messages, connections and latency over time to this file
-    #[arg(long, value_name = "FILE.svg", value_parser = output)]
+    #[arg(long, value_name = "FILE.svg", value_parser = parse_output_path)]
     chart: Option<PathBuf>,
     /// Write the report to this file as JSON
-    #[arg(long, value_name = "FILE", value_parser = output)]
+    #[arg(long, value_name = "FILE", value_parser = parse_output_path)]
     report: Option<PathBuf>,
     /// Number of MQ connections that put, and of those that get
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
@@ -143,7 +143,7 @@ pub(super) struct FleetArgs {
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// Exit after this long without progress
-    #[arg(long, value_name = "SECS", default_value = "60", value_parser = seconds)]
+    #[arg(long, value_name = "SECS", default_value = "60", value_parser = parse_seconds)]
     give_up: Duration,
     /// Secretly lose, duplicate and swap one message each; passes if the ledger reports exactly these
     #[arg(long)]
@@ -241,7 +241,9 @@ async fn inject_kill(fleet: &Fleet) -> std::io::Error {
 
 /// Returns the value of [`Progress::total`] at the end of a run.
 fn total_steps(options: &FleetOptions) -> u64 {
-    2 * (options.expected(Way::Down) + options.expected(Way::Up) + u64::from(options.devices))
+    2 * (options.expected(MessageDirection::Down)
+        + options.expected(MessageDirection::Up)
+        + u64::from(options.devices))
 }
 
 fn exit_status(report: &Report) -> ExitCode {
@@ -317,17 +319,17 @@ fn seed_from_clock() -> u64 {
     now.as_micros() as u64
 }
 
-fn connect(text: &str) -> anyhow::Result<MqAddresses> {
+fn parse_mq_addresses(text: &str) -> anyhow::Result<MqAddresses> {
     let mut others = ConnectOptions::parse_list(text)?;
     Ok(MqAddresses { first: others.remove(0), others })
 }
 
 fn timeout(text: &str) -> anyhow::Result<Duration> {
-    let (limit, range) = (seconds(text)?, Duration::from_secs(1)..=Duration::from_secs(3_600));
+    let (limit, range) = (parse_seconds(text)?, Duration::from_secs(1)..=Duration::from_secs(3_600));
     range.contains(&limit).then_some(limit).context("expected 1 to 3600 seconds")
 }
 
-fn rate(text: &str) -> anyhow::Result<Pattern> {
+fn parse_rate(text: &str) -> anyhow::Result<Pattern> {
     if text.parse() == Ok(0.0) {
         return Ok(Pattern::Storm);
     }
@@ -341,7 +343,7 @@ fn tokens(file: &str) -> anyhow::Result<Tokens> {
 
 /// Parses the path of an output file. The directory is checked up front, so that a typo does not waste a
 /// whole run.
-fn output(file: &str) -> anyhow::Result<PathBuf> {
+fn parse_output_path(file: &str) -> anyhow::Result<PathBuf> {
     let file = user_input::value::path(Path::new(file)).map_err(anyhow::Error::msg)?;
     match file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
         Some(folder) => anyhow::bail!("directory {} does not exist", folder.display()),

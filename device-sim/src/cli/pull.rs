@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::DeviceArgs;
 use super::stderr::note;
-use crate::device::{Device, DeviceError, DeviceOptions, Intake, Received, Status};
+use crate::device::{Device, DeviceError, DeviceOptions, ReceiveMode, Received, Status};
 
 /// The maximum number of messages that are marked as consumed in one store write.
 const BATCH: usize = 64;
@@ -48,19 +48,19 @@ enum Disposition {
     Stored,
     Accepted,
     Rejected(Reason),
-    Undecided,
+    Unconfirmed,
 }
 
 pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let disposition = match (args.reject, args.no_confirm) {
         (Some(reason), _) => Disposition::Rejected(reason),
-        (None, true) => Disposition::Undecided,
+        (None, true) => Disposition::Unconfirmed,
         (None, false) if args.queue.is_some() && args.device.state.is_none() => Disposition::Accepted,
         (None, false) => Disposition::Stored,
     };
     let options = args.device.options()?;
     let options = DeviceOptions {
-        intake: if disposition == Disposition::Stored { Intake::Store } else { Intake::Ask },
+        intake: if disposition == Disposition::Stored { ReceiveMode::Store } else { ReceiveMode::Ask },
         // With `--wait 0`, do not wait at the gateway. With `--queue`, stored messages for other queues stay
         // unused, so they must not count towards the limits.
         get_wait: if args.device.wait.is_zero() { Duration::ZERO } else { options.get_wait },
@@ -161,9 +161,9 @@ async fn print_batch(
         }
         let is_decided = match disposition {
             Disposition::Stored => true,
-            Disposition::Accepted => was_in_time(device.accept(received.uid).await)?,
-            Disposition::Rejected(reason) => was_in_time(device.reject(received.uid, reason).await)?,
-            Disposition::Undecided => true,
+            Disposition::Accepted => met_deadline(device.accept(received.uid).await)?,
+            Disposition::Rejected(reason) => met_deadline(device.reject(received.uid, reason).await)?,
+            Disposition::Unconfirmed => true,
         };
         if is_decided {
             lines.push(serde_json::to_string(&super::json::to_json(args.device.device.name(), received))?);
@@ -185,7 +185,7 @@ async fn print_batch(
 }
 
 /// Returns whether an accept or reject was in time. If it was not, the message will be redelivered.
-fn was_in_time(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
+fn met_deadline(outcome: Result<(), DeviceError>) -> Result<bool, DeviceError> {
     match outcome {
         Ok(()) => Ok(true),
         Err(DeviceError::TooLate) => Ok(false),
@@ -202,7 +202,7 @@ async fn close_device(
     let status = device.status();
     // The wait cannot complete while a message is neither accepted nor rejected, so keep it short in that
     // case.
-    let wait = if has_others || disposition == Disposition::Undecided || status.sessions == 0 {
+    let wait = if has_others || disposition == Disposition::Unconfirmed || status.sessions == 0 {
         SHORT_SETTLE_TIMEOUT
     } else {
         SETTLE_TIMEOUT

@@ -13,7 +13,7 @@ use user_input::Kind;
 
 use super::DeviceArgs;
 use super::stderr::note;
-use crate::device::{Device, DeviceOptions, Flushed, Intake, NewPut, text_message};
+use crate::device::{Device, DeviceOptions, FlushResult, NewPut, ReceiveMode, text_message};
 
 const LINE: Kind = Kind::MESSAGE.at_most_mib(4);
 /// The number of unconfirmed puts at which reading of further lines pauses.
@@ -55,7 +55,7 @@ struct PutCounts {
 }
 
 pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
-    let options = DeviceOptions { intake: Intake::Off, ..args.device.options()? };
+    let options = DeviceOptions { intake: ReceiveMode::Off, ..args.device.options()? };
     let mut device = Device::open_as(args.device.device, options, args.device.tls.connector()?).await?;
     let earlier_puts = device.status().open_puts;
     if earlier_puts > 0 {
@@ -106,7 +106,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
 }
 
 impl PutCounts {
-    fn add(&mut self, flushed: Flushed) {
+    fn add(&mut self, flushed: FlushResult) {
         for (sequence, outcome) in flushed.outcomes {
             match outcome {
                 PutOutcome::Taken => self.confirmed += 1,

@@ -63,8 +63,8 @@ fn parses_queue_targets() {
 
 #[test]
 fn parses_durations() {
-    assert_eq!(seconds("1.5").unwrap(), Duration::from_millis(1_500));
+    assert_eq!(parse_seconds("1.5").unwrap(), Duration::from_millis(1_500));
     for invalid in ["-1", "soon", "NaN"] {
-        assert!(seconds(invalid).is_err(), "{invalid}");
+        assert!(parse_seconds(invalid).is_err(), "{invalid}");
     }
 }

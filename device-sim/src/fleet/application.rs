@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use mq_wire::{MsgType, QMgrName};
 use mqe::{DeviceMessage, Uid};
-use mqe_device::{Content, NewPut, Received, text_message};
+use mqe_device::{NewPut, Received, StoreContent, text_message};
 
 use super::client::Client;
 use super::inject::Injector;
 use super::ledger::Observation;
-use super::payload::{Id, Label, Stream, Way};
+use super::payload::{Id, Label, MessageDirection, Stream};
 use super::protocols::DeviceProtocol;
 use super::run_state::Event;
 use super::shared::Shared;
@@ -23,7 +23,7 @@ pub(super) struct Application {
     injector: Option<Injector>,
     /// The time when the device was switched on. Time that a message waited before this does not count as
     /// latency.
-    pub(super) since_us: u64,
+    pub(super) powered_on_us: u64,
     /// The number of messages that the device has put.
     pub(super) put: u64,
     /// The message id for each uid. Kept only for a device that will lose its store.
@@ -33,7 +33,7 @@ pub(super) struct Application {
 impl Application {
     pub(super) fn new(shared: Arc<Shared>, number: u32) -> Self {
         let injector = shared.options.self_test.then(Injector::default);
-        Self { shared, number, injector, since_us: 0, put: 0, ids: None }
+        Self { shared, number, injector, powered_on_us: 0, put: 0, ids: None }
     }
 
     /// Returns the number of distinct messages that the device has delivered to this application.
@@ -43,8 +43,8 @@ impl Application {
     }
 
     /// Records puts that reached the store, but whose call was interrupted by a crash.
-    pub(super) fn recover(&mut self, content: &Content) -> anyhow::Result<()> {
-        let puts_before_wipe = self.shared.run_state().device(self.number).wiped_after.unwrap_or(0);
+    pub(super) fn recover(&mut self, content: &StoreContent) -> anyhow::Result<()> {
+        let puts_before_wipe = self.shared.run_state().device(self.number).puts_before_wipe.unwrap_or(0);
         self.record_puts(puts_before_wipe + content.state.next_sequence.0 - 1)
     }
 
@@ -73,7 +73,7 @@ impl Application {
     /// Handles the loss of the store, which held `content`. Messages that had reached it count as delivered.
     /// Records exactly which messages the protocol now allows to be duplicated or lost (see "Guarantees" in
     /// device-protocol.md).
-    pub(super) fn lose_store(&mut self, content: &Content) -> anyhow::Result<()> {
+    pub(super) fn handle_store_loss(&mut self, content: &StoreContent) -> anyhow::Result<()> {
         self.recover(content)?;
         let mut unused = Vec::new();
         for stored in content.unused() {
@@ -100,15 +100,15 @@ impl Application {
     /// replies.
     fn record_received(&mut self, messages: &[Received]) -> anyhow::Result<(Vec<NewPut>, u64)> {
         let shared = Arc::clone(&self.shared);
-        let mut unmarked = shared.run_state().device(self.number).unmarked.clone();
+        let mut unmarked = shared.run_state().device(self.number).redeliverable.clone();
         let (mut observations, mut replies, mut put) = (Vec::new(), Vec::new(), self.put);
         for received @ Received { uid, again, message, .. } in messages {
             // An unknown queue name maps to 0, which matches no message.
             let queue = shared.options.queue_number(message.queue).unwrap_or(0);
-            let (number, since_us) = (self.number, self.since_us);
+            let (number, since_us) = (self.number, self.powered_on_us);
             let observe = |payload: &[u8]| {
-                Observation::classify(shared.run, payload, Way::Down, Some(number), Some(queue))
-                    .not_before(since_us)
+                Observation::classify(shared.run, payload, MessageDirection::Down, Some(number), Some(queue))
+                    .clamp_start_time(since_us)
             };
             let observation = observe(&message.payload);
             if let Observation::Message(id @ (stream, sequence), created_us) = observation {
@@ -157,7 +157,7 @@ impl Application {
     fn put_id(&self, index: u64) -> Id {
         let queues = u64::from(self.shared.options.queues);
         (
-            Stream { way: Way::Up, device: self.number, queue: (index % queues) as u32 + 1 },
+            Stream { way: MessageDirection::Up, device: self.number, queue: (index % queues) as u32 + 1 },
             (index / queues) as u32 + 1,
         )
     }

@@ -5,13 +5,13 @@ use plotters::coord::Shift;
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
 
-use super::payload::Way;
+use super::payload::MessageDirection;
 use super::report::Report;
-use super::run_state::{Sample, WaySample};
+use super::run_state::{DirectionSample, Sample};
 
 const SIZE: (u32, u32) = (1_000, 1_050);
 const FONT: &str = "sans-serif";
-/// The colours of the two directions, indexed by [`Way`]. They are from the Okabe-Ito palette, which suits
+/// The colours of the two directions, indexed by [`MessageDirection`]. They are from the Okabe-Ito palette, which suits
 /// colour-blind readers.
 const DIRECTION_COLOURS: [RGBColor; 2] = [RGBColor(0, 114, 178), RGBColor(213, 94, 0)];
 const DEVICES_COLOUR: RGBColor = RGBColor(0, 158, 115);
@@ -114,10 +114,12 @@ impl Report {
     }
 
     /// Returns a line for each direction that the run used.
-    fn lines(&self, width: u32, value: fn(&WaySample) -> Option<f64>) -> Vec<Line> {
-        let line = |way: Way| {
+    fn lines(&self, width: u32, value: fn(&DirectionSample) -> Option<f64>) -> Vec<Line> {
+        let line = |way: MessageDirection| {
             let style = DIRECTION_COLOURS[way as usize].stroke_width(width);
-            self.line(style, |sample| value(if way == Way::Down { &sample.down } else { &sample.up }))
+            self.line(style, |sample| {
+                value(if way == MessageDirection::Down { &sample.down } else { &sample.up })
+            })
         };
         self.directions().into_iter().map(|(way, ..)| line(way)).collect()
     }

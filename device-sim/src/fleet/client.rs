@@ -59,7 +59,7 @@ impl Client {
         }
         let status =
             watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
-        let (store, outbox_grew, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
+        let (store, outbox_notify, connections) = (Mutex::new(store), Notify::new(), AtomicU64::new(0));
         let node = AtomicUsize::new(0);
         let endpoint = Arc::new(Endpoint {
             id,
@@ -68,7 +68,7 @@ impl Client {
             store,
             inbox_sender,
             status,
-            outbox_grew,
+            outbox_notify,
             connections,
             node,
             timeout,
@@ -122,7 +122,7 @@ impl Client {
         });
         endpoint.write(puts.chain([Entry::Used(used.to_vec())]).collect()).await?;
         add(&endpoint.options.counts.put, count);
-        endpoint.outbox_grew.notify_one();
+        endpoint.outbox_notify.notify_one();
         Ok(())
     }
 
@@ -151,7 +151,7 @@ pub(super) struct Endpoint {
     inbox_sender: mpsc::UnboundedSender<Received>,
     status: watch::Sender<Status>,
     /// Notified when a put is added to the outbox.
-    outbox_grew: Notify,
+    outbox_notify: Notify,
     connections: AtomicU64,
     /// The index into the list of addresses. It advances when a connection fails.
     node: AtomicUsize,

@@ -19,7 +19,7 @@ use super::application::Application;
 use super::client::Client;
 use super::disk::Disk;
 use super::pattern::Pattern;
-use super::payload::Way;
+use super::payload::MessageDirection;
 use super::protocols::DeviceProtocol;
 use super::shared::Shared;
 
@@ -49,7 +49,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         let (mut device, connection_slots) =
             (SimulatedDevice::new(Arc::clone(&shared), number)?, Arc::clone(&connection_slots));
         devices.spawn(async move {
-            device.switch_on().await;
+            device.wait_for_power_on().await;
             device.run_phase(&connection_slots, Phase::Transfer).await
         });
     }
@@ -92,9 +92,9 @@ struct SimulatedDevice {
     /// The time when the device started to connect.
     connecting_since: Instant,
     /// The number of messages received and put after which the device loses its store.
-    wipe_at: Option<u64>,
+    wipe_threshold: Option<u64>,
     /// The time when the device's next puts are due.
-    put_at: Option<Instant>,
+    next_put_time: Option<Instant>,
 }
 
 /// The purpose of a device's connection.
@@ -120,8 +120,9 @@ impl SimulatedDevice {
         let name = options.device_name(number)?;
         let mut random =
             StdRng::seed_from_u64(options.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let was_wiped = shared.run_state().device(number).wiped_after.is_some();
-        let messages = options.messages_per_device(Way::Down) + options.messages_per_device(Way::Up);
+        let was_wiped = shared.run_state().device(number).puts_before_wipe.is_some();
+        let messages = options.messages_per_device(MessageDirection::Down)
+            + options.messages_per_device(MessageDirection::Up);
         let wipe_at =
             random.random_bool(options.faults.wipe).then(|| random.random_range(0..messages.max(1)));
         let wipe_at = wipe_at.filter(|_| !was_wiped);
@@ -139,25 +140,25 @@ impl SimulatedDevice {
             application,
             is_connected: false,
             connecting_since: Instant::now(),
-            wipe_at,
-            put_at: None,
+            wipe_threshold: wipe_at,
+            next_put_time: None,
         })
     }
 
     /// Waits until the device is due to connect for the first time.
-    async fn switch_on(&mut self) {
+    async fn wait_for_power_on(&mut self) {
         let shared = &self.shared;
         if !self.random.random_bool(shared.options.online) {
             // The wait cannot fail, because the sender lives as long as `shared`.
-            let _ = shared.all_put.subscribe().wait_for(|all_put| *all_put).await;
+            let _ = shared.puts_done.subscribe().wait_for(|all_put| *all_put).await;
         }
         let at = match shared.options.connect {
             // Each device starts at a random phase of the duty cycle.
             Pattern::Duty { on, off } => Instant::now() + (on + off).mul_f64(self.random.random()),
-            Pattern::Storm | Pattern::Steady(_) => shared.connect_at(),
+            Pattern::Storm | Pattern::Steady(_) => shared.reserve_connect_time(),
         };
         time::sleep_until(at).await;
-        self.application.since_us = shared.elapsed_us();
+        self.application.powered_on_us = shared.elapsed_us();
     }
 
     async fn run_phase(mut self, connection_slots: &Semaphore, phase: Phase) -> anyhow::Result<Self> {
@@ -183,7 +184,7 @@ impl SimulatedDevice {
         self.application.recover(store.content())?;
         let processed = self.application.received_count() + self.application.put;
         store.fails_after =
-            self.wipe_at.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(processed));
+            self.wipe_threshold.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(processed));
         let stored_count = store.content().unused().len();
         self.connecting_since = Instant::now();
         let mut device = Client::open(
@@ -199,8 +200,8 @@ impl SimulatedDevice {
         self.set_connected(false);
         match stop_reason {
             Err(error) if error.downcast_ref() == Some(&DeviceError::State(StateError::Failed)) => {
-                self.application.lose_store(self.disk.open()?.content())?;
-                (self.disk, self.wipe_at) = (self.shared.disk(self.name, true), None);
+                self.application.handle_store_loss(self.disk.open()?.content())?;
+                (self.disk, self.wipe_threshold) = (self.shared.disk(self.name, true), None);
                 Ok(StopReason::Offline(Duration::ZERO))
             }
             stop_reason => stop_reason,
@@ -240,11 +241,14 @@ impl SimulatedDevice {
             if let Some(last_error) = status.trouble {
                 shared.record_error(format!("device {}: {last_error}", self.name));
             }
-            let to_put = options.messages_per_device(Way::Up).saturating_sub(self.application.put);
+            let to_put =
+                options.messages_per_device(MessageDirection::Up).saturating_sub(self.application.put);
             let to_put = if options.request_reply { 0 } else { to_put.min(batch_size) };
             let has_all = match phase {
                 Phase::Transfer => {
-                    to_put == 0 && self.application.received_count() >= options.messages_per_device(Way::Down)
+                    to_put == 0
+                        && self.application.received_count()
+                            >= options.messages_per_device(MessageDirection::Down)
                 }
                 Phase::FinalCheck => status.empty > 0,
             };
@@ -252,8 +256,8 @@ impl SimulatedDevice {
                 off_at = off_at.or(duty.map(|on| Instant::now() + on));
             }
             let may_put = to_put > 0 && status.open_puts < OPEN_PUTS_MAX;
-            if may_put && self.put_at.is_none() {
-                self.put_at = Some(shared.put_at(Way::Up, to_put as u32));
+            if may_put && self.next_put_time.is_none() {
+                self.next_put_time = Some(shared.reserve_put_time(MessageDirection::Up, to_put as u32));
             }
             // Check the inbox after reading the status, so that every message that arrived before the status
             // is visible.
@@ -261,7 +265,7 @@ impl SimulatedDevice {
             if first.is_none() && has_all && status.settled {
                 return Ok(StopReason::Done);
             }
-            let put_at = self.put_at;
+            let put_at = self.next_put_time;
             let transferred = tokio::select! {
                 biased;
                 () = sleep_until(crash_at) => return Ok(StopReason::Crash),
@@ -273,7 +277,7 @@ impl SimulatedDevice {
                     count
                 }
                 count = async { sleep_until(put_at).await; shared.queue_capacity.reserve(to_put).await }, if may_put => {
-                    self.put_at = None;
+                    self.next_put_time = None;
                     self.application.put(device, count).await?;
                     count
                 }
@@ -308,7 +312,7 @@ impl SimulatedDevice {
     /// Returns a route that sends a fraction of the connections through the fault-injection proxy.
     fn route(&mut self) -> Route {
         let (Shared { protocols, options, proxies, .. }, listener) =
-            (&*self.shared, self.protocol.listener());
+            (&*self.shared, self.protocol.listener_index());
         let gateway = protocols.listeners(&options.gateway)[listener].to_owned();
         let Some(proxy) = proxies.get(listener) else { return Route::To(gateway) };
         let (faulty, fraction) =

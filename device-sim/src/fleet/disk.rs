@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 use mqe::device_end::DeviceRecord;
-use mqe_device::{Content, DeviceStore, Entry, StateError, decode_group, encode_group};
+use mqe_device::{DeviceStore, Entry, StateError, StoreContent, decode_group, encode_group};
 use tokio::task::yield_now;
 
 use super::shared::lock;
@@ -33,9 +33,9 @@ pub(super) enum Disk {
 #[derive(Debug)]
 pub(super) struct Store {
     disk: Disk,
-    content: Content,
+    content: StoreContent,
     length: usize,
-    compacted: usize,
+    compacted_length: usize,
     /// The number of messages or put outcomes to store before failing with [`StateError::Failed`]. The
     /// failure comes at the worst moment: after a write, but before the gateway is notified of it.
     pub(super) fails_after: Option<u64>,
@@ -50,7 +50,7 @@ impl Disk {
                 read => read.map_err(io_error("read", path))?,
             },
         };
-        let (mut content, mut length) = (Content::default(), 0);
+        let (mut content, mut length) = (StoreContent::default(), 0);
         while let Some((entries, group)) = decode_group(&bytes[length..]) {
             entries.iter().for_each(|entry| content.apply(entry));
             length += group;
@@ -58,7 +58,7 @@ impl Disk {
         if length < bytes.len() {
             self.replace(&bytes[..length])?;
         }
-        Ok(Store { disk: self.clone(), content, length, compacted: 0, fails_after: None })
+        Ok(Store { disk: self.clone(), content, length, compacted_length: 0, fails_after: None })
     }
 
     fn append(&self, group: &[u8]) -> Result<(), StateError> {
@@ -87,7 +87,7 @@ impl Disk {
 }
 
 impl DeviceStore for Store {
-    fn content(&self) -> &Content {
+    fn content(&self) -> &StoreContent {
         &self.content
     }
 
@@ -99,10 +99,10 @@ impl DeviceStore for Store {
         self.disk.append(&group)?;
         self.length += group.len();
         entries.iter().for_each(|entry| self.content.apply(entry));
-        if self.length > 4 * self.compacted + SLACK_BYTES {
+        if self.length > 4 * self.compacted_length + SLACK_BYTES {
             let contents = encoded(&self.content.snapshot());
             self.disk.replace(&contents)?;
-            (self.length, self.compacted) = (contents.len(), contents.len());
+            (self.length, self.compacted_length) = (contents.len(), contents.len());
         }
         if let Some(remaining) = &mut self.fails_after {
             let is_counted = |entry: &&Entry| {

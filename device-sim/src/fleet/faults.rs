@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
-use crate::proxy::{Cut, Fault};
+use crate::proxy::{DisconnectPoint, Fault};
 
 /// The maximum duration of a connection stall.
 const STALL_MS_MAX: u64 = 3_000;
@@ -70,7 +70,7 @@ impl Faults {
         } else if drawn < self.stall + self.slow + self.reconfirm {
             Fault::Reconfirm
         } else {
-            Cut::from_seed(seed, connection).into()
+            DisconnectPoint::from_seed(seed, connection).into()
         }
     }
 }

@@ -11,7 +11,7 @@ use mq_wire::{GetOptions, Mqgmo, Mqmd, Mqod, OpenOptions, Selector};
 use tokio::time;
 
 use super::ledger::Observation;
-use super::payload::Way;
+use super::payload::MessageDirection;
 use super::run_state::UnitOfWork;
 use super::shared::Shared;
 use super::units::{MqSession, OpenConnection, UnitFailure, by_correl_id};
@@ -29,8 +29,10 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
     let mut session = MqSession::start(Arc::clone(&shared), queue, format!("get {worker}")).await?;
     loop {
         let are_devices_done = *shared.devices_done.borrow();
-        match attempt(&shared, worker, &mut session).await {
-            Ok(0) if are_devices_done && shared.run_state().ledger.awaited(Way::Up) == 0 => break,
+        match try_get_unit(&shared, worker, &mut session).await {
+            Ok(0) if are_devices_done && shared.run_state().ledger.awaited(MessageDirection::Up) == 0 => {
+                break;
+            }
             Ok(_) => {}
             Err(UnitFailure::Fatal(error)) => return Err(error),
             Err(UnitFailure::InDoubt) => {
@@ -46,18 +48,18 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
 }
 
 /// Runs one unit of work and returns the number of messages it got. An empty unit is backed out.
-async fn attempt(shared: &Shared, worker: u32, session: &mut MqSession) -> Result<usize, UnitFailure> {
+async fn try_get_unit(shared: &Shared, worker: u32, session: &mut MqSession) -> Result<usize, UnitFailure> {
     session.begin().await?;
     let options = &shared.options;
     let od = Mqod { object_name: options.reply_queue.into(), ..Mqod::default() };
-    let OpenConnection { connection, replies, .. } = session.open()?;
+    let OpenConnection { connection, reply_queue_handle, .. } = session.open()?;
     if !shared.queue_capacity.is_known() {
         shared.queue_capacity.set_capacity(max_depth(connection, od.clone()).await);
     }
-    let handle = match *replies {
+    let handle = match *reply_queue_handle {
         Some(handle) => handle,
         None => match connection.open(od, OpenOptions::INPUT_SHARED | OpenOptions::FAIL_IF_QUIESCING).await {
-            Ok(opened) => *replies.insert(opened.handle),
+            Ok(opened) => *reply_queue_handle.insert(opened.handle),
             Err(error) => {
                 return Err(session.classify_error(format!("cannot open {}", options.reply_queue), error));
             }
@@ -67,7 +69,7 @@ async fn attempt(shared: &Shared, worker: u32, session: &mut MqSession) -> Resul
     while received.len() < options.unit_messages as usize {
         match get_next(shared, worker, session, handle, received.is_empty()).await? {
             Ok(Some(payload)) => {
-                received.push(Observation::classify(shared.run, &payload, Way::Up, None, None));
+                received.push(Observation::classify(shared.run, &payload, MessageDirection::Up, None, None));
             }
             Ok(None) => break,
             Err(error) => {

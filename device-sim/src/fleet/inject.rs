@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::ledger::Account;
-use super::payload::{Label, Stream, Way};
+use super::ledger::DeliverySummary;
+use super::payload::{Label, MessageDirection, Stream};
 
 const LOST: (u32, u32) = (1, 2);
 const DUPLICATED: (u32, u32) = (2, 2);
@@ -13,7 +13,7 @@ const SWAPPED: (u32, u32) = (3, 2);
 /// The self-test's fault injector for one device.
 #[derive(Debug, Default)]
 pub(super) struct Injector {
-    held: Option<Bytes>,
+    delayed_payload: Option<Bytes>,
     lost: u64,
 }
 
@@ -25,7 +25,7 @@ impl Injector {
 
     /// Returns the payloads to deliver to the application in place of `payload`.
     pub(super) fn inject(&mut self, payload: Bytes) -> Vec<Bytes> {
-        let Ok(Label { stream: Stream { way: Way::Down, device, queue: 1 }, sequence, .. }) =
+        let Ok(Label { stream: Stream { way: MessageDirection::Down, device, queue: 1 }, sequence, .. }) =
             Label::read(&payload)
         else {
             return vec![payload];
@@ -37,18 +37,20 @@ impl Injector {
             }
             DUPLICATED => vec![payload.clone(), payload],
             SWAPPED => {
-                self.held = Some(payload);
+                self.delayed_payload = Some(payload);
                 Vec::new()
             }
             // Deliver a held message after its successor.
-            _ => [Some(payload), self.held.take()].into_iter().flatten().collect(),
+            _ => [Some(payload), self.delayed_payload.take()].into_iter().flatten().collect(),
         }
     }
 }
 
 /// Returns whether the ledger found exactly the injected faults.
-pub(super) fn found_injected_faults(account: &Account) -> bool {
-    let id = |(device, sequence)| vec![format!("{}/{sequence}", Stream { way: Way::Down, device, queue: 1 })];
+pub(super) fn found_injected_faults(account: &DeliverySummary) -> bool {
+    let id = |(device, sequence)| {
+        vec![format!("{}/{sequence}", Stream { way: MessageDirection::Down, device, queue: 1 })]
+    };
     account.lost.ids == id(LOST)
         && account.duplicated.ids == id(DUPLICATED)
         && account.reordered.ids == id(SWAPPED)
@@ -66,17 +68,17 @@ mod tests {
         for device in 1..=4 {
             let mut injector = Injector::default();
             for queue in 1..=2 {
-                let stream = Stream { way: Way::Down, device, queue };
+                let stream = Stream { way: MessageDirection::Down, device, queue };
                 for sequence in 1..=5 {
                     let payload = Label { run: 9, stream, sequence, made_us: 0 }.payload(0);
                     for payload in injector.inject(payload) {
-                        ledger.arrived(&payload, Way::Down, Some(device), Some(queue));
+                        ledger.arrived(&payload, MessageDirection::Down, Some(device), Some(queue));
                     }
                 }
                 ledger.sent(stream, 5);
             }
         }
-        assert!(found_injected_faults(&ledger.account(Way::Down)));
-        assert!(!found_injected_faults(&Account::default()));
+        assert!(found_injected_faults(&ledger.account(MessageDirection::Down)));
+        assert!(!found_injected_faults(&DeliverySummary::default()));
     }
 }

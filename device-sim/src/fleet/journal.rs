@@ -99,7 +99,7 @@ fn replay(file: &File) -> anyhow::Result<Option<(Header, RunState)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::payload::{Stream, Way};
+    use super::super::payload::{MessageDirection, Stream};
     use super::super::run_state::Event;
     use super::*;
 
@@ -110,14 +110,16 @@ mod tests {
             Journal::open(directory.path(), Header { run, seed: 0, begun_us: 0, shape: shape.into() })
         };
         let (mut journal, ..) = open(1, 7).unwrap();
-        journal.append(&Event::Sent(vec![(Stream { way: Way::Up, device: 1, queue: 1 }, 3)])).unwrap();
+        journal
+            .append(&Event::Sent(vec![(Stream { way: MessageDirection::Up, device: 1, queue: 1 }, 3)]))
+            .unwrap();
         journal.file.write_all(b"{\"torn").unwrap();
         assert!(open(2, 7).unwrap_err().to_string().contains("another fleet"));
         drop(journal);
         assert!(open(2, 8).unwrap_err().to_string().contains("different options"));
         drop(open(2, 7).unwrap());
         let (journal, header, state) = open(2, 7).unwrap();
-        assert_eq!((header.run, state.ledger.put(Way::Up), state.restarts), (1, 3, 2));
+        assert_eq!((header.run, state.ledger.put(MessageDirection::Up), state.restarts), (1, 3, 2));
         journal.finish().unwrap();
         assert_eq!(open(2, 8).unwrap().1.run, 2);
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::payload::{Id, Label, Stream, Unreadable, Way};
+use super::payload::{Id, Label, LabelError, MessageDirection, Stream};
 
 /// The record of all messages put and received in a run.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Ledger {
     damaged: u64,
     /// The messages that arrived at the wrong destination.
     astray: Vec<Id>,
-    /// The number of messages sent over all streams, indexed by [`Way`]. `delivered` holds the corresponding
+    /// The number of messages sent over all streams, indexed by [`MessageDirection`]. `delivered` holds the corresponding
     /// delivery totals.
     sent: [u64; 2],
     delivered: [u64; 2],
@@ -44,14 +44,14 @@ impl Observation {
     pub(super) fn classify(
         run: u64,
         payload: &[u8],
-        way: Way,
+        way: MessageDirection,
         device: Option<u32>,
         queue: Option<u32>,
     ) -> Self {
         let label = match Label::read(payload) {
             Ok(label) if label.run == run => label,
-            Ok(_) | Err(Unreadable::Foreign) => return Self::Foreign,
-            Err(Unreadable::Damaged) => return Self::Damaged,
+            Ok(_) | Err(LabelError::Foreign) => return Self::Foreign,
+            Err(LabelError::Damaged) => return Self::Damaged,
         };
         let stream = label.stream;
         let is_misrouted = stream.way != way
@@ -62,7 +62,7 @@ impl Observation {
     }
 
     /// Moves the start of the latency measurement to no earlier than `since_us`.
-    pub(super) fn not_before(self, since_us: u64) -> Self {
+    pub(super) fn clamp_start_time(self, since_us: u64) -> Self {
         match self {
             Self::Message(id, made_us) => Self::Message(id, made_us.max(since_us)),
             other => other,
@@ -109,30 +109,30 @@ pub enum Arrival {
 
 /// The ledger's results for one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Account {
+pub struct DeliverySummary {
     /// The number of messages whose put was committed or confirmed.
     pub sent: u64,
     /// The number of distinct messages that arrived.
     pub delivered: u64,
     /// Messages that were put but never arrived.
-    pub lost: Findings,
+    pub lost: MessageIdList,
     /// Messages that arrived more than once.
-    pub duplicated: Findings,
+    pub duplicated: MessageIdList,
     /// Messages that first arrived after a later message for the same device and queue.
-    pub reordered: Findings,
+    pub reordered: MessageIdList,
     /// Messages that arrived although their put was never committed or confirmed.
-    pub phantom: Findings,
+    pub phantom: MessageIdList,
     /// Messages that were redelivered to a device that lost its store before it received the response to
     /// their confirm. The protocol allows this.
-    pub delivered_to_both: Findings,
+    pub delivered_to_both: MessageIdList,
     /// Messages that were lost with the sending device's store before the gateway had accepted them. This
     /// cannot be prevented.
-    pub gone_with_store: Findings,
+    pub gone_with_store: MessageIdList,
 }
 
 /// A list of messages, by ids such as `down/device 1/queue 1/7`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Findings {
+pub struct MessageIdList {
     /// The number of messages.
     pub count: u64,
     /// The ids of the messages.
@@ -163,7 +163,7 @@ impl Ledger {
         record.sent = record.sent.max(sequence);
     }
 
-    /// Allows this message to arrive one extra time. See [`Account::delivered_to_both`].
+    /// Allows this message to arrive one extra time. See [`DeliverySummary::delivered_to_both`].
     pub fn may_repeat(&mut self, id: Id) {
         self.may_repeat.insert(id);
     }
@@ -182,7 +182,7 @@ impl Ledger {
             .sum()
     }
 
-    /// Allows this message to be lost. See [`Account::gone_with_store`].
+    /// Allows this message to be lost. See [`DeliverySummary::gone_with_store`].
     pub fn may_lose(&mut self, id @ (stream, sequence): Id) {
         if self.streams.get(&stream).is_none_or(|record| record.arrival_count(sequence) == 0) {
             self.may_lose.insert(id);
@@ -191,7 +191,13 @@ impl Ledger {
 
     /// Records that an application received `payload`. `way`, `device` and `queue` say where it arrived, as
     /// far as the application knows.
-    pub fn arrived(&mut self, payload: &[u8], way: Way, device: Option<u32>, queue: Option<u32>) -> Arrival {
+    pub fn arrived(
+        &mut self,
+        payload: &[u8],
+        way: MessageDirection,
+        device: Option<u32>,
+        queue: Option<u32>,
+    ) -> Arrival {
         self.record(Observation::classify(self.run, payload, way, device, queue))
     }
 
@@ -222,22 +228,22 @@ impl Ledger {
 
     /// Returns the number of distinct messages delivered to a device.
     pub fn delivered_to(&self, device: u32) -> u64 {
-        let queue = |queue| Stream { way: Way::Down, device, queue };
+        let queue = |queue| Stream { way: MessageDirection::Down, device, queue };
         self.streams.range(queue(0)..=queue(u32::MAX)).map(|(_, record)| u64::from(record.distinct)).sum()
     }
 
     /// Returns the number of distinct messages delivered in one direction.
-    pub fn delivered(&self, way: Way) -> u64 {
+    pub fn delivered(&self, way: MessageDirection) -> u64 {
         self.delivered[way as usize]
     }
 
     /// Returns the number of messages that have definitely been put in one direction.
-    pub fn put(&self, way: Way) -> u64 {
+    pub fn put(&self, way: MessageDirection) -> u64 {
         self.sent[way as usize]
     }
 
     /// Returns the number of messages in one direction that have been put and must still arrive.
-    pub fn awaited(&self, way: Way) -> u64 {
+    pub fn awaited(&self, way: MessageDirection) -> u64 {
         let excused = self.may_lose.iter().filter(|(stream, _)| stream.way == way).count() as u64;
         self.put(way).saturating_sub(self.delivered(way) + excused)
     }
@@ -253,15 +259,15 @@ impl Ledger {
     }
 
     /// Returns the messages that arrived at the wrong destination.
-    pub fn astray(&self) -> Findings {
-        let mut found = Findings::default();
+    pub fn astray(&self) -> MessageIdList {
+        let mut found = MessageIdList::default();
         self.astray.iter().for_each(|id| found.add(*id));
         found
     }
 
     /// Returns the results for one direction.
-    pub fn account(&self, way: Way) -> Account {
-        let mut account = Account::default();
+    pub fn account(&self, way: MessageDirection) -> DeliverySummary {
+        let mut account = DeliverySummary::default();
         for (stream, record) in self.streams_for(way) {
             account.sent += u64::from(record.sent);
             account.delivered += u64::from(record.distinct);
@@ -286,19 +292,19 @@ impl Ledger {
         account
     }
 
-    fn streams_for(&self, way: Way) -> impl Iterator<Item = (&Stream, &StreamRecord)> {
+    fn streams_for(&self, way: MessageDirection) -> impl Iterator<Item = (&Stream, &StreamRecord)> {
         self.streams.iter().filter(move |(stream, _)| stream.way == way)
     }
 }
 
-impl Account {
+impl DeliverySummary {
     /// Returns whether every message that was put arrived exactly once and in order.
     pub fn is_exact(&self) -> bool {
         [&self.lost, &self.duplicated, &self.reordered, &self.phantom].iter().all(|found| found.count == 0)
     }
 }
 
-impl Findings {
+impl MessageIdList {
     fn add(&mut self, (stream, sequence): Id) {
         self.count += 1;
         self.ids.push(format!("{stream}/{sequence}"));
@@ -334,7 +340,7 @@ impl StreamRecord {
 mod tests {
     use super::*;
 
-    const STREAM: Stream = Stream { way: Way::Down, device: 1, queue: 1 };
+    const STREAM: Stream = Stream { way: MessageDirection::Down, device: 1, queue: 1 };
 
     fn message(stream: Stream, sequence: u32) -> bytes::Bytes {
         Label { run: 1, stream, sequence, made_us: 0 }.payload(100)
@@ -342,13 +348,13 @@ mod tests {
 
     /// Returns the ledger's results after ten messages were put and `arrivals` were received in the given
     /// order.
-    fn account(arrivals: &[u32]) -> Account {
+    fn account(arrivals: &[u32]) -> DeliverySummary {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 10);
         for sequence in arrivals {
-            ledger.arrived(&message(STREAM, *sequence), Way::Down, Some(1), Some(1));
+            ledger.arrived(&message(STREAM, *sequence), MessageDirection::Down, Some(1), Some(1));
         }
-        ledger.account(Way::Down)
+        ledger.account(MessageDirection::Down)
     }
 
     fn check(arrivals: &[u32], lost: &[u32], duplicated: &[u32], reordered: &[u32], phantom: &[u32]) {
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_store_excuses_only_in_flight_messages() {
+    fn store_loss_exempts_only_in_flight_messages() {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 6);
         for sequence in [1, 2] {
@@ -385,16 +391,17 @@ mod tests {
             ledger.may_lose((STREAM, sequence + 3));
         }
         for sequence in [1, 1, 2, 2, 2, 3, 3, 4, 4] {
-            ledger.arrived(&message(STREAM, sequence), Way::Down, None, None);
+            ledger.arrived(&message(STREAM, sequence), MessageDirection::Down, None, None);
         }
-        let Account { delivered_to_both, duplicated, gone_with_store, lost, .. } = ledger.account(Way::Down);
+        let DeliverySummary { delivered_to_both, duplicated, gone_with_store, lost, .. } =
+            ledger.account(MessageDirection::Down);
         let last_digits =
-            |found: Findings| found.ids.iter().filter_map(|id| id.chars().last()).collect::<String>();
+            |found: MessageIdList| found.ids.iter().filter_map(|id| id.chars().last()).collect::<String>();
         assert_eq!(
             [delivered_to_both, duplicated, gone_with_store, lost].map(last_digits),
             ["1", "234", "5", "6"]
         );
-        assert_eq!(ledger.awaited(Way::Down), 1);
+        assert_eq!(ledger.awaited(MessageDirection::Down), 1);
     }
 
     #[test]
@@ -404,14 +411,17 @@ mod tests {
         let good = message(STREAM, 1);
         let mut bad = good.to_vec();
         bad[50] ^= 1;
-        assert_eq!(ledger.arrived(&bad, Way::Down, None, None), Arrival::Damaged);
-        assert_eq!(ledger.arrived(b"hello", Way::Down, None, None), Arrival::Foreign);
+        assert_eq!(ledger.arrived(&bad, MessageDirection::Down, None, None), Arrival::Damaged);
+        assert_eq!(ledger.arrived(b"hello", MessageDirection::Down, None, None), Arrival::Foreign);
         let other = Label { run: 2, stream: STREAM, sequence: 1, made_us: 0 }.payload(100);
-        assert_eq!(ledger.arrived(&other, Way::Down, None, None), Arrival::Foreign);
-        assert_eq!(ledger.arrived(&good, Way::Down, Some(2), Some(1)), Arrival::Astray);
-        assert_eq!(ledger.arrived(&good, Way::Up, Some(1), Some(1)), Arrival::Astray);
-        assert_eq!(ledger.arrived(&good, Way::Down, Some(1), Some(1)), Arrival::First { made_us: 0 });
-        assert_eq!(ledger.arrived(&good, Way::Down, None, None), Arrival::Again);
+        assert_eq!(ledger.arrived(&other, MessageDirection::Down, None, None), Arrival::Foreign);
+        assert_eq!(ledger.arrived(&good, MessageDirection::Down, Some(2), Some(1)), Arrival::Astray);
+        assert_eq!(ledger.arrived(&good, MessageDirection::Up, Some(1), Some(1)), Arrival::Astray);
+        assert_eq!(
+            ledger.arrived(&good, MessageDirection::Down, Some(1), Some(1)),
+            Arrival::First { made_us: 0 }
+        );
+        assert_eq!(ledger.arrived(&good, MessageDirection::Down, None, None), Arrival::Again);
         assert_eq!((ledger.foreign(), ledger.damaged(), ledger.astray().count), (2, 1, 2));
     }
 }

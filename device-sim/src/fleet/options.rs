@@ -10,7 +10,7 @@ use mqe::{DeviceId, DeviceName};
 
 use super::faults::Faults;
 use super::pattern::Pattern;
-use super::payload::Way;
+use super::payload::MessageDirection;
 use super::shared::Progress;
 use super::tokens::Tokens;
 use crate::device::{self, Counts};
@@ -150,15 +150,15 @@ impl FleetOptions {
     }
 
     /// Returns the total number of messages in one direction.
-    pub fn expected(&self, way: Way) -> u64 {
+    pub fn expected(&self, way: MessageDirection) -> u64 {
         u64::from(self.devices) * self.messages_per_device(way)
     }
 
     /// Returns the number of messages per device in one direction.
-    pub(super) fn messages_per_device(&self, way: Way) -> u64 {
+    pub(super) fn messages_per_device(&self, way: MessageDirection) -> u64 {
         let is_enabled = match way {
-            Way::Down => self.direction.is_down(),
-            Way::Up => self.direction.is_up(),
+            MessageDirection::Down => self.direction.is_down(),
+            MessageDirection::Up => self.direction.is_up(),
         };
         if is_enabled { u64::from(self.queues) * u64::from(self.messages) } else { 0 }
     }
@@ -227,9 +227,9 @@ impl FleetOptions {
             "requests and replies need both directions"
         );
         anyhow::ensure!(
-            self.devices_after <= self.expected(Way::Down),
+            self.devices_after <= self.expected(MessageDirection::Down),
             "--connect-after exceeds the {} messages that are put to devices",
-            self.expected(Way::Down)
+            self.expected(MessageDirection::Down)
         );
         anyhow::ensure!(
             self.faults.kill == 0 || self.state.is_some(),

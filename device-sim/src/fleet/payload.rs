@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The direction of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Way {
+pub enum MessageDirection {
     /// From MQ to a device.
     Down,
     /// From a device to MQ.
@@ -18,7 +18,7 @@ pub enum Way {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stream {
     /// The direction of the messages.
-    pub way: Way,
+    pub way: MessageDirection,
     /// The device's number, from 1.
     pub device: u32,
     /// The queue's number, from 1.
@@ -28,8 +28,8 @@ pub struct Stream {
 impl fmt::Display for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let way = match self.way {
-            Way::Down => "down",
-            Way::Up => "up",
+            MessageDirection::Down => "down",
+            MessageDirection::Up => "up",
         };
         write!(f, "{way}/device {}/queue {}", self.device, self.queue)
     }
@@ -53,7 +53,7 @@ pub struct Label {
 
 /// The reason why a payload has no valid label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum LabelError {
     /// The payload is not a fleet message.
     Foreign,
     /// The payload is a corrupted fleet message.
@@ -73,7 +73,7 @@ impl Label {
     /// Builds the payload, with at least `size` bytes.
     pub fn payload(&self, size: usize) -> Bytes {
         let Self { run, stream: Stream { way, device, queue }, sequence, made_us } = self;
-        let way = if *way == Way::Down { 'd' } else { 'u' };
+        let way = if *way == MessageDirection::Down { 'd' } else { 'u' };
         let text = format!(" {run:016x} {way} {device} {queue} {sequence} {made_us} ");
         let mut out = BytesMut::with_capacity(size.max(128));
         out.put_slice(PREFIX);
@@ -94,13 +94,13 @@ impl Label {
     }
 
     /// Verifies a payload's checksum and parses its label.
-    pub fn read(payload: &[u8]) -> Result<Self, Unreadable> {
-        let rest = payload.strip_prefix(PREFIX).ok_or(Unreadable::Foreign)?;
-        let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(Unreadable::Damaged)?;
+    pub fn read(payload: &[u8]) -> Result<Self, LabelError> {
+        let rest = payload.strip_prefix(PREFIX).ok_or(LabelError::Foreign)?;
+        let (checksum, rest) = rest.split_at_checked(CHECKSUM_BYTES).ok_or(LabelError::Damaged)?;
         if format!("{:08x}", crc32fast::hash(rest)).as_bytes() != checksum {
-            return Err(Unreadable::Damaged);
+            return Err(LabelError::Damaged);
         }
-        Self::parse(rest).ok_or(Unreadable::Damaged)
+        Self::parse(rest).ok_or(LabelError::Damaged)
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
@@ -108,8 +108,8 @@ impl Label {
         let mut fields = text.split_ascii_whitespace();
         let run = u64::from_str_radix(fields.next()?, 16).ok()?;
         let way = match fields.next()? {
-            "d" => Way::Down,
-            "u" => Way::Up,
+            "d" => MessageDirection::Down,
+            "u" => MessageDirection::Up,
             _ => return None,
         };
         let device = fields.next()?.parse().ok()?;
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn detects_any_changed_byte() {
-        let stream = Stream { way: Way::Up, device: 7, queue: 2 };
+        let stream = Stream { way: MessageDirection::Up, device: 7, queue: 2 };
         let label = Label { run: 0xAB, stream, sequence: 3, made_us: 12_345 };
         for size in [0, 90, 300] {
             let payload = label.payload(size);
@@ -135,7 +135,7 @@ mod tests {
             for at in 0..payload.len() {
                 let mut changed = payload.to_vec();
                 changed[at] ^= 1;
-                let expected = if at < PREFIX.len() { Unreadable::Foreign } else { Unreadable::Damaged };
+                let expected = if at < PREFIX.len() { LabelError::Foreign } else { LabelError::Damaged };
                 assert_eq!(Label::read(&changed), Err(expected), "byte {at}");
                 assert!(Label::read(&payload[..at]).is_err(), "truncated at {at}");
             }

@@ -52,7 +52,7 @@ pub(super) enum DeviceProtocol {
 
 impl DeviceProtocol {
     /// Returns the index of this protocol's listener in [`FleetProtocols::listeners`].
-    pub(super) fn listener(self) -> usize {
+    pub(super) fn listener_index(self) -> usize {
         match self {
             Self::Native => 0,
             Self::Mqtt(_) => 1,

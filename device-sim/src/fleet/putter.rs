@@ -11,7 +11,7 @@ use mq_wire::{
 };
 use tokio::time;
 
-use super::payload::{Id, Stream, Way};
+use super::payload::{Id, MessageDirection, Stream};
 use super::run_state::UnitOfWork;
 use super::shared::Shared;
 use super::units::{MqSession, OpenConnection, UnitFailure};
@@ -35,9 +35,12 @@ pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> 
     // Interleave the devices in round-robin order, so that each unit of work covers many devices.
     let id = |index: u64| {
         let (round, device) = (index / count, devices[(index % count) as usize]);
-        (Stream { way: Way::Down, device, queue: (round % queues) as u32 + 1 }, (round / queues) as u32 + 1)
+        (
+            Stream { way: MessageDirection::Down, device, queue: (round % queues) as u32 + 1 },
+            (round / queues) as u32 + 1,
+        )
     };
-    let total = count * options.messages_per_device(Way::Down);
+    let total = count * options.messages_per_device(MessageDirection::Down);
     while session.last_committed * unit < total {
         let first = session.last_committed * unit;
         let items: Vec<Id> = (first..total.min(first + unit)).map(id).collect();
@@ -55,11 +58,11 @@ async fn put_unit(shared: &Shared, session: &mut MqSession, items: &[Id]) -> any
     let mut full_pause = QUEUE_FULL_FIRST_DELAY;
     loop {
         let mut in_unit = 0;
-        let attempted = attempt(shared, session, items, &mut in_unit).await;
+        let attempted = try_put_unit(shared, session, items, &mut in_unit).await;
         shared.progress.in_unit.fetch_sub(in_unit, Ordering::Relaxed);
         match attempted {
-            Ok(Attempt::Committed) => break,
-            Ok(Attempt::QueueFull) => {
+            Ok(AttemptOutcome::Committed) => break,
+            Ok(AttemptOutcome::QueueFull) => {
                 shared.record_error("the putting application found its queue full");
                 time::sleep(full_pause).await;
                 full_pause = RETRY_DELAY.min(full_pause * 2);
@@ -77,18 +80,18 @@ async fn put_unit(shared: &Shared, session: &mut MqSession, items: &[Id]) -> any
     Ok(())
 }
 
-enum Attempt {
+enum AttemptOutcome {
     Committed,
     /// The unit of work was backed out, and the connection is still usable.
     QueueFull,
 }
 
-async fn attempt(
+async fn try_put_unit(
     shared: &Shared,
     session: &mut MqSession,
     items: &[Id],
     in_unit: &mut u64,
-) -> Result<Attempt, UnitFailure> {
+) -> Result<AttemptOutcome, UnitFailure> {
     session.begin().await?;
     let OpenConnection { connection, .. } = session.open()?;
     if let Err((queue_name, error)) = put_all(shared, connection, items).await {
@@ -100,7 +103,7 @@ async fn attempt(
         if let Err(error) = connection.stat().await {
             return Err(session.classify_error("cannot check the puts", error));
         }
-        return session.back_out().await.map(|()| Attempt::QueueFull);
+        return session.back_out().await.map(|()| AttemptOutcome::QueueFull);
     }
     *in_unit = items.len() as u64;
     shared.progress.in_unit.fetch_add(*in_unit, Ordering::Relaxed);
@@ -110,7 +113,7 @@ async fn attempt(
     session
         .commit(UnitOfWork { sent: items.to_vec(), ..UnitOfWork::default() })
         .await
-        .map(|()| Attempt::Committed)
+        .map(|()| AttemptOutcome::Committed)
 }
 
 /// Puts asynchronously where the queue manager allows it, and checks the outcome with MQSTAT. An error names
@@ -156,7 +159,7 @@ async fn put_all(
 }
 
 async fn pace(shared: &Shared, items: &[Id]) {
-    let at = shared.put_at(Way::Down, items.len() as u32);
+    let at = shared.reserve_put_time(MessageDirection::Down, items.len() as u32);
     // Skip the sleep if the time has passed, because even an expired timer waits for the next clock tick.
     if at > time::Instant::now() {
         time::sleep_until(at).await;

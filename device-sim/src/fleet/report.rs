@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::inject;
-use super::ledger::{Account, Findings};
+use super::ledger::{DeliverySummary, MessageIdList};
 use super::options::FleetOptions;
-use super::payload::Way;
+use super::payload::MessageDirection;
 use super::run_state::Sample;
 use super::shared::Shared;
 
@@ -35,15 +35,15 @@ pub struct Report {
     /// The duration of the run.
     pub seconds: f64,
     /// The results for messages from MQ to devices.
-    pub down: WayReport,
+    pub down: DirectionReport,
     /// The results for messages from devices to MQ.
-    pub up: WayReport,
+    pub up: DirectionReport,
     /// The number of messages that were corrupted in transit.
     pub damaged: u64,
     /// The number of received messages that belong to other runs.
     pub foreign: u64,
     /// The messages that arrived at the wrong destination.
-    pub astray: Findings,
+    pub astray: MessageIdList,
     /// The counts of injected faults and their consequences.
     pub hardships: BTreeMap<&'static str, u64>,
     /// The device library's counters. They may be too high after a device crash, and too low after a kill of
@@ -57,7 +57,7 @@ pub struct Report {
 
 /// The results for one direction.
 #[derive(Debug, Clone, Serialize)]
-pub struct WayReport {
+pub struct DirectionReport {
     /// The number of messages that the run was configured to put.
     pub expected: u64,
     /// The number of messages that devices stored, in their inboxes or outboxes.
@@ -70,7 +70,7 @@ pub struct WayReport {
     pub rejected: u64,
     /// The ledger's results.
     #[serde(flatten)]
-    pub account: Account,
+    pub account: DeliverySummary,
     /// The average delivery rate.
     pub messages_per_second: f64,
     /// The time from the put, or from switching on the device if that was later, until the receiving
@@ -102,22 +102,23 @@ pub(super) fn build(shared: &Shared, gave_up: Option<String>) -> Report {
     let state = shared.run_state();
     let counted = |name: &str| state.counters.get(name).copied().unwrap_or(0);
     let ledger = &state.ledger;
-    let (down, up) = (ledger.account(Way::Down), ledger.account(Way::Up));
-    let way = |way: Way, account: Account, stored, confirmed, rejected| WayReport {
-        expected: options.expected(way),
-        stored: counted(stored),
-        confirmed: counted(confirmed),
-        expired: 0,
-        rejected: counted(rejected),
-        messages_per_second: account.delivered as f64 / seconds,
-        latency: latency(&state.latency[way as usize]),
-        account,
-    };
-    let down = way(Way::Down, down, "stored", "confirmed", "refused");
-    let up = way(Way::Up, up, "put", "taken", "put_refused");
+    let (down, up) = (ledger.account(MessageDirection::Down), ledger.account(MessageDirection::Up));
+    let way =
+        |way: MessageDirection, account: DeliverySummary, stored, confirmed, rejected| DirectionReport {
+            expected: options.expected(way),
+            stored: counted(stored),
+            confirmed: counted(confirmed),
+            expired: 0,
+            rejected: counted(rejected),
+            messages_per_second: account.delivered as f64 / seconds,
+            latency: latency(&state.latency[way as usize]),
+            account,
+        };
+    let down = way(MessageDirection::Down, down, "stored", "confirmed", "refused");
+    let up = way(MessageDirection::Up, up, "put", "taken", "put_refused");
     let (damaged, foreign, astray) = (ledger.damaged(), ledger.foreign(), ledger.astray());
     let is_clean = gave_up.is_none() && damaged == 0 && foreign == 0 && astray.count == 0;
-    let is_all_put = |way: &WayReport| way.account.sent == way.expected;
+    let is_all_put = |way: &DirectionReport| way.account.sent == way.expected;
     let is_down_valid = match options.self_test {
         true => inject::found_injected_faults(&down.account),
         false => down.account.is_exact(),
@@ -176,9 +177,10 @@ pub(super) fn latency(times: &Histogram<u64>) -> Latency {
 
 impl Report {
     /// Returns the directions that the run used, with their display names.
-    pub(super) fn directions(&self) -> Vec<(Way, &'static str, &WayReport)> {
+    pub(super) fn directions(&self) -> Vec<(MessageDirection, &'static str, &DirectionReport)> {
         let up = if self.options["request_reply"] == true { "replies (round trip)" } else { "devices to MQ" };
-        let both = [(Way::Down, "MQ to devices", &self.down), (Way::Up, up, &self.up)];
+        let both =
+            [(MessageDirection::Down, "MQ to devices", &self.down), (MessageDirection::Up, up, &self.up)];
         both.into_iter().filter(|(.., report)| report.expected > 0).collect()
     }
 }

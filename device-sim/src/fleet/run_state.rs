@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Arrival, Ledger, Observation};
-use super::payload::{Id, Way};
+use super::payload::{Id, MessageDirection};
 
 /// A change to the run's state. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -49,14 +49,14 @@ pub struct Sample {
     /// The number of devices with a session.
     pub connected: u64,
     /// The statistics for messages from MQ to devices.
-    pub down: WaySample,
+    pub down: DirectionSample,
     /// The statistics for messages from devices to MQ.
-    pub up: WaySample,
+    pub up: DirectionSample,
 }
 
 /// A snapshot of the messages in one direction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct WaySample {
+pub struct DirectionSample {
     /// The number of messages that were put but have not arrived, and so are stored in transit.
     pub stored: u64,
     /// The number of messages that have arrived.
@@ -71,9 +71,9 @@ pub struct WaySample {
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeviceAppState {
     /// Received messages that the store may not have marked as consumed, and so may deliver again.
-    pub(super) unmarked: Vec<Id>,
+    pub(super) redeliverable: Vec<Id>,
     /// The number of puts made with the device's first store, if that store has been lost.
-    pub(super) wiped_after: Option<u64>,
+    pub(super) puts_before_wipe: Option<u64>,
 }
 
 /// The persistent state of an MQ application.
@@ -89,10 +89,10 @@ pub(super) struct RunState {
     pub(super) ledger: Ledger,
     devices: HashMap<u32, DeviceAppState>,
     pub(super) applications: HashMap<String, MqAppState>,
-    /// The latency histograms, indexed by [`Way`].
+    /// The latency histograms, indexed by [`MessageDirection`].
     pub(super) latency: [Histogram<u64>; 2],
-    /// The latency histograms since the last sample, indexed by [`Way`].
-    recent: [Histogram<u64>; 2],
+    /// The latency histograms since the last sample, indexed by [`MessageDirection`].
+    recent_latency: [Histogram<u64>; 2],
     pub(super) timeline: Vec<Sample>,
     pub(super) counters: BTreeMap<String, u64>,
     pub(super) wipes: u64,
@@ -106,7 +106,7 @@ impl RunState {
             devices: HashMap::new(),
             applications: HashMap::new(),
             latency: [histogram(), histogram()],
-            recent: [histogram(), histogram()],
+            recent_latency: [histogram(), histogram()],
             timeline: Vec::new(),
             counters: BTreeMap::new(),
             wipes: 0,
@@ -121,13 +121,14 @@ impl RunState {
     pub(super) fn apply(&mut self, event: Event) {
         match event {
             Event::Took { device, got: observations, at_us } => {
-                self.device(device).unmarked.extend(observations.iter().filter_map(Observation::id));
+                self.device(device).redeliverable.extend(observations.iter().filter_map(Observation::id));
                 self.record_arrivals(observations, at_us);
             }
-            Event::Used { device } => self.device(device).unmarked = Vec::new(),
+            Event::Used { device } => self.device(device).redeliverable = Vec::new(),
             Event::Sent(ids) => self.record_sent(&ids),
             Event::Wiped { device, puts, confirming, putting } => {
-                *self.device(device) = DeviceAppState { unmarked: Vec::new(), wiped_after: Some(puts) };
+                *self.device(device) =
+                    DeviceAppState { redeliverable: Vec::new(), puts_before_wipe: Some(puts) };
                 self.wipes += 1;
                 self.record_sent(&putting);
                 confirming.into_iter().for_each(|id| self.ledger.may_repeat(id));
@@ -149,19 +150,19 @@ impl RunState {
             Event::Sampled { sample, counters } => {
                 self.timeline.push(sample);
                 self.counters = counters;
-                self.recent.iter_mut().for_each(Histogram::reset);
+                self.recent_latency.iter_mut().for_each(Histogram::reset);
             }
             Event::Resumed => self.restarts += 1,
         }
     }
 
     pub(super) fn sample(&self, seconds: f64, connected: u64) -> Sample {
-        let [down, up] = [Way::Down, Way::Up].map(|way| {
-            let recent = &self.recent[way as usize];
+        let [down, up] = [MessageDirection::Down, MessageDirection::Up].map(|way| {
+            let recent = &self.recent_latency[way as usize];
             let quantile_ms =
                 |quantile| (!recent.is_empty()).then(|| recent.value_at_quantile(quantile) as f64 / 1e3);
             let (stored, delivered) = (self.ledger.awaited(way), self.ledger.delivered(way));
-            WaySample { stored, delivered, p50_ms: quantile_ms(0.5), p99_ms: quantile_ms(0.99) }
+            DirectionSample { stored, delivered, p50_ms: quantile_ms(0.5), p99_ms: quantile_ms(0.99) }
         });
         Sample { seconds, connected, down, up }
     }
@@ -177,7 +178,7 @@ impl RunState {
             {
                 let latency_us = at_us.saturating_sub(made_us).max(1);
                 self.latency[stream.way as usize].saturating_record(latency_us);
-                self.recent[stream.way as usize].saturating_record(latency_us);
+                self.recent_latency[stream.way as usize].saturating_record(latency_us);
             }
         }
     }

@@ -18,12 +18,12 @@ use super::disk::Disk;
 use super::journal::{Header, Journal};
 use super::options::FleetOptions;
 use super::pattern::Pacer;
-use super::payload::{Id, Label, Way};
+use super::payload::{Id, Label, MessageDirection};
 use super::protocols::{DeviceProtocol, FleetProtocols};
 use super::queue_capacity::QueueCapacity;
 use super::run_state::{Event, RunState, histogram};
 use super::tls::FleetTls;
-use crate::proxy::{Cut, Fault, InjectedFaults, Proxy};
+use crate::proxy::{DisconnectPoint, Fault, InjectedFaults, Proxy};
 
 /// The progress counters of a fleet run.
 #[derive(Debug, Default)]
@@ -61,8 +61,8 @@ impl Progress {
 #[derive(Debug, Default)]
 pub(super) struct FaultCounts {
     pub(super) mq_disconnects: AtomicU64,
-    pub(super) found_committed: AtomicU64,
-    pub(super) found_backed_out: AtomicU64,
+    pub(super) in_doubt_committed: AtomicU64,
+    pub(super) in_doubt_backed_out: AtomicU64,
     pub(super) crashes: AtomicU64,
 }
 
@@ -76,14 +76,14 @@ pub(super) struct Shared {
     started: Instant,
     /// The run's elapsed time when this process resumed it. `earlier_counters` holds the counters at that
     /// time.
-    age: Duration,
+    elapsed_at_resume: Duration,
     earlier_counters: BTreeMap<String, u64>,
     /// One proxy per listener. Empty if no connection faults are configured.
     pub(super) proxies: Vec<Proxy>,
     run_state: Mutex<RunState>,
     /// The run's journal. When both locks are needed, lock `run_state` first.
     journal: Mutex<Option<Journal>>,
-    /// The pacing of puts, indexed by [`Way`].
+    /// The pacing of puts, indexed by [`MessageDirection`].
     arrivals: [Mutex<Pacer>; 2],
     connects: Mutex<Pacer>,
     connect_times: Mutex<Histogram<u64>>,
@@ -91,7 +91,7 @@ pub(super) struct Shared {
     pub(super) progress: Arc<Progress>,
     pub(super) fault_counts: FaultCounts,
     pub(super) queue_capacity: QueueCapacity,
-    pub(super) all_put: watch::Sender<bool>,
+    pub(super) puts_done: watch::Sender<bool>,
     pub(super) devices_done: watch::Sender<bool>,
 }
 
@@ -127,8 +127,8 @@ impl Shared {
         for (index, listener) in listeners.enumerate() {
             let plan = move |link| match faults.link_fault(seed, link) {
                 // Only the native protocol has confirms to repeat.
-                Fault::Reconfirm if index != DeviceProtocol::Native.listener() => {
-                    Cut::from_seed(seed, link).into()
+                Fault::Reconfirm if index != DeviceProtocol::Native.listener_index() => {
+                    DisconnectPoint::from_seed(seed, link).into()
                 }
                 fault => fault,
             };
@@ -143,7 +143,7 @@ impl Shared {
         Ok(Self {
             run: header.run,
             started: Instant::now(),
-            age: Duration::from_micros(wall_us().saturating_sub(header.begun_us)),
+            elapsed_at_resume: Duration::from_micros(wall_us().saturating_sub(header.begun_us)),
             earlier_counters: state.counters.clone(),
             proxies,
             run_state: Mutex::new(state),
@@ -155,7 +155,7 @@ impl Shared {
             progress: Arc::clone(&options.progress),
             fault_counts: FaultCounts::default(),
             queue_capacity: QueueCapacity::new(),
-            all_put: watch::Sender::new(false),
+            puts_done: watch::Sender::new(false),
             devices_done: watch::Sender::new(false),
             options,
             tls,
@@ -182,7 +182,9 @@ impl Shared {
         }
         state.apply(event);
         let Progress { put, delivered, answered, read_back, .. } = &*self.progress;
-        for (way, put, delivered) in [(Way::Down, put, delivered), (Way::Up, answered, read_back)] {
+        for (way, put, delivered) in
+            [(MessageDirection::Down, put, delivered), (MessageDirection::Up, answered, read_back)]
+        {
             put.store(state.ledger.put(way), Ordering::Relaxed);
             delivered.store(state.ledger.delivered(way), Ordering::Relaxed);
         }
@@ -212,8 +214,8 @@ impl Shared {
             ("confirms_repeated", links(|counts| &counts.confirms)),
             ("device_crashes", count(&self.fault_counts.crashes)),
             ("mq_connections_lost", count(&self.fault_counts.mq_disconnects)),
-            ("units_in_doubt_committed", count(&self.fault_counts.found_committed)),
-            ("units_in_doubt_backed_out", count(&self.fault_counts.found_backed_out)),
+            ("units_in_doubt_committed", count(&self.fault_counts.in_doubt_committed)),
+            ("units_in_doubt_backed_out", count(&self.fault_counts.in_doubt_backed_out)),
         ]
     }
 
@@ -235,7 +237,7 @@ impl Shared {
     }
 
     pub(super) fn elapsed(&self) -> Duration {
-        self.age + self.started.elapsed()
+        self.elapsed_at_resume + self.started.elapsed()
     }
 
     pub(super) fn elapsed_us(&self) -> u64 {
@@ -243,12 +245,12 @@ impl Shared {
     }
 
     /// Reserves and returns the time at which `messages` more messages may be put.
-    pub(super) fn put_at(&self, way: Way, messages: u32) -> Instant {
+    pub(super) fn reserve_put_time(&self, way: MessageDirection, messages: u32) -> Instant {
         Instant::now() + lock(&self.arrivals[way as usize]).reserve(self.elapsed(), messages)
     }
 
     /// Reserves and returns the time at which the next device may connect.
-    pub(super) fn connect_at(&self) -> Instant {
+    pub(super) fn reserve_connect_time(&self) -> Instant {
         Instant::now() + lock(&self.connects).reserve(self.elapsed(), 1)
     }
 

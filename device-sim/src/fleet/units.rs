@@ -67,7 +67,7 @@ pub(super) struct MqSession {
     queue: QName,
     /// The first 20 bytes of the state message's CorrelId, which identify the run and the worker. The rest is
     /// `generation`, which increases whenever it is unknown whether a state message was put.
-    owner: [u8; 20],
+    correl_id_prefix: [u8; 20],
     generation: u32,
     /// Whether the state message exists on the queue.
     has_state: bool,
@@ -83,9 +83,9 @@ pub(super) struct MqSession {
 #[derive(Debug)]
 pub(super) struct OpenConnection {
     pub(super) connection: Connection,
-    state: i32,
+    state_queue_handle: i32,
     /// The handle of the queue that devices put to, once it is open.
-    pub(super) replies: Option<i32>,
+    pub(super) reply_queue_handle: Option<i32>,
 }
 
 impl MqSession {
@@ -96,9 +96,9 @@ impl MqSession {
         queue: QName,
         application: String,
     ) -> anyhow::Result<Self> {
-        let mut owner = [b' '; 20];
-        owner[..8].copy_from_slice(&shared.run.to_be_bytes());
-        owner[8..].iter_mut().zip(application.bytes()).for_each(|(byte, letter)| *byte = letter);
+        let mut correl_id_prefix = [b' '; 20];
+        correl_id_prefix[..8].copy_from_slice(&shared.run.to_be_bytes());
+        correl_id_prefix[8..].iter_mut().zip(application.bytes()).for_each(|(byte, letter)| *byte = letter);
         let recorded = shared.run_state().applications.get(&application).cloned().unwrap_or_default();
         // Start a fresh range of `generation` values, because an earlier process may have been killed after
         // putting a state message but before recording it.
@@ -107,7 +107,7 @@ impl MqSession {
             shared,
             application,
             queue,
-            owner,
+            correl_id_prefix,
             generation: recorded.generation.unwrap_or(fresh_generation),
             has_state: recorded.generation.is_some(),
             last_committed: recorded.committed,
@@ -178,11 +178,11 @@ impl MqSession {
         loop {
             match self.peek_state().await {
                 Ok(Some(found)) if found == self.last_committed => {
-                    self.shared.fault_counts.found_backed_out.fetch_add(1, Ordering::Relaxed);
+                    self.shared.fault_counts.in_doubt_backed_out.fetch_add(1, Ordering::Relaxed);
                     return Ok(false);
                 }
                 Ok(Some(found)) if found == self.last_committed + 1 => {
-                    self.shared.fault_counts.found_committed.fetch_add(1, Ordering::Relaxed);
+                    self.shared.fault_counts.in_doubt_committed.fetch_add(1, Ordering::Relaxed);
                     self.record_commit()?;
                     return Ok(true);
                 }
@@ -304,8 +304,8 @@ impl MqSession {
         let mut connection = outcome?;
         let od = Mqod { object_name: self.queue.into(), ..Mqod::default() };
         let options = OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT | OpenOptions::FAIL_IF_QUIESCING;
-        let state = connection.open(od, options).await?.handle;
-        Ok(OpenConnection { connection, state, replies: None })
+        let state_queue_handle = connection.open(od, options).await?.handle;
+        Ok(OpenConnection { connection, state_queue_handle, reply_queue_handle: None })
     }
 
     /// Connects to the next address in round-robin order. The node of a lost connection is thus tried last,
@@ -325,7 +325,7 @@ impl MqSession {
 
     fn state_id(&self) -> CorrelId {
         let mut id = [0; 24];
-        id[..20].copy_from_slice(&self.owner);
+        id[..20].copy_from_slice(&self.correl_id_prefix);
         id[20..].copy_from_slice(&self.generation.to_be_bytes());
         CorrelId(id)
     }
@@ -333,8 +333,8 @@ impl MqSession {
     async fn take_state(&mut self) -> Result<Option<u64>, UnitFailure> {
         let md = Mqmd { correl_id: self.state_id(), ..Mqmd::default() };
         let gmo = Mqgmo { options: GetOptions::SYNCPOINT | GetOptions::NO_PROPERTIES, ..by_correl_id() };
-        let OpenConnection { connection, state, .. } = self.open()?;
-        match connection.get(*state, md, gmo, STATE_BYTES).await {
+        let OpenConnection { connection, state_queue_handle, .. } = self.open()?;
+        match connection.get(*state_queue_handle, md, gmo, STATE_BYTES).await {
             Ok(got) => {
                 Ok(got.map(|got| got.data.first_chunk().map_or(u64::MAX, |bytes| u64::from_be_bytes(*bytes))))
             }
@@ -346,8 +346,8 @@ impl MqSession {
         let md = Mqmd { correl_id: self.state_id(), persistence: Persistence::PERSISTENT, ..Mqmd::default() };
         let pmo = Mqpmo { options: syncpoint | PutOptions::NEW_MSG_ID, ..Mqpmo::default() };
         let data = Bytes::copy_from_slice(&unit.to_be_bytes());
-        let OpenConnection { connection, state, .. } = self.open()?;
-        match connection.put(*state, md, pmo, data).await {
+        let OpenConnection { connection, state_queue_handle, .. } = self.open()?;
+        match connection.put(*state_queue_handle, md, pmo, data).await {
             Ok(_) => Ok(()),
             Err(error) => Err(self.classify_error("cannot put the state message", error)),
         }

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use device_sim::device::{
-    Content, Counts, Device, DeviceError, DeviceOptions, DeviceStore, Entry, Intake, MemoryDisk, MemoryStore,
-    NewPut, Route, StateError, StateLocation, text_message,
+    Counts, Device, DeviceError, DeviceOptions, DeviceStore, Entry, MemoryDisk, MemoryStore, NewPut,
+    ReceiveMode, Route, StateError, StateLocation, StoreContent, text_message,
 };
-use device_sim::proxy::{Cut, Proxy};
+use device_sim::proxy::{DisconnectPoint, Proxy};
 use mq_wire::{QMgrName, QName, Reason};
 use mqe::{DeviceName, Uid};
 use tokio::sync::mpsc;
@@ -58,7 +58,7 @@ async fn reply_to_requests(
 
 async fn gateway() -> Gateway {
     let gateway = Gateway::start().await;
-    REQUESTS.iter().for_each(|text| gateway.offer(name(), text));
+    REQUESTS.iter().for_each(|text| gateway.enqueue(name(), text));
     gateway
 }
 
@@ -80,7 +80,7 @@ async fn requests_and_replies_arrive_once() {
 }
 
 /// Runs the exchange with `cut` applied to the first connection only. Returns whether it had an effect.
-async fn disconnect_once(cut: Cut) -> bool {
+async fn disconnect_once(cut: DisconnectPoint) -> bool {
     let gateway = gateway().await;
     let proxy = Proxy::start(gateway.address.to_string(), move |_| cut).await.unwrap();
     let (proxied, direct) = (proxy.address().to_string(), gateway.address.to_string());
@@ -101,7 +101,7 @@ async fn disconnect_once(cut: Cut) -> bool {
 
 /// Disconnects at each byte offset, until the offset is past the end of the exchange. The cases run
 /// concurrently in groups, each with its own gateway.
-async fn disconnect_at_every_byte(cut: fn(u64) -> Cut) {
+async fn disconnect_at_every_byte(cut: fn(u64) -> DisconnectPoint) {
     let mut at = 0;
     loop {
         let mut cases = JoinSet::new();
@@ -119,17 +119,17 @@ async fn disconnect_at_every_byte(cut: fn(u64) -> Cut) {
 
 #[tokio::test]
 async fn survives_disconnect_at_every_sent_byte() {
-    disconnect_at_every_byte(Cut::Up).await;
+    disconnect_at_every_byte(DisconnectPoint::Up).await;
 }
 
 #[tokio::test]
 async fn survives_disconnect_at_every_received_byte() {
-    disconnect_at_every_byte(Cut::Down).await;
+    disconnect_at_every_byte(DisconnectPoint::Down).await;
 }
 
 #[tokio::test]
 async fn survives_disconnect_before_every_response() {
-    disconnect_at_every_byte(Cut::Answer).await;
+    disconnect_at_every_byte(DisconnectPoint::Answer).await;
 }
 
 /// A store that hangs forever at one write, before or after its sync, and notifies the test.
@@ -143,7 +143,7 @@ struct HangingStore {
 }
 
 impl DeviceStore for HangingStore {
-    fn content(&self) -> &Content {
+    fn content(&self) -> &StoreContent {
         self.store.content()
     }
 
@@ -253,7 +253,7 @@ async fn file_store_redelivers_unused_messages() {
 #[tokio::test]
 async fn application_accepts_rejects_and_releases() {
     let gateway = gateway().await;
-    let options = DeviceOptions { intake: Intake::Ask, ..options(gateway.address.to_string()) };
+    let options = DeviceOptions { intake: ReceiveMode::Ask, ..options(gateway.address.to_string()) };
     let mut device = Device::open(options).await.unwrap();
     let one = device.next(TIMEOUT).await.unwrap().unwrap();
     device.reject(one.uid, Reason::FORMAT_ERROR).await.unwrap();
@@ -271,7 +271,7 @@ async fn application_accepts_rejects_and_releases() {
 }
 
 #[tokio::test]
-async fn take_max_limits_received_messages() {
+async fn receive_limit_caps_received_messages() {
     let gateway = gateway().await;
     let disk = MemoryDisk::default();
     let take = |take_max| DeviceOptions {

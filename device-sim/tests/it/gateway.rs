@@ -79,12 +79,12 @@ impl Gateway {
     }
 
     /// Queues a message for a device.
-    pub(crate) fn offer(&self, device: DeviceName, payload: &str) {
+    pub(crate) fn enqueue(&self, device: DeviceName, payload: &str) {
         let queue = QName::new("Q").unwrap();
         let mut message = DeviceMessage::new(queue, payload.to_owned().into());
         message.descriptor.persistence = mq_wire::Persistence::PERSISTENT;
         let mut core = self.core.lock().unwrap();
-        core.turn(|area, batch, out, _| {
+        core.run_turn(|area, batch, out, _| {
             let unit = batch.new_unit();
             area.accept(now(), &device, &message, unit, batch).unwrap();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -122,11 +122,11 @@ fn now() -> Now {
 impl Core {
     /// Runs one iteration of the gateway's event loop. Its writes are durable when it ends, so all of its
     /// output can be sent immediately.
-    fn turn(&mut self, body: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
-        self.boxed_turn(Box::new(body));
+    fn run_turn(&mut self, body: impl FnOnce(&mut Area, &mut Batch, &mut Vec<AreaEffect>, &mut Vec<Bytes>)) {
+        self.run_boxed_turn(Box::new(body));
     }
 
-    fn boxed_turn(&mut self, body: TurnFn<'_>) {
+    fn run_boxed_turn(&mut self, body: TurnFn<'_>) {
         let mut out = Vec::new();
         let mut batch = self.store.begin();
         body(&mut self.area, &mut batch, &mut out, &mut self.accepted_puts);
@@ -146,7 +146,7 @@ impl Core {
                 AreaEffect::DeadLetter { device, uid, place: location, .. } => {
                     let record = self.store.body(uid.id, location).read().unwrap();
                     let mut is_dead_letter = false;
-                    self.boxed_turn(Box::new(|area, batch, out, _| {
+                    self.run_boxed_turn(Box::new(|area, batch, out, _| {
                         let mut commit = Commit::default();
                         is_dead_letter = area.finish_reject(&device, uid, &mut commit, batch, out);
                         batch.commit(commit);
@@ -166,7 +166,7 @@ impl Core {
     }
 
     fn request(&mut self, conn: ConnId, request: RequestId, frame: Frame) {
-        self.turn(|area, batch, out, accepted_puts| match frame {
+        self.run_turn(|area, batch, out, accepted_puts| match frame {
             Frame::Hello(hello) => area.hello(conn, request, &hello, batch, out),
             Frame::Resume { stored, refused } => area.resume(conn, request, &stored, &refused, batch, out),
             Frame::Get { messages, bytes, wait_ms } => {
@@ -190,7 +190,7 @@ impl Core {
     }
 
     fn handle_timeout(&mut self) {
-        self.turn(|area, batch, out, _| area.handle_timeout(now(), batch, out));
+        self.run_turn(|area, batch, out, _| area.handle_timeout(now(), batch, out));
     }
 }
 

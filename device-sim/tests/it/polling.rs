@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use device_sim::proxy::{Cut, Proxy};
-use mqe_device::{AfterFailure, DeviceOptions, Poller};
+use device_sim::proxy::{DisconnectPoint, Proxy};
+use mqe_device::{DeviceOptions, PollFailurePolicy, Poller};
 use tokio::time;
 
 use crate::gateway::Gateway;
 
 #[tokio::test]
-async fn zero_interval_or_failure_waits_for_trigger() {
+async fn device_waits_for_trigger_after_failure_or_with_zero_interval() {
     let (gateway, is_up) = (Gateway::start().await, Arc::new(AtomicBool::new(true)));
     let network = Arc::clone(&is_up);
-    let plan = move |_| if network.load(Ordering::Relaxed) { Cut::Never } else { Cut::Up(0) };
+    let plan = move |_| {
+        if network.load(Ordering::Relaxed) { DisconnectPoint::Never } else { DisconnectPoint::Up(0) }
+    };
     let proxy = Proxy::start(gateway.address.to_string(), plan).await.unwrap();
     let options = DeviceOptions::new(proxy.address().to_string(), "DEV1".parse().unwrap());
     let poll = async |poller: &mut Poller, network| {
@@ -29,17 +31,17 @@ async fn zero_interval_or_failure_waits_for_trigger() {
         time::resume();
     };
 
-    let mut poller = Poller::new(options.clone(), Duration::ZERO, AfterFailure::Stop);
+    let mut poller = Poller::new(options.clone(), Duration::ZERO, PollFailurePolicy::Stop);
     assert_no_poll(&mut poller).await;
     poller.trigger().fire();
     poll(&mut poller, true).await;
     assert_no_poll(&mut poller).await;
 
-    for after_failure in [AfterFailure::Stop, AfterFailure::GoOn] {
+    for after_failure in [PollFailurePolicy::Stop, PollFailurePolicy::GoOn] {
         let mut poller = Poller::new(options.clone(), Duration::from_millis(1), after_failure);
         poll(&mut poller, true).await;
         poll(&mut poller, false).await;
-        if after_failure == AfterFailure::Stop {
+        if after_failure == PollFailurePolicy::Stop {
             assert_no_poll(&mut poller).await;
             poller.trigger().fire();
         }

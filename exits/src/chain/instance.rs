@@ -126,7 +126,7 @@ impl WorkerSlot {
     fn enter_exit(&self, index: usize, input: Option<ExitMessage>, now: Instant) -> bool {
         let mut state = lock(&self.state);
         let WorkerState::Working { job, exit, since } = &mut *state else { return false };
-        job.keep_input(input);
+        job.save_input(input);
         (*exit, *since) = (index, now);
         true
     }
@@ -266,7 +266,7 @@ async fn run_exits(
             continue;
         }
         let input = (config.on_failure == OnFailure::Pass).then(|| {
-            message.share();
+            message.freeze();
             message.clone()
         });
         if !slot.enter_exit(index, input.clone(), now) {
@@ -302,10 +302,15 @@ async fn run_exits(
             }
             Ok(ExitResponse::SuppressFunction { reason, why }) => {
                 stats.refused();
-                return Some(MessageOutcome::Undelivered { reason, why: format!("exit {name}: {why}") });
+                return Some(MessageOutcome::Undelivered {
+                    reason,
+                    explanation: format!("exit {name}: {why}"),
+                });
             }
             Ok(ExitResponse::CloseChannel) => {
-                return Some(MessageOutcome::Close { why: format!("exit {name} closed the channel") });
+                return Some(MessageOutcome::Close {
+                    explanation: format!("exit {name} closed the channel"),
+                });
             }
             Err(error) => {
                 stats.record_failure(&error);
@@ -318,7 +323,7 @@ async fn run_exits(
             }
         }
     }
-    message.share();
+    message.freeze();
     Some(MessageOutcome::Pass(message))
 }
 
@@ -328,10 +333,10 @@ pub(super) fn failure_outcome(
     exit: &str,
     error: &ExitError,
 ) -> Option<MessageOutcome> {
-    let why = format!("exit {exit}: {error}");
+    let explanation = format!("exit {exit}: {error}");
     match on_failure {
-        OnFailure::DeadLetter => Some(MessageOutcome::Undelivered { reason: error.reason(), why }),
+        OnFailure::DeadLetter => Some(MessageOutcome::Undelivered { reason: error.reason(), explanation }),
         OnFailure::Pass => None,
-        OnFailure::Stop => Some(MessageOutcome::Stop { why }),
+        OnFailure::Stop => Some(MessageOutcome::Stop { explanation }),
     }
 }

@@ -41,9 +41,9 @@ struct CurrentMessage {
 /// The outcome of running the exits on a message.
 pub(super) enum MessageOutcome {
     Pass(ExitMessage),
-    Undelivered { reason: Reason, why: String },
-    Close { why: String },
-    Stop { why: String },
+    Undelivered { reason: Reason, explanation: String },
+    Close { explanation: String },
+    Stop { explanation: String },
 }
 
 impl Job {
@@ -73,7 +73,7 @@ impl Job {
     }
 
     /// Saves the input to the exit that is about to run.
-    pub(super) fn keep_input(&mut self, input: Option<ExitMessage>) {
+    pub(super) fn save_input(&mut self, input: Option<ExitMessage>) {
         if let Some(current) = &mut self.current {
             current.input = input;
         }
@@ -84,12 +84,16 @@ impl Job {
         let Some(current) = self.current.take() else { return };
         match outcome {
             MessageOutcome::Pass(message) => self.verdicts.push(Verdict::Pass(message)),
-            MessageOutcome::Undelivered { reason, why } => {
+            MessageOutcome::Undelivered { reason, explanation } => {
                 let message = current.original;
-                self.verdicts.push(Verdict::Undelivered { message, reason, why });
+                self.verdicts.push(Verdict::Undelivered { message, reason, why: explanation });
             }
-            MessageOutcome::Close { why } => self.fill_remaining(1, &Verdict::CloseChannel { why }),
-            MessageOutcome::Stop { why } => self.fill_remaining(1, &Verdict::Stopped { why }),
+            MessageOutcome::Close { explanation } => {
+                self.fill_remaining(1, &Verdict::CloseChannel { why: explanation });
+            }
+            MessageOutcome::Stop { explanation } => {
+                self.fill_remaining(1, &Verdict::Stopped { why: explanation });
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use tracing::{error, warn};
 use super::instance::{self, TimeoutCheck, WorkerSlot};
 use super::job::Job;
 use super::stats::{ChainStatus, ExitStats, compute_shares};
-use super::{ExecutionMode, ExitPlan, Verdict};
+use super::{ExecutionMode, ExitSpec, Verdict};
 use crate::{ExitError, ExitMessage};
 
 /// The time after an exit's limit at which its instance is abandoned. An exit that awaits is cancelled at the
@@ -26,7 +26,7 @@ const MIN_SLICE_WORK_NS: u64 = 50_000;
 
 /// The state shared by the instances of a chain.
 pub(super) struct Pool {
-    pub(super) exits: Vec<ExitPlan>,
+    pub(super) exits: Vec<ExitSpec>,
     pub(super) stats: Vec<ExitStats>,
     pub(super) gateway_names: Arc<[QMgrName]>,
     pub(super) mode: ExecutionMode,
@@ -44,7 +44,7 @@ struct State {
     instances: Vec<InstanceHandle>,
     next_instance: usize,
     abandoned: u64,
-    abandoned_now: usize,
+    abandoned_running: usize,
     /// The reason why the chain stopped accepting jobs.
     stopped: Option<String>,
     closed: bool,
@@ -71,7 +71,7 @@ pub(super) struct Slice {
 
 impl Pool {
     pub(super) fn new(
-        exits: Vec<ExitPlan>,
+        exits: Vec<ExitSpec>,
         gateway_names: Arc<[QMgrName]>,
         cores: usize,
         mode: ExecutionMode,
@@ -180,7 +180,7 @@ impl Pool {
         let (calls, total_ns) = self
             .stats
             .iter()
-            .map(ExitStats::load)
+            .map(ExitStats::call_totals)
             .fold((0, 0), |(calls, sum), (c, ns)| (u64::max(calls, c), u64::saturating_add(sum, ns)));
         if calls == 0 {
             return max.min(instances);
@@ -241,7 +241,7 @@ impl Pool {
     /// replacement, or stops the chain if too many instances are abandoned.
     fn abandon(self: &Arc<Self>, state: &mut State, check: TimeoutCheck) {
         state.abandoned += 1;
-        state.abandoned_now += 1;
+        state.abandoned_running += 1;
         let job = match check {
             TimeoutCheck::TimedOut { mut job, exit } => {
                 let (config, stats) = (&self.exits[exit].config, &self.stats[exit]);
@@ -250,7 +250,7 @@ impl Pool {
                 stats.record_failure(&error);
                 warn!(
                     exit = config.display_name(),
-                    abandoned = state.abandoned_now,
+                    abandoned = state.abandoned_running,
                     abandoned_max = self.abandoned_max,
                     "an exit did not return; its thread is abandoned and replaced"
                 );
@@ -268,8 +268,8 @@ impl Pool {
             }
         };
         if state.stop_reason().is_none() {
-            if state.abandoned_now > self.abandoned_max {
-                let number = state.abandoned_now;
+            if state.abandoned_running > self.abandoned_max {
+                let number = state.abandoned_running;
                 self.stop(state, &format!("exits do not return: {number} threads were abandoned"));
             } else if let Err(error) = self.spawn(state) {
                 self.stop(state, &error.to_string());
@@ -316,7 +316,7 @@ impl Pool {
     /// Records that an instance has terminated. If it was abandoned, it stops counting towards the limit.
     pub(super) fn on_terminated(&self, slot: &WorkerSlot) {
         if slot.is_abandoned() {
-            lock(&self.state).abandoned_now -= 1;
+            lock(&self.state).abandoned_running -= 1;
         }
     }
 
@@ -369,7 +369,7 @@ impl Pool {
             slowest,
             instances: state.instances.len(),
             abandoned: state.abandoned,
-            abandoned_now: state.abandoned_now,
+            abandoned_now: state.abandoned_running,
             abandoned_max: self.abandoned_max,
             stopped: state.stopped.clone(),
         }

@@ -52,12 +52,12 @@ impl ExitStats {
     }
 
     /// Returns the number of calls and their total duration in nanoseconds.
-    pub(super) fn load(&self) -> (u64, u64) {
+    pub(super) fn call_totals(&self) -> (u64, u64) {
         (self.calls.load(Relaxed), self.total_ns.load(Relaxed))
     }
 
     pub(super) fn status(&self, name: &str, kind: &str) -> ExitStatus {
-        let (calls, total_ns) = self.load();
+        let (calls, total_ns) = self.call_totals();
         ExitStatus {
             name: name.to_owned(),
             kind: kind.to_owned(),

@@ -43,10 +43,10 @@ impl Probe {
 }
 
 /// An exit that performs the action named in the payload, and appends `!` to each message.
-struct Scripted(Arc<Probe>);
+struct ScriptedExit(Arc<Probe>);
 
 #[async_trait]
-impl ReceiveExit for Scripted {
+impl ReceiveExit for ScriptedExit {
     async fn init(&self, cx: &InitContext) -> Result<(), ExitError> {
         match cx.exit_data() {
             "init panics" => panic!("no start"),
@@ -122,11 +122,11 @@ impl ReceiveExit for Scripted {
     }
 }
 
-/// A serial variant of [`Scripted`].
-struct Serial(Scripted);
+/// A serial variant of [`ScriptedExit`].
+struct SerialExit(ScriptedExit);
 
 #[async_trait]
-impl ReceiveExit for Serial {
+impl ReceiveExit for SerialExit {
     async fn receive(&self, cx: &mut ExitContext, m: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
         self.0.receive(cx, m).await
     }
@@ -145,9 +145,9 @@ fn registry(probe: &Arc<Probe>) -> Registry {
             _ => {}
         }
         for_scripted.created.fetch_add(1, SeqCst);
-        Ok(Arc::new(Scripted(Arc::clone(&for_scripted))))
+        Ok(Arc::new(ScriptedExit(Arc::clone(&for_scripted))))
     });
-    registry.register("serial", move |_| Ok(Arc::new(Serial(Scripted(Arc::clone(&for_serial))))));
+    registry.register("serial", move |_| Ok(Arc::new(SerialExit(ScriptedExit(Arc::clone(&for_serial))))));
     registry
 }
 
@@ -476,7 +476,7 @@ async fn hung_exit_does_not_block_other_batches() {
 }
 
 #[tokio::test]
-async fn suppress_responses_are_applied() {
+async fn exit_can_suppress_message_or_itself() {
     let probe = Arc::default();
     let chain = chain(&probe, vec![exit("one"), exit("two")], 1).await;
     assert_eq!(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 
-use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
+use super::{ChannelContext, ChannelExit, ChannelExitError, ChannelExits};
 use crate::ExitError;
 
 /// Decides whether to define a channel that a partner requests but that does not exist. Requires
@@ -66,7 +66,10 @@ impl ChannelDefinition {
 
 impl ChannelExits {
     /// Runs the auto-definition exit and returns the resulting definition.
-    pub async fn define(&self, mut definition: ChannelDefinition) -> Result<ChannelDefinition, EndedByExit> {
+    pub async fn define(
+        &self,
+        mut definition: ChannelDefinition,
+    ) -> Result<ChannelDefinition, ChannelExitError> {
         if self.is_empty() {
             return Ok(definition);
         }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use mq_wire::QMgrName;
 
 use super::message::MessageExit;
-use super::security::Exchange;
+use super::security::SecurityExchange;
 use super::{
-    AutoDefinitionExit, ChannelContext, ChannelExit, EXIT_SPACE_MAX, EndedByExit, ExitPoint, FactoryKind,
-    NamedExit, RetryExit, SecurityExit, SegmentExit,
+    AutoDefinitionExit, ChannelContext, ChannelExit, ChannelExitError, EXIT_SPACE_MAX, ExitPoint,
+    FactoryKind, NamedExit, RetryExit, SecurityExit, SegmentExit,
 };
 use crate::chain::{catch_panic, guarded, lock};
 use crate::{ExitError, Registry};
@@ -26,17 +26,17 @@ pub(super) type Call<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 #[derive(Debug)]
 pub(super) struct Watchdog {
     limit: Duration,
-    calling: Mutex<Option<(Arc<NamedExit>, &'static str, Instant)>>,
+    current_call: Mutex<Option<(Arc<NamedExit>, &'static str, Instant)>>,
 }
 
 impl Watchdog {
     pub(super) fn new(limit: Duration) -> Self {
-        Self { limit, calling: Mutex::default() }
+        Self { limit, current_call: Mutex::default() }
     }
 
     /// Returns the exit and a timeout error if the current call is overdue.
     pub(super) fn hung_exit(&self) -> Option<(Arc<NamedExit>, ExitError)> {
-        let (exit, call, since) = lock(&self.calling).clone()?;
+        let (exit, call, since) = lock(&self.current_call).clone()?;
         (since.elapsed() > self.limit + GRACE).then_some((exit, ExitError::Late { call, limit: self.limit }))
     }
 
@@ -45,17 +45,17 @@ impl Watchdog {
         exit: &Arc<NamedExit>,
         call: &'static str,
         code: impl Future<Output = Result<T, ExitError>>,
-    ) -> Result<T, EndedByExit> {
-        *lock(&self.calling) = Some((Arc::clone(exit), call, Instant::now()));
+    ) -> Result<T, ChannelExitError> {
+        *lock(&self.current_call) = Some((Arc::clone(exit), call, Instant::now()));
         let outcome = code.await;
-        *lock(&self.calling) = None;
-        outcome.map_err(|error| EndedByExit::Failed { exit: Arc::clone(exit), error })
+        *lock(&self.current_call) = None;
+        outcome.map_err(|error| ChannelExitError::Failed { exit: Arc::clone(exit), error })
     }
 }
 
 /// An exit object for one entry in the channel's definition.
 pub(super) struct ExitInstance<E: ?Sized> {
-    pub(super) named: Arc<NamedExit>,
+    pub(super) definition: Arc<NamedExit>,
     /// Whether the exit returned MQXCC_SUPPRESS_EXIT, after which only `term` is called.
     pub(super) suppressed: bool,
     exit: Box<E>,
@@ -67,17 +67,19 @@ impl<E: ?Sized> ExitInstance<E> {
         &'a mut self,
         call: &'static str,
         code: impl FnOnce(&'a mut E) -> Call<'a, Result<T, ExitError>>,
-    ) -> Result<T, EndedByExit> {
+    ) -> Result<T, ChannelExitError> {
         let exit = &mut *self.exit;
-        self.watchdog.monitor(&self.named, call, guarded(call, self.watchdog.limit, move || code(exit))).await
+        self.watchdog
+            .monitor(&self.definition, call, guarded(call, self.watchdog.limit, move || code(exit)))
+            .await
     }
 
-    pub(super) fn closed_error(&self, why: impl Into<String>) -> EndedByExit {
-        EndedByExit::Closed { exit: Arc::clone(&self.named), why: why.into() }
+    pub(super) fn closed_error(&self, why: impl Into<String>) -> ChannelExitError {
+        ChannelExitError::Closed { exit: Arc::clone(&self.definition), why: why.into() }
     }
 
-    pub(super) fn failed_error(&self, why: impl std::fmt::Display) -> EndedByExit {
-        EndedByExit::Failed { exit: Arc::clone(&self.named), error: ExitError::failed(why) }
+    pub(super) fn failed_error(&self, why: impl std::fmt::Display) -> ChannelExitError {
+        ChannelExitError::Failed { exit: Arc::clone(&self.definition), error: ExitError::failed(why) }
     }
 }
 
@@ -86,7 +88,7 @@ impl<E: ?Sized> ExitInstance<E> {
 pub(super) struct ExitSet {
     pub(super) channel: ChannelContext,
     pub(super) security: Vec<ExitInstance<dyn SecurityExit>>,
-    pub(super) exchange: Exchange,
+    pub(super) exchange: SecurityExchange,
     pub(super) message: Vec<ExitInstance<MessageExit>>,
     /// Send and receive exits.
     pub(super) segment: Vec<ExitInstance<dyn SegmentExit>>,
@@ -107,7 +109,7 @@ impl ExitSet {
         named: Vec<Arc<NamedExit>>,
         registry: &Registry,
         gateway_names: &Arc<[QMgrName]>,
-    ) -> Result<u32, EndedByExit> {
+    ) -> Result<u32, ChannelExitError> {
         for named in named {
             let (watchdog, channel) = (&self.watchdog, &self.channel);
             if named.point == ExitPoint::Message {
@@ -119,7 +121,7 @@ impl ExitSet {
                 continue;
             }
             let found = registry.channel_exit(&named.name, named.point);
-            match &found.map_err(|error| EndedByExit::Failed { exit: Arc::clone(&named), error })?.0 {
+            match &found.map_err(|error| ChannelExitError::Failed { exit: Arc::clone(&named), error })?.0 {
                 FactoryKind::Security(make) => {
                     start_exit(&mut self.security, &named, watchdog, channel, |data| make(data)).await?;
                 }
@@ -137,7 +139,7 @@ impl ExitSet {
         }
         let mut space = 0_u32;
         for instance in &mut self.segment {
-            if instance.named.point == ExitPoint::Send {
+            if instance.definition.point == ExitPoint::Send {
                 space = space.saturating_add(
                     instance.call("space", |exit| Box::pin(async move { Ok(exit.space()) })).await?,
                 );
@@ -169,26 +171,30 @@ async fn start_exit<E: ChannelExit + ?Sized>(
     watchdog: &Arc<Watchdog>,
     channel: &ChannelContext,
     make: impl FnOnce(&str) -> Result<Box<E>, ExitError>,
-) -> Result<(), EndedByExit> {
+) -> Result<(), ChannelExitError> {
     let call = "its constructor";
     let exit =
         watchdog.monitor(named, call, async { catch_panic(call, || make(&named.data)).flatten() }).await?;
-    let mut instance =
-        ExitInstance { named: Arc::clone(named), suppressed: false, exit, watchdog: Arc::clone(watchdog) };
+    let mut instance = ExitInstance {
+        definition: Arc::clone(named),
+        suppressed: false,
+        exit,
+        watchdog: Arc::clone(watchdog),
+    };
     let started = instance.call("init", |exit| exit.init(channel)).await;
     instances.push(instance);
     started
 }
 
 async fn term<E: ChannelExit + ?Sized>(instances: &mut Vec<ExitInstance<E>>) {
-    for ExitInstance { named, mut exit, watchdog, .. } in std::mem::take(instances) {
+    for ExitInstance { definition, mut exit, watchdog, .. } in std::mem::take(instances) {
         // Move the exit into the future, so that the guard also covers its destructor.
         let term = async move {
             exit.term().await;
             Ok(())
         };
         if let Err(error) =
-            watchdog.monitor(&named, "term", guarded("term", watchdog.limit, || Box::pin(term))).await
+            watchdog.monitor(&definition, "term", guarded("term", watchdog.limit, || Box::pin(term))).await
         {
             tracing::warn!("{error}");
         }

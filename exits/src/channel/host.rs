@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::exit_set::{Call, ExitSet, Watchdog};
-use super::{ChannelContext, EndedByExit, ExitPoint, NamedExit};
+use super::{ChannelContext, ChannelExitError, ExitPoint, NamedExit};
 use crate::chain::lock;
 use crate::{ExitError, Registry};
 
@@ -44,17 +44,17 @@ impl ExitHost {
         &self,
         channel: ChannelContext,
         named: Vec<NamedExit>,
-    ) -> Result<ChannelExits, EndedByExit> {
+    ) -> Result<ChannelExits, ChannelExitError> {
         let named: Vec<Arc<NamedExit>> = named.into_iter().map(Arc::new).collect();
         let Some(first) = named.first().cloned() else { return Ok(ChannelExits::default()) };
         let watchdog = self.new_watchdog(&named)?;
         let jobs = spawn(ExitSet::new(channel, Arc::clone(&watchdog)))
-            .map_err(|error| EndedByExit::Failed { exit: first, error: ExitError::Thread(error) })?;
+            .map_err(|error| ChannelExitError::Failed { exit: first, error: ExitError::Thread(error) })?;
         let mut check_timer = tokio::time::interval(HANG_CHECK_INTERVAL);
         check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut exits = ChannelExits {
             running: Some(ExitThread { jobs, watchdog, check_timer: check_timer.into() }),
-            named: named.clone(),
+            definitions: named.clone(),
             space: 0,
         };
         let (registry, names) = (Arc::clone(&self.registry), Arc::clone(&self.gateway_names));
@@ -66,14 +66,17 @@ impl ExitHost {
 
     /// Creates the watchdog for a new thread. Fails if too many threads already hang in one of the `named`
     /// exits.
-    fn new_watchdog(&self, named: &[Arc<NamedExit>]) -> Result<Arc<Watchdog>, EndedByExit> {
+    fn new_watchdog(&self, named: &[Arc<NamedExit>]) -> Result<Arc<Watchdog>, ChannelExitError> {
         let mut watchdogs = lock(&self.watchdogs);
         watchdogs.retain(|watchdog| watchdog.strong_count() > 0);
         let hung: Vec<_> = watchdogs.iter().filter_map(|watchdog| watchdog.upgrade()?.hung_exit()).collect();
         for exit in named {
             if hung.iter().filter(|(other, _)| other.name == exit.name).count() >= HUNG_MAX {
                 let why = format!("{HUNG_MAX} calls have not returned; the exit cannot start until one does");
-                return Err(EndedByExit::Failed { exit: Arc::clone(exit), error: ExitError::failed(why) });
+                return Err(ChannelExitError::Failed {
+                    exit: Arc::clone(exit),
+                    error: ExitError::failed(why),
+                });
             }
         }
         let watchdog = Arc::new(Watchdog::new(self.limit));
@@ -87,7 +90,7 @@ impl ExitHost {
 #[derive(Debug, Default)]
 pub struct ChannelExits {
     running: Option<ExitThread>,
-    named: Vec<Arc<NamedExit>>,
+    definitions: Vec<Arc<NamedExit>>,
     space: u32,
 }
 
@@ -103,12 +106,12 @@ struct ExitThread {
 impl ChannelExits {
     /// Returns whether there are no exits.
     pub fn is_empty(&self) -> bool {
-        self.named.is_empty()
+        self.definitions.is_empty()
     }
 
     /// Returns whether there is an exit at `point`.
     pub fn has(&self, point: ExitPoint) -> bool {
-        self.named.iter().any(|exit| exit.point == point)
+        self.definitions.iter().any(|exit| exit.point == point)
     }
 
     /// Returns the bytes that each segment must leave free for the send exits (MQCXP.ExitSpace).
@@ -117,7 +120,7 @@ impl ChannelExits {
     }
 
     /// Records the partner's queue manager name once it is known.
-    pub async fn set_partner(&self, partner: QMgrName) -> Result<(), EndedByExit> {
+    pub async fn set_partner(&self, partner: QMgrName) -> Result<(), ChannelExitError> {
         self.run(move |exit_set| {
             exit_set.channel.partner = partner;
             Box::pin(async { Ok(()) })
@@ -142,10 +145,10 @@ impl ChannelExits {
     /// exits.
     pub(super) async fn run<T: Default + Send + 'static>(
         &self,
-        work: impl for<'a> FnOnce(&'a mut ExitSet) -> Call<'a, Result<T, EndedByExit>> + Send + 'static,
-    ) -> Result<T, EndedByExit> {
+        work: impl for<'a> FnOnce(&'a mut ExitSet) -> Call<'a, Result<T, ChannelExitError>> + Send + 'static,
+    ) -> Result<T, ChannelExitError> {
         let (Some(ExitThread { jobs, watchdog, check_timer }), Some(first)) =
-            (&self.running, self.named.first())
+            (&self.running, self.definitions.first())
         else {
             return Ok(T::default());
         };
@@ -155,13 +158,13 @@ impl ChannelExits {
         let mut check_timer = check_timer.lock().await;
         loop {
             if let Some((exit, error)) = watchdog.hung_exit() {
-                return Err(EndedByExit::Failed { exit, error });
+                return Err(ChannelExitError::Failed { exit, error });
             }
             tokio::select! {
                 biased;
                 result = &mut response => {
                     let stopped_error = || ExitError::failed("the exit's thread has stopped");
-                    return result.map_err(|_| EndedByExit::Failed { exit: Arc::clone(first), error: stopped_error() })?;
+                    return result.map_err(|_| ChannelExitError::Failed { exit: Arc::clone(first), error: stopped_error() })?;
                 }
                 _ = check_timer.tick() => {}
             }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use mq_wire::{QMgrName, Reason};
 
 use super::exit_set::ExitSet;
-use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint, NamedExit};
+use super::{ChannelContext, ChannelExit, ChannelExitError, ChannelExits, ExitPoint, NamedExit};
 use crate::{
     Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin,
     ReceiveExit, Registry,
@@ -14,7 +14,7 @@ use crate::{
 
 /// A message exit's refusal of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suppressed {
+pub struct SuppressedMessage {
     /// The reason code for the report and the dead-letter header.
     pub reason: Reason,
     /// A human-readable explanation that names the exit.
@@ -27,7 +27,7 @@ impl ChannelExits {
     pub async fn messages(
         &self,
         messages: Vec<ExitMessage>,
-    ) -> Result<Vec<Result<ExitMessage, Suppressed>>, EndedByExit> {
+    ) -> Result<Vec<Result<ExitMessage, SuppressedMessage>>, ChannelExitError> {
         if messages.is_empty() || !self.has(ExitPoint::Message) {
             return Ok(messages.into_iter().map(Ok).collect());
         }
@@ -48,7 +48,7 @@ impl ExitSet {
     async fn message(
         &mut self,
         mut message: ExitMessage,
-    ) -> Result<Result<ExitMessage, Suppressed>, EndedByExit> {
+    ) -> Result<Result<ExitMessage, SuppressedMessage>, ChannelExitError> {
         for instance in &mut self.message {
             if instance.suppressed {
                 continue;
@@ -60,7 +60,7 @@ impl ExitSet {
             let response = match call.await {
                 // The exit works but cannot process this message. Refuse the message, or it would block the
                 // channel forever.
-                Err(EndedByExit::Failed {
+                Err(ChannelExitError::Failed {
                     error: error @ (ExitError::Failed { .. } | ExitError::Message(_)),
                     ..
                 }) => ExitResponse::SuppressFunction { reason: error.reason(), why: error.to_string() },
@@ -70,7 +70,10 @@ impl ExitSet {
                 ExitResponse::Ok => {}
                 ExitResponse::SuppressExit => instance.suppressed = true,
                 ExitResponse::SuppressFunction { reason, why } => {
-                    return Ok(Err(Suppressed { reason, why: format!("{}: {why}", instance.named) }));
+                    return Ok(Err(SuppressedMessage {
+                        reason,
+                        why: format!("{}: {why}", instance.definition),
+                    }));
                 }
                 ExitResponse::CloseChannel => {
                     return Err(instance.closed_error("the message stays on its transmission queue"));

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use mq_wire::{Mqxqh, Reason};
 
-use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
+use super::{ChannelContext, ChannelExit, ChannelExitError, ChannelExits, ExitPoint};
 use crate::ExitError;
 
 /// The maximum value of MRTMR.
@@ -64,7 +64,7 @@ pub enum RetryResponse {
 
 impl ChannelExits {
     /// Returns the delay before the next attempt, or `None` to stop retrying.
-    pub async fn retry(&self, put: FailedPut) -> Result<Option<Duration>, EndedByExit> {
+    pub async fn retry(&self, put: FailedPut) -> Result<Option<Duration>, ChannelExitError> {
         if !self.has(ExitPoint::Retry) {
             return Ok(put.default_delay());
         }

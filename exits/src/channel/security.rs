@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mq_wire::UserId;
 
 use super::exit_set::ExitSet;
-use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit};
+use super::{ChannelContext, ChannelExit, ChannelExitError, ChannelExits};
 use crate::ExitError;
 
 /// The maximum size of a security message, which fits into a segment of the usual size.
@@ -55,7 +55,7 @@ pub enum SecurityResponse {
 
 /// The state of the security exchange.
 #[derive(Debug, Default)]
-pub(super) struct Exchange {
+pub(super) struct SecurityExchange {
     calls: u32,
     needs_response: bool,
     /// Whether the last call was to `message`, and accepted the partner.
@@ -65,17 +65,17 @@ pub(super) struct Exchange {
 
 impl ChannelExits {
     /// Returns the first message of the calling end's exit, if any.
-    pub async fn security_begin(&self) -> Result<Option<Bytes>, EndedByExit> {
+    pub async fn security_begin(&self) -> Result<Option<Bytes>, ChannelExitError> {
         self.run(|exits| Box::pin(exits.call_security_exit(None))).await
     }
 
     /// Passes a security message to the exit and returns its response, if any.
-    pub async fn security_message(&self, message: Bytes) -> Result<Option<Bytes>, EndedByExit> {
+    pub async fn security_message(&self, message: Bytes) -> Result<Option<Bytes>, ChannelExitError> {
         self.run(|exits| Box::pin(async move { exits.on_security_message(&message).await })).await
     }
 
     /// Completes the exchange after the partner's last message. Returns the user that the exit set, if any.
-    pub async fn security_end(&self) -> Result<Option<UserId>, EndedByExit> {
+    pub async fn security_end(&self) -> Result<Option<UserId>, ChannelExitError> {
         self.run(|exits| {
             Box::pin(async {
                 while !exits.security.is_empty() && !exits.exchange.accepted {
@@ -89,7 +89,7 @@ impl ChannelExits {
 }
 
 impl ExitSet {
-    async fn on_security_message(&mut self, message: &[u8]) -> Result<Option<Bytes>, EndedByExit> {
+    async fn on_security_message(&mut self, message: &[u8]) -> Result<Option<Bytes>, ChannelExitError> {
         if self.exchange.calls == 0
             && let Some(first) = self.call_security_exit(None).await?
         {
@@ -100,7 +100,10 @@ impl ExitSet {
 
     /// Calls the exit's `message`, or `begin` if there is no message. Returns the data to send to the
     /// partner, if any.
-    async fn call_security_exit(&mut self, message: Option<&[u8]>) -> Result<Option<Bytes>, EndedByExit> {
+    async fn call_security_exit(
+        &mut self,
+        message: Option<&[u8]>,
+    ) -> Result<Option<Bytes>, ChannelExitError> {
         let (Some(instance), channel, exchange) =
             (self.security.first_mut(), &self.channel, &mut self.exchange)
         else {

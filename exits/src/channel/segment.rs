@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 
 use super::exit_set::ExitSet;
-use super::{ChannelContext, ChannelExit, ChannelExits, EndedByExit, ExitPoint};
+use super::{ChannelContext, ChannelExit, ChannelExitError, ChannelExits, ExitPoint};
 use crate::ExitError;
 
 /// The total bytes per segment that a channel's send exits may reserve: half of the smallest negotiable
@@ -70,7 +70,7 @@ impl ChannelExits {
         point: ExitPoint,
         segments: Vec<BytesMut>,
         segment_bytes_max: u32,
-    ) -> Result<Bytes, EndedByExit> {
+    ) -> Result<Bytes, ChannelExitError> {
         if segments.is_empty() || !self.has(point) {
             return Ok(segments.concat().into());
         }
@@ -96,10 +96,10 @@ impl ExitSet {
         point: ExitPoint,
         segment: &mut BytesMut,
         bytes_max: u32,
-    ) -> Result<(), EndedByExit> {
+    ) -> Result<(), ChannelExitError> {
         let channel = &self.channel;
         for instance in &mut self.segment {
-            if instance.named.point != point || instance.suppressed {
+            if instance.definition.point != point || instance.suppressed {
                 continue;
             }
             let head = segment.first_chunk::<RESERVED>().copied();

@@ -175,13 +175,13 @@ async fn start_scripted(
     host: &ExitHost,
     point: ExitPoint,
     actions: &[&str],
-) -> Result<ChannelExits, EndedByExit> {
+) -> Result<ChannelExits, ChannelExitError> {
     let named =
         actions.iter().map(|action| NamedExit { point, name: point.to_string(), data: (*action).to_owned() });
     host.start(channel(), named.collect()).await
 }
 
-async fn start_shipped(point: ExitPoint, name: &str, data: &str) -> Result<ChannelExits, EndedByExit> {
+async fn start_shipped(point: ExitPoint, name: &str, data: &str) -> Result<ChannelExits, ChannelExitError> {
     host(LONG).0.start(channel(), vec![NamedExit { point, name: name.into(), data: data.into() }]).await
 }
 
@@ -197,7 +197,7 @@ fn failed_put(reason: Reason, count: u32) -> FailedPut {
     FailedPut { reason, count, retries_max: 2, interval: LONG, header: Mqxqh::default(), data: Bytes::new() }
 }
 
-async fn call(exits: &ChannelExits, point: ExitPoint) -> Result<(), EndedByExit> {
+async fn call(exits: &ChannelExits, point: ExitPoint) -> Result<(), ChannelExitError> {
     match point {
         Security => exits.security_end().await.map(drop),
         Message => exits.messages(vec![message()]).await.map(drop),
@@ -215,7 +215,7 @@ async fn close_or_failure_ends_the_channel() {
             let outcome =
                 call(&start_scripted(&host, point, &[action]).await.unwrap(), point).await.unwrap_err();
             let is_deliberate = action == "close" || (action, point) == ("nonsense", AutoDefinition);
-            assert_eq!(matches!(outcome, EndedByExit::Closed { .. }), is_deliberate, "{outcome}");
+            assert_eq!(matches!(outcome, ChannelExitError::Closed { .. }), is_deliberate, "{outcome}");
             assert!(outcome.to_string().contains(&format!("{point}('{point}')")), "{outcome}");
         }
     }
@@ -236,7 +236,7 @@ async fn hung_exit_uses_at_most_two_threads() {
                 let exits = start_scripted(&host, point, &[action]).await.unwrap();
                 let outcome = call(&exits, point).await;
                 assert!(
-                    matches!(outcome, Err(EndedByExit::Failed { error: ExitError::Late { .. }, .. })),
+                    matches!(outcome, Err(ChannelExitError::Failed { error: ExitError::Late { .. }, .. })),
                     "{outcome:?}"
                 );
                 exits.term().await;
@@ -278,12 +278,15 @@ async fn suppressed_message_skips_later_exits() {
     for action in ["refuse", "fail"] {
         let exits = start_scripted(&host(LONG).0, Message, &[action, "panic"]).await.unwrap();
         let suppressed = exits.messages(vec![message()]).await.unwrap().remove(0).unwrap_err();
-        assert_eq!(suppressed, Suppressed { reason: Reason(268), why: "MSGEXIT('MSGEXIT'): as told".into() });
+        assert_eq!(
+            suppressed,
+            SuppressedMessage { reason: Reason(268), why: "MSGEXIT('MSGEXIT'): as told".into() }
+        );
     }
 }
 
 #[tokio::test]
-async fn retry_follows_exit_or_mrrty() {
+async fn retry_delay_comes_from_exit_or_channel() {
     let (full, unknown) = (Reason::Q_FULL, Reason::UNKNOWN_OBJECT_NAME);
     for (action, reason, count, wait) in [
         (&[][..], full, 2, Some(LONG)),

@@ -35,7 +35,7 @@ fn names(bytes: &[u8], coding: Coding) -> (String, String) {
 }
 
 /// Rewrites a copy of the header, and asserts the invariants that hold for every input.
-fn rewritten(before: &[u8], options: &RewriteOptions) -> (Outcome, Vec<u8>) {
+fn rewrite_copy(before: &[u8], options: &RewriteOptions) -> (Outcome, Vec<u8>) {
     let mut after = before.to_vec();
     let outcome = rewrite(&mut after, options, &[]);
     assert_eq!(before.len(), after.len());
@@ -54,7 +54,7 @@ fn check(
     expected_q: &str,
     expected_q_mgr: &str,
 ) {
-    let (outcome, after) = rewritten(&header(q, q_mgr), options);
+    let (outcome, after) = rewrite_copy(&header(q, q_mgr), options);
     let (q_after, q_mgr_after) = names(&after, Coding::NATIVE);
     assert_eq!(
         (outcome, q_after.as_str(), q_mgr_after.as_str()),
@@ -119,7 +119,7 @@ fn options_change_the_rewrite() {
     let slash = RewriteOptions { separator: b'/', ..any_qmgr() };
     check("slash separator", &slash, "INBOX/DEV1", "GW1", REWRITTEN, "INBOX", "DEV1");
     let zeros = RewriteOptions { blank_fill: false, ..any_qmgr() };
-    let (outcome, after) = rewritten(&header("Q%D", "GW1"), &zeros);
+    let (outcome, after) = rewrite_copy(&header("Q%D", "GW1"), &zeros);
     assert_eq!((outcome, &after[8..11], &after[56..59]), (REWRITTEN, &b"Q\0\0"[..], &b"D\0\0"[..]));
 }
 
@@ -147,16 +147,16 @@ fn rewrites_ebcdic_header() {
     let name = [0xC9, 0xD5, 0xC2, 0xD6, 0xE7, 0x6C, 0xC4, 0xC5, 0xE5, 0xF1];
     let before = header_in(EBCDIC, &name, "GW1");
     assert_eq!(before[..4], [0xE7, 0xD8, 0xC8, 0x40]);
-    let (outcome, after) = rewritten(&before, &any_qmgr());
+    let (outcome, after) = rewrite_copy(&before, &any_qmgr());
     assert_eq!(outcome, REWRITTEN);
     assert_eq!(after[8..14], [0xC9, 0xD5, 0xC2, 0xD6, 0xE7, 0x40]);
     assert_eq!(after[56..61], [0xC4, 0xC5, 0xE5, 0xF1, 0x40]);
     assert!(after[13..56].iter().chain(&after[60..104]).all(|b| *b == 0x40), "padded with EBCDIC blanks");
     let prefixed = RewriteOptions { prefix: "az.9".into(), ..any_qmgr() };
-    let (_, after) = rewritten(&before, &prefixed);
+    let (_, after) = rewrite_copy(&before, &prefixed);
     assert_eq!(names(&after, EBCDIC), ("INBOX".into(), "az.9DEV1".into()));
     let blank_inside = [0xC9, 0x6C, 0xC4, 0x40, 0xC5];
-    let (outcome, _) = rewritten(&header_in(EBCDIC, &blank_inside, "GW1"), &any_qmgr());
+    let (outcome, _) = rewrite_copy(&header_in(EBCDIC, &blank_inside, "GW1"), &any_qmgr());
     assert_eq!(outcome, Outcome::BadName(Part::QMgr));
 }
 
@@ -171,7 +171,7 @@ fn accepts_only_version_1_in_either_byte_order() {
     ] {
         let mut before = header("INBOX%DEV1", "GW1");
         before[4..8].copy_from_slice(&version);
-        assert_eq!(rewritten(&before, &any_qmgr()).0, expected, "{version:?}");
+        assert_eq!(rewrite_copy(&before, &any_qmgr()).0, expected, "{version:?}");
     }
 }
 
@@ -180,28 +180,28 @@ fn ignores_other_structures() {
     for identifier in [b"XQH\0", b"xqh ", b" HQX", b"DLH ", b"RFH ", b"data", b"\0X\0Q"] {
         let mut before = header("INBOX%DEV1", "GW1");
         before[..4].copy_from_slice(identifier);
-        assert_eq!(rewritten(&before, &any_qmgr()).0, Outcome::NotXqh, "{identifier:?}");
+        assert_eq!(rewrite_copy(&before, &any_qmgr()).0, Outcome::NotXqh, "{identifier:?}");
     }
     let mut after_dlh = b"DLH ".to_vec();
     after_dlh.resize(172, 0);
     after_dlh.extend(header("INBOX%DEV1", "GW1"));
-    assert_eq!(rewritten(&after_dlh, &any_qmgr()).0, Outcome::NotXqh);
+    assert_eq!(rewrite_copy(&after_dlh, &any_qmgr()).0, Outcome::NotXqh);
 }
 
 #[test]
 fn handles_truncated_headers() {
     let complete = header("INBOX%DEV1", "GW1");
     for length in 0..104 {
-        assert_eq!(rewritten(&complete[..length], &any_qmgr()).0, Outcome::TooShort, "{length}");
+        assert_eq!(rewrite_copy(&complete[..length], &any_qmgr()).0, Outcome::TooShort, "{length}");
     }
     for length in 104..428 {
-        let (outcome, after) = rewritten(&complete[..length], &any_qmgr());
+        let (outcome, after) = rewrite_copy(&complete[..length], &any_qmgr());
         assert_eq!(outcome, Outcome::Rewritten { truncated: true }, "{length}");
         assert_eq!(names(&after, Coding::NATIVE), ("INBOX".into(), "DEV1".into()));
     }
 }
 
-fn name_like() -> impl Strategy<Value = Vec<u8>> {
+fn name_strategy() -> impl Strategy<Value = Vec<u8>> {
     let part = |length_max| {
         prop::collection::vec(prop::sample::select(b"AZaz09./_%  %\0\xff".to_vec()), 0..=length_max)
     };
@@ -212,7 +212,7 @@ fn name_like() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #[test]
     fn rewrite_invariants_hold(
-        name in name_like(),
+        name in name_strategy(),
         tail in prop::collection::vec(any::<u8>(), 0..400),
         ebcdic: bool,
         strict: bool,
@@ -230,7 +230,7 @@ proptest! {
         let mut before = header_in(charset_coding, &raw, "GW1");
         before.truncate(104);
         before.extend(&tail);
-        let (outcome, after) = rewritten(&before, &options);
+        let (outcome, after) = rewrite_copy(&before, &options);
         // Bytes outside the two names never change.
         prop_assert_eq!(&before[..8], &after[..8]);
         prop_assert_eq!(&before[104..], &after[104..]);
@@ -255,18 +255,18 @@ proptest! {
             let joined = [trim(&input[..at]), vec![separator], device.to_vec()].concat();
             prop_assert_eq!([q, vec![separator], q_mgr].concat(), joined);
             // The rewrite is idempotent, because the new queue name has no separator.
-            prop_assert_eq!(rewritten(&after, &options).0, Outcome::NoSeparator);
+            prop_assert_eq!(rewrite_copy(&after, &options).0, Outcome::NoSeparator);
         }
     }
 
     #[test]
     fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..600), strict: bool) {
-        rewritten(&bytes, &RewriteOptions { strict, ..any_qmgr() });
+        rewrite_copy(&bytes, &RewriteOptions { strict, ..any_qmgr() });
         let mut with_header = bytes;
         if with_header.len() >= 8 {
             with_header[..8].copy_from_slice(b"XQH \0\0\0\x01");
         }
-        rewritten(&with_header, &RewriteOptions { strict, ..any_qmgr() });
+        rewrite_copy(&with_header, &RewriteOptions { strict, ..any_qmgr() });
     }
 }
 
@@ -371,7 +371,7 @@ async fn device_puts_ignore_only_if_qmgr() {
 }
 
 #[test]
-fn class_is_normalized_without_affixes() {
+fn class_address_gets_no_prefix_or_suffix() {
     let options = RewriteOptions::from_data("prefix=DEV suffix=X only_if_qmgr=none").unwrap();
     for name in ["ORDERS%/pumps", "ORDERS%@pumps"] {
         let mut header = format!("XQH \x01\0\0\0{name:48}{:48}", "GATE1").into_bytes();

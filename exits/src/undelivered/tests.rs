@@ -33,7 +33,7 @@ fn seconds(seconds: u64) -> UndeliveredAction {
 }
 
 #[tokio::test]
-async fn fleet_parks_unknown_and_retries_temporary() {
+async fn fleet_rule_parks_unknown_device_and_retries_temporary_failure() {
     let unknown = Reason::UNKNOWN_REMOTE_Q_MGR;
     assert_eq!(decide("fleet", "", unknown, false, 1).await, UndeliveredAction::Park);
     for reason in [Reason::XQH_ERROR, Reason::Q_FULL, Reason::MSG_TOO_BIG_FOR_Q] {
@@ -45,7 +45,7 @@ async fn fleet_parks_unknown_and_retries_temporary() {
 }
 
 #[tokio::test]
-async fn compat_backs_off_then_stops() {
+async fn compat_rule_backs_off_then_stops() {
     for (attempt, wait) in [(1, 1), (2, 2), (3, 4), (9, 256)] {
         assert_eq!(decide("compat", "", Reason::Q_FULL, false, attempt).await, seconds(wait));
     }

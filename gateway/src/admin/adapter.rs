@@ -15,7 +15,7 @@ use super::params::{
     BACKUP, BACKUP_BYTES_MAX, COMMAND_BYTES_MAX, DefinitionsQuery, DevicePath, MQSC, MessagePath, NoParams,
     OPERATION_BYTES_MAX, QueueQuery, RouteQuery, TracePath,
 };
-use super::{Access, AdminBounds, AdminService, ApiBuilder, BackupError, RequestContext, serve_api};
+use super::{AccessConfig, AdminBounds, AdminService, ApiBuilder, BackupError, RequestContext, serve_api};
 use crate::audit::{Actor, Audit, action_and_details};
 use crate::net::Stream;
 use crate::report::{
@@ -99,7 +99,7 @@ pub async fn serve_bounded(
     bounds: AdminBounds,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let access = Access { token, operators: None, tls: None, socket: None, console: false };
+    let access = AccessConfig { token, operators: None, tls: None, socket: None, console: false };
     serve_api(listener, access, Arc::new(Adapter(backend)), routes, bounds, stop).await;
     Ok(())
 }
@@ -152,14 +152,14 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
         Ok(context.backend.0.store().await)
     });
     api.get("/devices", "devices", "List devices", |context, NoParams {}, query| async move {
-        context.backend.0.devices(query).await.map_err(Problem::current)
+        context.backend.0.devices(query).await.map_err(Problem::into_internal)
     });
     api.get(
         "/devices/{device}",
         "device",
         "Get a device",
         |context, path: DevicePath, NoParams {}| async move {
-            context.backend.0.device(&path.device).await.map_err(Problem::current)
+            context.backend.0.device(&path.device).await.map_err(Problem::into_internal)
         },
     );
     api.get("/devices/{device}/messages", "messages", "List a device's messages", messages);
@@ -169,7 +169,7 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
         "trace",
         "Get a message's history",
         |context, path: TracePath, NoParams {}| async move {
-            context.backend.0.trace(&path.id).await.map_err(Problem::current)
+            context.backend.0.trace(&path.id).await.map_err(Problem::into_internal)
         },
     );
     api.get(
@@ -195,7 +195,7 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
     api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);
     api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, |context, request| async move {
         context.authorize_mqsc(&request)?;
-        context.backend.0.mqsc(&request, context.who).await.map_err(refused)
+        context.backend.0.mqsc(&request, context.actor).await.map_err(refused)
     });
     api.post(
         BACKUP,
@@ -203,14 +203,14 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
         "Back up the store",
         BACKUP_BYTES_MAX,
         |context, to: BackupRequest| async move {
-            context.audited("backup", json!(to), async { Ok(context.backend.0.backup(to).await?) }).await
+            context.run_audited("backup", json!(to), async { Ok(context.backend.0.backup(to).await?) }).await
         },
     );
 }
 
 async fn messages(context: Context, path: DevicePath, query: MessageQuery) -> Response<Page<MessageReport>> {
     let page = context.backend.0.messages(&path.device, query.clone()).await;
-    context.audited_list(&path, &query, page.map_err(Problem::current)).await
+    context.audited_list(&path, &query, page.map_err(Problem::into_internal)).await
 }
 
 async fn message(
@@ -218,7 +218,7 @@ async fn message(
     MessagePath { device, id }: MessagePath,
     _: NoParams,
 ) -> Response<MessageContent> {
-    let read = async { context.backend.0.message(&device, &id).await.map_err(Problem::current) };
+    let read = async { context.backend.0.message(&device, &id).await.map_err(Problem::into_internal) };
     context
         .audited_read(json!({ "device": device, "id": id }), read, |read| read.message.message_id.as_ref())
         .await
@@ -242,10 +242,10 @@ async fn definitions(context: Context, _: NoParams, query: DefinitionsQuery) -> 
 async fn operate(context: Context, operation: Operation) -> Response<OperationReport> {
     let (action, details) = action_and_details(&operation);
     context
-        .audited(&action, details, async { context.backend.0.operate(operation).await.map_err(refused) })
+        .run_audited(&action, details, async { context.backend.0.operate(operation).await.map_err(refused) })
         .await
 }
 
 fn refused(detail: String) -> schema::Problem {
-    Problem::from(detail).current()
+    Problem::from(detail).into_internal()
 }

@@ -25,20 +25,20 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::access::identify;
+use super::access::identify_operator;
 use super::router::Shared;
 use super::token::same_token;
 use crate::audit::{Actor, Entry};
 use crate::schema::HaReport;
 use crate::schema::Problem;
-use action::Step;
+use action::ActionOutcome;
 use api_client::ApiClient;
 use history::History;
 use session::{Session, Sessions};
 use view::View;
 
 /// The origin of console requests in the audit trail.
-const VIA: &str = "console";
+const AUDIT_INTERFACE: &str = "console";
 const FORM_BYTES_MAX: usize = 16 << 10;
 
 const SECURITY_HEADERS: [(&str, &str); 5] = [
@@ -185,13 +185,13 @@ async fn submit(
     }
     match page.as_str() {
         "logout" => {
-            ([(header::SET_COOKIE, console.sessions.end(&headers))], Redirect::to("login")).into_response()
+            ([(header::SET_COOKIE, console.sessions.remove(&headers))], Redirect::to("login")).into_response()
         }
         "act" => match action::perform(&form, &request.api).await {
-            Ok(Step::Confirm(data)) => console.page(&request, "confirm", Ok(data)),
-            Ok(Step::Done { notice, next }) => {
+            Ok(ActionOutcome::Confirm(data)) => console.page(&request, "confirm", Ok(data)),
+            Ok(ActionOutcome::Done { notice, next_page }) => {
                 request.session.set_notice(notice);
-                Redirect::to(&next).into_response()
+                Redirect::to(&next_page).into_response()
             }
             Err(problem) => console.page(&request, "error", Err(problem)),
         },
@@ -204,32 +204,38 @@ impl Console {
     /// removing an operator ends their sessions.
     async fn authenticate(&self, headers: &HeaderMap, peer: SocketAddr) -> Option<AuthenticatedRequest> {
         let session = self.sessions.find(headers)?;
-        let bearer = identify(&self.shared, session.token.as_bytes(), VIA).await?;
+        let bearer = identify_operator(&self.shared, session.token.as_bytes(), AUDIT_INTERFACE).await?;
         Some(AuthenticatedRequest { session, api: ApiClient::new(self.api.clone(), bearer, peer) })
     }
 
     async fn log_in(&self, form: &Fields, peer: SocketAddr) -> Response {
         let token = form.get("token").map_or("", |token| token.trim());
         let next = form.get("next").map(String::as_str).filter(|next| pages::is_page(next));
-        let Some(bearer) = identify(&self.shared, token.as_bytes(), VIA).await else {
+        let Some(bearer) = identify_operator(&self.shared, token.as_bytes(), AUDIT_INTERFACE).await else {
             self.audit_refusal(peer, "invalid token");
             let context = json!({ "error": "This token is not valid.", "next": next });
             return self.view.render(StatusCode::UNAUTHORIZED, "login", &context);
         };
-        let Ok(cookie) = self.sessions.begin(token) else {
+        let Ok(cookie) = self.sessions.create(token) else {
             return Problem::unavailable("the system gave no random bytes for a session").into_response();
         };
-        let actor = Actor { via: VIA, operator: bearer.name, name: None, address: Some(peer.to_string()) };
+        let actor = Actor {
+            via: AUDIT_INTERFACE,
+            operator: bearer.name,
+            name: None,
+            address: Some(peer.to_string()),
+        };
         self.shared.backend.audit().record_access(&Entry::new(actor, "log-in", Value::Null));
         ([(header::SET_COOKIE, cookie)], Redirect::to(next.unwrap_or("./"))).into_response()
     }
 
     fn audit_refusal(&self, peer: SocketAddr, reason: &str) {
-        let actor = Actor { via: VIA, operator: None, name: None, address: Some(peer.to_string()) };
+        let actor =
+            Actor { via: AUDIT_INTERFACE, operator: None, name: None, address: Some(peer.to_string()) };
         self.shared
             .backend
             .audit()
-            .record_access(&Entry::new(actor, "authenticate", Value::Null).refused(reason));
+            .record_access(&Entry::new(actor, "authenticate", Value::Null).mark_refused(reason));
     }
 
     fn page(&self, request: &AuthenticatedRequest, name: &str, data: Result<Value, Problem>) -> Response {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio_util::task::TaskTracker;
 
-use super::access::{Bearer, request_actor};
+use super::access::{AuthenticatedOperator, request_actor};
 use super::params::DevicePath;
 use super::router::Shared;
 use super::{AdminService, Role};
@@ -18,15 +18,16 @@ use crate::schema::{MessageQuery, MqscRequest, Problem};
 /// The first argument of every route's handler.
 pub(crate) struct RequestContext<S: ?Sized> {
     pub(crate) backend: Arc<S>,
-    pub(crate) who: Actor,
+    pub(crate) actor: Actor,
     role: Role,
     pub(super) tracker: TaskTracker,
 }
 
 impl<S: AdminService + ?Sized> RequestContext<S> {
     pub(super) fn new(backend: Arc<S>, shared: &Shared, request: &Request) -> Self {
-        let role = request.extensions().get::<Bearer>().map_or(Role::ReadOnly, |bearer| bearer.role);
-        Self { backend, who: request_actor(request), role, tracker: shared.tracker.clone() }
+        let role =
+            request.extensions().get::<AuthenticatedOperator>().map_or(Role::ReadOnly, |bearer| bearer.role);
+        Self { backend, actor: request_actor(request), role, tracker: shared.tracker.clone() }
     }
 
     /// Refuses a read-only operator, and records the attempt.
@@ -35,7 +36,7 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
             return Ok(());
         }
         let detail = "this token is read-only, and the request needs the admin role";
-        self.backend.audit().record_access(&self.entry(action, Value::Null).refused(detail));
+        self.backend.audit().record_access(&self.entry(action, Value::Null).mark_refused(detail));
         Err(Problem::new(StatusCode::FORBIDDEN, detail))
     }
 
@@ -49,7 +50,7 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
     }
 
     /// Performs an operator's action, and records it in the audit trail.
-    pub(crate) async fn audited<T: Serialize>(
+    pub(crate) async fn run_audited<T: Serialize>(
         &self,
         action: &str,
         details: Value,
@@ -91,6 +92,6 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
     }
 
     fn entry(&self, action: &str, details: Value) -> Entry {
-        Entry::new(self.who.clone(), action, details)
+        Entry::new(self.actor.clone(), action, details)
     }
 }

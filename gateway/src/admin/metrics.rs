@@ -290,9 +290,9 @@ const EXITS: &[Metric<ExitReport>] = &[
 ];
 
 /// A ratio's name and help text, and the function that reads its value (0 to 1) from a report.
-type Ratio = (&'static str, &'static str, fn(&StatusReport) -> f64);
+type RatioMetric = (&'static str, &'static str, fn(&StatusReport) -> f64);
 
-const RATIOS: &[Ratio] = &[
+const RATIOS: &[RatioMetric] = &[
     ("mqe_store_live_lowest_ratio", "Lowest fraction of live records in any segment.", |r| {
         r.store.live_share_lowest
     }),
@@ -302,10 +302,10 @@ const RATIOS: &[Ratio] = &[
 
 /// A histogram's name, help text, scale (report units per metric unit), the powers of two that get a bucket,
 /// and the function that reads it from a report.
-type Distribution =
+type HistogramMetric =
     (&'static str, &'static str, f64, RangeInclusive<usize>, fn(&StatusReport) -> &HistogramReport);
 
-const DISTRIBUTIONS: &[Distribution] = &[
+const HISTOGRAMS: &[HistogramMetric] = &[
     (
         "mqe_core_apply_seconds",
         "Time spent applying commands in each iteration of the core's event loop.",
@@ -321,9 +321,9 @@ const DISTRIBUTIONS: &[Distribution] = &[
 ];
 
 /// A counter family's name and help text, and the function that reads its counts by the label `kind`.
-type ByKind = (&'static str, &'static str, fn(&StatusReport) -> &BTreeMap<String, u64>);
+type CounterFamily = (&'static str, &'static str, fn(&StatusReport) -> &BTreeMap<String, u64>);
 
-const BY_KIND: &[ByKind] = &[
+const COUNTER_FAMILIES: &[CounterFamily] = &[
     ("mqe_store_record_bytes", "Bytes of records written since startup.", |r| &r.store.bytes_by_kind),
     (
         "mqe_device_messages_counted",
@@ -439,13 +439,13 @@ impl Collector for StatusCollector {
         for (name, help, value) in RATIOS {
             encode_descriptor(name, Gauge, help, out)?.encode_gauge(&value(report))?;
         }
-        for (name, help, counts) in BY_KIND {
+        for (name, help, counts) in COUNTER_FAMILIES {
             let mut family = encode_descriptor(name, Counter, help, out)?;
             for (kind, count) in counts(report) {
                 encode_sample(name, Counter, *count, family.encode_family(&[("kind", kind)])?)?;
             }
         }
-        DISTRIBUTIONS.iter().try_for_each(|distribution| encode_histogram(distribution, report, out))
+        HISTOGRAMS.iter().try_for_each(|distribution| encode_histogram(distribution, report, out))
     }
 }
 
@@ -492,7 +492,7 @@ fn encode_labelled<T>(
 }
 
 fn encode_histogram(
-    (name, help, units, exponents, value): &Distribution,
+    (name, help, units, exponents, value): &HistogramMetric,
     report: &StatusReport,
     out: &mut DescriptorEncoder,
 ) -> fmt::Result {

@@ -76,7 +76,7 @@ impl Operators {
     }
 
     /// Applies a change to the file atomically.
-    pub(crate) fn change<T>(
+    pub(crate) fn update_file<T>(
         directory: &Path,
         change: impl FnOnce(&mut Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn file_and_errors_never_reveal_tokens() {
         let folder = tempfile::tempdir().unwrap();
-        let token = Operators::change(folder.path(), |all| all.add("a.b@c", Role::ReadOnly)).unwrap();
+        let token = Operators::update_file(folder.path(), |all| all.add("a.b@c", Role::ReadOnly)).unwrap();
         let operators = Operators::read(folder.path()).unwrap();
         assert_eq!(operators.find(token.as_bytes()), Some(("a.b@c", Role::ReadOnly)));
         let digest = digest(token.as_bytes());

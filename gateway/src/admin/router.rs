@@ -56,7 +56,7 @@ fn public_router() -> Router<Arc<Shared>> {
     public_routes().into_iter().fold(Router::new(), |router, route| router.route(route.path, route.handler))
 }
 
-/// Returns the API's router without authentication. Each request must already carry its `Bearer` extension.
+/// Returns the API's router without authentication. Each request must already carry its `AuthenticatedOperator` extension.
 pub(super) fn router(shared: &Arc<Shared>, routes: Router<Arc<Shared>>, openapi: Value) -> Router {
     routes
         .merge(public_router())
@@ -92,16 +92,16 @@ async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> 
 /// Upgrades the connection to an MQ client connection with every permission, for tools that have an admin
 /// token.
 async fn upgrade_to_mq(State(shared): State<Arc<Shared>>, mut request: Request) -> Result<Response, Problem> {
-    const ACT: &str = "connect-as-mq-client";
+    const AUDIT_ACTION: &str = "connect-as-mq-client";
     let context = RequestContext::new(Arc::clone(&shared.backend), &shared, &request);
-    context.require_admin(ACT)?;
+    context.require_admin(AUDIT_ACTION)?;
     let (_, protocol) = MQ_UPGRADE;
     let peer = request.extensions().get::<SocketAddr>().copied();
     if request.headers().get(header::UPGRADE).is_none_or(|requested| requested != protocol) {
         return Err(Problem::malformed(format!("send `Upgrade: {protocol}`")));
     }
     // As for any operation, continue if the audit trail cannot be written. The entry is then in the log.
-    let _ = shared.backend.audit().record(Entry::new(context.who, ACT, Value::Null)).await;
+    let _ = shared.backend.audit().record(Entry::new(context.actor, AUDIT_ACTION, Value::Null)).await;
     let (upgrade, backend) = (hyper::upgrade::on(&mut request), Arc::clone(&shared.backend));
     shared.tracker.spawn(async move {
         if let Some(stream) = upgrade.await.ok().and_then(into_stream) {

@@ -63,7 +63,7 @@ impl From<&Admin> for AdminBounds {
 }
 
 /// The credentials that the admin listener accepts, and the interfaces that it offers.
-pub(crate) struct Access {
+pub(crate) struct AccessConfig {
     pub(crate) token: String,
     /// The data directory whose named operators are accepted in addition to `token`.
     pub(crate) operators: Option<PathBuf>,
@@ -76,7 +76,7 @@ pub(crate) struct Access {
 /// Serves the routes that `declare` adds until `stop` is cancelled, then finishes the requests in progress.
 pub(crate) async fn serve_api<S: AdminService>(
     listener: TcpListener,
-    Access { token, operators, tls, socket, console }: Access,
+    AccessConfig { token, operators, tls, socket, console }: AccessConfig,
     backend: Arc<S>,
     declare: fn(&mut ApiBuilder<S>),
     AdminBounds { connections_max, request_time_max }: AdminBounds,
@@ -87,7 +87,7 @@ pub(crate) async fn serve_api<S: AdminService>(
     let shared = Arc::new(Shared { tracker: tracker.clone(), token, operators, backend, request_time_max });
     let api = router(&shared, declared, builder.into_openapi());
     let mut routes = api.clone().layer(from_fn_with_state(Arc::clone(&shared), check_token));
-    let local = accept_locally(socket, routes.clone(), tracker.clone(), stop.clone());
+    let local = serve_admin_socket(socket, routes.clone(), tracker.clone(), stop.clone());
     if console {
         let port = listener.local_addr().map_or(0, |address| address.port());
         routes = routes.merge(console::router(&shared, api, port, tls.is_some(), stop.clone()));
@@ -120,7 +120,7 @@ pub(super) async fn accept(
 }
 
 /// Serves the admin socket, if there is one.
-pub(super) async fn accept_locally(
+pub(super) async fn serve_admin_socket(
     socket: Option<AdminSocket>,
     router: Router,
     tracker: TaskTracker,

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::access::{bearer_token, identify_among};
+use super::access::{bearer_token, identify_operator_in};
 use super::{API, AdminSocket, console, metrics, serve};
 use crate::schema::{HaReport, Problem};
 
@@ -38,20 +38,20 @@ impl StandbyAdmin {
         tls: Option<Acceptor>,
         stop: CancellationToken,
     ) {
-        let mut router = monitoring().route(&format!("{API}/ha"), get(report));
+        let mut router = monitoring_routes().route(&format!("{API}/ha"), get(report));
         if self.has_console {
             let admin = Arc::clone(&self);
             router = router.merge(console::standby_router(move || (admin.report)()));
         }
         let connections_max = self.connections_max;
         let router = router.with_state(self);
-        let local = serve::accept_locally(socket, router.clone(), TaskTracker::new(), stop.clone());
+        let local = serve::serve_admin_socket(socket, router.clone(), TaskTracker::new(), stop.clone());
         tokio::join!(serve::accept(listener, router, tls, connections_max, TaskTracker::new(), stop), local);
     }
 
     async fn is_authenticated(&self, headers: &HeaderMap) -> bool {
         let Some(guess) = bearer_token(headers) else { return false };
-        identify_among(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_some()
+        identify_operator_in(&self.token, Some(self.directory.clone()), guess, "admin-api").await.is_some()
     }
 
     /// Serves health checks and metrics until `stop` is cancelled.
@@ -59,7 +59,7 @@ impl StandbyAdmin {
         let connections_max = self.connections_max;
         serve::accept(
             listener,
-            monitoring().with_state(self),
+            monitoring_routes().with_state(self),
             None,
             connections_max,
             TaskTracker::new(),
@@ -69,7 +69,7 @@ impl StandbyAdmin {
     }
 }
 
-fn monitoring() -> Router<Arc<StandbyAdmin>> {
+fn monitoring_routes() -> Router<Arc<StandbyAdmin>> {
     let metrics = async |State(admin): Standby, headers: HeaderMap| {
         metrics::response(&headers, metrics::standby_text((admin.report)()))
     };

@@ -72,7 +72,9 @@ impl AdminBackend for FakeBackend {
     async fn device(&self, name: &str) -> Result<DeviceDiagnosis, Problem> {
         let device = DeviceReport { name: "DEV1".to_owned(), waiting: 3, ..Default::default() };
         let found = (name == device.name).then(|| DeviceDiagnosis { device, why: Vec::new() });
-        found.ok_or_else(|| crate::schema::Problem::not_found(format!("there is no device {name}")).frozen())
+        found.ok_or_else(|| {
+            crate::schema::Problem::not_found(format!("there is no device {name}")).into_public()
+        })
     }
     async fn messages(&self, _: &str, _: MessageQuery) -> Result<Page<MessageReport>, Problem> {
         Ok(Page { items: Vec::new(), next: None })
@@ -149,13 +151,13 @@ impl TestServer {
     }
 }
 
-fn bounds() -> AdminBounds {
+fn default_limits() -> AdminBounds {
     AdminBounds { connections_max: 4, request_time_max: Duration::from_secs(5) }
 }
 
 #[tokio::test]
 async fn only_monitoring_routes_are_public() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     let none = "";
     for (request, headers, status, content) in [
@@ -188,7 +190,7 @@ async fn only_monitoring_routes_are_public() {
 
 #[tokio::test]
 async fn backup_requires_token_and_absolute_path() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\nContent-Type: application/json\r\n");
     for (headers, body, status, content) in [
         ("", "{}", "401", "missing token"),
@@ -209,7 +211,7 @@ async fn backup_requires_token_and_absolute_path() {
 
 #[tokio::test]
 async fn metrics_use_openmetrics_format() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let response = server.request("GET /metrics", "").await;
     assert!(
         response.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
@@ -227,9 +229,11 @@ async fn metrics_use_openmetrics_format() {
 #[tokio::test]
 async fn slow_request_times_out_with_503() {
     let backend = FakeBackend { hang: true, ..FakeBackend::default() };
-    let server =
-        TestServer::start(backend, AdminBounds { request_time_max: Duration::from_millis(20), ..bounds() })
-            .await;
+    let server = TestServer::start(
+        backend,
+        AdminBounds { request_time_max: Duration::from_millis(20), ..default_limits() },
+    )
+    .await;
     let response = server.request("GET /metrics", "").await;
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     server.shut_down().await;
@@ -237,7 +241,7 @@ async fn slow_request_times_out_with_503() {
 
 #[tokio::test]
 async fn rejects_too_many_headers() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let response = server.request("GET /healthz", &format!("X: {}\r\n", "x".repeat(15 << 10))).await;
     assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     let many: String = (0..40).map(|n| format!("X{n}: x\r\n")).collect();
@@ -249,7 +253,8 @@ async fn rejects_too_many_headers() {
 #[tokio::test]
 async fn connections_over_limit_wait() {
     let server = Arc::new(
-        TestServer::start(FakeBackend::default(), AdminBounds { connections_max: 1, ..bounds() }).await,
+        TestServer::start(FakeBackend::default(), AdminBounds { connections_max: 1, ..default_limits() })
+            .await,
     );
     let mut holder = TcpStream::connect(server.address).await.unwrap();
     check_health(&mut holder).await;
@@ -276,7 +281,7 @@ async fn check_health(stream: &mut TcpStream) {
 
 #[tokio::test]
 async fn shutdown_ignores_idle_connections() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let mut idle = TcpStream::connect(server.address).await.unwrap();
     check_health(&mut idle).await;
     server.shut_down().await;
@@ -284,7 +289,7 @@ async fn shutdown_ignores_idle_connections() {
 
 #[tokio::test]
 async fn routes_and_authentication_match_openapi() {
-    let server = TestServer::start(FakeBackend::default(), bounds()).await;
+    let server = TestServer::start(FakeBackend::default(), default_limits()).await;
     let token = format!("Authorization: Bearer {TOKEN}\r\n");
     for (path, methods) in openapi(adapter::routes)["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {

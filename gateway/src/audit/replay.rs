@@ -18,7 +18,7 @@ use store::tools::REPLAY_FILE;
 use user_input::Kind;
 
 use super::{ACTIONS_FILE, ROTATED_FILES};
-use crate::schema::{DeviceChange, Intake, LastBackup, Operation, Replay};
+use crate::schema::{DeviceChange, Intake, LastBackup, Operation, ReplayAction};
 
 /// The action that a restore records first in the audit trail of the new data directory.
 pub(crate) const RESTORE: &str = "restore";
@@ -220,11 +220,11 @@ impl History {
             self.actions.iter().filter(|line| line.time >= since).map(|line| (&line.act, &line.details));
         for (action, details) in later.chain(pending.iter().map(|(action, details)| (action, details))) {
             match super::parse_operation(action, details).as_ref().map(Operation::replay) {
-                Some(Replay::Ignored) => {}
-                Some(Replay::NotRepeated(arguments)) => {
+                Some(ReplayAction::Ignored) => {}
+                Some(ReplayAction::NotRepeated(arguments)) => {
                     plan.not_repeated.push(format!("{action} {}", arguments.join(" ")));
                 }
-                Some(Replay::Devices(names, change)) => {
+                Some(ReplayAction::Devices(names, change)) => {
                     for name in names {
                         devices.entry(mq_name(name)).or_default().apply(change);
                     }
@@ -233,7 +233,7 @@ impl History {
             }
         }
         for (name, device) in devices {
-            device.add_to(name, &mut plan);
+            device.add_to_plan(name, &mut plan);
         }
         if let Some(first) = self.unreadable.first() {
             let count = self.unreadable.len();
@@ -322,7 +322,7 @@ impl DeviceChanges {
         }
     }
 
-    fn add_to(self, name: String, plan: &mut Plan) {
+    fn add_to_plan(self, name: String, plan: &mut Plan) {
         let device = || name.clone();
         plan.moved.extend(self.is_moved.then(device));
         // A removal is replayed as a revocation, which destroys no messages.
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn adoption_keeps_its_recorded_form() {
+    fn adopt_operation_audit_format_is_stable() {
         let adopt = Operation::MoveDevice { device: "SHOP".to_owned(), to: crate::schema::MoveTarget::Adopt };
         let (action, details) = crate::audit::action_and_details(&adopt);
         assert_eq!(details, json!({ "device": "SHOP", "to": "@here" }));

@@ -1,20 +1,20 @@
 //! Channel auto-definition: calls CHADEXIT, and validates its changes with the MQSC parser.
 
 use mq_wire::Reason;
-use mqe_exits::channel::{ChannelContext, ChannelDefinition, EndedByExit, ExitPoint, NamedExit};
+use mqe_exits::channel::{ChannelContext, ChannelDefinition, ChannelExitError, ExitPoint, NamedExit};
 use mqsc::{Attributes, SyntaxError, Value};
 use qmgr::AutoDefinition;
 
-use super::{ChannelServer, ask_core};
+use super::{ChannelServer, call_core};
 use crate::core::{ChannelCommand, CoreHandle, Stopped};
 
 /// The reason CHADEXIT did not produce a definition.
 #[derive(Debug, thiserror::Error)]
 enum ExitRefusal {
     #[error(transparent)]
-    Unavailable(EndedByExit),
+    Unavailable(ChannelExitError),
     #[error(transparent)]
-    Suppressed(EndedByExit),
+    Suppressed(ChannelExitError),
     #[error("CHADEXIT('{exit}') returned an invalid definition: {why}")]
     Invalid { exit: String, why: InvalidChanges },
 }
@@ -38,8 +38,13 @@ impl ChannelServer {
         exposed: bool,
     ) -> Result<bool, Stopped> {
         let (channel, address) = (caller.name, caller.address);
-        match ask_core(core, |responder| ChannelCommand::LookUpModel { channel, address, exposed, responder })
-            .await?
+        match call_core(core, |responder| ChannelCommand::LookUpModel {
+            channel,
+            address,
+            exposed,
+            responder,
+        })
+        .await?
         {
             Some(definition) => self.define(core, caller, definition).await,
             // Another client may have defined the channel meanwhile.
@@ -70,7 +75,7 @@ impl ChannelServer {
         };
         let definition = Box::new(definition);
         let outcome =
-            ask_core(core, |responder| ChannelCommand::Define { definition, verdict, responder }).await?;
+            call_core(core, |responder| ChannelCommand::Define { definition, verdict, responder }).await?;
         match outcome {
             Ok(()) => tracing::info!(channel = %caller.name, "channel auto-defined"),
             Err(reason) => {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mq_channel::message::MessageError;
 use mq_wire::{QMgrName, Reason, StatusCode};
-use mqe_exits::channel::EndedByExit;
-use qmgr::{CallRefusal, DisposalError, TlsRefusal};
+use mqe_exits::channel::ChannelExitError;
+use qmgr::{DisposalError, PartnerConnectError, TlsRefusal};
 
 use super::address::Address;
 use crate::core::Stopped;
@@ -38,9 +38,9 @@ pub(super) enum ConnectError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChannelError {
     #[error("{}", describe_protocol_error(.error))]
-    Protocol { error: MessageError, in_doubt: bool },
+    Protocol { error: MessageError, with_in_doubt: bool },
     #[error("AMQ9206: connection to the partner lost: {error}; the channel will reconnect automatically")]
-    Socket { error: io::Error, in_doubt: bool },
+    Socket { error: io::Error, with_in_doubt: bool },
     #[error("AMQ9202: no address in CONNAME is reachable: {0}; the channel will retry automatically")]
     NoAddress(#[from] ConnectError),
     #[error("{}", describe_queue_error(*.0))]
@@ -66,9 +66,9 @@ pub(super) enum ChannelError {
     #[error("AMQ9511: {description}; it stays on the transmission queue and blocks later messages: {error}")]
     NotSent { description: String, error: DisposalError },
     #[error("{error}")]
-    Exit { error: EndedByExit, in_doubt: bool },
+    Exit { error: ChannelExitError, with_in_doubt: bool },
     #[error(transparent)]
-    Refused(#[from] CallRefusal),
+    Refused(#[from] PartnerConnectError),
     #[error(transparent)]
     TlsRefused(#[from] TlsRefusal),
     #[error(transparent)]
@@ -78,11 +78,11 @@ pub(super) enum ChannelError {
     #[error("AMQ9528: the partner requested that the channel close; the channel will retry")]
     ClosedByPartner,
     #[error("AMQ9528: the channel was stopped")]
-    Stopped { in_doubt: bool },
+    Stopped { with_in_doubt: bool },
     #[error("the partner will call back")]
-    CallsBack,
+    CallbackExpected,
     #[error("AMQ9525: the queue manager is ending, or its journal failed")]
-    Core { in_doubt: bool },
+    Core { with_in_doubt: bool },
 }
 
 impl ChannelError {
@@ -90,29 +90,33 @@ impl ChannelError {
     /// stop, because the core may have ended this channel already, for example for an inbound call from the
     /// partner.
     pub(super) fn from_queue_reason(reason: Reason) -> Self {
-        if reason == Reason::HCONN_ERROR { Self::Stopped { in_doubt: false } } else { Self::Queue(reason) }
+        if reason == Reason::HCONN_ERROR {
+            Self::Stopped { with_in_doubt: false }
+        } else {
+            Self::Queue(reason)
+        }
     }
 
     /// Returns `true` if the partner may have committed the batch in progress.
     pub(super) fn is_in_doubt(&self) -> bool {
         match self {
-            Self::Protocol { in_doubt, .. }
-            | Self::Socket { in_doubt, .. }
-            | Self::Exit { in_doubt, .. }
-            | Self::Stopped { in_doubt }
-            | Self::Core { in_doubt } => *in_doubt,
+            Self::Protocol { with_in_doubt, .. }
+            | Self::Socket { with_in_doubt, .. }
+            | Self::Exit { with_in_doubt, .. }
+            | Self::Stopped { with_in_doubt }
+            | Self::Core { with_in_doubt } => *with_in_doubt,
             _ => false,
         }
     }
 
     /// Sets the in-doubt flag, on the variants that have one.
-    pub(super) fn in_doubt(self, doubt: bool) -> Self {
+    pub(super) fn with_in_doubt(self, doubt: bool) -> Self {
         match self {
-            Self::Protocol { error, .. } => Self::Protocol { error, in_doubt: doubt },
-            Self::Socket { error, .. } => Self::Socket { error, in_doubt: doubt },
-            Self::Exit { error, .. } => Self::Exit { error, in_doubt: doubt },
-            Self::Stopped { .. } => Self::Stopped { in_doubt: doubt },
-            Self::Core { .. } => Self::Core { in_doubt: doubt },
+            Self::Protocol { error, .. } => Self::Protocol { error, with_in_doubt: doubt },
+            Self::Socket { error, .. } => Self::Socket { error, with_in_doubt: doubt },
+            Self::Exit { error, .. } => Self::Exit { error, with_in_doubt: doubt },
+            Self::Stopped { .. } => Self::Stopped { with_in_doubt: doubt },
+            Self::Core { .. } => Self::Core { with_in_doubt: doubt },
             other => other,
         }
     }
@@ -132,31 +136,34 @@ impl ChannelError {
 
     /// Returns `true` if the error needs no operator action.
     pub(super) fn is_benign(&self) -> bool {
-        matches!(self, Self::ClosedByPartner | Self::Stopped { .. } | Self::CallsBack | Self::Core { .. })
+        matches!(
+            self,
+            Self::ClosedByPartner | Self::Stopped { .. } | Self::CallbackExpected | Self::Core { .. }
+        )
     }
 }
 
 impl From<MessageError> for ChannelError {
     fn from(error: MessageError) -> Self {
-        Self::Protocol { error, in_doubt: false }
+        Self::Protocol { error, with_in_doubt: false }
     }
 }
 
 impl From<io::Error> for ChannelError {
     fn from(error: io::Error) -> Self {
-        Self::Socket { error, in_doubt: false }
+        Self::Socket { error, with_in_doubt: false }
     }
 }
 
-impl From<EndedByExit> for ChannelError {
-    fn from(error: EndedByExit) -> Self {
-        Self::Exit { error, in_doubt: false }
+impl From<ChannelExitError> for ChannelError {
+    fn from(error: ChannelExitError) -> Self {
+        Self::Exit { error, with_in_doubt: false }
     }
 }
 
 impl From<Stopped> for ChannelError {
     fn from(_: Stopped) -> Self {
-        Self::Core { in_doubt: false }
+        Self::Core { with_in_doubt: false }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use mq_wire::{ChannelName, QMgrName};
 use mqsc::{Name, Refusal};
-use qmgr::{InDoubtReport, PingPlan};
+use qmgr::{InDoubtReport, PingTarget};
 
 use super::{ChannelError, ChannelServer, outbound};
 use crate::core::{ChannelCommand, Command, Lane};
@@ -35,9 +35,9 @@ enum QueryError {
 
 /// The reason why a request does not decide the batch.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Undecided {
+enum ResolveError {
     #[error("compare the channel status at both ends, then specify --commit or --backout with --force")]
-    NoChoice,
+    NoActionSpecified,
     #[error("the requested action contradicts the partner; omit it, or add --force")]
     Contradicted,
     #[error("compare the channel status at both ends, then add --force")]
@@ -50,7 +50,7 @@ pub(crate) async fn resolve(server: &ChannelServer, request: ResolveRequest) -> 
     let core = server.core.live_connection().await?;
     let name = Name::from(request.channel);
     let ask = |responder| Command::MessageChannel(ChannelCommand::GetPingPlan { name, responder });
-    let found = core.ask(Lane::Control, ask).await?;
+    let found = core.call(Lane::Control, ask).await?;
     let (plan, Some(in_doubt)) = found.map_err(refused)? else {
         return Err(Problem::refused(format!("channel {name} has no in-doubt batch to resolve")));
     };
@@ -64,10 +64,10 @@ pub(crate) async fn resolve(server: &ChannelServer, request: ResolveRequest) -> 
         return Ok(lines);
     }
     let (outcome, after_durable) =
-        super::ask_core(&core, |responder| ChannelCommand::Resolve { name, in_doubt, commit, responder })
+        super::call_core(&core, |responder| ChannelCommand::Resolve { name, in_doubt, commit, responder })
             .await?;
     outcome.map_err(refused)?;
-    core.durable(Some(after_durable)).await?;
+    core.wait_durable(Some(after_durable)).await?;
     lines.push(format!("the messages were {action}"));
     tracing::warn!(channel = %name, commit, "in-doubt batch resolved by an operator");
     Ok(lines)
@@ -82,7 +82,7 @@ fn refused(refusal: Refusal) -> Problem {
 async fn query_partner(
     server: &ChannelServer,
     channel: ChannelName,
-    plan: &PingPlan,
+    plan: &PingTarget,
     doubt: &InDoubtReport,
 ) -> Result<bool, QueryError> {
     let response = outbound::query_batch(server, channel, &plan.attributes, doubt.batch).await;
@@ -119,14 +119,14 @@ fn explain(name: Name, doubt: &InDoubtReport, partner_outcome: &Result<bool, Que
 
 /// Returns whether to commit. The operator's choice applies only if it matches the partner's outcome or is
 /// forced.
-fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool, Undecided> {
+fn decide(request: ResolveRequest, partner_outcome: Option<bool>) -> Result<bool, ResolveError> {
     match (request.commit, partner_outcome) {
         (None, Some(partner_outcome)) => Ok(partner_outcome),
-        (None, None) => Err(Undecided::NoChoice),
+        (None, None) => Err(ResolveError::NoActionSpecified),
         (Some(requested), Some(partner_outcome)) if requested == partner_outcome => Ok(requested),
         (Some(requested), _) if request.force => Ok(requested),
-        (Some(_), Some(_)) => Err(Undecided::Contradicted),
-        (Some(_), None) => Err(Undecided::Unconfirmed),
+        (Some(_), Some(_)) => Err(ResolveError::Contradicted),
+        (Some(_), None) => Err(ResolveError::Unconfirmed),
     }
 }
 

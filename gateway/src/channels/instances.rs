@@ -19,7 +19,7 @@ pub(crate) enum InstanceLimit {
 
 /// The open connections, counted by channel and client address.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Instances {
+pub(crate) struct InstanceCounter {
     counts: Arc<Mutex<HashMap<ChannelName, Counts>>>,
 }
 
@@ -31,15 +31,15 @@ struct Counts {
     disconnect_tokens: HashMap<IpAddr, CancellationToken>,
 }
 
-impl Instances {
+impl InstanceCounter {
     /// Counts a connection until the returned guard is dropped. Fails if a limit has been reached.
-    pub(crate) fn enter(
+    pub(crate) fn register(
         &self,
         channel: ChannelName,
         client: IpAddr,
         all_max: u32,
         client_max: u32,
-    ) -> Result<Instance, InstanceLimit> {
+    ) -> Result<InstanceGuard, InstanceLimit> {
         let mut counts = self.lock();
         let channel_counts = counts.entry(channel).or_default();
         let client_count = channel_counts.by_client.get(&client).copied().unwrap_or_default();
@@ -54,7 +54,7 @@ impl Instances {
         channel_counts.all += 1;
         channel_counts.by_client.insert(client, client_count + 1);
         let disconnect_requested = channel_counts.disconnect_tokens.entry(client).or_default().child_token();
-        Ok(Instance { instances: self.clone(), channel, client, disconnect_requested })
+        Ok(InstanceGuard { instances: self.clone(), channel, client, disconnect_requested })
     }
 
     /// Closes a client's current connections on a channel.
@@ -68,7 +68,7 @@ impl Instances {
         }
     }
 
-    fn leave(&self, channel: &ChannelName, client: &IpAddr) {
+    fn unregister(&self, channel: &ChannelName, client: &IpAddr) {
         let mut counts = self.lock();
         let Some(channel_counts) = counts.get_mut(channel) else { return };
         channel_counts.all = channel_counts.all.saturating_sub(1);
@@ -92,14 +92,14 @@ impl Instances {
 
 /// A connection that counts against its channel's limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Instance {
-    instances: Instances,
+pub(crate) struct InstanceGuard {
+    instances: InstanceCounter,
     channel: ChannelName,
     client: IpAddr,
     disconnect_requested: CancellationToken,
 }
 
-impl Instance {
+impl InstanceGuard {
     /// Waits until an operator requests that the connection be closed. Stays pending if `instance` is `None`.
     pub(crate) async fn disconnect_requested(instance: Option<&Self>) {
         match instance {
@@ -109,9 +109,9 @@ impl Instance {
     }
 }
 
-impl Drop for Instance {
+impl Drop for InstanceGuard {
     fn drop(&mut self) {
-        self.instances.leave(&self.channel, &self.client);
+        self.instances.unregister(&self.channel, &self.client);
     }
 }
 
@@ -123,22 +123,22 @@ mod tests {
 
     #[test]
     fn enforces_channel_and_client_limits() {
-        let instances = Instances::default();
+        let instances = InstanceCounter::default();
         let channel: ChannelName = "DEV.APP.SVRCONN".parse().unwrap();
         let client = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
-        let enter = |last| instances.enter(channel, client(last), 3, 2);
+        let enter = |last| instances.register(channel, client(last), 3, 2);
         let first = enter(1).unwrap();
         let _second = enter(1).unwrap();
         assert_eq!(enter(1).unwrap_err(), InstanceLimit::Client);
         let _third = enter(2).unwrap();
         assert_eq!(enter(2).unwrap_err(), InstanceLimit::Channel);
         let other: ChannelName = "DEV.ADMIN.SVRCONN".parse().unwrap();
-        let _other = instances.enter(other, client(1), 1, 1).unwrap();
+        let _other = instances.register(other, client(1), 1, 1).unwrap();
         drop(first);
         let again = enter(1).unwrap();
         drop((again, _second, _third, _other));
         assert!(instances.lock().is_empty(), "closed connections leave no entries");
-        assert_eq!(instances.enter(channel, client(1), 0, 9).unwrap_err(), InstanceLimit::Channel);
+        assert_eq!(instances.register(channel, client(1), 0, 9).unwrap_err(), InstanceLimit::Channel);
         assert!(instances.lock().is_empty());
     }
 }

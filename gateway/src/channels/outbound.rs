@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_channel::message::{Caller, HandshakeOutcome, LastBatch, SecurityExitInput, SendingEnd, SendingEvent};
+use mq_channel::message::{
+    ChannelCaller, HandshakeOutcome, LastBatch, SecurityExitInput, SendingEnd, SendingEvent,
+};
 use mq_client::TlsOptions;
 use mq_wire::{ChannelName, QMgrName};
 use mqe_exits::channel::ChannelContext;
 use mqsc::{Attribute, Attributes, ObjectKind};
-use qmgr::{ChannelEnding, ChannelRun};
+use qmgr::{ChannelEndReason, ChannelInstanceId};
 
 use super::error::{ChannelError, ConnectError};
 use super::link::Link;
@@ -22,16 +24,16 @@ use crate::net;
 /// Starts a channel, and runs it until it stops.
 pub(super) async fn start(
     server: Arc<ChannelServer>,
-    run: ChannelRun,
+    run: ChannelInstanceId,
     kind: ObjectKind,
     name: ChannelName,
     attributes: Box<Attributes>,
 ) {
     let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
-    let on_abort = ChannelCommand::Ended { run, ending: ChannelEnding::Failed { in_doubt: true } };
+    let on_abort = ChannelCommand::Ended { run, ending: ChannelEndReason::Failed { in_doubt: true } };
     let disconnect_guard = DisconnectGuard::new(Arc::clone(&core), Command::MessageChannel(on_abort));
-    let (stop_tokens, count_guard) = (server.register(run), server.count.enter());
+    let (stop_tokens, count_guard) = (server.register(run), server.count.register());
     let channel = Channel {
         server: &server,
         core: &core,
@@ -43,7 +45,7 @@ pub(super) async fn start(
     tracing::info!("AMQ9002: the channel is starting");
     let outcome = tokio::select! {
         biased;
-        () = core.ended() => Err(ChannelError::Core { in_doubt: true }),
+        () = core.wait_for_journal_failure() => Err(ChannelError::Core { with_in_doubt: true }),
         outcome = connect_and_run(&channel, kind) => outcome,
     };
     channel.finish(outcome).await;
@@ -53,22 +55,22 @@ pub(super) async fn start(
 
 async fn connect_and_run(channel: &Channel<'_>, kind: ObjectKind) -> Result<(), ChannelError> {
     let Channel { server, run, name, attributes, .. } = *channel;
-    super::ask_core(channel.core, |reply| ChannelCommand::Open { run, responder: reply })
+    super::call_core(channel.core, |reply| ChannelCommand::Open { run, responder: reply })
         .await?
         .map_err(ChannelError::from_queue_reason)?;
     let dialler =
         Dialler { server, name, attributes, sends: kind != ObjectKind::Requester, channel: Some(channel) };
     let agreed = tokio::select! {
         biased;
-        () = channel.stop_tokens.immediate.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
-        () = channel.stop_tokens.quiesce.cancelled() => return Err(ChannelError::Stopped { in_doubt: false }),
+        () = channel.stop_tokens.immediate.cancelled() => return Err(ChannelError::Stopped { with_in_doubt: false }),
+        () = channel.stop_tokens.quiesce.cancelled() => return Err(ChannelError::Stopped { with_in_doubt: false }),
         agreed = dialler.connect() => agreed,
     };
     match agreed? {
         (link, HandshakeOutcome::Opened(opened)) => channel.transfer(opened, link).await,
         (link, HandshakeOutcome::CallsBack | HandshakeOutcome::Goes(_)) => {
             link.close().await;
-            Err(ChannelError::CallsBack)
+            Err(ChannelError::CallbackExpected)
         }
     }
 }
@@ -107,7 +109,8 @@ impl Dialler<'_> {
             }
         }
         // A partner that closed a requester's connection may still call back.
-        if let Some(at) = failed.iter().position(|(_, error)| matches!(error, ChannelError::CallsBack)) {
+        if let Some(at) = failed.iter().position(|(_, error)| matches!(error, ChannelError::CallbackExpected))
+        {
             return Err(failed.swap_remove(at).1);
         }
         if failed.len() == 1 {
@@ -165,8 +168,12 @@ impl Dialler<'_> {
 /// Negotiates until both ends agree, or the partner announces that it will call back.
 async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOutcome, ChannelError> {
     let Dialler { server, name, attributes, sends, .. } = *dialler;
-    let mut caller =
-        Caller::new(server.terms(name, attributes), sends, clock::now().instant, server.handshake_timeout);
+    let mut caller = ChannelCaller::new(
+        server.terms(name, attributes),
+        sends,
+        clock::now().instant,
+        server.handshake_timeout,
+    );
     loop {
         link.flush(|| caller.poll_output()).await?;
         caller = match caller.outcome() {
@@ -190,7 +197,7 @@ async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOu
 }
 
 /// Waits for input from the partner, and passes security messages to the security exit.
-async fn handle_input(caller: &mut Caller, link: &mut Link) -> Result<(), ChannelError> {
+async fn handle_input(caller: &mut ChannelCaller, link: &mut Link) -> Result<(), ChannelError> {
     tokio::select! {
         read = link.read() => match read? {
             Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
@@ -198,7 +205,7 @@ async fn handle_input(caller: &mut Caller, link: &mut Link) -> Result<(), Channe
                 caller.handle_end_of_stream()?;
                 // A sender that will call back may simply disconnect. Any other server may do the same, so
                 // the remaining addresses are still tried.
-                return Err(ChannelError::CallsBack);
+                return Err(ChannelError::CallbackExpected);
             }
         },
         () = clock::sleep_until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
@@ -248,11 +255,11 @@ async fn request_once(
 ) -> Result<(QMgrName, SendingEvent), ChannelError> {
     let dialler = Dialler { server, name, attributes, sends: true, channel: None };
     let (mut link, HandshakeOutcome::Opened(mut opened)) = dialler.connect().await? else {
-        return Err(ChannelError::CallsBack);
+        return Err(ChannelError::CallbackExpected);
     };
     let partner = opened.terms().partner.qmgr_name;
     link.open(&mut opened);
-    let mut end = SendingEnd::new(opened).ok_or(ChannelError::CallsBack)?;
+    let mut end = SendingEnd::new(opened).ok_or(ChannelError::CallbackExpected)?;
     send_request(&mut end);
     let reply = loop {
         // Skip a close request, because it is not the response.

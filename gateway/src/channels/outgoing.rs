@@ -3,13 +3,13 @@
 //! exits.
 
 use bytes::{Bytes, BytesMut};
-use mq_channel::message::{AgreedTerms, Partner};
+use mq_channel::message::{NegotiatedChannelParams, Partner};
 use mq_wire::{
     ByteOrder, Coding, ConvertOptions, DataDescription, DecodeError, EbcdicNewline, Encoding, Feedback,
     FormatName, Mqmd, Mqmde, Mqxqh, Reader, Reason, Writer, convert_message,
 };
 use mqe_exits::ExitMessage;
-use mqe_exits::channel::{ChannelExits, EndedByExit, ExitPoint, Suppressed};
+use mqe_exits::channel::{ChannelExitError, ChannelExits, ExitPoint, SuppressedMessage};
 use mqsc::{Attribute, Keyword};
 use qmgr::UndeliverableMessage;
 
@@ -18,7 +18,7 @@ use crate::core::{self, LockedBody};
 
 /// A message that cannot be sent over the channel.
 #[derive(Debug)]
-pub(super) struct Unsendable {
+pub(super) struct UnsendableMessage {
     pub(super) detail: String,
     /// The dead letter, or `None` if the message is unreadable.
     pub(super) dead_letter: Option<Box<UndeliverableMessage>>,
@@ -48,9 +48,9 @@ impl Rejection {
 pub(super) async fn prepare_messages(
     channel: &Channel<'_>,
     locked: Vec<LockedBody>,
-    terms: &AgreedTerms,
+    terms: &NegotiatedChannelParams,
     exits: &ChannelExits,
-) -> Result<Vec<Result<Bytes, Unsendable>>, EndedByExit> {
+) -> Result<Vec<Result<Bytes, UnsendableMessage>>, ChannelExitError> {
     let mut all = Vec::with_capacity(locked.len());
     for locked in locked {
         all.push(read(locked, terms, channel).await);
@@ -69,7 +69,9 @@ pub(super) async fn prepare_messages(
         let bytes = match outcomes.next() {
             None => before.clone(),
             Some(Ok(passed)) => passed.into_parts().1,
-            Some(Err(Suppressed { reason, why: detail })) => return Err(refused(&before, reason, detail)),
+            Some(Err(SuppressedMessage { reason, why: detail })) => {
+                return Err(refused(&before, reason, detail));
+            }
         };
         match check(&bytes, &before, terms) {
             Ok(()) => Ok(bytes),
@@ -80,7 +82,7 @@ pub(super) async fn prepare_messages(
 }
 
 /// Checks that the partner will accept a message. A rejected message would block the channel forever.
-fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), Rejection> {
+fn check(bytes: &Bytes, before: &Bytes, terms: &NegotiatedChannelParams) -> Result<(), Rejection> {
     let (length, length_max) = (bytes.len() - Mqxqh::LENGTH, terms.max_msg_length as usize);
     if length <= length_max && bytes[..Mqxqh::LENGTH] == before[..Mqxqh::LENGTH] {
         return Ok(());
@@ -101,11 +103,11 @@ fn check(bytes: &Bytes, before: &Bytes, terms: &AgreedTerms) -> Result<(), Rejec
 /// Reads a message and re-encodes its header in the native coding. Returns it with a matching descriptor.
 async fn read(
     locked: LockedBody,
-    terms: &AgreedTerms,
+    terms: &NegotiatedChannelParams,
     channel: &Channel<'_>,
-) -> Result<(Mqmd, Bytes), Unsendable> {
+) -> Result<(Mqmd, Bytes), UnsendableMessage> {
     let expiry_ms = locked.expiry_ms;
-    let unreadable = |detail: String| Unsendable { detail, dead_letter: None };
+    let unreadable = |detail: String| UnsendableMessage { detail, dead_letter: None };
     let record = core::read(locked.body).await.map_err(|error| unreadable(error.to_string()))?;
     let outer = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))
         .map_err(|error| unreadable(format!("invalid message descriptor: {error}")))?;
@@ -120,7 +122,10 @@ async fn read(
                 (channel.attributes.name(Attribute::XMITQ).unwrap_or_default().into(), channel.server.q_mgr);
             let dead_letter =
                 Some(Box::new(UndeliverableMessage { reason, queue, q_mgr, md: outer, body: record.body }));
-            return Err(Unsendable { detail: "the transmission header is missing".to_owned(), dead_letter });
+            return Err(UnsendableMessage {
+                detail: "the transmission header is missing".to_owned(),
+                dead_letter,
+            });
         }
     };
     let mut data = record.body.slice(Mqxqh::LENGTH..);
@@ -143,7 +148,7 @@ async fn read(
         );
         if converted.warning != Reason::NONE {
             let detail = format!("data conversion for the partner failed: {}", converted.warning);
-            return Err(Unsendable {
+            return Err(UnsendableMessage {
                 detail,
                 dead_letter: Some(dead_letter_for(converted.warning, header, data)),
             });
@@ -167,11 +172,11 @@ fn decode_header(bytes: &Bytes) -> Result<Mqxqh, DecodeError> {
 
 /// Builds the error for a refused message. The dead letter holds the message as it was before the exits,
 /// because they run again when it is re-driven.
-fn refused(before: &Bytes, reason: Reason, detail: String) -> Unsendable {
+fn refused(before: &Bytes, reason: Reason, detail: String) -> UnsendableMessage {
     let dead_letter = decode_header(before)
         .ok()
         .map(|header| dead_letter_for(reason, header, before.slice(Mqxqh::LENGTH..)));
-    Unsendable { detail, dead_letter }
+    UnsendableMessage { detail, dead_letter }
 }
 
 fn dead_letter_for(reason: Reason, header: Mqxqh, body: Bytes) -> Box<UndeliverableMessage> {

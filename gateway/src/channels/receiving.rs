@@ -8,16 +8,16 @@ use std::time::Duration;
 use mq_channel::message::{OpenChannel, ReceivedMessage, ReceivingEnd, ReceivingEvent};
 use mq_wire::{LastBatch, Mqxqh, Reason, StatusCode};
 use mqe_exits::ExitMessage;
-use mqe_exits::channel::{ExitPoint, FailedPut, Suppressed};
+use mqe_exits::channel::{ExitPoint, FailedPut, SuppressedMessage};
 use mqsc::Attribute;
 use qmgr::{ChannelMessage, ResyncInfo};
 
 use super::error::ChannelError;
 use super::link::Link;
-use super::{Channel, ask_core};
+use super::{Channel, call_core};
 use crate::clock;
 use crate::core::{self, ChannelCommand};
-use crate::net::{Charge, PartialMessage, SenderKind, Upload};
+use crate::net::{MemoryReservation, PartialMessage, SenderKind, Upload};
 
 /// Receives messages until the channel stops.
 pub(super) async fn receive(
@@ -28,13 +28,13 @@ pub(super) async fn receive(
 ) -> Result<(), ChannelError> {
     let Some(protocol) = ReceivingEnd::new(opened, sync_state.last, sync_state.next) else { return Ok(()) };
     let upload = channel.server.incoming.upload(SenderKind::Server);
-    let mut receiving = Receiving {
+    let mut receiving = ChannelReceiver {
         channel,
         link,
         protocol,
         upload,
         messages: Vec::new(),
-        charges: Vec::new(),
+        reservations: Vec::new(),
         in_batch: false,
         is_finished: false,
     };
@@ -47,24 +47,24 @@ pub(super) async fn receive(
         let _ = receiving.flush().await;
         outcome
     });
-    outcome.await.unwrap_or(Err(ChannelError::Stopped { in_doubt: false }))
+    outcome.await.unwrap_or(Err(ChannelError::Stopped { with_in_doubt: false }))
 }
 
-struct Receiving<'a> {
+struct ChannelReceiver<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
     protocol: ReceivingEnd,
     /// The messages from the last read that have not been sent to the core yet.
     messages: Vec<ReceivedMessage>,
     /// The memory reservations for the long messages in `messages`.
-    charges: Vec<Charge>,
+    reservations: Vec<MemoryReservation>,
     upload: Upload,
     /// Whether messages have arrived whose batch is not confirmed yet.
     in_batch: bool,
     is_finished: bool,
 }
 
-impl Receiving<'_> {
+impl ChannelReceiver<'_> {
     async fn run(&mut self) -> Result<(), ChannelError> {
         let mut alarm = clock::Alarm::new();
         let mut stopping = false;
@@ -122,7 +122,7 @@ impl Receiving<'_> {
         match event {
             ReceivingEvent::Message(message) => {
                 self.in_batch |= message.in_batch;
-                self.charges.extend(self.upload.complete(message.data.len()));
+                self.reservations.extend(self.upload.complete(message.data.len()));
                 self.messages.push(message);
             }
             ReceivingEvent::Confirm(batch) => self.confirm(batch).await?,
@@ -137,12 +137,13 @@ impl Receiving<'_> {
 
     /// Runs the received messages through the exits and puts them to their queues, in order.
     async fn deliver(&mut self) -> Result<(), ChannelError> {
-        let (received, _charges) = (std::mem::take(&mut self.messages), std::mem::take(&mut self.charges));
+        let (received, _charges) =
+            (std::mem::take(&mut self.messages), std::mem::take(&mut self.reservations));
         let mut outcomes = self.run_message_exits(&received).await?.into_iter();
         let mut passed = VecDeque::with_capacity(received.len());
         for ReceivedMessage { in_batch, header, data: body } in received {
             let mut message = ChannelMessage { in_batch, header, body, file: None };
-            if let Some(Err(Suppressed { reason, why: detail })) = outcomes
+            if let Some(Err(SuppressedMessage { reason, why: detail })) = outcomes
                 .next()
                 .map(|changed| changed?.map_or(Ok(()), |changed| apply_exit_changes(&mut message, changed)))
             {
@@ -162,7 +163,7 @@ impl Receiving<'_> {
     async fn run_message_exits(
         &self,
         received: &[ReceivedMessage],
-    ) -> Result<Vec<Result<Option<ExitMessage>, Suppressed>>, ChannelError> {
+    ) -> Result<Vec<Result<Option<ExitMessage>, SuppressedMessage>>, ChannelError> {
         if !self.link.exits.has(ExitPoint::Message) {
             return Ok(Vec::new());
         }
@@ -185,7 +186,7 @@ impl Receiving<'_> {
         let mut count = 0_u32;
         while !messages.is_empty() {
             let (run, traffic, submitted) = (self.channel.run, self.link.traffic(), messages.len());
-            let put = ask_core(self.channel.core, |responder| ChannelCommand::Put {
+            let put = call_core(self.channel.core, |responder| ChannelCommand::Put {
                 run,
                 traffic,
                 messages,
@@ -240,7 +241,7 @@ impl Receiving<'_> {
                 .is_none()
             {
                 self.send_stop_status();
-                return Err(ChannelError::Stopped { in_doubt: false });
+                return Err(ChannelError::Stopped { with_in_doubt: false });
             }
             if until <= heartbeat_at {
                 return Ok(true);
@@ -260,7 +261,7 @@ impl Receiving<'_> {
             msg_desc.msg_id
         );
         let (run, message) = (self.channel.run, Box::new(message));
-        match ask_core(self.channel.core, |responder| ChannelCommand::Undeliverable {
+        match call_core(self.channel.core, |responder| ChannelCommand::Undeliverable {
             run,
             message,
             reason,
@@ -279,17 +280,19 @@ impl Receiving<'_> {
         self.deliver().await?;
         let Channel { core, run, .. } = *self.channel;
         let (confirmed, after_durable) =
-            ask_core(core, |responder| ChannelCommand::Confirm { run, last, responder }).await?;
+            call_core(core, |responder| ChannelCommand::Confirm { run, last, responder }).await?;
         self.in_batch = false;
         let batch = confirmed.map_err(ChannelError::NotStored)?;
-        core.durable(Some(after_durable)).await.map_err(|_| ChannelError::Core { in_doubt: false })?;
+        core.wait_durable(Some(after_durable))
+            .await
+            .map_err(|_| ChannelError::Core { with_in_doubt: false })?;
         Ok(self.protocol.committed(clock::now().instant, batch.dead_letters > 0)?)
     }
 }
 
 /// Applies the exits' changes to a message.
-fn apply_exit_changes(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), Suppressed> {
-    let corrupted = |error| Suppressed {
+fn apply_exit_changes(message: &mut ChannelMessage, passed: ExitMessage) -> Result<(), SuppressedMessage> {
+    let corrupted = |error| SuppressedMessage {
         reason: Reason::XQH_ERROR,
         why: format!("a message exit corrupted the header: {error}"),
     };

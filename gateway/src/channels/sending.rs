@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::error::ChannelError;
 use super::link::Link;
-use super::{Channel, ask_core, outgoing};
+use super::{Channel, call_core, outgoing};
 use crate::clock;
 use crate::core::{ChannelCommand, Command, Lane, NextMessages};
 
@@ -44,7 +44,7 @@ pub(super) async fn send(
             .and_then(|value| u64::try_from(value).ok())
             .filter(|value| *value > 0)
     };
-    let mut sending = Sending {
+    let mut sending = ChannelSender {
         channel,
         link,
         protocol,
@@ -70,12 +70,12 @@ pub(super) async fn send(
         }
         outcome
     });
-    let outcome = outcome.await.unwrap_or(Err(ChannelError::Stopped { in_doubt: false }));
+    let outcome = outcome.await.unwrap_or(Err(ChannelError::Stopped { with_in_doubt: false }));
     let in_doubt = sending.commit_unreported || sending.protocol.is_in_doubt();
-    outcome.map_err(|error| error.in_doubt(in_doubt))
+    outcome.map_err(|error| error.with_in_doubt(in_doubt))
 }
 
-struct Sending<'a> {
+struct ChannelSender<'a> {
     channel: &'a Channel<'a>,
     link: &'a mut Link,
     protocol: SendingEnd,
@@ -115,7 +115,7 @@ enum CloseReason {
     ClosedByPartner,
 }
 
-impl Sending<'_> {
+impl ChannelSender<'_> {
     async fn run(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
         let now = clock::now().instant;
         match sync_state.doubt {
@@ -228,12 +228,13 @@ impl Sending<'_> {
 
     async fn handle_next(&mut self, result: Option<NextResult>) -> Result<(), ChannelError> {
         (self.next, self.is_next_cancelled) = (None, false);
-        let next =
-            result.ok_or(ChannelError::Core { in_doubt: false })?.map_err(ChannelError::from_queue_reason)?;
+        let next = result
+            .ok_or(ChannelError::Core { with_in_doubt: false })?
+            .map_err(ChannelError::from_queue_reason)?;
         let Some(next) = next else {
             return if self.batch.is_some() { self.confirm().await } else { self.continue_or_close().await };
         };
-        let (last, full) = (next.last, next.full);
+        let (last, full) = (next.is_last, next.is_batch_full);
         self.send_messages(next).await?;
         let now = clock::now().instant;
         self.idle_since = now;
@@ -293,27 +294,27 @@ impl Sending<'_> {
     async fn dispose_unsendable(
         &self,
         id: store::Id,
-        unsendable: outgoing::Unsendable,
+        unsendable: outgoing::UnsendableMessage,
     ) -> Result<Position, ChannelError> {
         let Channel { core, run, .. } = *self.channel;
-        let outgoing::Unsendable { detail: cause, dead_letter } = unsendable;
+        let outgoing::UnsendableMessage { detail: cause, dead_letter } = unsendable;
         let Some(dead_letter) = dead_letter else {
             let description = format!("message {id} on a transmission queue: {cause}");
-            core.send(Lane::Complete, Command::Damaged { id, description }).await?;
-            return Ok(ask_core(core, |responder| ChannelCommand::Skip { run, id, responder }).await?);
+            core.send(Lane::Completion, Command::Damaged { id, description }).await?;
+            return Ok(call_core(core, |responder| ChannelCommand::Skip { run, id, responder }).await?);
         };
         let description = format!(
             "message {} for {} at {} cannot be sent ({cause})",
             dead_letter.md.msg_id, dead_letter.queue, dead_letter.q_mgr
         );
-        let (disposed, after_durable) = ask_core(core, |responder| ChannelCommand::DisposeUnsendable {
+        let (disposed, after_durable) = call_core(core, |responder| ChannelCommand::DisposeUnsendable {
             run,
             id,
             letter: dead_letter,
             responder,
         })
         .await?;
-        match disposed.ok_or(ChannelError::Stopped { in_doubt: false })? {
+        match disposed.ok_or(ChannelError::Stopped { with_in_doubt: false })? {
             Ok(disposal) => tracing::warn!("AMQ9544: {description}: {disposal}"),
             Err(cause) => return Err(ChannelError::NotSent { description, error: cause }),
         }
@@ -323,8 +324,8 @@ impl Sending<'_> {
     /// Requests confirmation of the batch from the partner, once the local record of the batch is durable.
     async fn confirm(&mut self) -> Result<(), ChannelError> {
         let Some(batch) = self.batch.take() else { return Ok(()) };
-        let durable = self.channel.core.durable(Some(batch.after_durable)).await;
-        durable.map_err(|_| ChannelError::Core { in_doubt: false })?;
+        let durable = self.channel.core.wait_durable(Some(batch.after_durable)).await;
+        durable.map_err(|_| ChannelError::Core { with_in_doubt: false })?;
         self.channel.notify_core(ChannelCommand::AwaitingConfirm { run: self.channel.run }).await?;
         self.protocol.confirm(clock::now().instant, self.batch_heartbeat);
         self.flush().await

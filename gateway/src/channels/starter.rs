@@ -9,15 +9,15 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use super::{ChannelServer, outbound};
-use crate::core::{ChannelCommand, Command, Lane, MqscResult, ToChannels};
+use crate::core::{ChannelCommand, ChannelStarterRequest, Command, Lane, MqscResult};
 
-pub(crate) struct Starter {
+pub(crate) struct ChannelStarter {
     pub(crate) server: Arc<ChannelServer>,
-    pub(crate) requests: mpsc::UnboundedReceiver<ToChannels>,
+    pub(crate) requests: mpsc::UnboundedReceiver<ChannelStarterRequest>,
     pub(crate) tracker: TaskTracker,
 }
 
-impl Starter {
+impl ChannelStarter {
     /// Runs until the service stops.
     pub(crate) async fn run(mut self) {
         let quiesce = self.server.quiesce.clone();
@@ -37,7 +37,7 @@ impl Starter {
                 tokio::select! {
                     biased;
                     () = quiesce.cancelled() => return,
-                    () = core.ended() => break,
+                    () = core.wait_for_journal_failure() => break,
                     request = self.requests.recv() => match request {
                         Some(request) => self.handle_request(request),
                         None => return,
@@ -47,18 +47,20 @@ impl Starter {
         }
     }
 
-    fn handle_request(&self, request: ToChannels) {
+    fn handle_request(&self, request: ChannelStarterRequest) {
         let server = Arc::clone(&self.server);
         match request {
-            ToChannels::Request(ChannelRequest::Start { run, kind, name, attributes }) => {
+            ChannelStarterRequest::Request(ChannelRequest::Start { run, kind, name, attributes }) => {
                 let span = tracing::info_span!("channel", %name);
                 self.tracker.spawn(outbound::start(server, run, kind, name, attributes).instrument(span));
             }
-            ToChannels::Request(ChannelRequest::Stop { run, at_once }) => server.running.stop(run, at_once),
-            ToChannels::Request(ChannelRequest::HangUp { channel, address }) => {
+            ChannelStarterRequest::Request(ChannelRequest::Stop { run, at_once }) => {
+                server.running.stop(run, at_once);
+            }
+            ChannelStarterRequest::Request(ChannelRequest::HangUp { channel, address }) => {
                 server.clients.disconnect(channel, address);
             }
-            ToChannels::Ping { name, plan, bytes, responder, result } => {
+            ChannelStarterRequest::Ping { name, plan, bytes, responder, result } => {
                 self.tracker.spawn(async move {
                     let pinged = outbound::ping(&server, name.channel(), &plan.attributes, bytes).await;
                     let result = match pinged {

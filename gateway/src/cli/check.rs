@@ -13,12 +13,12 @@ use std::time::Duration;
 use clap::Args;
 use mqe_exits::Registry;
 use mqe_tls::{EXPIRY_WARNING_DAYS, Expiry, Severity};
-use mqsc::{Effect, LocatedCommand, Unmatchable};
+use mqsc::{Effect, LocatedCommand, UnmatchableValue};
 use serde_json::json;
 
 use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
-use super::run::{Settings, ensure_not_exposed, exposed_by_insecure};
+use super::run::{Settings, ensure_not_exposed, insecure_flag_warnings};
 use super::{AlreadyReported, PROGRAM, owner};
 use crate::core::{DEVELOPER_CHANNELS, developer_warning};
 use crate::net::Certificates;
@@ -91,7 +91,7 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     }
     findings.summaries.push(match (findings.problems.len(), warnings.len()) {
         (0, 1..) => format!("{name}: `run` will start, but see the notes"),
-        (problems, _) => format!("{name}: {}", verdict(problems)),
+        (problems, _) => format!("{name}: {}", format_verdict(problems)),
     });
     findings.notes.extend(warnings.into_iter().map(Problem::without_location));
     for script in &config.queue_manager.mqsc {
@@ -169,7 +169,7 @@ fn startup_errors_for_service_user(config: &Config, registry: &Registry) -> Vec<
 
 /// Returns warnings about settings that `run` accepts but that are unsafe.
 fn warnings(settings: &Settings, config: &Config) -> Vec<String> {
-    let mut warnings = exposed_by_insecure(config);
+    let mut warnings = insecure_flag_warnings(config);
     if !config.queue_manager.listen.ip().is_loopback() {
         // The developer objects stay in the store after `dev_objects` is turned off, so query the store if
         // there is one.
@@ -248,7 +248,11 @@ fn check_script(file: &Path, config: &QueueManager, findings: &mut Findings) {
     findings.notes.extend(more(notes));
     match read {
         Ok(()) => {
-            findings.summaries.push(format!("{}: {commands} commands, {}", file.display(), verdict(errors)));
+            findings.summaries.push(format!(
+                "{}: {commands} commands, {}",
+                file.display(),
+                format_verdict(errors)
+            ));
         }
         Err(error) => findings.problems.push(Problem::without_location(format!("{error:#}"))),
     }
@@ -266,7 +270,7 @@ fn command_notes(located: &LocatedCommand, services: bool) -> Vec<String> {
         };
         Some(format!("{} is stored and displayed, but has no effect {when}", row.word()))
     });
-    let rule = Unmatchable::in_command(command).map(|found| format!("accepted, not enforced: {found}"));
+    let rule = UnmatchableValue::in_command(command).map(|found| format!("accepted, not enforced: {found}"));
     let insert = located
         .unfilled_insert()
         .map(|insert| format!("{insert} is an insert, and only +QMNAME+ is filled in"));
@@ -280,7 +284,7 @@ fn problem_at(file: &Path, location: mqsc::SourcePosition, message: String) -> P
     Problem { place: Some(location), message }
 }
 
-fn verdict(problems: usize) -> String {
+fn format_verdict(problems: usize) -> String {
     match problems {
         0 => "no problems found".to_owned(),
         1 => "1 problem".to_owned(),

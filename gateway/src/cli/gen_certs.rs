@@ -40,7 +40,7 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     if let Some(file) = files.find(|file| file.symlink_metadata().is_ok()) {
         anyhow::bail!("{} already exists, so nothing was written; choose another directory", file.display());
     }
-    super::owner::adopt(directory, &[]);
+    super::owner::adopt_file_owner(directory, &[]);
     let write = || {
         let authority = Authority::create(directory)?;
         authority.server(&args.host)?;

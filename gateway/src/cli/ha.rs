@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use pg_mirror::Database;
-use store::mirror::{self, Copied, Head, Mirror, ReplicaError, State};
+use store::mirror::{self, CopySummary, Head, Mirror, ReplicaError, State};
 use store::tools;
 
 use super::destructive::{self, ConfirmArgs, DryRun};
@@ -90,8 +90,8 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let config = location.config()?;
     let data = config.store.directory.as_path();
     let owner = match &args.command {
-        HaCommand::Export { to, .. } => owner::adopt(to, &[data]),
-        _ => owner::adopt(data, &[]),
+        HaCommand::Export { to, .. } => owner::adopt_file_owner(to, &[data]),
+        _ => owner::adopt_file_owner(data, &[]),
     };
     let database = Arc::new(ha::database(&config)?);
     anyhow::ensure!(
@@ -127,10 +127,10 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     writeln!(io::stdout(), "{summary}")?;
     // Skip the audit entry on an operator's host that has the configuration but no data directory.
     if data.is_dir() {
-        owner::adopt(data, &[]);
+        owner::adopt_file_owner(data, &[]);
         Audit::new(data, u64::MAX)
             .record_blocking(&Entry::new(
-                Actor::this_process(),
+                Actor::current_process(),
                 action,
                 serde_json::json!({ "done": summary }),
             ))
@@ -275,7 +275,7 @@ fn ensure_no_active_node(config: &Config, database: &Database) -> anyhow::Result
     Ok(())
 }
 
-fn describe(copied: Copied) -> String {
+fn describe(copied: CopySummary) -> String {
     let identity = if copied.is_restore { "it takes a new identity" } else { "its identity is unchanged" };
     format!("({} files, {}); {identity}", copied.files, bytes(copied.bytes))
 }

@@ -184,7 +184,8 @@ impl ServiceArgs {
     ///
     /// ureq cannot return the socket of an upgraded connection, so this request is written directly.
     pub(super) async fn upgrade_to_mq(&self) -> anyhow::Result<Box<dyn Transport>> {
-        let ((address, link), token, (path, protocol)) = (self.link()?, self.token()?, MQ_UPGRADE);
+        let ((address, link), token, (path, protocol)) =
+            (self.select_transport()?, self.token()?, MQ_UPGRADE);
         let (is_plain, host) = (matches!(link, Link::Plain), link.host(&address).to_owned());
         let upgrade = async {
             let mut stream = link.open(&address).await?;
@@ -237,7 +238,7 @@ impl ServiceArgs {
         // Read the token before connecting, because a connection error would hide that the data directory is
         // wrong.
         self.token()?;
-        let (address, link) = self.link()?;
+        let (address, link) = self.select_transport()?;
         self.request_via(&address, link, timeout, ApiRequest { method, path, body })
     }
 
@@ -278,17 +279,17 @@ impl ServiceArgs {
     ///
     /// The admin socket is preferred because it needs no certificate. TCP is the fallback, because a service
     /// may have no socket, and the socket of a killed service or in a copied directory refuses connections.
-    fn link(&self) -> anyhow::Result<(String, Link)> {
+    fn select_transport(&self) -> anyhow::Result<(String, Link)> {
         let data = self.admin.is_none().then(|| self.data_directory()).transpose()?;
         match data.and_then(|data| Some((connect_to_socket(&data).ok()?, data))) {
             Some((socket, data)) => {
                 Ok((data.join(store::tools::ADMIN_SOCKET).display().to_string(), Link::Socket(socket)))
             }
-            None => self.link_to(self.address()?),
+            None => self.transport_for_address(self.address()?),
         }
     }
 
-    fn link_to(&self, address: String) -> anyhow::Result<(String, Link)> {
+    fn transport_for_address(&self, address: String) -> anyhow::Result<(String, Link)> {
         let link = self.admin_tls(&address)?.map_or(Link::Plain, Link::Tls);
         Ok((address, link))
     }
@@ -316,7 +317,7 @@ impl ServiceArgs {
             let probe = |(address, link): (String, _)| {
                 self.request_via(&address, link, Some(CONNECT_TIMEOUT), request)
             };
-            let reason = match self.link_to(node.clone()).and_then(probe) {
+            let reason = match self.transport_for_address(node.clone()).and_then(probe) {
                 Ok(Response { status: 200, body }) if is_standby(&body) => "a standby".to_owned(),
                 // A gateway without [ha] may not have the route.
                 Ok(Response { status: 200 | 404, .. }) => {
@@ -401,7 +402,7 @@ pub(super) fn percent_encode(name: &str) -> String {
 
 /// Calls `attempt` with each socket address that `address` resolves to, until a call succeeds. Returns the
 /// last error if none does.
-fn first_reachable<T>(
+fn try_each_address<T>(
     address: impl ToSocketAddrs,
     mut attempt: impl FnMut(SocketAddr) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
@@ -441,7 +442,7 @@ fn send_request(
         .timeout_per_write(Some(IO_TIMEOUT))
         .build();
     let agent = Agent::with_parts(config, link, DefaultResolver::default());
-    let response = first_reachable(addresses, |address| {
+    let response = try_each_address(addresses, |address| {
         let request = ureq::http::Request::builder()
             .method(method)
             .uri(format!("http://{address}{API}{path}"))

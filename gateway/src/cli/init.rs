@@ -54,7 +54,7 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.production {
         return production::write(&args.directory, &args.host, args.data.as_deref());
     }
-    owner::adopt(&args.directory, &[]);
+    owner::adopt_file_owner(&args.directory, &[]);
     write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])
 }
 

@@ -97,7 +97,7 @@ impl LocationArgs {
     pub(super) fn directory_for_writing(&self) -> anyhow::Result<PathBuf> {
         let directory = self.directory()?;
         let file = self.file().filter(|_| !directory.exists());
-        owner::adopt(&directory, file.as_deref().as_slice());
+        owner::adopt_file_owner(&directory, file.as_deref().as_slice());
         owner::ensure_service_user(&directory)?;
         Ok(directory)
     }

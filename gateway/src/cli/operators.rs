@@ -84,7 +84,7 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
             let (warning, directory) =
                 (location.unused_directory_warning()?, location.directory_for_writing()?);
             let token =
-                location.with_accounts(|files| Operators::change(files, |all| all.add(name, *role)))?;
+                location.with_accounts(|files| Operators::update_file(files, |all| all.add(name, *role)))?;
             record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
             warning.inspect(|warning| eprintln!("{warning}"));
             eprintln!("added operator {name} to the gateway in {}", directory.display());
@@ -114,7 +114,7 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
 pub(super) fn remove(location: &LocationArgs, name: &str) -> anyhow::Result<bool> {
     let existed = location.with_accounts(|files| {
         let exists = Operators::read(files)?.iter().any(|(known, _)| known == name);
-        Ok(exists && Operators::change(files, |operators| Ok(operators.remove(name)))?)
+        Ok(exists && Operators::update_file(files, |operators| Ok(operators.remove(name)))?)
     })?;
     if existed {
         record(&location.directory()?, "remove-operator", json!({ "operator": name }))?;
@@ -125,6 +125,6 @@ pub(super) fn remove(location: &LocationArgs, name: &str) -> anyhow::Result<bool
 fn record(directory: &Path, action: &str, details: Value) -> anyhow::Result<()> {
     // Only the service rotates the file, because it knows the size limit.
     Audit::new(directory, u64::MAX)
-        .record_blocking(&Entry::new(Actor::this_process(), action, details))
+        .record_blocking(&Entry::new(Actor::current_process(), action, details))
         .context("the change was made, but could not be recorded in the audit trail")
 }

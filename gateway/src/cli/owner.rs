@@ -35,7 +35,7 @@ impl Owner {
 /// When running as root, makes new files belong to the owner of `target`. If `target` is missing or owned by
 /// root, uses the owner of `related`, and then that of the directory in which `target` will be created.
 /// Returns the adopted owner, if any.
-pub(super) fn adopt(target: &Path, related: &[&Path]) -> Option<Owner> {
+pub(super) fn adopt_file_owner(target: &Path, related: &[&Path]) -> Option<Owner> {
     if !rustix::process::geteuid().is_root() {
         return None;
     }

@@ -40,7 +40,7 @@ pub(super) fn read_password(user: &str, file: Option<&Path>, is_new: bool) -> an
 
 /// Like [`read_password`], but takes the first line of redirected standard input instead of prompting, as IBM
 /// MQ's `-u` does.
-pub(super) fn password_or_first_line(user: &str, file: Option<&Path>) -> anyhow::Result<Password> {
+pub(super) fn read_password_or_stdin(user: &str, file: Option<&Path>) -> anyhow::Result<Password> {
     if file.is_some() || std::env::var_os(VARIABLE).is_some() || std::io::stdin().is_terminal() {
         return read_password(user, file, false);
     }

@@ -88,10 +88,10 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
         );
     }
     let config = Config::load(file.as_deref(), &overrides)?;
-    super::owner::adopt(&config.store.directory, &[]);
+    super::owner::adopt_file_owner(&config.store.directory, &[]);
     ensure_not_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
-    warn_of_exposure(&config);
+    log_exposure_warnings(&config);
     let invocation = Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool };
     service::run(config, invocation, super::check::ensure_usable)
 }
@@ -132,7 +132,7 @@ fn unauthenticated_listeners(config: &Config) -> anyhow::Result<Vec<(&'static st
 }
 
 /// Describes what `--insecure` exposes.
-pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
+pub(super) fn insecure_flag_warnings(config: &Config) -> Vec<String> {
     let exposed = unauthenticated_listeners(config).ok().filter(|_| config.insecure).unwrap_or_default();
     let describe = |(section, address)| {
         let risk = match section {
@@ -147,8 +147,8 @@ pub(super) fn exposed_by_insecure(config: &Config) -> Vec<String> {
     exposed.into_iter().map(describe).collect()
 }
 
-fn warn_of_exposure(config: &Config) {
-    exposed_by_insecure(config).iter().for_each(|warning| tracing::warn!("{warning}"));
+fn log_exposure_warnings(config: &Config) {
+    insecure_flag_warnings(config).iter().for_each(|warning| tracing::warn!("{warning}"));
     let mq = (QueueManager::NAME, config.queue_manager.listen, config.queue_manager.tls);
     for (section, address, tls) in std::iter::once(mq).chain(config.device_listeners()) {
         if !tls && !address.ip().is_loopback() {
@@ -180,7 +180,7 @@ mod tests {
             keys[index] = "";
             assert!(ensure_not_exposed(&parse(keys)).is_err(), "{keys:?}");
         }
-        assert_eq!(exposed_by_insecure(&Config { insecure: true, ..parse([""; 3]) }).len(), 3);
+        assert_eq!(insecure_flag_warnings(&Config { insecure: true, ..parse([""; 3]) }).len(), 3);
     }
 
     #[test]

@@ -50,7 +50,7 @@ enum StoreCommand {
     #[command(
         after_help = "Example:\n  mqe-gateway store stat\n  mqe-gateway store stat --data /var/lib/mqe --json"
     )]
-    Stat(StoreOrService),
+    Stat(StoreAccessArgs),
     /// Write a consistent backup of the store and users to TO; the service can keep running
     #[command(
         after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  mqe-gateway store backup /backup/mqe \
@@ -118,7 +118,7 @@ struct DataArgs {
 }
 
 #[derive(Debug, Args)]
-struct StoreOrService {
+struct StoreAccessArgs {
     #[command(flatten)]
     data: DataArgs,
     /// Admin address of the running service [default: the socket in the data directory]
@@ -141,7 +141,7 @@ fn print(as_json: bool, json: impl FnOnce() -> Value, text: impl FnOnce() -> Str
 pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     match &args.command {
         StoreCommand::Check(data) => check(data),
-        StoreCommand::Stat(StoreOrService { data, admin, tls }) => stat(data, admin.as_deref(), tls),
+        StoreCommand::Stat(StoreAccessArgs { data, admin, tls }) => stat(data, admin.as_deref(), tls),
         StoreCommand::Backup(args) => backup::run(args),
         StoreCommand::Restore(args) => restore::run(args),
         StoreCommand::Replay { old, since, dry_run, data, tls } => {
@@ -165,7 +165,7 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
 }
 
 fn salvage(from: &Path, to: &Path, dry_run: bool, as_json: bool) -> anyhow::Result<()> {
-    let owner = owner::adopt(to, &[from]).filter(|_| !dry_run);
+    let owner = owner::adopt_file_owner(to, &[from]).filter(|_| !dry_run);
     let salvage = if dry_run { tools::predict_salvage } else { tools::salvage };
     let mut report = with_progress("salvage", || salvage(from, to))
         .map_err(|error| explain_if_in_use(error, "salvage"))?;

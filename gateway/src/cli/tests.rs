@@ -91,5 +91,5 @@ fn every_command_has_an_example() {
 
 #[test]
 fn multiline_error_is_joined() {
-    assert_eq!(one_line("a\n  b\n\nc"), "a; b; c");
+    assert_eq!(join_lines("a\n  b\n\nc"), "a; b; c");
 }

@@ -105,7 +105,7 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     warning.inspect(|warning| eprintln!("{warning}"));
     apply(args)?;
     let entry =
-        Entry::new(Actor::this_process(), action, serde_json::json!({ "user": user, "groups": groups }));
+        Entry::new(Actor::current_process(), action, serde_json::json!({ "user": user, "groups": groups }));
     // Only the service rotates the audit file, because it knows the size limit.
     Audit::new(&directory, u64::MAX)
         .record_blocking(&entry)

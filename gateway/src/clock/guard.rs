@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 /// The threshold for a jump. A smaller difference between the two clocks is accepted immediately.
 const JUMP_MS_MIN: u64 = 60_000;
 /// How long a jump is ignored without an operator's decision.
-const HOLD: Duration = Duration::from_secs(600);
+const HOLD_PERIOD: Duration = Duration::from_secs(600);
 
 /// A jump of the system clock that the service has not accepted yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Jump {
     /// The size of the jump, which is positive if the system clock is ahead.
-    pub(crate) by_ms: i64,
+    pub(crate) delta_ms: i64,
     /// The time at which the service accepts the jump automatically.
     pub(crate) hold_until: Instant,
 }
@@ -24,15 +24,15 @@ pub(crate) struct Jump {
 #[derive(Debug)]
 pub(super) struct Guard {
     /// The last trusted reading of the system clock, and when it was taken.
-    trusted: (u64, Instant),
+    trusted_reading: (u64, Instant),
     pub(super) jump: Option<Jump>,
     /// The number of jumps that were accepted.
-    pub(super) accepted: u64,
+    pub(super) accepted_count: u64,
 }
 
 /// A state change caused by a clock reading, for logging.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum ClockEvent {
     Jumped(i64),
     Reverted,
     Accepted(i64),
@@ -40,31 +40,31 @@ pub(super) enum Change {
 
 impl Guard {
     pub(super) fn new(system_ms: u64, now: Instant) -> Self {
-        Self { trusted: (system_ms, now), jump: None, accepted: 0 }
+        Self { trusted_reading: (system_ms, now), jump: None, accepted_count: 0 }
     }
 
     /// Returns the time to use, given a reading of the system clock.
-    pub(super) fn read(&mut self, system_ms: u64, now: Instant) -> (u64, Option<Change>) {
-        let (trusted_ms, trusted_at) = self.trusted;
+    pub(super) fn read(&mut self, system_ms: u64, now: Instant) -> (u64, Option<ClockEvent>) {
+        let (trusted_ms, trusted_at) = self.trusted_reading;
         let expected_ms = trusted_ms + now.saturating_duration_since(trusted_at).as_millis() as u64;
-        let by_ms = system_ms as i64 - expected_ms as i64;
+        let delta_ms = system_ms as i64 - expected_ms as i64;
         let change = match self.jump {
-            _ if by_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| Change::Reverted),
-            Some(jump) if jump.by_ms.abs_diff(by_ms) <= JUMP_MS_MIN => {
+            _ if delta_ms.unsigned_abs() <= JUMP_MS_MIN => self.jump.take().map(|_| ClockEvent::Reverted),
+            Some(jump) if jump.delta_ms.abs_diff(delta_ms) <= JUMP_MS_MIN => {
                 if now < jump.hold_until {
                     return (expected_ms, None);
                 }
                 self.jump = None;
-                self.accepted += 1;
-                Some(Change::Accepted(by_ms))
+                self.accepted_count += 1;
+                Some(ClockEvent::Accepted(delta_ms))
             }
             // A new jump restarts the hold period.
             _ => {
-                self.jump = Some(Jump { by_ms, hold_until: now + HOLD });
-                return (expected_ms, Some(Change::Jumped(by_ms)));
+                self.jump = Some(Jump { delta_ms, hold_until: now + HOLD_PERIOD });
+                return (expected_ms, Some(ClockEvent::Jumped(delta_ms)));
             }
         };
-        self.trusted = (system_ms, now);
+        self.trusted_reading = (system_ms, now);
         (system_ms, change)
     }
 
@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn temporary_jump_is_ignored() {
+    fn temporary_clock_jump_is_ignored() {
         for error_ms in [MONTH, -MONTH] {
             assert_eq!(offsets(&[(1, error_ms), (500, error_ms), (501, 0), (2_000, 0)]), [0; 4]);
         }
     }
 
     #[test]
-    fn lasting_jump_is_accepted_after_ten_minutes() {
+    fn persistent_clock_jump_is_accepted() {
         assert_eq!(offsets(&[(1, MONTH), (600, MONTH), (601, MONTH), (602, MONTH)]), [0, 0, MONTH, MONTH]);
         assert_eq!(offsets(&[(1, MONTH), (600, 2 * MONTH), (700, 2 * MONTH)]), [0; 3]);
     }

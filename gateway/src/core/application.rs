@@ -10,10 +10,10 @@ use mq_wire::{
 use qmgr::{CallId, Connect, ConnectionKind, GetRequest, OpenRequest, Reply, Rights, Verb};
 use tokio::sync::mpsc;
 
-use super::command::{Command, MqReply, ToMq};
+use super::command::{Command, MqReply, MqResponse};
 use super::handle::{CoreHandle, DisconnectGuard};
 use super::lanes::Lane;
-use super::storage::bodies::Bodies;
+use super::storage::bodies::BodyBudget;
 use crate::core::MqCommand;
 
 /// An in-process MQ connection that makes one call at a time.
@@ -23,8 +23,8 @@ use crate::core::MqCommand;
 #[derive(Debug)]
 pub(crate) struct Application {
     core: Arc<CoreHandle>,
-    bodies: Bodies,
-    responses: mpsc::UnboundedReceiver<ToMq>,
+    bodies: BodyBudget,
+    responses: mpsc::UnboundedReceiver<MqResponse>,
     calls: u64,
     /// Closes the connection and its open queues on drop.
     _disconnect_guard: DisconnectGuard,
@@ -32,7 +32,7 @@ pub(crate) struct Application {
 
 impl Application {
     /// Connects with administrator rights. Waits if the store is recovering.
-    pub(crate) async fn connect(core: &CoreHandle, bodies: &Bodies, name: &str) -> Result<Self, Reason> {
+    pub(crate) async fn connect(core: &CoreHandle, bodies: &BodyBudget, name: &str) -> Result<Self, Reason> {
         let core = Arc::new(core.live_connection().await.map_err(connection_broken)?);
         let (out, responses) = mpsc::unbounded_channel();
         core.send(Lane::Control, Command::Mq(MqCommand::Opened { conn: core.conn(), out }))
@@ -70,7 +70,7 @@ impl Application {
             | GetOptions::ACCEPT_TRUNCATED_MSG;
         let gmo = Mqgmo { options, wait_interval: WAIT_UNLIMITED, ..Mqgmo::default() };
         let request = GetRequest::new(handle, gmo, bytes_max);
-        let MqReply::Got(got, records) = self.call(Verb::Get(Box::new(request))).await? else {
+        let MqReply::Message(got, records) = self.call(Verb::Get(Box::new(request))).await? else {
             return Err(Reason::UNEXPECTED_ERROR);
         };
         let needed = got.deliver_length as usize;
@@ -89,14 +89,14 @@ impl Application {
     async fn call(&mut self, verb: Verb) -> Result<MqReply, Reason> {
         self.calls += 1;
         let command = Command::Mq(MqCommand::Call { conn: self.core.conn(), call: CallId(self.calls), verb });
-        self.core.send(Lane::Intake, command).await.map_err(connection_broken)?;
+        self.core.send(Lane::Request, command).await.map_err(connection_broken)?;
         let response = tokio::select! {
             biased;
-            () = self.core.ended() => None,
+            () = self.core.wait_for_journal_failure() => None,
             response = self.responses.recv() => response,
         };
         let response = response.ok_or(Reason::CONNECTION_BROKEN)?;
-        self.core.durable(response.after_durable).await.map_err(connection_broken)?;
+        self.core.wait_durable(response.after_durable).await.map_err(connection_broken)?;
         match response.reply {
             MqReply::Plain(Reply::Plain { cc: CompCode::FAILED, reason }) => Err(reason),
             MqReply::Plain(Reply::NotGot(not_got)) => Err(not_got.reason),

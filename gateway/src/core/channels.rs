@@ -11,9 +11,10 @@ use std::sync::Arc;
 use mq_wire::{ChannelName, LastBatch, Luwid, QMgrName, Reason};
 use mqsc::{Name, Refusal};
 use qmgr::{
-    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelEnding, ChannelMessage,
-    ChannelRequest, ChannelRun, ChannelSummary, ConfirmedBatch, Disposal, DisposalError, InDoubtReport,
-    NegotiatedParameters, PartnerCall, PingPlan, ResyncInfo, TlsSession, Traffic, UndeliverableMessage,
+    AutoDefinition, ChannelBatch, ChannelEndReason, ChannelInstanceId, ChannelMessage, ChannelRequest,
+    ChannelSummary, ConfirmedBatch, Disposal, DisposalError, InDoubtReport, NegotiatedParameters,
+    PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequest, PingTarget, RequestedChannel,
+    ResyncInfo, TlsSession, Traffic, UndeliverableMessage,
 };
 use store::{Id, Position};
 use tokio::sync::oneshot;
@@ -29,12 +30,12 @@ pub(crate) enum ChannelCommand {
     /// Enables starting channels, once there is a task to run them.
     EnableStarts,
     /// Opens a channel whose start was requested.
-    Open { run: ChannelRun, responder: oneshot::Sender<Result<(), Reason>> },
+    Open { run: ChannelInstanceId, responder: oneshot::Sender<Result<(), Reason>> },
     /// Looks up the channel that an inbound partner connection requests.
     LookUp {
-        call: Box<PartnerCall>,
+        call: Box<PartnerConnectRequest>,
         tls: Option<Arc<TlsSession>>,
-        responder: oneshot::Sender<Result<CalledChannel, CallRefusal>>,
+        responder: oneshot::Sender<Result<RequestedChannel, PartnerConnectError>>,
     },
     /// Checks whether an unknown channel that a client requests would be auto-defined.
     LookUpModel {
@@ -50,66 +51,73 @@ pub(crate) enum ChannelCommand {
         responder: oneshot::Sender<Result<(), Reason>>,
     },
     /// Starts the channel for an inbound partner that has passed the security exit.
-    Accept { call: Box<PartnerCall>, tls: Option<Arc<TlsSession>>, responder: oneshot::Sender<CallOutcome> },
+    Accept {
+        call: Box<PartnerConnectRequest>,
+        tls: Option<Arc<TlsSession>>,
+        responder: oneshot::Sender<PartnerConnectOutcome>,
+    },
     /// Records the address at which the partner was reached.
-    Binding { run: ChannelRun, connection: String, tls: Option<Arc<TlsSession>> },
+    Binding { run: ChannelInstanceId, connection: String, tls: Option<Arc<TlsSession>> },
     /// Records that negotiation is complete. The returned channel state may be sent to the partner once the
     /// returned position is durable.
     Bound {
-        run: ChannelRun,
+        run: ChannelInstanceId,
         parameters: NegotiatedParameters,
         responder: oneshot::Sender<(Option<Result<ResyncInfo, QMgrName>>, Position)>,
     },
     /// Records the outcome of the batch that was in doubt.
-    Resolved { run: ChannelRun, committed: bool },
+    Resolved { run: ChannelInstanceId, committed: bool },
     /// Requests the next messages to send. Waits until there are some, or returns `None` after
     /// [`ChannelCommand::CancelNext`].
-    Next { run: ChannelRun, traffic: Traffic, responder: NextReply },
+    Next { run: ChannelInstanceId, traffic: Traffic, responder: NextMessagesResponder },
     /// Cancels a pending [`ChannelCommand::Next`].
-    CancelNext { run: ChannelRun },
+    CancelNext { run: ChannelInstanceId },
     /// Records that the partner is being asked to confirm the batch.
-    AwaitingConfirm { run: ChannelRun },
+    AwaitingConfirm { run: ChannelInstanceId },
     /// The partner has committed the batch.
-    Committed { run: ChannelRun },
+    Committed { run: ChannelInstanceId },
     /// The partner has backed out the batch.
-    BackedOut { run: ChannelRun },
+    BackedOut { run: ChannelInstanceId },
     /// Removes a message that cannot be sent from the transmission queue.
     DisposeUnsendable {
-        run: ChannelRun,
+        run: ChannelInstanceId,
         id: Id,
         letter: Box<UndeliverableMessage>,
         responder: oneshot::Sender<(DisposalResult, Position)>,
     },
     /// Leaves an unreadable message out of the batch.
-    Skip { run: ChannelRun, id: Id, responder: oneshot::Sender<Position> },
+    Skip { run: ChannelInstanceId, id: Id, responder: oneshot::Sender<Position> },
     /// Puts received messages. If one is refused, it is returned with all messages after it.
     Put {
-        run: ChannelRun,
+        run: ChannelInstanceId,
         traffic: Traffic,
         messages: VecDeque<ChannelMessage>,
         responder: oneshot::Sender<Result<(), (Reason, VecDeque<ChannelMessage>)>>,
     },
     /// Marks the channel as PAUSED until it retries a message.
-    Pause { run: ChannelRun },
+    Pause { run: ChannelInstanceId },
     /// Treats a received message as undeliverable.
     Undeliverable {
-        run: ChannelRun,
+        run: ChannelInstanceId,
         message: Box<ChannelMessage>,
         reason: Reason,
         responder: oneshot::Sender<DisposalResult>,
     },
     /// Commits a batch that was received completely.
     Confirm {
-        run: ChannelRun,
+        run: ChannelInstanceId,
         last: LastBatch,
         responder: oneshot::Sender<(Result<ConfirmedBatch, Reason>, Position)>,
     },
     /// Sets the next sequence number, after a RESET CHANNEL at the partner.
-    Reset { run: ChannelRun, sequence: u32 },
+    Reset { run: ChannelInstanceId, sequence: u32 },
     /// The channel has ended.
-    Ended { run: ChannelRun, ending: ChannelEnding },
+    Ended { run: ChannelInstanceId, ending: ChannelEndReason },
     /// Requests the settings for contacting a channel's partner, and the batch that is in doubt, if any.
-    GetPingPlan { name: Name, responder: oneshot::Sender<Result<(PingPlan, Option<InDoubtReport>), Refusal>> },
+    GetPingPlan {
+        name: Name,
+        responder: oneshot::Sender<Result<(PingTarget, Option<InDoubtReport>), Refusal>>,
+    },
     /// Applies an operator's decision on a batch that is in doubt.
     Resolve {
         name: Name,
@@ -123,7 +131,7 @@ pub(crate) enum ChannelCommand {
 pub(crate) type DisposalResult = Option<Result<Disposal, DisposalError>>;
 
 /// The reply channel for [`ChannelCommand::Next`].
-pub(crate) type NextReply = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
+pub(crate) type NextMessagesResponder = oneshot::Sender<Result<Option<NextMessages>, Reason>>;
 
 /// The next messages of a channel's batch.
 #[derive(Debug)]
@@ -134,22 +142,22 @@ pub(crate) struct NextMessages {
     /// The messages, each with whether it is persistent.
     pub(crate) messages: Vec<(LockedBody, bool)>,
     /// Whether there is nothing more to add now, because the batch is full or the queue is empty.
-    pub(crate) last: bool,
+    pub(crate) is_last: bool,
     /// Whether the batch is full.
-    pub(crate) full: bool,
+    pub(crate) is_batch_full: bool,
     /// The position that must be durable before the partner is asked to confirm the batch.
     pub(crate) after_durable: Position,
 }
 
 /// A request from the core to the task that starts channels.
 #[derive(Debug)]
-pub(crate) enum ToChannels {
+pub(crate) enum ChannelStarterRequest {
     /// A request from the queue manager.
     Request(ChannelRequest),
     /// Runs PING CHANNEL: contacts the partner, then responds to the command.
     Ping {
         name: Name,
-        plan: PingPlan,
+        plan: PingTarget,
         bytes: usize,
         responder: oneshot::Sender<MqscResult>,
         result: MqscResult,
@@ -157,12 +165,12 @@ pub(crate) enum ToChannels {
 }
 
 /// The channels that are waiting for messages.
-pub(super) type WaitingChannels = HashMap<ChannelRun, NextReply>;
+pub(super) type WaitingChannels = HashMap<ChannelInstanceId, NextMessagesResponder>;
 
 impl Core {
-    pub(super) fn channel_command(&mut self, command: ChannelCommand, turn: &mut Turn) {
+    pub(super) fn handle_channel_command(&mut self, command: ChannelCommand, turn: &mut Turn) {
         let now = turn.qmgr_now();
-        let Turn { batch, mq: out, .. } = turn;
+        let Turn { batch, mq_effects: out, .. } = turn;
         let manager = &mut self.queue_manager;
         match command {
             ChannelCommand::EnableStarts => manager.serve_channels(),
@@ -247,8 +255,8 @@ impl Core {
     }
 
     /// Adds channel statistics to a status report, and lists the channels that hold up messages as problems.
-    pub(super) fn report_channels(&self, report: &mut StatusReport) {
-        const NAMED_MAX: usize = 10;
+    pub(super) fn add_channel_status(&self, report: &mut StatusReport) {
+        const LISTED_CHANNELS_MAX: usize = 10;
         let ChannelSummary { active, retrying, stopped, undelivered } = self.queue_manager.channel_summary();
         report.channels = ChannelsReport {
             active: active as u64,
@@ -270,11 +278,11 @@ impl Core {
             let seconds = at.saturating_duration_since(clock::now().instant).as_secs();
             format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
         });
-        report.problems.extend(stopped.chain(retrying).take(NAMED_MAX));
+        report.problems.extend(stopped.chain(retrying).take(LISTED_CHANNELS_MAX));
     }
 
     /// Fetches a channel's next messages, or keeps the request until some arrive.
-    fn next_messages(&mut self, run: ChannelRun, responder: NextReply, turn: &mut Turn) {
+    fn next_messages(&mut self, run: ChannelInstanceId, responder: NextMessagesResponder, turn: &mut Turn) {
         match self.queue_manager.channel_next(turn.qmgr_now(), run, &mut turn.batch) {
             Ok(Some(next)) => turn.channels.push((responder, next)),
             Ok(None) => {
@@ -286,7 +294,7 @@ impl Core {
 
     /// Assigns the messages that arrived in this event loop iteration to the channels that are waiting for
     /// messages.
-    pub(super) fn feed_channels(&mut self, turn: &mut Turn) {
+    pub(super) fn dispatch_to_waiting_channels(&mut self, turn: &mut Turn) {
         if self.channels.is_empty() {
             return;
         }
@@ -299,9 +307,19 @@ impl Core {
 
     /// Sends the fetched messages to their channel tasks. The batch must have been submitted, so that the
     /// bodies are readable.
-    pub(super) fn reply_to_channels(&self, batches: Vec<(NextReply, ChannelBatch)>, after_durable: Position) {
+    pub(super) fn reply_to_channels(
+        &self,
+        batches: Vec<(NextMessagesResponder, ChannelBatch)>,
+        after_durable: Position,
+    ) {
         for (responder, next) in batches {
-            let ChannelBatch { luwid, before: previous_sequence, messages, last, full } = next;
+            let ChannelBatch {
+                luwid,
+                before: previous_sequence,
+                messages,
+                last: is_last,
+                full: is_batch_full,
+            } = next;
             let messages = messages.into_iter().map(|locked| {
                 let body = LockedBody {
                     body: self.store().body(locked.id, locked.place),
@@ -314,8 +332,8 @@ impl Core {
                 luwid,
                 previous_sequence,
                 messages: messages.collect(),
-                last,
-                full,
+                is_last,
+                is_batch_full,
                 after_durable,
             };
             reply(responder, Ok(Some(next)));

@@ -15,7 +15,7 @@ use store::{BodyFile, BodyRef, Id, Position, Record};
 use super::channels::ChannelCommand;
 use super::delivery::outbox::OutboxCommand;
 use super::event_loop::Turn;
-use super::storage::bodies::Records;
+use super::storage::bodies::MessageRecords;
 use super::storage::offload::LoadResult;
 use super::{AdminCommand, Core, DeviceCommand, MqCommand, ObjectCommand, OperationResult, SourceCommand};
 
@@ -32,7 +32,7 @@ pub(crate) enum Command {
     /// A command from a message channel.
     MessageChannel(ChannelCommand),
     /// A command for an MQTT or HTTP device.
-    Hosted(super::HostedCommand),
+    Session(super::SessionCommand),
     /// A command from a link between gateways.
     Peer(super::PeerCommand),
     /// A command from an outbox task.
@@ -47,7 +47,7 @@ pub(crate) enum Command {
         description: String,
     },
     /// An operator's query about devices or their messages.
-    Inspect(super::Inspection),
+    Inspect(super::InspectCommand),
     /// Begins shutdown: new connections are refused, and calls with a FAIL_IF_QUIESCING option fail,
     /// including waiting gets.
     Quiesce,
@@ -100,7 +100,7 @@ impl ChannelSettings {
 
 /// A response to an MQ client. It must not be sent until `after_durable` is durable.
 #[derive(Debug)]
-pub(crate) struct ToMq {
+pub(crate) struct MqResponse {
     pub(crate) call: CallId,
     pub(crate) after_durable: Option<Position>,
     pub(crate) reply: MqReply,
@@ -112,18 +112,22 @@ pub(crate) enum MqReply {
     /// A response that needs no read from the store.
     Plain(qmgr::Reply),
     /// A retrieved message, whose descriptor and data must still be read.
-    Got(Box<GetResult>, Records),
+    Message(Box<GetResult>, MessageRecords),
 }
 
 /// Output for a device. Items are sent in order, each once the position that it depends on is durable.
 #[derive(Debug)]
-pub(crate) enum ToDevice {
+pub(crate) enum DeviceOutput {
     /// A frame that needs no read from the store.
     Frame { after_durable: Option<Position>, request: RequestId, frame: Frame },
     /// A message, whose envelope and payload must still be read.
     Message { after_durable: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
     /// The session of an MQTT or HTTP device has opened. Sent instead of WELCOME.
-    Joined { after_durable: Option<Position>, joined: Box<mqe::area::Joined>, topics: Arc<super::TopicRules> },
+    SessionOpened {
+        after_durable: Option<Position>,
+        joined: Box<mqe::area::SessionSnapshot>,
+        topics: Arc<super::TopicRules>,
+    },
     /// Closes the connection.
     Close { code: ErrorCode },
 }
@@ -134,16 +138,16 @@ pub(crate) struct DeviceLogin {
     pub(crate) request: RequestId,
     pub(crate) id: mqe::DeviceId,
     pub(crate) hello: mqe::frame::Hello,
-    pub(crate) caller: mqe::area::Caller,
+    pub(crate) caller: mqe::area::LoginClientInfo,
     /// The session parameters of an MQTT or HTTP device.
-    pub(crate) join: Option<Box<mqe::area::Join>>,
+    pub(crate) join: Option<Box<mqe::area::SessionParams>>,
 }
 
 /// The MQTT-specific options of a put.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DevicePutOptions {
     /// The QoS 2 packet id that the put reserves, for duplicate detection.
-    pub(crate) claim: Option<(u16, mqe::area::Claim)>,
+    pub(crate) packet_id_claim: Option<(u16, mqe::area::PacketIdClaim)>,
     /// The correlation data to keep for the reply.
     pub(crate) correlation: Option<Bytes>,
     /// The dead letter to write if the put is refused, for a device that cannot be notified of a refusal.
@@ -151,7 +155,7 @@ pub(crate) struct DevicePutOptions {
     /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_dead_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
-    pub(crate) refusal_closes: bool,
+    pub(crate) close_on_refusal: bool,
 }
 
 /// A device's put that has run through the exits.
@@ -253,7 +257,7 @@ pub(crate) struct TransferResult {
     pub(crate) dead_lettered: u64,
     pub(crate) discarded: u64,
     /// The refused messages, in order. They remain on the transmission queue.
-    pub(crate) refused: Vec<Refused>,
+    pub(crate) refused: Vec<RefusedMessage>,
     /// The messages that were not transferred, in order: the refused ones and those blocked by them.
     pub(crate) remaining: VecDeque<Transfer>,
     /// The position at which the transfers are durable.
@@ -262,18 +266,18 @@ pub(crate) struct TransferResult {
 
 /// A message that its destination refused.
 #[derive(Debug, Clone)]
-pub(crate) struct Refused {
+pub(crate) struct RefusedMessage {
     pub(crate) key: MessageKey,
     pub(crate) reason: Reason,
     pub(crate) detail: String,
     /// Whether a retry may succeed without intervention.
     pub(crate) temporary: bool,
-    pub(crate) refused_by: RefusedBy,
+    pub(crate) refused_by: RefusalSource,
 }
 
 /// The destination that refused a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RefusedBy {
+pub(crate) enum RefusalSource {
     /// The device's queue, or one of the gateway's own queues.
     Destination,
     Park,
@@ -298,20 +302,20 @@ pub(crate) struct BatchLimits {
 }
 
 /// A function that reads the core's state and sends the result to its caller.
-pub(crate) struct Query(pub(super) Box<dyn FnOnce(&Core) + Send + Sync>);
+pub(crate) struct StateQuery(pub(super) Box<dyn FnOnce(&Core) + Send + Sync>);
 
-impl std::fmt::Debug for Query {
+impl std::fmt::Debug for StateQuery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Query")
     }
 }
 
 /// A function that performs an operator's operation on the core's state.
-pub(crate) struct Change(pub(super) Box<ChangeFn>);
+pub(crate) struct StateMutation(pub(super) Box<StateMutationFn>);
 
-type ChangeFn = dyn FnOnce(&mut Core, &mut Turn) -> OperationResult + Send + Sync;
+type StateMutationFn = dyn FnOnce(&mut Core, &mut Turn) -> OperationResult + Send + Sync;
 
-impl Change {
+impl StateMutation {
     pub(crate) fn new(
         change: impl FnOnce(&mut Core, &mut Turn) -> OperationResult + Send + Sync + 'static,
     ) -> Self {
@@ -319,7 +323,7 @@ impl Change {
     }
 }
 
-impl std::fmt::Debug for Change {
+impl std::fmt::Debug for StateMutation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Change")
     }

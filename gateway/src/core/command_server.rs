@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mq_wire::{QName, Reason, UserId};
 use mqsc::{Display, DisplayedObject, Outcome};
-use qmgr::{DisplayCursor, LockOwner, Putter, UnitPut};
+use qmgr::{DisplayCursor, LockOwner, PutIdentity, TransactionalPut};
 use store::{BodyFile, Commit, Id, Position};
 use tokio::sync::oneshot;
 
@@ -18,30 +18,30 @@ use crate::core::BatchLimits;
 pub(crate) struct DisplayPage {
     pub(crate) objects: Vec<DisplayedObject>,
     /// The cursor for the next step, or `None` after the last one.
-    pub(crate) after: Option<DisplayCursor>,
+    pub(crate) next_cursor: Option<DisplayCursor>,
     /// The position that must be durable before the result is sent.
     pub(crate) after_durable: Option<Position>,
 }
 
 /// A set of locked messages to delete and new messages to put, atomically.
 #[derive(Debug)]
-pub(crate) struct Exchange {
+pub(crate) struct ReplaceMessages {
     /// The lock owner of the messages to delete.
     pub(crate) lock_owner: LockOwner,
     /// The messages to delete. Any that have lost their lock are skipped.
     pub(crate) to_delete: Vec<Id>,
-    pub(crate) putter: Putter,
+    pub(crate) putter: PutIdentity,
     /// The user whose message chose the destinations, if any. That user must be authorised to put there.
     pub(crate) requested_by: Option<UserId>,
     /// The messages to put, each with the body file that holds the tail of its data, if any.
-    pub(crate) puts: Vec<(UnitPut, Option<BodyFile>)>,
+    pub(crate) puts: Vec<(TransactionalPut, Option<BodyFile>)>,
     /// Whether a refused put becomes a dead letter instead of failing the whole transaction.
     pub(crate) dead_letter_on_refusal: bool,
 }
 
 impl Core {
     /// Locks the next messages on `queue`, or the next command messages if it is `None`.
-    pub(super) fn lock_next(
+    pub(super) fn lock_next_messages(
         &mut self,
         queue: Option<QName>,
         lock_owner: LockOwner,
@@ -55,12 +55,12 @@ impl Core {
             Some(queue) => manager.lock_next(now, &queue, lock_owner, messages_max, bytes_max),
             None => manager.next_commands(now, lock_owner, messages_max, bytes_max),
         };
-        self.reply_with_locked(locked, responder, turn);
+        self.reply_with_locked_messages(locked, responder, turn);
     }
 
     /// Responds with the locked messages. Bodies come from the open batch if necessary, so that a task
     /// draining a queue does not wait for a sync between its batches.
-    pub(super) fn reply_with_locked(
+    pub(super) fn reply_with_locked_messages(
         &self,
         locked: Result<Vec<qmgr::LockedMessage>, Reason>,
         responder: LockReply,
@@ -68,7 +68,7 @@ impl Core {
     ) {
         match locked {
             // Messages relocated by compaction are readable only after the batch is submitted.
-            Ok(locked) if turn.has_relocations => turn.locked.push((responder, locked)),
+            Ok(locked) if turn.has_relocations => turn.pending_lock_replies.push((responder, locked)),
             Ok(locked) => {
                 let body = |locked: qmgr::LockedMessage| LockedBody {
                     body: turn
@@ -97,7 +97,12 @@ impl Core {
             if outcomes.last().is_some_and(should_stop) {
                 break;
             }
-            outcomes.push(self.queue_manager.run(turn.qmgr_now(), command, &mut turn.batch, &mut turn.mq));
+            outcomes.push(self.queue_manager.run(
+                turn.qmgr_now(),
+                command,
+                &mut turn.batch,
+                &mut turn.mq_effects,
+            ));
         }
         (outcomes, self.position(turn))
     }
@@ -119,13 +124,18 @@ impl Core {
             objects = self.queue_manager.filter_visible(user, objects);
         }
         let after_durable = Some(self.position(turn));
-        reply(responder, DisplayPage { objects, after, after_durable });
+        reply(responder, DisplayPage { objects, next_cursor: after, after_durable });
     }
 
     /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and
     /// changes nothing.
-    pub(super) fn exchange(&mut self, exchange: Exchange, turn: &mut Turn) -> Result<Position, Reason> {
-        let Exchange { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } = exchange;
+    pub(super) fn replace_messages(
+        &mut self,
+        exchange: ReplaceMessages,
+        turn: &mut Turn,
+    ) -> Result<Position, Reason> {
+        let ReplaceMessages { lock_owner, to_delete, putter, requested_by, puts, dead_letter_on_refusal } =
+            exchange;
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let mut outcome = Ok(());
@@ -138,7 +148,7 @@ impl Core {
                 manager.put_in_unit_with_file(now, &putter, put, file.clone(), &mut commit, batch)
             });
             let Err(reason) = result else { continue };
-            let UnitPut { queue, q_mgr, md, body } = copy;
+            let TransactionalPut { queue, q_mgr, md, body } = copy;
             outcome = match dead_letter_on_refusal {
                 true => self.put_dead_letter_only(
                     DeadLetter { reason, queue, q_mgr, md, body, file },
@@ -157,7 +167,7 @@ impl Core {
         }
         self.queue_manager.take_locked(lock_owner, &to_delete, &mut commit);
         turn.batch.commit(commit);
-        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
+        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq_effects);
         Ok(turn.batch.position())
     }
 }

@@ -3,15 +3,15 @@
 
 pub(super) mod hosted;
 pub(super) mod moving;
-pub(super) mod registry;
 pub(super) mod permissions;
+pub(super) mod registry;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
-use mqe::area::{Accepted, Counter, PutConflict, Undelivered};
+use mqe::area::{Counter, EnqueueError, EnqueueOutcome, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
-use qmgr::{PutContext, Putter, Rights, UnitPut};
+use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
 use super::command::{
@@ -42,13 +42,19 @@ struct UncommittedPut {
 
 impl Core {
     /// Handles any device request other than a put.
-    pub(super) fn device_request(&mut self, conn: ConnId, request: RequestId, frame: Frame, turn: &mut Turn) {
+    pub(super) fn handle_device_request(
+        &mut self,
+        conn: ConnId,
+        request: RequestId,
+        frame: Frame,
+        turn: &mut Turn,
+    ) {
         let now = turn.mqe_now();
-        let (batch, out) = (&mut turn.batch, &mut turn.area);
+        let (batch, out) = (&mut turn.batch, &mut turn.area_effects);
         match frame {
             Frame::Hello(hello) => {
                 let (id, caller) = (hello.device.into(), Default::default());
-                self.device_hello(conn, DeviceLogin { request, id, hello, caller, join: None }, turn);
+                self.handle_device_login(conn, DeviceLogin { request, id, hello, caller, join: None }, turn);
             }
             Frame::Resume { stored, refused } => {
                 self.area.set_time(now);
@@ -71,19 +77,25 @@ impl Core {
 
     /// Applies puts that have run through the exits, in sequence order. After one gets BUSY, so do all later
     /// ones, to preserve their order (exactly-once.md#device-to-mq).
-    pub(super) fn device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
+    pub(super) fn apply_device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
         let mut is_busy = false;
         for put in puts {
             if is_busy {
-                self.area.put_busy(conn, put.request, put.sequence, busy_retry_ms(conn), &mut turn.area);
+                self.area.put_busy(
+                    conn,
+                    put.request,
+                    put.sequence,
+                    busy_retry_ms(conn),
+                    &mut turn.area_effects,
+                );
             } else {
-                is_busy = !self.device_put(conn, put, turn);
+                is_busy = !self.apply_device_put(conn, put, turn);
             }
         }
     }
 
     /// Applies one put. Returns `false` if it was refused temporarily, and so is still undecided.
-    fn device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
+    fn apply_device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
         let DevicePut { request, sequence, device, body, mut options } = put;
         let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
         let entry = match written.outcome {
@@ -91,12 +103,19 @@ impl Core {
             Err(reason) => {
                 self.discard_put(&written, turn);
                 if is_temporary(reason) {
-                    self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area);
+                    self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area_effects);
                     return false;
                 }
                 self.record_refused_put(device, "a put", &written.msg_id, reason);
-                self.area.put_refused(conn, request, sequence, reason, &mut turn.batch, &mut turn.area);
-                if options.refusal_closes {
+                self.area.put_refused(
+                    conn,
+                    request,
+                    sequence,
+                    reason,
+                    &mut turn.batch,
+                    &mut turn.area_effects,
+                );
+                if options.close_on_refusal {
                     // Close the session, because the device will repeat this put forever, and would also
                     // repeat any later put that was accepted.
                     self.area.closed(conn);
@@ -110,7 +129,12 @@ impl Core {
         };
         let outcome = match decided {
             Ok(()) => {
-                self.area.remember_put(conn, options.claim, options.correlation, &mut written.commit);
+                self.area.remember_put(
+                    conn,
+                    options.packet_id_claim,
+                    options.correlation,
+                    &mut written.commit,
+                );
                 self.commit_put(device, written, turn);
                 if entry.is_some() {
                     self.area.put_waits(turn.mqe_now(), conn, request, sequence);
@@ -124,7 +148,7 @@ impl Core {
                 outcome
             }
         };
-        self.area.put_answer(conn, request, sequence, outcome, &turn.batch, &mut turn.area);
+        self.area.put_answer(conn, request, sequence, outcome, &turn.batch, &mut turn.area_effects);
         true
     }
 
@@ -143,7 +167,7 @@ impl Core {
         let (mut new_token, mut dead_letter_reason) = (None, None);
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
         let mut outcome = body.and_then(|mut body| {
-            self.add_sender(device, &mut body.message)?;
+            self.add_sender_property(device, &mut body.message)?;
             if let Some((token, queue)) = body.token
                 && self.tokens.add(token, device, queue, &mut commit)?
             {
@@ -183,12 +207,12 @@ impl Core {
 
     fn discard_put(&mut self, written: &UncommittedPut, turn: &mut Turn) {
         written.new_token.iter().for_each(|token| self.tokens.remove(token));
-        self.drop_unit(written.unit, turn);
+        self.back_out_unit(written.unit, turn);
     }
 
     /// Adds the device's id to its message if its class asks for that, replacing any value that the device
     /// has set.
-    fn add_sender(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
+    fn add_sender_property(&self, device: DeviceName, message: &mut DeviceMessage) -> Result<(), Reason> {
         if !self.rules(&device).sender_property {
             return Ok(());
         }
@@ -227,7 +251,7 @@ impl Core {
             (queue, md.reply_to_q, md.report) = (QName::BLANK, QName::BLANK, ReportOptions::default());
             (q_mgr, md.reply_to_q_mgr, md.msg_type) = (QMgrName::BLANK, QMgrName::BLANK, MsgType::DATAGRAM);
         }
-        self.add_sender(device, &mut message)?;
+        self.add_sender_property(device, &mut message)?;
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
         let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.to_mq_with_descriptor(remaining_md);
@@ -264,7 +288,7 @@ impl Core {
         let DevicePutBody { queue, q_mgr, message, .. } = body;
         // A device that has the name of this queue manager, a source's queue manager or the gateway must not
         // receive their messages.
-        let is_gateway = self.wiring.names.contains(&q_mgr);
+        let is_gateway = self.context.names.contains(&q_mgr);
         let is_local = q_mgr == self.queue_manager.name() || is_gateway;
         let is_named = !q_mgr.is_blank() && !is_local;
         if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
@@ -275,7 +299,7 @@ impl Core {
         if let Some(target) = target.filter(|target| self.area.device(target).is_some()) {
             return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
         }
-        let default = self.wiring.default_source.clone().filter(|_| !is_local);
+        let default = self.context.default_source.clone().filter(|_| !is_local);
         let is_device = target.is_some_and(|target| self.area.may_enrol(&target));
         if !q_mgr.is_blank() && !is_gateway && !is_device && self.is_ambiguous(&q_mgr, default.as_deref()) {
             tracing::warn!(%device, %q_mgr, "put deferred until the queue manager name can be matched to a source");
@@ -295,7 +319,7 @@ impl Core {
             // The message expired in transit, so accept it without a put.
             return Ok(None);
         };
-        let putter = Putter {
+        let putter = PutIdentity {
             // Use the authenticated name, never one that the device supplied.
             user: Chars::truncated(&device.to_string()),
             appl_name: ApplName::truncated(&device.to_string()),
@@ -303,7 +327,7 @@ impl Core {
             rights: Rights::DeviceAs(user),
             context: PutContext::Default,
         };
-        let put = UnitPut { queue, q_mgr, md, body: payload };
+        let put = TransactionalPut { queue, q_mgr, md, body: payload };
         let (now, file) = (turn.qmgr_now(), message.file.clone());
         let batch = &mut turn.batch;
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, batch) {
@@ -332,13 +356,13 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         match self.area.accept(turn.mqe_now(), target, &message, unit, &mut turn.batch) {
-            Ok(Accepted::Stored(_) | Accepted::Expired) => Ok(()),
+            Ok(EnqueueOutcome::Stored(_) | EnqueueOutcome::Expired) => Ok(()),
             // Dead-letter the message, as for messages from MQ, so that a full device that never connects
             // cannot block the sender.
             Err(
-                undelivered @ (Undelivered::Full { .. }
-                | Undelivered::ClassFull { .. }
-                | Undelivered::Disabled { .. }),
+                undelivered @ (EnqueueError::Full { .. }
+                | EnqueueError::ClassFull { .. }
+                | EnqueueError::Disabled { .. }),
             ) => {
                 let (queue, q_mgr) = message.address(target);
                 let remaining_md =
@@ -349,7 +373,7 @@ impl Core {
                 self.put_dead_letter(dead_letter, commit, turn)
             }
             // The device is unknown only until the enrolment rate limit admits it.
-            Err(Undelivered::UnknownDevice { .. }) if self.area.may_enrol(target) => {
+            Err(EnqueueError::UnknownDevice { .. }) if self.area.may_enrol(target) => {
                 Err(Reason::Q_SPACE_NOT_AVAILABLE)
             }
             Err(undelivered) => Err(undelivered.reason()),
@@ -357,7 +381,7 @@ impl Core {
     }
 
     /// Backs out a unit that will not be committed.
-    pub(super) fn drop_unit(&mut self, unit: UnitId, turn: &mut Turn) {
+    pub(super) fn back_out_unit(&mut self, unit: UnitId, turn: &mut Turn) {
         self.queue_manager.unit_dropped(unit, &mut turn.batch);
         let mut written = self.area.on_rollback(unit);
         written.extend(self.outbox.unit_dropped(unit));
@@ -368,15 +392,15 @@ impl Core {
 
     /// Spawns a job that reads a permanently rejected message and returns it to the core as a command.
     pub(super) fn read_rejected_message(&self, device: DeviceName, uid: Uid, body: BodyRef, reason: Reason) {
-        let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
-        self.wiring.tasks.spawn_job("reader of a rejected message", async move {
+        let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+        self.context.tasks.spawn_job("reader of a rejected message", async move {
             let _permit = bodies.acquire(FRAME_BYTES_MAX).await;
             match super::read(body).await {
                 Ok(record) => {
                     let rejected = Box::new(RejectedMessage { device, uid, reason, record });
                     // If the service is stopping, the device repeats the rejection when it reconnects.
                     let _ = sender
-                        .send(Lane::Complete, Command::Device(DeviceCommand::Rejected { rejected }))
+                        .send(Lane::Completion, Command::Device(DeviceCommand::Rejected { rejected }))
                         .await;
                 }
                 Err(error) => tracing::error!(%device, %uid, %error, "cannot read a rejected message"),
@@ -407,12 +431,12 @@ impl Core {
         {
             // The message stays in doubt, and this is retried when the device repeats the rejection.
             tracing::warn!(%device, %uid, %reason, "the dead-letter queue refused a rejected message");
-            return self.drop_unit(unit, turn);
+            return self.back_out_unit(unit, turn);
         }
-        if self.area.finish_reject(&device, uid, &mut commit, &turn.batch, &mut turn.area) {
+        if self.area.finish_reject(&device, uid, &mut commit, &turn.batch, &mut turn.area_effects) {
             self.commit_unit(commit, turn);
         } else {
-            self.drop_unit(unit, turn);
+            self.back_out_unit(unit, turn);
         }
     }
 }

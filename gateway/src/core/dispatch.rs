@@ -27,32 +27,32 @@ impl Core {
                     SourceCommand::Lock { .. }
                         | SourceCommand::Transfer { .. }
                         | SourceCommand::LockNext { .. }
-                        | SourceCommand::Exchange { .. }
+                        | SourceCommand::ReplaceMessages { .. }
                 )
                 | Command::Object(ObjectCommand::DisplayStep { .. })
         );
         match command {
-            Command::Mq(command) => self.mq_command(command, turn),
-            Command::Device(command) => self.device_command(command, turn),
-            Command::Source(command) => self.source_command(command, turn),
-            Command::Object(command) => self.object_command(command, turn),
-            Command::Admin(command) => self.admin_command(command, turn),
-            Command::Jms(command) => self.jms_command(command, turn),
-            Command::MessageChannel(command) => self.channel_command(command, turn),
-            Command::Hosted(command) => self.hosted_command(command, turn),
-            Command::Peer(command) => self.peer_command(command, turn),
-            Command::Outbox { command } => self.outbox_command(command, turn),
+            Command::Mq(command) => self.handle_mq_command(command, turn),
+            Command::Device(command) => self.handle_device_command(command, turn),
+            Command::Source(command) => self.handle_source_command(command, turn),
+            Command::Object(command) => self.handle_object_command(command, turn),
+            Command::Admin(command) => self.handle_admin_command(command, turn),
+            Command::Jms(command) => self.handle_jms_command(command, turn),
+            Command::MessageChannel(command) => self.handle_channel_command(command, turn),
+            Command::Session(command) => self.handle_session_command(command, turn),
+            Command::Peer(command) => self.handle_peer_command(command, turn),
+            Command::Outbox { command } => self.handle_outbox_command(command, turn),
             Command::LoadResult(done) => {
                 self.on_load_result(done, turn);
-                self.inspect_loaded(turn);
+                self.run_pending_inspections(turn);
             }
             Command::Damaged { id, description } => self.record_damaged(id, description),
             Command::Inspect(inspection) => self.inspect(inspection, turn),
             Command::Quiesce => {
-                self.queue_manager.quiesce(&mut turn.mq);
+                self.queue_manager.quiesce(&mut turn.mq_effects);
             }
             Command::Stopping => {
-                self.queue_manager.stopping(&mut turn.mq);
+                self.queue_manager.stopping(&mut turn.mq_effects);
             }
             Command::Stop => self.stopped = true,
         }

@@ -9,10 +9,10 @@ use mqe::frame::Frame;
 use qmgr::{AccessRefusal, CallId, ChannelRequest, ConnId, Effect, QueueManager, Reply, RunRequest, Verb};
 use store::Batch;
 
-use super::channels::ToChannels;
-use super::command::{MqReply, ToDevice, ToMq};
+use super::channels::ChannelStarterRequest;
+use super::command::{DeviceOutput, MqReply, MqResponse};
 use super::event_loop::{Core, Turn};
-use super::storage::bodies::Records;
+use super::storage::bodies::MessageRecords;
 use crate::audit::{Actor, Audit, Entry};
 
 impl Core {
@@ -25,15 +25,15 @@ impl Core {
             Effect::Answer { conn, call, needs: None, reply: Reply::Got(got) } => {
                 if let Some(out) = self.mq.get(conn) {
                     let body = |id, location| batch.body(id).unwrap_or_else(|| self.store.body(id, location));
-                    let records = Records::locate(got.id, got.place, &got.parts, body);
-                    let reply = MqReply::Got(got.clone(), records);
-                    let _ = out.send(ToMq { call: *call, after_durable: None, reply });
+                    let records = MessageRecords::locate(got.id, got.place, &got.parts, body);
+                    let reply = MqReply::Message(got.clone(), records);
+                    let _ = out.send(MqResponse { call: *call, after_durable: None, reply });
                 }
                 true
             }
             Effect::Answer { conn, call, needs: None, reply } => {
                 if let Some(out) = self.mq.get(conn) {
-                    let _ = out.send(ToMq {
+                    let _ = out.send(MqResponse {
                         call: *call,
                         after_durable: None,
                         reply: MqReply::Plain(reply.clone()),
@@ -46,7 +46,7 @@ impl Core {
                 true
             }
             Effect::Run(request) => {
-                self.run_request(request);
+                self.forward_run_request(request);
                 true
             }
             Effect::Warn(warning) => {
@@ -54,11 +54,11 @@ impl Core {
                 true
             }
             Effect::Channel(request) => {
-                self.channel_request(request);
+                self.forward_channel_request(request);
                 true
             }
             Effect::Refused(refused) => {
-                log_refused(refused, &self.wiring.audit);
+                log_refused(refused, &self.context.audit);
                 true
             }
         }
@@ -77,12 +77,12 @@ impl Core {
                 let reply = match reply {
                     Reply::Got(got) => {
                         let body = |id, location| self.store.body(id, location);
-                        let records = Records::locate(got.id, got.place, &got.parts, body);
-                        MqReply::Got(got, records)
+                        let records = MessageRecords::locate(got.id, got.place, &got.parts, body);
+                        MqReply::Message(got, records)
                     }
                     reply => MqReply::Plain(reply),
                 };
-                let response = ToMq { call, after_durable, reply };
+                let response = MqResponse { call, after_durable, reply };
                 let waits = after_durable.is_some_and(|after_durable| after_durable > self.store.durable());
                 if waits && !async_puts.contains(&(conn, call)) {
                     self.waiting_replies.push((conn, response));
@@ -91,30 +91,30 @@ impl Core {
                 }
             }
             Effect::Arrived { queue } => self.notify_arrival(queue),
-            Effect::Run(request) => self.run_request(&request),
+            Effect::Run(request) => self.forward_run_request(&request),
             Effect::Warn(warning) => tracing::warn!("{warning}"),
-            Effect::Channel(request) => self.channel_request(&request),
-            Effect::Refused(refused) => log_refused(&refused, &self.wiring.audit),
+            Effect::Channel(request) => self.forward_channel_request(&request),
+            Effect::Refused(refused) => log_refused(&refused, &self.context.audit),
         }
     }
 
     fn notify_arrival(&self, queue: QName) {
         let waits = match queue {
-            _ if queue == QueueManager::command_queue() => &self.wiring.commands,
-            _ if queue == super::redrive_queue() => &self.wiring.redriven,
-            _ => &self.wiring.arrived,
+            _ if queue == QueueManager::command_queue() => &self.context.commands,
+            _ if queue == super::redrive_queue() => &self.context.redrive_arrived,
+            _ => &self.context.message_arrived,
         };
         waits.notify_one();
     }
 
     /// Forwards a request to start or stop a listener or service. The send fails only during shutdown.
-    fn run_request(&self, request: &RunRequest) {
-        let _ = self.wiring.run_requests.send(request.clone());
+    fn forward_run_request(&self, request: &RunRequest) {
+        let _ = self.context.run_requests.send(request.clone());
     }
 
     /// Forwards a request to the task that starts channels. The send fails only during shutdown.
-    fn channel_request(&self, request: &ChannelRequest) {
-        let _ = self.wiring.channels.send(ToChannels::Request(request.clone()));
+    fn forward_channel_request(&self, request: &ChannelRequest) {
+        let _ = self.context.channels.send(ChannelStarterRequest::Request(request.clone()));
     }
 
     /// Sends the waiting responses whose positions have become durable.
@@ -134,7 +134,7 @@ impl Core {
     }
 
     /// Sends a response. A failure is ignored, because a closed connection notifies the core separately.
-    fn send_to_mq(&self, conn: ConnId, response: ToMq) {
+    fn send_to_mq(&self, conn: ConnId, response: MqResponse) {
         if let Some(out) = self.mq.get(&conn) {
             let _ = out.send(response);
         }
@@ -143,25 +143,28 @@ impl Core {
     pub(super) fn dispatch_area_effect(&mut self, effect: AreaEffect) {
         match effect {
             AreaEffect::Frame { conn, needs: after_durable, frame: Frame::Welcome(_), .. }
-                if let Some(joined) = self.area.take_joined(conn) =>
+                if let Some(joined) = self.area.take_session_snapshot(conn) =>
             {
                 let topics = self.area.device_of(conn).map(|device| self.topic_rules(&device));
                 // If the connection has lost its session in the meantime, the next effect reports that.
                 if let Some(topics) = topics {
                     self.send_to_device(
                         conn,
-                        ToDevice::Joined { after_durable, joined: Box::new(joined), topics },
+                        DeviceOutput::SessionOpened { after_durable, joined: Box::new(joined), topics },
                     );
                 }
             }
             AreaEffect::Frame { conn, needs: after_durable, request, frame } => {
-                self.send_to_device(conn, ToDevice::Frame { after_durable, request, frame });
+                self.send_to_device(conn, DeviceOutput::Frame { after_durable, request, frame });
             }
             AreaEffect::Message { conn, needs: after_durable, request, head, id, place: location, bytes } => {
                 let body = self.store.body(id, location);
-                self.send_to_device(conn, ToDevice::Message { after_durable, request, head, body, bytes });
+                self.send_to_device(
+                    conn,
+                    DeviceOutput::Message { after_durable, request, head, body, bytes },
+                );
             }
-            AreaEffect::Close { conn, why: code } => self.send_to_device(conn, ToDevice::Close { code }),
+            AreaEffect::Close { conn, why: code } => self.send_to_device(conn, DeviceOutput::Close { code }),
             AreaEffect::Owes { id, place: location, device, owed: pending } => {
                 let body = self.store.body(id, location);
                 self.read_for_pending_report(id, device, pending, body);
@@ -176,15 +179,15 @@ impl Core {
     /// Sends a WELCOME that is the only effect since `before`, if it does not depend on the open batch.
     pub(super) fn send_welcome_early(&mut self, turn: &mut Turn, before: usize) {
         if let [AreaEffect::Frame { needs: after_durable, frame: Frame::Welcome(_), .. }] =
-            &turn.area[before..]
+            &turn.area_effects[before..]
             && *after_durable < Some(turn.batch.position())
-            && let Some(welcome) = turn.area.pop()
+            && let Some(welcome) = turn.area_effects.pop()
         {
             self.dispatch_area_effect(welcome);
         }
     }
 
-    fn send_to_device(&self, conn: mqe::ConnId, message: ToDevice) {
+    fn send_to_device(&self, conn: mqe::ConnId, message: DeviceOutput) {
         if let Some(out) = self.devices.get(&conn) {
             let _ = out.send(Box::new(message));
         }
@@ -201,7 +204,8 @@ fn log_refused(refused: &AccessRefusal, audit: &Audit) {
         tracing::warn!("2035, not authorised: {refused}");
         let details = serde_json::json!({ "asked": refused.asked, "channel": refused.channel.to_string() });
         audit.record_access(
-            &Entry::new(Actor::named("mq", refused.user), "authorise", details).refused(&refused.rule),
+            &Entry::new(Actor::with_name("mq", refused.user), "authorise", details)
+                .mark_refused(&refused.rule),
         );
     }
 }

@@ -14,27 +14,27 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::channels::{self};
-use super::command::{Command, LockedBody, ToDevice, ToMq};
+use super::command::{Command, DeviceOutput, LockedBody, MqResponse};
 use super::delivery::dropped_reports::DroppedReports;
-use super::delivery::outbox::{NextBatch, Targets};
-use super::delivery::remote::Remotes;
-use super::delivery::tokens::Tokens;
-use super::devices::moving::Links;
+use super::delivery::outbox::{NextBatch, OutboxTargets};
+use super::delivery::remote::RemoteStates;
+use super::delivery::tokens::ReplyTokens;
+use super::devices::moving::PeerLinks;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
 use super::operator::scan::DeviceScans;
 use super::storage::downtime::LastWrite;
-use super::storage::durable::Durable;
+use super::storage::durable::DurabilityWatcher;
 use super::storage::enrolment_times::EnrolmentTimes;
 use super::storage::history::CHUNK_EVENTS;
 use super::storage::offload::{OffloadStats, QueueLoader};
-use super::storage::read_first::Reads;
-use super::storage::recovery::{ProcessState, RecoveredState, Recoveries, StateMachines};
+use super::storage::read_first::PendingReads;
+use super::storage::recovery::{ProcessState, RecoveredState, RecoveryStats, StateMachines};
 use super::storage::space::SpaceMonitor;
 use super::storage::uptime::Uptime;
 use super::watch;
-use super::wiring::Wiring;
-use crate::clock::{self, Moment};
+use super::wiring::CoreContext;
+use crate::clock::{self, ClockReading};
 use crate::net::DESCRIPTORS;
 
 /// The size at which a batch is submitted even while the previous one is still being written.
@@ -55,7 +55,7 @@ const DAMAGED_MAX: usize = 100;
 const BATCH_LINGER: Duration = Duration::from_millis(3);
 
 /// The interval for store maintenance, in which the store may take a checkpoint.
-pub(super) const MAINTAIN_EVERY: Duration = Duration::from_secs(1);
+pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the core task: the queue manager, the device store, the journal and the connections that wait
 /// for their responses.
@@ -64,30 +64,30 @@ pub(crate) struct Core {
     pub(super) store: Box<dyn Store>,
     pub(crate) queue_manager: QueueManager,
     pub(super) area: Area,
-    pub(super) tokens: Tokens,
-    pub(super) remotes: Remotes,
+    pub(super) tokens: ReplyTokens,
+    pub(super) remotes: RemoteStates,
     pub(super) outbox: Outbox,
-    pub(super) targets: Targets,
+    pub(super) targets: OutboxTargets,
     /// The receiving half of the command queues, until [`Core::run`] takes it.
     pub(super) lanes: Option<Lanes<Command>>,
     generation: Arc<Generation>,
-    durable: Durable,
-    pub(super) mq: HashMap<ConnId, mpsc::UnboundedSender<ToMq>>,
+    durable: DurabilityWatcher,
+    pub(super) mq: HashMap<ConnId, mpsc::UnboundedSender<MqResponse>>,
     /// Responses that are waiting for their positions to become durable. Keeping them here wakes a connection
     /// once for each response, and only for its own.
-    pub(super) waiting_replies: Vec<(ConnId, ToMq)>,
+    pub(super) waiting_replies: Vec<(ConnId, MqResponse)>,
     /// The durable position when `waiting_replies` was last checked.
     pub(super) replies_checked_at: Position,
     /// The position of the last submitted batch.
     submitted: Position,
     pub(super) dropped_reports: DroppedReports,
-    pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<ToDevice>>>,
+    pub(super) devices: HashMap<mqe::ConnId, mpsc::UnboundedSender<Box<DeviceOutput>>>,
     pub(super) last_maintenance: Instant,
     last_write: LastWrite,
     pub(super) enrolment_times: EnrolmentTimes,
     pub(super) uptime: Uptime,
     /// The durable position, and the last time that it advanced or no batch was in flight.
-    pub(super) synced: (Position, Instant),
+    pub(super) last_sync_progress: (Position, Instant),
     clock_jumps_seen: u64,
     pub(super) stopped: bool,
     pub(super) space: SpaceMonitor,
@@ -96,7 +96,7 @@ pub(crate) struct Core {
     pub(super) loader: QueueLoader,
     /// Whether the store could serve loads at the last check.
     pub(super) index_is_ready: bool,
-    pub(super) reads: Reads,
+    pub(super) reads: PendingReads,
     /// The reason why the dead-letter queue refused the last dead letter, for `status`. `None` if it accepted
     /// it.
     pub(super) dead_letter_refusal: Option<Reason>,
@@ -104,8 +104,8 @@ pub(crate) struct Core {
     pub(super) last_report_refusal: Option<(Id, Reason)>,
     /// The message channels that are waiting for messages.
     pub(super) channels: channels::WaitingChannels,
-    pub(super) links: Links,
-    pub(super) wiring: Wiring,
+    pub(super) links: PeerLinks,
+    pub(super) context: CoreContext,
     pub(super) process: ProcessState,
 }
 
@@ -120,16 +120,16 @@ pub(super) type PendingOutboxReply =
 /// The output of one event loop iteration: the open batch, and the responses to send when it is submitted.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    pub(super) now: Moment,
+    pub(super) now: ClockReading,
     pub(super) batch: Batch,
-    pub(super) mq: Vec<Effect>,
+    pub(super) mq_effects: Vec<Effect>,
     /// The number of effects in `mq` that were already checked and must wait for the batch.
-    mq_checked: usize,
-    pub(super) area: Vec<AreaEffect>,
+    mq_effects_checked: usize,
+    pub(super) area_effects: Vec<AreaEffect>,
     /// Lock requests to respond to after the batch is submitted, when the bodies are readable.
-    pub(super) locked: Vec<(LockReply, Vec<qmgr::LockedMessage>)>,
+    pub(super) pending_lock_replies: Vec<(LockReply, Vec<qmgr::LockedMessage>)>,
     /// Messages to send to channel tasks after the batch is submitted.
-    pub(super) channels: Vec<(channels::NextReply, qmgr::ChannelBatch)>,
+    pub(super) channels: Vec<(channels::NextMessagesResponder, qmgr::ChannelBatch)>,
     /// Entries to send to outbox tasks after the batch is submitted.
     pub(super) outbox: Vec<PendingOutboxReply>,
     /// The asynchronous puts. Their responses are not held here, because the connection's next response waits
@@ -156,7 +156,7 @@ impl Turn {
 
 impl Core {
     /// Creates the core from the state recovered at startup.
-    pub(super) fn new(state: RecoveredState, durable: Durable, wiring: Wiring) -> Self {
+    pub(super) fn new(state: RecoveredState, durable: DurabilityWatcher, wiring: CoreContext) -> Self {
         Self::new_generation(state, durable, wiring, None)
     }
 
@@ -164,13 +164,13 @@ impl Core {
     /// is reused.
     pub(super) fn new_generation(
         state: RecoveredState,
-        durable: Durable,
-        wiring: Wiring,
+        durable: DurabilityWatcher,
+        context: CoreContext,
         process: Option<ProcessState>,
     ) -> Self {
         let RecoveredState {
             store,
-            machines: StateMachines { queue_manager, area, outbox, .. },
+            state_machines: StateMachines { queue_manager, area, outbox, .. },
             tokens,
             remotes,
             targets,
@@ -185,12 +185,12 @@ impl Core {
         let generation = Arc::new(Generation {
             lanes: sender,
             durable: durable.clone(),
-            ended: CancellationToken::new(),
+            journal_failed: CancellationToken::new(),
             body_files: store.body_files(),
             disk_space: space.subscribe(),
-            audit: wiring.audit.clone(),
-            lease: wiring.lease.clone(),
-            services: queue_manager.starts_services(),
+            audit: context.audit.clone(),
+            lease: context.lease.clone(),
+            starts_services: queue_manager.starts_services(),
         });
         let now = clock::now().instant;
         let process = process.unwrap_or_else(|| ProcessState {
@@ -198,7 +198,7 @@ impl Core {
             started: now,
             last_park_reason: None,
             damaged: BTreeMap::new(),
-            recoveries: Recoveries::default(),
+            recoveries: RecoveryStats::default(),
             offload_stats: OffloadStats::default(),
             history: None,
             apply_us: store::Histogram::default(),
@@ -211,7 +211,7 @@ impl Core {
             tokens,
             remotes,
             outbox,
-            targets: targets.retain_configured(&wiring.outboxes),
+            targets: targets.retain_configured(&context.outboxes),
             lanes: Some(lanes),
             generation,
             durable,
@@ -225,20 +225,20 @@ impl Core {
             last_write,
             enrolment_times,
             uptime,
-            synced: (Position::default(), now),
-            clock_jumps_seen: clock::jumps_accepted(),
+            last_sync_progress: (Position::default(), now),
+            clock_jumps_seen: clock::accepted_jump_count(),
             stopped: false,
             space,
             device_scans: DeviceScans::new(),
             inspector: Default::default(),
             loader: QueueLoader::default(),
             index_is_ready: true,
-            reads: Reads::new(),
+            reads: PendingReads::new(),
             dead_letter_refusal: None,
             last_report_refusal: None,
             channels: channels::WaitingChannels::default(),
-            links: Links::default(),
-            wiring,
+            links: PeerLinks::default(),
+            context,
             process,
         }
     }
@@ -252,14 +252,14 @@ impl Core {
     /// Commands that are still queued are dropped.
     pub(super) async fn run(&mut self) -> Option<Arc<StoreError>> {
         let mut lanes = self.lanes.take()?;
-        let notifier = Arc::clone(&self.wiring.notifier);
+        let notifier = Arc::clone(&self.context.notifier);
         let mut notified = std::pin::pin!(notifier.notified());
         let mut alarm = clock::Alarm::new();
         let mut turn: Option<Turn> = None;
         while !self.stopped {
             // The linger timer is needed only if no response is pending and the committer is idle. Otherwise
             // the completion of the previous batch wakes the loop.
-            let lingers = |turn: &&Turn| turn.mq.is_empty() && self.store.in_flight() == 0;
+            let lingers = |turn: &&Turn| turn.mq_effects.is_empty() && self.store.in_flight() == 0;
             let linger_until = turn.as_ref().filter(lingers).map(|turn| turn.opened_at + BATCH_LINGER);
             let offload = self.next_offload().filter(|_| turn.is_none());
             let timeout = [self.next_timeout(), linger_until, offload].into_iter().flatten().min();
@@ -275,7 +275,7 @@ impl Core {
             if let Some(error) = self.durable.failure() {
                 // Cancel before the command queues close, so that a task that finds them closed can see the
                 // cause.
-                self.generation.ended.cancel();
+                self.generation.journal_failed.cancel();
                 return Some(error);
             }
             let fresh = turn.is_none();
@@ -284,13 +284,13 @@ impl Core {
             self.area.set_wall_clock(current.now.wall_ms);
             self.check_disk_space();
             // Compact first in a new batch, so that a backlog of commands cannot starve compaction.
-            let compacted = fresh && notifier.take_turn_request();
+            let compacted = fresh && notifier.take_wakeup_request();
             if compacted {
                 self.compact(&mut current);
             }
             let mut applied = 0;
             while applied < TURN_COMMANDS_MAX && current.batch.bytes() < BATCH_BYTES_FULL && !self.stopped {
-                let taken = lanes.round(|command| self.apply(command, &mut current));
+                let taken = lanes.drain_weighted(|command| self.apply(command, &mut current));
                 if taken == 0 {
                     break;
                 }
@@ -298,11 +298,11 @@ impl Core {
             }
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
-            self.feed_channels(&mut current);
+            self.dispatch_to_waiting_channels(&mut current);
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
                 && current.batch.bytes() < BATCH_BYTES_FULL
-                && (maintained || notifier.take_turn_request())
+                && (maintained || notifier.take_wakeup_request())
             {
                 self.compact(&mut current);
             }
@@ -323,7 +323,7 @@ impl Core {
     pub(crate) fn close(mut self) -> anyhow::Result<()> {
         self.offload_all();
         self.record_history(1);
-        self.process.history.into_iter().for_each(super::storage::history::Recorder::close);
+        self.process.history.into_iter().for_each(super::storage::history::HistoryRecorder::close);
         Ok(self.store.close()?)
     }
 
@@ -336,10 +336,10 @@ impl Core {
             urgent: false,
             has_relocations: false,
             batch: self.store.begin(),
-            mq: Vec::new(),
-            mq_checked: 0,
-            area: Vec::new(),
-            locked: Vec::new(),
+            mq_effects: Vec::new(),
+            mq_effects_checked: 0,
+            area_effects: Vec::new(),
+            pending_lock_replies: Vec::new(),
             channels: Vec::new(),
             outbox: Vec::new(),
             async_puts: HashSet::new(),
@@ -351,22 +351,22 @@ impl Core {
     fn submit_if_ready(&mut self, mut turn: Turn) -> Option<Turn> {
         // Send responses that depend on no write immediately, so that a non-persistent put or get never waits
         // for another client's sync.
-        let Turn { mq, mq_checked, batch, has_relocations, .. } = &mut turn;
-        if mq.len() > *mq_checked {
-            let new = mq.split_off(*mq_checked);
-            mq.extend(
+        let Turn { mq_effects, mq_effects_checked, batch, has_relocations, .. } = &mut turn;
+        if mq_effects.len() > *mq_effects_checked {
+            let new = mq_effects.split_off(*mq_effects_checked);
+            mq_effects.extend(
                 new.into_iter().filter(|effect| !self.try_send_immediately(effect, batch, *has_relocations)),
             );
-            *mq_checked = mq.len();
+            *mq_effects_checked = mq_effects.len();
         }
         let in_flight = self.store.in_flight();
         let free = in_flight == 0
             || (turn.batch.bytes() >= BATCH_BYTES_FULL && in_flight < BATCHES_IN_FLIGHT_MAX)
             || turn.batch.is_empty();
         let is_due = turn.urgent
-            || !(turn.mq.is_empty()
-                && turn.area.is_empty()
-                && turn.locked.is_empty()
+            || !(turn.mq_effects.is_empty()
+                && turn.area_effects.is_empty()
+                && turn.pending_lock_replies.is_empty()
                 && turn.channels.is_empty()
                 && turn.outbox.is_empty())
             || turn.batch.is_empty()
@@ -382,7 +382,17 @@ impl Core {
     }
 
     pub(super) fn submit(&mut self, turn: Turn) {
-        let Turn { now, mut batch, mq, area, locked, channels, outbox, async_puts, .. } = turn;
+        let Turn {
+            now,
+            mut batch,
+            mq_effects,
+            area_effects,
+            pending_lock_replies: locked,
+            channels,
+            outbox,
+            async_puts,
+            ..
+        } = turn;
         self.dropped_reports.collect(&mut self.queue_manager, &mut batch);
         self.last_write.save(now.wall_ms, &mut batch);
         self.enrolment_times.record(self.area.next_device_number(), now.wall_ms, &mut batch);
@@ -393,10 +403,10 @@ impl Core {
         self.load_and_offload(now);
         self.record_history(CHUNK_EVENTS);
         self.log_notices();
-        for effect in mq {
+        for effect in mq_effects {
             self.dispatch_mq_effect(effect, &async_puts);
         }
-        for effect in area {
+        for effect in area_effects {
             self.dispatch_area_effect(effect);
         }
         for (responder, locked) in locked {
@@ -416,7 +426,7 @@ impl Core {
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        let maintain = Some(self.last_maintenance + MAINTAIN_EVERY);
+        let maintain = Some(self.last_maintenance + MAINTENANCE_INTERVAL);
         [self.queue_manager.poll_timeout(), self.area.poll_timeout(), maintain].into_iter().flatten().min()
     }
 
@@ -425,12 +435,12 @@ impl Core {
         let now = turn.now.instant;
         let due = |timeout: Option<Instant>| timeout.is_some_and(|timeout| timeout <= now);
         if due(self.queue_manager.poll_timeout()) {
-            self.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq);
+            self.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
         }
         if due(self.area.poll_timeout()) {
-            self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
+            self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
         }
-        let maintain = now >= self.last_maintenance + MAINTAIN_EVERY;
+        let maintain = now >= self.last_maintenance + MAINTENANCE_INTERVAL;
         if maintain || self.stopped {
             self.area.save_last_seen(&mut turn.batch);
         }
@@ -439,14 +449,14 @@ impl Core {
             self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);
-            if self.store.in_flight() == 0 || self.store.durable() != self.synced.0 {
-                self.synced = (self.store.durable(), now);
+            if self.store.in_flight() == 0 || self.store.durable() != self.last_sync_progress.0 {
+                self.last_sync_progress = (self.store.durable(), now);
             }
-            let jumps = clock::jumps_accepted();
+            let jumps = clock::accepted_jump_count();
             if std::mem::replace(&mut self.clock_jumps_seen, jumps) != jumps {
                 // Run the device store's timers now, so that it does not pause its sweep for a clock jump
                 // that was just held back or accepted.
-                self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area);
+                self.area.handle_timeout(turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
                 self.area.resume_sweep();
             }
             let since = now.duration_since(self.process.started);

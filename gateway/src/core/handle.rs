@@ -14,11 +14,11 @@ use store::{BodyFiles, DiskSpace, Position};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::command::{ChannelSettings, Command, Query};
+use super::command::{ChannelSettings, Command, StateQuery};
 use super::delivery::outbox::{NameClash, OutboxCommand};
 use super::event_loop::{Core, reply};
 use super::lanes::{Lane, LaneSender, Stopped};
-use super::storage::durable::{Durable, NotDurable};
+use super::storage::durable::{DurabilityWatcher, NotDurable};
 use super::watch;
 use crate::audit::Audit;
 use crate::core::{AdminCommand, MqCommand};
@@ -28,14 +28,14 @@ use crate::schema::Problem;
 #[derive(Debug)]
 pub(crate) struct Generation {
     pub(super) lanes: LaneSender<Command>,
-    pub(super) durable: Durable,
+    pub(super) durable: DurabilityWatcher,
     /// Cancelled when the journal has failed.
-    pub(super) ended: CancellationToken,
+    pub(super) journal_failed: CancellationToken,
     /// The files that hold large bodies. Their names include the store's start number, so this handle is
     /// invalid after a recovery.
     pub(super) body_files: BodyFiles,
     pub(super) disk_space: watch::Receiver<DiskSpace>,
-    pub(super) services: bool,
+    pub(super) starts_services: bool,
     pub(super) audit: Audit,
     pub(super) lease: Option<Arc<Lease>>,
 }
@@ -73,31 +73,31 @@ impl CoreHandle {
 
     /// Like [`Self::connection`], but waits until any store recovery has finished.
     pub(crate) async fn live_connection(&self) -> Result<Self, Stopped> {
-        let is_live = |latest: &Arc<Generation>| (!latest.ended.is_cancelled()).then_some(());
+        let is_live = |latest: &Arc<Generation>| (!latest.journal_failed.is_cancelled()).then_some(());
         // The sender is dropped when the core exits.
         self.generations.wait(is_live).await.map_err(|_| Stopped)?;
         let latest = self.connection();
         // A recovery cancels the token before it closes the command queues, but a stop only closes them.
         // Without this check, callers that reconnect in a loop would spin on a stopped core.
-        if latest.lanes.is_closed() && !latest.generation.ended.is_cancelled() {
+        if latest.lanes.is_closed() && !latest.generation.journal_failed.is_cancelled() {
             return Err(Stopped);
         }
         Ok(latest)
     }
 
     /// Waits until the journal fails, which invalidates all of this connection's state.
-    pub(crate) async fn ended(&self) {
-        self.generation.ended.cancelled().await;
+    pub(crate) async fn wait_for_journal_failure(&self) {
+        self.generation.journal_failed.cancelled().await;
     }
 
-    /// Returns a token that is cancelled when [`Self::ended`] returns.
-    pub(crate) fn end_token(&self) -> CancellationToken {
-        self.generation.ended.child_token()
+    /// Returns a token that is cancelled when [`Self::journal_failed`] returns.
+    pub(crate) fn journal_failure_token(&self) -> CancellationToken {
+        self.generation.journal_failed.child_token()
     }
 
     /// Returns whether the store is being recovered.
     pub(crate) fn is_recovering(&self) -> bool {
-        self.generations.get().ended.is_cancelled()
+        self.generations.get().journal_failed.is_cancelled()
     }
 
     /// Returns this connection's id, which is unique within the process.
@@ -110,7 +110,7 @@ impl CoreHandle {
     }
 
     /// Sends a command and waits for its response.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn call<T>(
         &self,
         lane: Lane,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
@@ -121,14 +121,14 @@ impl CoreHandle {
     }
 
     /// Sends a read-only command and returns its response. Waits and retries if the store is recovering.
-    pub(crate) async fn ask_with_retry<T>(
+    pub(crate) async fn call_with_retry<T>(
         &self,
         command: impl Fn(oneshot::Sender<T>) -> Command,
     ) -> Result<T, Stopped> {
         loop {
             let latest = self.live_connection().await?;
-            match latest.ask(Lane::Control, &command).await {
-                Err(Stopped) if latest.generation.ended.is_cancelled() => {}
+            match latest.call(Lane::Control, &command).await {
+                Err(Stopped) if latest.generation.journal_failed.is_cancelled() => {}
                 outcome => return outcome,
             }
         }
@@ -140,16 +140,18 @@ impl CoreHandle {
         &self,
         read: impl Fn(&Core) -> T + Clone + Send + Sync + 'static,
     ) -> Result<T, Stopped> {
-        self.ask_with_retry(|responder| {
+        self.call_with_retry(|responder| {
             let read = read.clone();
-            Command::Admin(AdminCommand::Query(Query(Box::new(move |core| reply(responder, read(core))))))
+            Command::Admin(AdminCommand::Query(StateQuery(Box::new(move |core| {
+                reply(responder, read(core));
+            }))))
         })
         .await
     }
 
     /// Returns the settings of a server-connection channel, or `None` if there is no such channel.
     pub(crate) async fn channel(&self, channel: ChannelName) -> Result<Option<ChannelSettings>, Stopped> {
-        self.ask(Lane::Control, |responder| Command::Mq(MqCommand::ChannelSettings { channel, responder }))
+        self.call(Lane::Control, |responder| Command::Mq(MqCommand::ChannelSettings { channel, responder }))
             .await
     }
 
@@ -174,11 +176,11 @@ impl CoreHandle {
         self.confirm_lease().await?;
         let (source, q_mgr_id) = (source.to_owned(), q_mgr_id.to_owned());
         let connected = |responder| OutboxCommand::Connected { source, q_mgr, q_mgr_id, responder };
-        self.ask(Lane::Control, |responder| Command::Outbox { command: connected(responder) }).await
+        self.call(Lane::Control, |responder| Command::Outbox { command: connected(responder) }).await
     }
 
     /// Waits until the position is durable.
-    pub(crate) async fn durable(&self, position: Option<Position>) -> Result<(), NotDurable> {
+    pub(crate) async fn wait_durable(&self, position: Option<Position>) -> Result<(), NotDurable> {
         if position.is_none_or(|position| self.is_durable(position)) {
             return Ok(());
         }
@@ -200,7 +202,7 @@ impl CoreHandle {
 
     /// Returns whether SERVICE objects start their programs.
     pub(crate) fn starts_services(&self) -> bool {
-        self.generation.services
+        self.generation.starts_services
     }
 
     /// Returns whether there is enough disk space for new messages.
@@ -261,7 +263,7 @@ pub(crate) struct ConnectionCount {
 
 impl ConnectionCount {
     /// Counts a connection until the returned guard is dropped.
-    pub(crate) fn enter(self: &Arc<Self>) -> ConnectionCountGuard {
+    pub(crate) fn register(self: &Arc<Self>) -> ConnectionCountGuard {
         self.current.fetch_add(1, Ordering::Relaxed);
         self.total.fetch_add(1, Ordering::Relaxed);
         ConnectionCountGuard(Arc::clone(self))

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use qmgr::{CallExtras, CallId, ClientSocket, ConnId, Scan, Verb};
+use qmgr::{CallExtras, CallId, ClientSocket, ConnId, SelectorScan, Verb};
 use store::BodyRef;
 use tokio::sync::oneshot;
 
 use super::command::Command;
 use super::event_loop::{Core, Turn, reply};
 use super::lanes::Lane;
-use super::storage::bodies::Bodies;
+use super::storage::bodies::BodyBudget;
 use crate::system;
 
 /// A command from an MQ client connection, or from a selector scan for one.
@@ -24,21 +24,23 @@ pub(crate) enum JmsCommand {
     /// Cancels the waiting gets of `target`.
     Interrupt { by: ConnId, target: ConnId, responder: oneshot::Sender<()> },
     /// A selector scan has finished.
-    Scanned(Scan),
+    Scanned(SelectorScan),
 }
 
 impl Core {
-    pub(super) fn jms_command(&mut self, command: JmsCommand, turn: &mut Turn) {
+    pub(super) fn handle_jms_command(&mut self, command: JmsCommand, turn: &mut Turn) {
         let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
         match command {
             JmsCommand::Attached { conn, socket } => manager.connection_attached(conn, socket),
-            JmsCommand::Call { conn, call, verb, extras } => self.mq_call(conn, call, verb, extras, turn),
-            JmsCommand::CancelGet { conn, call } => manager.cancel_get(conn, call, &mut turn.mq),
+            JmsCommand::Call { conn, call, verb, extras } => {
+                self.handle_mq_call(conn, call, verb, extras, turn);
+            }
+            JmsCommand::CancelGet { conn, call } => manager.cancel_get(conn, call, &mut turn.mq_effects),
             JmsCommand::Interrupt { by, target, responder } => {
-                manager.interrupt(by, target, &mut turn.mq);
+                manager.interrupt(by, target, &mut turn.mq_effects);
                 reply(responder, ());
             }
-            JmsCommand::Scanned(scan) => manager.scanned(now, scan, &mut turn.batch, &mut turn.mq),
+            JmsCommand::Scanned(scan) => manager.scanned(now, scan, &mut turn.batch, &mut turn.mq_effects),
         }
     }
 
@@ -47,11 +49,11 @@ impl Core {
         while let Some(mut scan) = self.queue_manager.next_scan() {
             let records =
                 scan.messages().iter().map(|message| self.store.body(message.id, message.place)).collect();
-            let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
-            self.wiring.tasks.spawn_job("selector scan", async move {
+            let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+            self.context.tasks.spawn_job("selector scan", async move {
                 if let Some(scan) = evaluate(scan, records, &bodies).await {
                     // If the service is stopping, the gets end anyway.
-                    let _ = sender.send(Lane::Intake, Command::Jms(JmsCommand::Scanned(scan))).await;
+                    let _ = sender.send(Lane::Request, Command::Jms(JmsCommand::Scanned(scan))).await;
                 }
             });
         }
@@ -60,7 +62,11 @@ impl Core {
 
 /// Reads and evaluates one message at a time on the blocking pool, because both the read and the selector can
 /// be slow.
-async fn evaluate(mut scan: Scan, records: Vec<BodyRef>, bodies: &Bodies) -> Option<Scan> {
+async fn evaluate(
+    mut scan: SelectorScan,
+    records: Vec<BodyRef>,
+    bodies: &BodyBudget,
+) -> Option<SelectorScan> {
     let longest = scan.messages().iter().map(|message| message.body_length).max().unwrap_or_default();
     let _permit = bodies.acquire(longest as usize).await;
     let evaluated = system::blocking(move || {

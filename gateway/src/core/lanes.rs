@@ -1,4 +1,4 @@
-//! The core's input queues, or lanes: control, complete and intake. Separate lanes keep a flood of puts from
+//! The core's input queues, or lanes: control, completion and request. Separate lanes keep a flood of puts from
 //! delaying confirms, while commands from one connection stay in order.
 
 use std::future::poll_fn;
@@ -14,9 +14,9 @@ pub(crate) enum Lane {
     /// Shutdown, administration and disconnects.
     Control,
     /// Commands that free resources: confirm, commit and back-out.
-    Complete,
+    Completion,
     /// Commands that use resources: put, get and open.
-    Intake,
+    Request,
 }
 
 const LANES: usize = 3;
@@ -25,7 +25,7 @@ const LANES: usize = 3;
 const LANE_COMMANDS_MAX: [usize; LANES] = [256, 4096, 4096];
 
 /// The maximum number of commands taken from each queue in one pass, which sets the ratio between the queues.
-const LANE_COMMANDS_ROUND: [usize; LANES] = [32, 128, 64];
+const LANE_WEIGHTS: [usize; LANES] = [32, 128, 64];
 
 /// The error returned once the core has stopped accepting commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +33,7 @@ const LANE_COMMANDS_ROUND: [usize; LANES] = [32, 128, 64];
 pub(crate) struct Stopped;
 
 /// A queued command, with the guard that counts it for its connection.
-struct Queued<C> {
+struct QueuedCommand<C> {
     command: C,
     guard: QueuedGuard,
 }
@@ -52,7 +52,7 @@ impl Drop for QueuedGuard {
 
 /// The sending half of the command queues, for one connection.
 pub(crate) struct LaneSender<C> {
-    senders: [mpsc::Sender<Queued<C>>; LANES],
+    senders: [mpsc::Sender<QueuedCommand<C>>; LANES],
     waiting: Arc<[AtomicU32; LANES]>,
 }
 
@@ -76,7 +76,7 @@ impl<C> LaneSender<C> {
         let lane = in_use.unwrap_or(lane as usize);
         self.waiting[lane].fetch_add(1, Ordering::AcqRel);
         let guard = QueuedGuard { waiting: Arc::clone(&self.waiting), lane };
-        self.senders[lane].send(Queued { command, guard }).await.map_err(|_| Stopped)
+        self.senders[lane].send(QueuedCommand { command, guard }).await.map_err(|_| Stopped)
     }
 }
 
@@ -88,18 +88,18 @@ impl<C> std::fmt::Debug for LaneSender<C> {
 
 /// The receiving half of the command queues.
 pub(crate) struct Lanes<C> {
-    receivers: [mpsc::Receiver<Queued<C>>; LANES],
-    /// The command that `ready` received, held until the next call to `round`.
-    first: Option<Queued<C>>,
+    receivers: [mpsc::Receiver<QueuedCommand<C>>; LANES],
+    /// The command that `ready` received, held until the next call to `drain_weighted`.
+    first: Option<QueuedCommand<C>>,
 }
 
 /// Creates the command queues, and returns their sending and receiving halves.
 pub(crate) fn lanes<C>() -> (LaneSender<C>, Lanes<C>) {
     let (control, control_rx) = mpsc::channel(LANE_COMMANDS_MAX[0]);
-    let (complete, complete_rx) = mpsc::channel(LANE_COMMANDS_MAX[1]);
-    let (intake, intake_rx) = mpsc::channel(LANE_COMMANDS_MAX[2]);
-    let sender = LaneSender { senders: [control, complete, intake], waiting: Arc::default() };
-    (sender, Lanes { receivers: [control_rx, complete_rx, intake_rx], first: None })
+    let (completion, completion_rx) = mpsc::channel(LANE_COMMANDS_MAX[1]);
+    let (request, request_rx) = mpsc::channel(LANE_COMMANDS_MAX[2]);
+    let sender = LaneSender { senders: [control, completion, request], waiting: Arc::default() };
+    (sender, Lanes { receivers: [control_rx, completion_rx, request_rx], first: None })
 }
 
 impl<C> Lanes<C> {
@@ -126,9 +126,9 @@ impl<C> Lanes<C> {
 
     /// Makes one weighted pass over the queues, and returns the number of commands applied. Each command
     /// counts as queued for its connection until `apply` returns.
-    pub(crate) fn round(&mut self, mut apply: impl FnMut(C)) -> usize {
+    pub(crate) fn drain_weighted(&mut self, mut apply: impl FnMut(C)) -> usize {
         let mut taken = 0;
-        let mut one = |Queued { command, guard }: Queued<C>| {
+        let mut one = |QueuedCommand { command, guard }: QueuedCommand<C>| {
             apply(command);
             drop(guard);
             taken += 1;
@@ -136,7 +136,7 @@ impl<C> Lanes<C> {
         if let Some(first) = self.first.take() {
             one(first);
         }
-        for (receiver, limit) in self.receivers.iter_mut().zip(LANE_COMMANDS_ROUND) {
+        for (receiver, limit) in self.receivers.iter_mut().zip(LANE_WEIGHTS) {
             for _ in 0..limit {
                 let Ok(waiting) = receiver.try_recv() else { break };
                 one(waiting);
@@ -157,20 +157,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn faster_lane_overtakes_only_other_connections() {
+    async fn priority_applies_only_across_connections() {
         let (sender, mut lanes) = lanes();
         let (one, two) = (sender.for_connection(), sender.for_connection());
-        one.send(Lane::Intake, "one put").await.unwrap();
-        one.send(Lane::Complete, "one commit").await.unwrap();
-        two.send(Lane::Complete, "two confirm").await.unwrap();
+        one.send(Lane::Request, "one put").await.unwrap();
+        one.send(Lane::Completion, "one commit").await.unwrap();
+        two.send(Lane::Completion, "two confirm").await.unwrap();
         let mut seen = Vec::new();
         assert!(lanes.ready().await);
-        lanes.round(|command| seen.push(command));
+        lanes.drain_weighted(|command| seen.push(command));
         assert_eq!(seen, ["two confirm", "one put", "one commit"]);
-        one.send(Lane::Complete, "one commit again").await.unwrap();
-        two.send(Lane::Intake, "two put").await.unwrap();
+        one.send(Lane::Completion, "one commit again").await.unwrap();
+        two.send(Lane::Request, "two put").await.unwrap();
         seen.clear();
-        lanes.round(|command| seen.push(command));
+        lanes.drain_weighted(|command| seen.push(command));
         assert_eq!(seen, ["one commit again", "two put"]);
     }
 
@@ -179,30 +179,30 @@ mod tests {
         let (sender, mut lanes) = lanes();
         let (others, mine) = (sender.for_connection(), sender.for_connection());
         for _ in 0..200 {
-            others.send(Lane::Complete, "confirm of another").await.unwrap();
+            others.send(Lane::Completion, "confirm of another").await.unwrap();
         }
-        mine.send(Lane::Complete, "my unlock").await.unwrap();
-        mine.send(Lane::Intake, "my lock").await.unwrap();
+        mine.send(Lane::Completion, "my unlock").await.unwrap();
+        mine.send(Lane::Request, "my lock").await.unwrap();
         let mut seen = Vec::new();
-        while lanes.round(|command| seen.push(command)) > 0 {}
+        while lanes.drain_weighted(|command| seen.push(command)) > 0 {}
         let mine: Vec<_> = seen.into_iter().filter(|command| command.starts_with("my")).collect();
         assert_eq!(mine, ["my unlock", "my lock"]);
     }
 
     #[tokio::test]
-    async fn round_drains_lanes_in_fixed_ratio() {
+    async fn queues_are_drained_by_weight() {
         let (sender, mut lanes) = lanes();
         let puts = sender.for_connection();
         for _ in 0..500 {
-            puts.send(Lane::Intake, Lane::Intake).await.unwrap();
+            puts.send(Lane::Request, Lane::Request).await.unwrap();
         }
         let confirms = sender.for_connection();
         for _ in 0..500 {
-            confirms.send(Lane::Complete, Lane::Complete).await.unwrap();
+            confirms.send(Lane::Completion, Lane::Completion).await.unwrap();
         }
         let mut seen = Vec::new();
-        lanes.round(|command| seen.push(command));
+        lanes.drain_weighted(|command| seen.push(command));
         let count = |lane| seen.iter().filter(|seen| **seen == lane).count();
-        assert_eq!((count(Lane::Complete), count(Lane::Intake)), (128, 64));
+        assert_eq!((count(Lane::Completion), count(Lane::Request)), (128, 64));
     }
 }

@@ -20,8 +20,8 @@ pub(crate) struct Reconfiguration {
     pub(crate) rights: DeviceRights,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
     pub(crate) state_factory: Arc<dyn StateFactory>,
-    pub(crate) listed: BTreeSet<DeviceName>,
-    pub(crate) listed_before: BTreeSet<DeviceName>,
+    pub(crate) configured_devices: BTreeSet<DeviceName>,
+    pub(crate) previous_devices: BTreeSet<DeviceName>,
     /// The removal mode for devices that were taken off the list. If `None`, removals are refused, because a
     /// removed device's token and high-water marks cannot be restored.
     pub(crate) remove: Option<RemoveMode>,
@@ -32,10 +32,11 @@ impl Core {
     /// Applies a configuration. Returns a sentence for each device added or removed, or for each problem that
     /// prevents the reload.
     pub(super) fn reconfigure(&mut self, new: Reconfiguration, turn: &mut Turn) -> OperationResult {
-        let to_add: Vec<_> = new.listed.iter().filter(|device| self.area.device(device).is_none()).collect();
+        let to_add: Vec<_> =
+            new.configured_devices.iter().filter(|device| self.area.device(device).is_none()).collect();
         let to_remove: Vec<_> = new
-            .listed_before
-            .difference(&new.listed)
+            .previous_devices
+            .difference(&new.configured_devices)
             .filter(|device| self.is_removed_if_unlisted(device))
             .collect();
         let mut problems: Vec<OperationError> = to_remove
@@ -43,7 +44,7 @@ impl Core {
             .filter_map(|device| self.check_unlisted_removal(device, new.remove).err())
             .collect();
         problems.extend(self.check_class_changes(&new.rules.classes).err());
-        for device in new.listed.difference(&new.listed_before) {
+        for device in new.configured_devices.difference(&new.previous_devices) {
             if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
                 problems.push(OperationError::ListedWhileRemoving(*device));
             }
@@ -75,7 +76,7 @@ impl Core {
             )?);
         }
         self.area.set_rules(new.rules);
-        (self.wiring.device_rights, self.wiring.state_factory) = (new.rights, new.state_factory);
+        (self.context.device_rights, self.context.state_factory) = (new.rights, new.state_factory);
         Ok(lines)
     }
 

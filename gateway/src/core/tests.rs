@@ -27,19 +27,20 @@ use store::{Batch, Op, Record, Recovered};
 use tokio::sync::{mpsc, oneshot};
 
 use super::command::{
-    Command, Delivery, LockedBody, MessageKey, MqReply, Refused, RefusedBy, ToMq, Transfer, TransferResult,
+    Command, Delivery, LockedBody, MessageKey, MqReply, MqResponse, RefusalSource, RefusedMessage, Transfer,
+    TransferResult,
 };
 use super::delivery::outbox::OutboxShared;
 use super::event_loop::{Core, Turn};
-use super::storage::bodies::Bodies;
+use super::storage::bodies::BodyBudget;
 use super::storage::durable::DurabilityNotifier;
 use super::storage::recovery::{RecoveredState, StateFactory, StateMachines};
-use super::wiring::Wiring;
-use crate::clock::Moment;
+use super::wiring::CoreContext;
+use crate::clock::ClockReading;
 use crate::core::BatchLimits;
 use crate::core::Identity;
 use crate::core::{AdminCommand, MqCommand, ObjectCommand, SourceCommand};
-use crate::source::{self, Addressing};
+use crate::source::{self, AddressSettings};
 
 const APPLICATION: ConnId = ConnId(1);
 const LOCK_OWNER: LockOwner = LockOwner(1);
@@ -57,7 +58,12 @@ struct TestStateFactory {
 const DEFAULT_FACTORY: TestStateFactory = TestStateFactory { area: |_| {} };
 
 impl StateFactory for TestStateFactory {
-    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines> {
+    fn build(
+        &self,
+        recovered: &Recovered,
+        now: ClockReading,
+        batch: &mut Batch,
+    ) -> anyhow::Result<StateMachines> {
         let identity = Identity::recover(recovered, name("QM1"), now, batch)?;
         let settings = Settings::new(name("QM1"), identity.qmgr_id, name("GATE1"));
         let qmgr_now = qmgr::Now { wall_ms: now.wall_ms, instant: now.instant };
@@ -76,20 +82,20 @@ impl StateFactory for TestStateFactory {
     }
 }
 
-fn wiring(notifier: Arc<DurabilityNotifier>) -> Wiring {
-    Wiring {
+fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
+    CoreContext {
         lease: None,
         audit: crate::audit::Audit::default(),
         device_rights: crate::core::DeviceRights::from_config(&Default::default()),
         notifier,
-        arrived: Arc::default(),
-        redriven: Arc::default(),
+        message_arrived: Arc::default(),
+        redrive_arrived: Arc::default(),
         tasks: Default::default(),
         drains_local_queue: true,
         commands: Arc::default(),
         run_requests: mpsc::unbounded_channel().0,
         channels: mpsc::unbounded_channel().0,
-        bodies: Bodies::new(1 << 20),
+        bodies: BodyBudget::new(1 << 20),
         names: Arc::from([name("GATE1")]),
         outboxes: [("hq".to_owned(), Arc::new(OutboxShared { put_wait: true, ..OutboxShared::default() }))]
             .into(),
@@ -112,7 +118,7 @@ fn connect() -> Verb {
 /// A core on an in-memory store, with one connected application.
 struct Harness {
     core: Core,
-    responses: mpsc::UnboundedReceiver<ToMq>,
+    responses: mpsc::UnboundedReceiver<MqResponse>,
     calls: u64,
 }
 
@@ -120,7 +126,7 @@ impl Harness {
     fn new() -> Self {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered) = MemStore::new(Some(Arc::<DurabilityNotifier>::clone(&notifier)));
-        let wiring = wiring(notifier);
+        let wiring = test_context(notifier);
         let state = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap();
         let core = Core::new(state, durable, wiring);
         let (out, responses) = mpsc::unbounded_channel();
@@ -146,7 +152,7 @@ impl Harness {
         self.turn(Command::Mq(MqCommand::Call { conn: APPLICATION, call: CallId(self.calls), verb }));
         match self.responses.try_recv().expect("the in-memory store responds immediately").reply {
             MqReply::Plain(reply) => reply,
-            MqReply::Got(got, _) => Reply::Got(got),
+            MqReply::Message(got, _) => Reply::Got(got),
         }
     }
 
@@ -190,7 +196,7 @@ impl Harness {
         self.core.queue_manager.queues().find(|view| view.name == name).map_or(0, |view| view.depth)
     }
 
-    fn waiting(&self, device: &str) -> usize {
+    fn waiting_count(&self, device: &str) -> usize {
         self.core.area.device(&DeviceName::new(device).unwrap()).map_or(0, |view| view.waiting)
     }
 
@@ -223,8 +229,11 @@ impl Harness {
                 xqh.remote_q_mgr_name = QMgrName::new(device).unwrap();
             }
             drop(xqh);
-            let addressing =
-                Addressing { q_mgr: name("QM1"), names: Arc::from([name("GATE1")]), refuses_segments: false };
+            let addressing = AddressSettings {
+                q_mgr: name("QM1"),
+                names: Arc::from([name("GATE1")]),
+                refuses_segments: false,
+            };
             let delivery = source::resolve_delivery(passed, &addressing, &original, locked.expiry_ms);
             let key = MessageKey(locked.body.id().as_u64());
             Transfer { key, original, file: None, delivery }
@@ -249,7 +258,7 @@ impl Harness {
     fn transfer_or_dead_letter(&mut self, deliveries: Vec<Transfer>) -> TransferResult {
         let (mut result, _) = self.transfer(deliveries);
         loop {
-            let by_destination = |refused: &&Refused| refused.refused_by == RefusedBy::Destination;
+            let by_destination = |refused: &&RefusedMessage| refused.refused_by == RefusalSource::Destination;
             let reasons: HashMap<MessageKey, Reason> = result
                 .refused
                 .iter()
@@ -295,7 +304,10 @@ fn transfer_writes_one_commit_record() {
         .collect();
     assert_eq!((uncommitted, commits.len()), (2, 1), "{ops:?}");
     assert_eq!(commits[0].kills.len(), 2, "the commit deletes the originals");
-    assert_eq!((harness.depth("GATE1"), harness.waiting("DEV1"), harness.waiting("DEV2")), (0, 1, 1));
+    assert_eq!(
+        (harness.depth("GATE1"), harness.waiting_count("DEV1"), harness.waiting_count("DEV2")),
+        (0, 1, 1)
+    );
 }
 
 #[test]
@@ -308,7 +320,7 @@ fn transfer_skips_message_that_lost_its_lock() {
     assert!(harness.get("GATE1").is_some());
     let (result, ops) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, ops.len()), (0, 0), "{ops:?}");
-    assert_eq!(harness.waiting("DEV1"), 0);
+    assert_eq!(harness.waiting_count("DEV1"), 0);
 }
 
 #[test]
@@ -318,7 +330,7 @@ fn repeated_transfer_moves_message_once() {
     let locked = harness.lock();
     assert_eq!(harness.transfer(Harness::deliveries(&locked)).0.moved, 1);
     assert_eq!(harness.transfer(Harness::deliveries(&locked)).0.moved, 0);
-    assert_eq!(harness.waiting("DEV1"), 1);
+    assert_eq!(harness.waiting_count("DEV1"), 1);
 }
 
 #[test]
@@ -338,7 +350,7 @@ fn dead_letter_keeps_original_destination() {
     assert_eq!(&first.body[Mqdlh::length(1)..], b"for nobody");
     let second = harness.get("DEV.DEAD.LETTER.QUEUE").unwrap();
     assert_eq!(dead_letter_header(&second).dest_q_name.to_string(), "NOSEPARATOR");
-    assert_eq!(harness.waiting("DEV1"), 1);
+    assert_eq!(harness.waiting_count("DEV1"), 1);
 }
 
 #[test]
@@ -390,9 +402,9 @@ fn reports_arrival_and_expiry_to_sender() {
     turn.now.instant += std::time::Duration::from_secs(60);
     let (now, later) = (turn.mqe_now(), turn.now);
     for _ in 0..2 {
-        harness.core.area.handle_timeout(now, &mut turn.batch, &mut turn.area);
+        harness.core.area.handle_timeout(now, &mut turn.batch, &mut turn.area_effects);
     }
-    let effect = turn.area.pop().unwrap();
+    let effect = turn.area_effects.pop().unwrap();
     harness.core.submit(turn);
     let mqe::area::AreaEffect::Owes { id, place: location, device, owed: pending } = effect else {
         panic!("{effect:?}")
@@ -424,7 +436,7 @@ fn reply_token_routes_to_device_queue() {
     let (result, _) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, result.refused.len()), (2, 1));
     assert_eq!(result.refused[0].reason, Reason::UNKNOWN_OBJECT_NAME);
-    assert_eq!(harness.waiting("DEV1"), 1);
+    assert_eq!(harness.waiting_count("DEV1"), 1);
     assert_eq!(&harness.get("DEV.QUEUE.1").unwrap().body[..], b"for the gateway itself");
 }
 
@@ -451,7 +463,7 @@ fn full_device_does_not_block_others() {
     let locked = harness.lock();
     let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     assert_eq!((result.moved, result.dead_lettered), (4, 2));
-    assert_eq!((harness.waiting("DEV1"), harness.waiting("DEV2")), (3, 1));
+    assert_eq!((harness.waiting_count("DEV1"), harness.waiting_count("DEV2")), (3, 1));
     assert_eq!(dead_letter_header(&harness.get("DEV.DEAD.LETTER.QUEUE").unwrap()).reason, Reason::Q_FULL);
 }
 
@@ -486,7 +498,7 @@ fn refused_message_is_not_overtaken() {
     let (result, _) = harness.transfer(Harness::deliveries(&locked));
     assert_eq!((result.moved, result.refused.len(), result.remaining.len()), (3, 1, 3));
     let refused = &result.refused[0];
-    assert_eq!((refused.reason, refused.refused_by), (Reason::Q_FULL, RefusedBy::Destination));
+    assert_eq!((refused.reason, refused.refused_by), (Reason::Q_FULL, RefusalSource::Destination));
     assert_eq!(refused.key, result.remaining[0].key);
     // Once the fourth is dead-lettered, the fifth is decided.
     let mut remaining = result.remaining;
@@ -516,7 +528,7 @@ fn status_reports_damage_and_refused_dead_letters() {
     let locked = harness.lock();
     let result = harness.transfer_or_dead_letter(Harness::deliveries(&locked));
     let refused = &result.refused[0];
-    assert_eq!((refused.reason, refused.refused_by), (Reason::PUT_INHIBITED, RefusedBy::DeadLetterQueue));
+    assert_eq!((refused.reason, refused.refused_by), (Reason::PUT_INHIBITED, RefusalSource::DeadLetterQueue));
     let found = problems(&mut harness);
     assert!(found.iter().any(|problem| problem.contains("2051")), "{found:?}");
 }
@@ -540,13 +552,13 @@ fn large_display_runs_in_steps() {
         harness.turn(Command::Object(ObjectCommand::DisplayStep {
             display: Arc::clone(&display),
             user: None,
-            after,
+            cursor: after,
             responder,
         }));
         let page = receiver.try_recv().unwrap();
         lengths.push(page.objects.len());
         // Round-trip the cursor through text, as an external client would.
-        after = page.after.map(|after| after.to_string().parse().unwrap());
+        after = page.next_cursor.map(|after| after.to_string().parse().unwrap());
         if after.is_none() {
             break;
         }
@@ -566,13 +578,13 @@ fn large_device_scan_runs_in_steps() {
     let (responder, mut status) = oneshot::channel();
     harness.turn(Command::Admin(AdminCommand::Status { responder }));
     let query = crate::schema::DeviceQuery { limit: Some(10_000), ..Default::default() };
-    let list = Box::new(super::Listing::new(query, 0).unwrap());
+    let list = Box::new(super::DeviceListBuilder::new(query, 0).unwrap());
     let (responder, mut devices) = oneshot::channel();
-    harness.turn(Command::Inspect(super::Inspection::Devices { list, responder }));
+    harness.turn(Command::Inspect(super::InspectCommand::Devices { list, responder }));
     assert!(status.try_recv().is_err());
     // Remove a device that was already counted. The scan must restart, so that its sums are consistent.
     let (mut turn, first) = (harness.core.begin_turn(), DeviceName::new("LIST00000").unwrap());
-    harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area).unwrap();
+    harness.core.area.remove_device(&first, &mut turn.batch, &mut turn.area_effects).unwrap();
     harness.core.submit(turn);
     (0..2).for_each(|_| harness.core.step_device_scan());
     assert!(status.try_recv().is_err(), "the scan restarts");
@@ -580,6 +592,6 @@ fn large_device_scan_runs_in_steps() {
     assert_eq!(status.try_recv().unwrap().area.devices, 2_499);
     (0..3).for_each(|_| harness.core.step_device_scan());
     let names: Vec<String> =
-        devices.try_recv().unwrap().page().items.into_iter().map(|device| device.name).collect();
+        devices.try_recv().unwrap().into_page().items.into_iter().map(|device| device.name).collect();
     assert_eq!((names.len(), names[2_498].as_str()), (2_499, "LIST02499"));
 }

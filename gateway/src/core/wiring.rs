@@ -8,20 +8,20 @@ use mq_wire::QMgrName;
 use qmgr::RunRequest;
 use tokio::sync::{Notify, mpsc};
 
-use super::{Bodies, DurabilityNotifier, OutboxShared, StateFactory, ToChannels};
+use super::{BodyBudget, ChannelStarterRequest, DurabilityNotifier, OutboxShared, StateFactory};
 use crate::audit::Audit;
 use crate::supervisor::Supervisor;
 
 /// The handles and settings that connect the core to other tasks.
 #[derive(Debug)]
-pub(crate) struct Wiring {
+pub(crate) struct CoreContext {
     pub(crate) audit: Audit,
     /// Publishes the store's notifications.
     pub(crate) notifier: Arc<DurabilityNotifier>,
     /// Notified when a message arrives on the gateway's transmission queue.
-    pub(crate) arrived: Arc<Notify>,
+    pub(crate) message_arrived: Arc<Notify>,
     /// Notified when a retried dead letter arrives on the re-drive queue.
-    pub(crate) redriven: Arc<Notify>,
+    pub(crate) redrive_arrived: Arc<Notify>,
     /// Supervises the core's helper tasks.
     pub(crate) tasks: Supervisor,
     /// Whether the gateway's transmission queue in the embedded queue manager is drained.
@@ -31,9 +31,9 @@ pub(crate) struct Wiring {
     /// Requests to start or stop listeners and services.
     pub(crate) run_requests: mpsc::UnboundedSender<RunRequest>,
     /// Requests to start or stop message channels.
-    pub(crate) channels: mpsc::UnboundedSender<ToChannels>,
+    pub(crate) channels: mpsc::UnboundedSender<ChannelStarterRequest>,
     /// The memory budget for the core's own body reads.
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: BodyBudget,
     /// The names under which the gateway is addressed. The first is its primary name.
     pub(crate) names: Arc<[QMgrName]>,
     /// The state shared with each outbox task, by source name.

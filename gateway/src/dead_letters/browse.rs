@@ -3,8 +3,8 @@
 use mq_client::{ClientError, Connection, GetResult};
 use mq_wire::{GetOptions, MatchOptions, Mqdlh, Mqgmo, Mqmd, Mqod, MsgId, OpenOptions, QName};
 
-use super::handler::{format_put_time, name_and_meaning, remedy};
-use super::rule::Letter;
+use super::handler::{describe_reason, format_put_time, suggested_fix};
+use super::rule::ParsedDeadLetter;
 use crate::message_dump::{Message, text};
 use crate::schema::{DeadLetter, DeadLetterContent, Page};
 
@@ -45,7 +45,7 @@ impl Browser {
         // Compare the id again, because an all-zero id matches every message in an MQGET.
         while let Some(browsed) = self.next(id, CONTENT_BYTES_MAX).await? {
             if browsed.md.msg_id == id {
-                let (message, mut decoded) = (Message::browsed(1, &browsed, None), Vec::new());
+                let (message, mut decoded) = (Message::from_get_result(1, &browsed, None), Vec::new());
                 // Writing to a vector cannot fail.
                 let _ = text::print(&message, &mut decoded);
                 let decoded = String::from_utf8_lossy(&decoded).into_owned();
@@ -77,15 +77,17 @@ fn summary(browsed: &GetResult) -> DeadLetter {
         bytes: browsed.total_length,
         ..DeadLetter::default()
     };
-    let Some(Letter { header, .. }) = Letter::parse(browsed.md.clone(), browsed.data.clone()) else {
+    let Some(ParsedDeadLetter { header, .. }) =
+        ParsedDeadLetter::parse(browsed.md.clone(), browsed.data.clone())
+    else {
         return plain;
     };
-    let (reason_name, meaning) = name_and_meaning(header.reason);
+    let (reason_name, meaning) = describe_reason(header.reason);
     DeadLetter {
         reason: Some(header.reason.0),
         reason_name,
         meaning,
-        remedy: remedy(header.reason),
+        remedy: suggested_fix(header.reason),
         queue: header.dest_q_name.to_string(),
         q_mgr: header.dest_q_mgr_name.to_string(),
         since: format_put_time(Some(&(header.put_date.text(), header.put_time.text()))),

@@ -8,16 +8,16 @@ use mq_wire::{CloseOptions, Mqod, ObjectName, OpenOptions, QMgrName, Reason, Sel
 
 /// The remaining capacity of each queue after the puts predicted so far.
 #[derive(Debug, Default)]
-pub(super) struct Forecast(HashMap<ObjectName, Capacity>);
+pub(super) struct PutPredictor(HashMap<ObjectName, Capacity>);
 
 #[derive(Debug, Clone, Copy)]
 struct Capacity {
     inhibited: bool,
-    messages: i64,
+    free_slots: i64,
     length_max: usize,
 }
 
-impl Forecast {
+impl PutPredictor {
     /// Returns the reason why a put of `length` bytes would be refused, or `None` if it would succeed.
     pub(super) async fn predict_put(
         &mut self,
@@ -55,9 +55,9 @@ impl Forecast {
         Ok(match capacity {
             Capacity { inhibited: true, .. } => Some(Reason::PUT_INHIBITED),
             _ if length > capacity.length_max => Some(Reason::MSG_TOO_BIG_FOR_Q),
-            Capacity { messages: ..=0, .. } => Some(Reason::Q_FULL),
+            Capacity { free_slots: ..=0, .. } => Some(Reason::Q_FULL),
             _ => {
-                capacity.messages -= 1;
+                capacity.free_slots -= 1;
                 None
             }
         })
@@ -68,7 +68,7 @@ impl Forecast {
         connection: &mut Connection,
         queue: ObjectName,
     ) -> Result<&mut Capacity, ClientError> {
-        let unknown = Capacity { inhibited: false, messages: i64::MAX, length_max: usize::MAX };
+        let unknown = Capacity { inhibited: false, free_slots: i64::MAX, length_max: usize::MAX };
         let capacity = match self.0.get(&queue) {
             Some(capacity) => *capacity,
             None => match inquire(connection, queue).await {
@@ -95,10 +95,10 @@ async fn inquire(connection: &mut Connection, queue: ObjectName) -> Result<Optio
     connection.close(handle, CloseOptions::empty()).await?;
     let [inhibit, depth_max, depth, length_max] = found?.ints[..] else { return Ok(None) };
     // MQINQ returns -1 for an attribute that does not apply to the queue's type.
-    let messages = if depth_max < 0 { i64::MAX } else { i64::from(depth_max) - i64::from(depth) };
+    let free_slots = if depth_max < 0 { i64::MAX } else { i64::from(depth_max) - i64::from(depth) };
     Ok(Some(Capacity {
         inhibited: inhibit == 1,
-        messages,
+        free_slots,
         length_max: usize::try_from(length_max).unwrap_or(usize::MAX),
     }))
 }

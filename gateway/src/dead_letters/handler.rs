@@ -15,8 +15,8 @@ use mq_wire::{
     PutOptions, QMgrName, QName, Reason,
 };
 
-use super::forecast::Forecast;
-use super::rule::{Action, Letter, Put};
+use super::forecast::PutPredictor;
+use super::rule::{Action, ParsedDeadLetter, Put};
 use super::table::{Table, Wait};
 use crate::clock;
 use crate::remote::supports_properties;
@@ -39,7 +39,7 @@ pub(crate) struct Settings {
     /// are on the queue when it starts.
     pub(crate) is_re_drive: bool,
     /// If set, only the dead letter with this id is handled.
-    pub(crate) only: Option<MsgId>,
+    pub(crate) msg_id_filter: Option<MsgId>,
     /// The maximum number of dead letters per second.
     pub(crate) rate_max: Option<u32>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Totals {
     pub(crate) discarded: u64,
     /// The dead letters that remain on the queue at the end, because they were ignored, matched no rule or
     /// failed permanently.
-    pub(crate) left: u64,
+    pub(crate) remaining: u64,
 }
 
 /// A group of dead letters with the same predicted outcome.
@@ -71,21 +71,21 @@ fn key(message: &GetResult) -> Key {
 
 /// The handler's state for a dead letter that is still on the queue.
 #[derive(Debug, Clone, Copy, Default)]
-struct LetterState {
+struct DeadLetterState {
     /// The index of the current rule. `tries` counts the attempts with that rule.
     rule: usize,
     tries: u32,
     /// The number of the queue scan in which the last attempt was made.
-    tried_in: u64,
+    last_attempt_pass: u64,
     /// The number of the last queue scan that browsed this dead letter.
-    seen_in: u64,
+    last_seen_pass: u64,
     /// Whether the dead letter is left on the queue with no further attempts.
-    settled: bool,
+    is_finished: bool,
 }
 
 /// How the scan continues after handling a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum ScanAction {
     Next,
     /// Other dead letters were backed out with this one, so restart from the head of the queue.
     Restart,
@@ -98,9 +98,9 @@ pub(crate) struct Handler<W> {
     queue: QName,
     handle: i32,
     settings: Settings,
-    states: HashMap<Key, LetterState>,
+    states: HashMap<Key, DeadLetterState>,
     /// For `re-drive`, the dead letters that were on the queue at the start.
-    initial: Option<HashSet<Key>>,
+    initial_keys: Option<HashSet<Key>>,
     /// Whether a dead letter was put to a device or another queue manager, which accepts or refuses it only
     /// later.
     resubmitted: bool,
@@ -112,15 +112,15 @@ pub(crate) struct Handler<W> {
     uncommitted_puts: Vec<u64>,
     pass: u64,
     /// Whether to use one unit of work per dead letter, until the one that failed is found.
-    one_by_one: bool,
+    batching_disabled: bool,
     /// Whether a dead letter is waiting for its next rule, so that the queue is scanned again immediately.
     rescan: bool,
     /// The number of dead letters (put, discarded) in the open unit of work.
-    unit: (u64, u64),
+    uncommitted_counts: (u64, u64),
     totals: Totals,
     /// For a dry run, the predicted outcomes, grouped by reason, destination and action.
     predictions: BTreeMap<(Reason, String, String), PredictedGroup>,
-    forecast: Forecast,
+    predictor: PutPredictor,
     out: W,
 }
 
@@ -143,17 +143,17 @@ impl<W: Write> Handler<W> {
             handle,
             settings,
             states: HashMap::new(),
-            initial: None,
+            initial_keys: None,
             resubmitted: false,
             put_counts: HashMap::new(),
             uncommitted_puts: Vec::new(),
             pass: 1,
-            one_by_one: false,
+            batching_disabled: false,
             rescan: false,
-            unit: (0, 0),
+            uncommitted_counts: (0, 0),
             totals: Totals::default(),
             predictions: BTreeMap::new(),
-            forecast: Forecast::default(),
+            predictor: PutPredictor::default(),
             out,
         })
     }
@@ -167,7 +167,7 @@ impl<W: Write> Handler<W> {
             while let Some(message) = self.browse(initial.is_empty(), Duration::ZERO).await? {
                 initial.insert(key(&message));
             }
-            self.initial = Some(initial);
+            self.initial_keys = Some(initial);
         }
         let retry_after = self.settings.table.control.retry_after;
         let mut last_progress = clock::now().instant;
@@ -177,7 +177,7 @@ impl<W: Write> Handler<W> {
             let mut message = self.browse(first, Duration::ZERO).await?;
             first = false;
             if message.is_none() {
-                if self.unit != (0, 0) {
+                if self.uncommitted_counts != (0, 0) {
                     // Commit and keep browsing, because the messages that were put may return to this queue.
                     self.commit().await?;
                     continue;
@@ -201,9 +201,9 @@ impl<W: Write> Handler<W> {
                 }
             }
             if let Some(message) = message {
-                let before = (self.totals, self.unit);
-                first |= self.handle(message).await? == Step::Restart;
-                if (self.totals, self.unit) != before {
+                let before = (self.totals, self.uncommitted_counts);
+                first |= self.handle(message).await? == ScanAction::Restart;
+                if (self.totals, self.uncommitted_counts) != before {
                     last_progress = clock::now().instant;
                 }
             }
@@ -213,7 +213,7 @@ impl<W: Write> Handler<W> {
     /// Returns how long to wait for another dead letter, or `None` if the handler should exit.
     fn wait_time(&self, now: Instant, last_progress: Instant, next_pass: Instant) -> Option<Duration> {
         let to_pass = next_pass.saturating_duration_since(now).max(Duration::from_millis(1));
-        let is_pending = self.states.values().any(|state| !state.settled);
+        let is_pending = self.states.values().any(|state| !state.is_finished);
         match self.settings.table.control.wait {
             _ if self.settings.dry_run => None,
             Wait::For(limit) if !is_pending => {
@@ -227,7 +227,7 @@ impl<W: Write> Handler<W> {
     /// Starts a new scan of the queue, and drops the state of dead letters that are no longer on it.
     fn begin_pass(&mut self) {
         let previous_pass = self.pass;
-        self.states.retain(|_, state| state.seen_in == previous_pass);
+        self.states.retain(|_, state| state.last_seen_pass == previous_pass);
         self.pass += 1;
     }
 
@@ -255,23 +255,23 @@ impl<W: Write> Handler<W> {
         self.connection.get(self.handle, match_any_descriptor(), gmo, Mqdlh::length(1) as u32).await
     }
 
-    async fn handle(&mut self, message: GetResult) -> Result<Step, HandlerError> {
+    async fn handle(&mut self, message: GetResult) -> Result<ScanAction, HandlerError> {
         let key = key(&message);
         let (pass, unread) = (self.pass, (message.total_length as usize).saturating_sub(message.data.len()));
         let mut state = self.states.get(&key).copied().unwrap_or_default();
-        state.seen_in = pass;
-        if !state.settled && state.tried_in < pass {
-            let is_selected = self.settings.only.is_none_or(|id| id == message.md.msg_id)
-                && self.initial.as_ref().is_none_or(|initial| initial.contains(&key));
-            match Letter::parse(message.md, message.data).filter(|_| is_selected) {
+        state.last_seen_pass = pass;
+        if !state.is_finished && state.last_attempt_pass < pass {
+            let is_selected = self.settings.msg_id_filter.is_none_or(|id| id == message.md.msg_id)
+                && self.initial_keys.as_ref().is_none_or(|initial| initial.contains(&key));
+            match ParsedDeadLetter::parse(message.md, message.data).filter(|_| is_selected) {
                 Some(letter) if self.settings.dry_run => {
                     let outcome = self.predict(&letter, unread).await?;
                     self.record_prediction(&letter, &outcome)?;
-                    state.settled = true;
+                    state.is_finished = true;
                 }
                 Some(letter) => return self.apply_next_rule(key, state, letter).await,
                 None => {
-                    state.settled = true;
+                    state.is_finished = true;
                     if is_selected {
                         writeln!(self.out, "message {}: no dead-letter header; left on the queue", key.0)?;
                     }
@@ -279,12 +279,12 @@ impl<W: Write> Handler<W> {
             }
         }
         self.states.insert(key, state);
-        Ok(Step::Next)
+        Ok(ScanAction::Next)
     }
 
     /// Describes what an actual run would do with a dead letter. `unread` is the number of data bytes that
     /// were not browsed.
-    async fn predict(&mut self, letter: &Letter, unread: usize) -> Result<String, ClientError> {
+    async fn predict(&mut self, letter: &ParsedDeadLetter, unread: usize) -> Result<String, ClientError> {
         let mut refusal = None;
         let rules: Vec<_> =
             self.settings.table.rules.iter().filter(|rule| rule.matches(letter)).cloned().collect();
@@ -294,7 +294,7 @@ impl<W: Write> Handler<W> {
                 Ok(Some(put)) => match self.loop_error(&put) {
                     None => {
                         let (od, length) = (put.descriptor(rule.as_user), put.data.len() + unread);
-                        self.forecast.predict_put(&mut self.connection, od, rule.as_user, length).await?
+                        self.predictor.predict_put(&mut self.connection, od, rule.as_user, length).await?
                     }
                     loop_error => loop_error,
                 },
@@ -327,9 +327,9 @@ impl<W: Write> Handler<W> {
     async fn apply_next_rule(
         &mut self,
         key: Key,
-        mut state: LetterState,
-        letter: Letter,
-    ) -> Result<Step, HandlerError> {
+        mut state: DeadLetterState,
+        letter: ParsedDeadLetter,
+    ) -> Result<ScanAction, HandlerError> {
         let rules = &self.settings.table.rules;
         let next = rules.iter().enumerate().skip(state.rule).find(|(_, rule)| rule.matches(&letter));
         let Some((index, rule)) = next else { return Ok(self.leave_on_queue(key, state)) };
@@ -343,14 +343,14 @@ impl<W: Write> Handler<W> {
         self.throttle().await;
         let letter = match self.get_under_cursor().await {
             Ok(Some(letter)) => letter,
-            Ok(None) => return Ok(Step::Next),
+            Ok(None) => return Ok(ScanAction::Next),
             Err(reason @ ClientError::TooLongForChannel { .. }) => {
                 writeln!(self.out, "message {}: {reason}; left on the queue", key.0)?;
                 return Ok(self.leave_on_queue(key, state));
             }
             Err(error) => return Err(error.into()),
         };
-        let letter = Letter::parse(letter.md, letter.data);
+        let letter = ParsedDeadLetter::parse(letter.md, letter.data);
         let failure = match letter.as_ref().map(|letter| rule.put(letter)) {
             Some(Ok(None)) => None,
             Some(Ok(Some(put))) => self.put(put, rule.as_user).await?,
@@ -360,24 +360,26 @@ impl<W: Write> Handler<W> {
         let Some(reason) = failure else {
             self.states.remove(&key);
             if rule.action == Action::Discard {
-                self.unit.1 += 1;
+                self.uncommitted_counts.1 += 1;
             } else {
-                self.unit.0 += 1;
+                self.uncommitted_counts.0 += 1;
             }
-            if self.one_by_one || self.unit.0 + self.unit.1 >= UNIT_LETTERS_MAX as u64 {
+            if self.batching_disabled
+                || self.uncommitted_counts.0 + self.uncommitted_counts.1 >= UNIT_LETTERS_MAX as u64
+            {
                 self.commit().await?;
             }
-            return Ok(Step::Next);
+            return Ok(ScanAction::Next);
         };
         self.connection.back().await?;
         self.uncommitted_puts.clear();
-        if self.unit != (0, 0) {
-            self.unit = (0, 0);
-            self.one_by_one = true;
-            return Ok(Step::Restart);
+        if self.uncommitted_counts != (0, 0) {
+            self.uncommitted_counts = (0, 0);
+            self.batching_disabled = true;
+            return Ok(ScanAction::Restart);
         }
-        self.one_by_one = false;
-        (state.tries, state.tried_in) = (state.tries + 1, self.pass);
+        self.batching_disabled = false;
+        (state.tries, state.last_attempt_pass) = (state.tries + 1, self.pass);
         let (id, tries, action) = (key.0, state.tries, &rule.action);
         if self.settings.is_re_drive {
             writeln!(self.out, "message {id}: left on the queue: {reason}")?;
@@ -390,17 +392,18 @@ impl<W: Write> Handler<W> {
         }
         if state.tries >= rule.tries {
             // The attempts are exhausted, so try the next rule immediately.
-            state = LetterState { rule: index + 1, seen_in: self.pass, ..LetterState::default() };
+            state =
+                DeadLetterState { rule: index + 1, last_seen_pass: self.pass, ..DeadLetterState::default() };
             self.rescan = true;
         }
         self.states.insert(key, state);
-        Ok(Step::Next)
+        Ok(ScanAction::Next)
     }
 
     /// Leaves a dead letter on the queue permanently.
-    fn leave_on_queue(&mut self, key: Key, state: LetterState) -> Step {
-        self.states.insert(key, LetterState { settled: true, ..state });
-        Step::Next
+    fn leave_on_queue(&mut self, key: Key, state: DeadLetterState) -> ScanAction {
+        self.states.insert(key, DeadLetterState { is_finished: true, ..state });
+        ScanAction::Next
     }
 
     /// Gets the whole message under the browse cursor, under syncpoint. Returns `None` if another application
@@ -445,7 +448,7 @@ impl<W: Write> Handler<W> {
     }
 
     async fn commit(&mut self) -> Result<(), ClientError> {
-        let (put, discarded) = std::mem::take(&mut self.unit);
+        let (put, discarded) = std::mem::take(&mut self.uncommitted_counts);
         if put + discarded > 0 {
             self.connection.commit().await?;
             if self.put_counts.len() >= TRACKED_LETTERS_MAX {
@@ -467,7 +470,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    fn record_prediction(&mut self, letter: &Letter, outcome: &str) -> std::io::Result<()> {
+    fn record_prediction(&mut self, letter: &ParsedDeadLetter, outcome: &str) -> std::io::Result<()> {
         let Mqdlh { reason, dest_q_name, dest_q_mgr_name, .. } = letter.header;
         let queue = user_input::escape(&format!("{dest_q_name} at {dest_q_mgr_name}")).into_owned();
         if !self.settings.is_re_drive {
@@ -484,9 +487,9 @@ impl<W: Write> Handler<W> {
         let mut explained = None;
         for ((reason, queue, outcome), PredictedGroup { count, oldest }) in &self.predictions {
             if explained.replace(*reason) != Some(*reason) {
-                let (name, meaning) = name_and_meaning(*reason);
+                let (name, meaning) = describe_reason(*reason);
                 writeln!(self.out, "{} {name}: {meaning}", reason.0)?;
-                writeln!(self.out, "     fix: {}", remedy(*reason))?;
+                writeln!(self.out, "     fix: {}", suggested_fix(*reason))?;
             }
             writeln!(
                 self.out,
@@ -500,7 +503,7 @@ impl<W: Write> Handler<W> {
                 "Letters for devices or other queue managers return if the cause persists: check with --dry-run."
             )?;
         }
-        self.totals.left = self.states.len() as u64;
+        self.totals.remaining = self.states.len() as u64;
         self.out.flush()?;
         Ok(self.totals)
     }
@@ -513,14 +516,14 @@ fn match_any_descriptor() -> Mqmd {
 }
 
 /// Returns the name and meaning of a dead letter's reason, which can also be a feedback code.
-pub(super) fn name_and_meaning(reason: Reason) -> (&'static str, &'static str) {
+pub(super) fn describe_reason(reason: Reason) -> (&'static str, &'static str) {
     let feedback = Feedback(reason.0);
     let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
     (reason.name().or(feedback.name()).unwrap_or_default(), meaning)
 }
 
 /// Returns advice on what to fix before retrying dead letters with this reason.
-pub(super) fn remedy(reason: Reason) -> &'static str {
+pub(super) fn suggested_fix(reason: Reason) -> &'static str {
     match reason {
         Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
         Reason::PUT_INHIBITED => "ALTER the queue with PUT(ENABLED), or enable the device",

@@ -12,13 +12,13 @@ pub(crate) struct Position {
 pub(super) struct Entry {
     pub(super) text: Vec<char>,
     /// For each joined line, its start index in `text` and the position of its first character.
-    pieces: Vec<(usize, Position)>,
+    line_starts: Vec<(usize, Position)>,
 }
 
 impl Entry {
     /// Returns the position in the table of the character at `index`.
     pub(super) fn position(&self, index: usize) -> Position {
-        let piece = self.pieces[..self.pieces.partition_point(|(start, _)| *start <= index)].last();
+        let piece = self.line_starts[..self.line_starts.partition_point(|(start, _)| *start <= index)].last();
         let (start, position) = piece.copied().unwrap_or((index, Position { line: 1, column: 1 }));
         Position { column: position.column + (index - start) as u32, ..position }
     }
@@ -40,7 +40,7 @@ pub(super) fn entries(table: &str) -> Vec<Entry> {
         let text = line.trim_end();
         let continues = text.chars().next_back().filter(|last| matches!(last, '+' | '-'));
         let text = if continues.is_some() { &text[..text.len() - 1] } else { text };
-        entry.pieces.push((entry.text.len(), Position { line: number, column: start as u32 + 1 }));
+        entry.line_starts.push((entry.text.len(), Position { line: number, column: start as u32 + 1 }));
         entry.text.extend(text.chars().skip(start));
         match continues {
             Some(sign) => open = Some((entry, sign)),

@@ -5,7 +5,7 @@ use mq_wire::{ApplType, Feedback, MsgType, Persistence, Reason};
 
 use super::error::ErrorKind;
 use super::keywords::{Clause, Value};
-use super::rule::Letter;
+use super::rule::ParsedDeadLetter;
 
 /// The largest number that a pattern may contain.
 const NUMBER_MAX: i32 = 999_999_999;
@@ -104,7 +104,7 @@ impl Pattern {
     }
 
     /// Returns whether the dead letter's field matches this pattern.
-    pub(super) fn matches(&self, field: Field, letter: &Letter) -> bool {
+    pub(super) fn matches(&self, field: Field, letter: &ParsedDeadLetter) -> bool {
         match self {
             Self::Any => true,
             Self::Number(number) => letter.number(field) == Some(*number),

@@ -9,7 +9,7 @@ use super::pattern::{Field, Pattern};
 
 /// A message with a dead-letter header.
 #[derive(Debug, Clone)]
-pub(super) struct Letter {
+pub(super) struct ParsedDeadLetter {
     pub(super) md: Mqmd,
     pub(super) header: Mqdlh,
     /// The message data, including the dead-letter header.
@@ -17,7 +17,7 @@ pub(super) struct Letter {
     header_length: usize,
 }
 
-impl Letter {
+impl ParsedDeadLetter {
     /// Parses the dead-letter header. Returns `None` if the message has no valid one.
     pub(super) fn parse(md: Mqmd, data: Bytes) -> Option<Self> {
         if md.format != FormatName::DEAD_LETTER_HEADER {
@@ -136,12 +136,12 @@ impl Put {
 pub(super) struct MissingQueue;
 
 impl Rule {
-    pub(super) fn matches(&self, letter: &Letter) -> bool {
+    pub(super) fn matches(&self, letter: &ParsedDeadLetter) -> bool {
         self.patterns.iter().all(|(field, pattern)| pattern.matches(*field, letter))
     }
 
     /// Returns the put that this rule makes for a dead letter, or `None` if the rule discards or ignores it.
-    pub(super) fn put(&self, letter: &Letter) -> Result<Option<Put>, MissingQueue> {
+    pub(super) fn put(&self, letter: &ParsedDeadLetter) -> Result<Option<Put>, MissingQueue> {
         let original = || letter.original();
         let (queue, q_mgr, (md, data)) = match &self.action {
             Action::Discard | Action::Ignore => return Ok(None),

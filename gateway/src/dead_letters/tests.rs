@@ -10,7 +10,7 @@ use mq_wire::{
 use serde_json::{Value, json};
 
 use super::pattern::{Field, Pattern};
-use super::rule::{Action, Letter, Rule, Target};
+use super::rule::{Action, ParsedDeadLetter, Rule, Target};
 use super::table::{Control, Wait};
 use super::*;
 
@@ -114,7 +114,7 @@ fn check_matching_rules(file: &str, table: &Table, expected: &Value) {
     }
 }
 
-fn letter(fields: &Value) -> Letter {
+fn letter(fields: &Value) -> ParsedDeadLetter {
     let text = |key: &str, default: &str| fields[key].as_str().unwrap_or(default).to_owned();
     let number = |key: &str, default: i64| i32::try_from(fields[key].as_i64().unwrap_or(default)).unwrap();
     let header = Mqdlh {
@@ -140,7 +140,7 @@ fn letter(fields: &Value) -> Letter {
     let mut data = BytesMut::new();
     header.encode(&mut Writer::new(&mut data, Coding::NATIVE));
     data.extend_from_slice(b"order");
-    Letter::parse(md, data.freeze()).unwrap()
+    ParsedDeadLetter::parse(md, data.freeze()).unwrap()
 }
 
 #[test]

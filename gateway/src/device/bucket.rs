@@ -29,7 +29,7 @@ impl TokenBucket {
     }
 
     /// Takes one token and returns its delay, unless the delay would exceed `delay_max`.
-    pub(super) fn take_within(&mut self, now: Instant, delay_max: Duration) -> Option<Duration> {
+    pub(super) fn try_take(&mut self, now: Instant, delay_max: Duration) -> Option<Duration> {
         let mut updated = *self;
         Some(updated.take(now, 1)).filter(|wait| *wait <= delay_max).inspect(|_| *self = updated)
     }

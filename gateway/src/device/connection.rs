@@ -14,16 +14,16 @@ use mqe::{ConnId, DeviceName, RequestId, Uid};
 use tracing::Instrument;
 
 use super::core_connection::{
-    COALESCE_BYTES_MAX, CoreConnection, Failure, Origin, ProtocolOutput, PutTask, QUEUED_PUT_BYTES_MAX,
-    Refusal, puts_finished,
+    COALESCE_BYTES_MAX, ClientOrigin, CoreConnection, Failure, ProtocolOutput, PutTask, QUEUED_PUT_BYTES_MAX,
+    Refusal, wait_for_puts,
 };
 use super::peer_link::Link;
 use super::pending_logins::PendingLogin;
 use super::puts::{self, Submission};
 use super::{DeviceServer, handshake, mover};
 use crate::clock;
-use crate::core::{Command, DeviceCommand, DeviceLogin, HostedCommand, Lane, Stopped, ToDevice};
-use crate::net::{Accepted, PartialMessage, Pipe, SenderKind, Upload};
+use crate::core::{Command, DeviceCommand, DeviceLogin, DeviceOutput, Lane, SessionCommand, Stopped};
+use crate::net::{AcceptedConnection, PartialMessage, Pipe, SenderKind, Upload};
 use crate::telemetry;
 
 /// The reason a connection closed abnormally.
@@ -48,12 +48,12 @@ impl<T: Into<Failure>> From<T> for CloseReason {
 }
 
 /// Serves one device connection until it closes.
-pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
+pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnection) {
     // Wait for store recovery. If the core has stopped, close the connection.
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
-    let count_guard = server.count.enter();
+    let count_guard = server.count.register();
     async {
         let needs_tls = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS").to_bytes(RequestId(0));
         let tls = server.certificates.devices.as_ref();
@@ -63,11 +63,12 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
             return;
         };
         let Ok(core_conn) = CoreConnection::open(&server, &core).await else { return };
-        let machine = DeviceConnection::new(clock::now().instant, server.limits, server.handshake_timeout);
+        let state_machine =
+            DeviceConnection::new(clock::now().instant, server.limits, server.handshake_timeout);
         let mut connection = Connection {
             server: &server,
             core_conn,
-            transport: Transport { pipe, machine, write_stall: server.write_stall, uploader: None },
+            transport: Transport { pipe, state_machine, write_stall: server.write_stall, uploader: None },
             put_task: None,
             queued_puts: Vec::new(),
             last_put_was_busy: false,
@@ -82,12 +83,12 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
         };
         let outcome = tokio::select! {
             biased;
-            () = core.ended() => Err(Failure::Recovery.into()),
+            () = core.wait_for_journal_failure() => Err(Failure::Recovery.into()),
             outcome = connection.run() => outcome,
         };
         let (mut pipe, core_conn) = connection.into_parts();
         core_conn.close().await;
-        let is_empty = pipe.count_if_no_input();
+        let is_empty = pipe.record_if_empty_connection();
         match outcome {
             Ok(()) | Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {
                 tracing::debug!("ended");
@@ -122,7 +123,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
 /// The socket and the protocol state machine.
 struct Transport {
     pipe: Pipe,
-    machine: DeviceConnection,
+    state_machine: DeviceConnection,
     write_stall: Duration,
     /// The key for multi-part puts. Set when WELCOME is sent.
     uploader: Option<Uploader>,
@@ -130,7 +131,7 @@ struct Transport {
 
 impl ProtocolOutput for Transport {
     async fn flush(&mut self) -> io::Result<()> {
-        self.pipe.write_from(|| self.machine.poll_output(), self.write_stall).await
+        self.pipe.write_from(|| self.state_machine.poll_output(), self.write_stall).await
     }
 }
 
@@ -146,7 +147,7 @@ struct Connection<'a> {
     last_put_was_busy: bool,
     /// The entry among the pending logins, held until HELLO.
     pending_login: Option<PendingLogin<'a>>,
-    origin: Option<Origin>,
+    origin: Option<ClientOrigin>,
     /// The device's name, known after HELLO.
     device: Option<DeviceName>,
     /// The time until which reads are paused, because the device exceeded its request rate.
@@ -172,7 +173,7 @@ impl<'a> Connection<'a> {
         let outcome = self.event_loop().await;
         if let Err(CloseReason::Failure(Failure::Refused(refusal))) = &outcome {
             // The error is sent after the messages that are already buffered.
-            self.transport.machine.send(RequestId(0), &refusal.to_frame());
+            self.transport.state_machine.send(RequestId(0), &refusal.to_frame());
             self.flush().await?;
         }
         outcome
@@ -186,9 +187,9 @@ impl<'a> Connection<'a> {
         let mut alarm = clock::Alarm::new();
         loop {
             self.handle_events().await?;
-            let pong_at = self.pong_while_delayed();
+            let pong_at = self.send_keepalive_if_delayed();
             self.flush().await?;
-            if self.transport.machine.is_ended() {
+            if self.transport.state_machine.is_ended() {
                 return Ok(());
             }
             if self.put_task.is_none() && !self.queued_puts.is_empty() {
@@ -199,7 +200,8 @@ impl<'a> Connection<'a> {
             }
             let may_read = self.may_read();
             // Do not time out a device while its reads are paused or its messages are delayed.
-            let idle_deadline = self.transport.machine.poll_timeout().filter(|_| !self.upload.is_waiting());
+            let idle_deadline =
+                self.transport.state_machine.poll_timeout().filter(|_| !self.upload.is_waiting());
             let timeout = self.paused_until.or(pong_at).or(idle_deadline);
             tokio::select! {
                 biased;
@@ -208,23 +210,23 @@ impl<'a> Connection<'a> {
                     // The error is sent after all responses buffered so far. The device then reconnects
                     // automatically.
                     quiesced = true;
-                    self.transport.machine.send(RequestId(0), &Refusal::stopping().to_frame());
-                    self.transport.machine.close();
+                    self.transport.state_machine.send(RequestId(0), &Refusal::stopping().to_frame());
+                    self.transport.state_machine.close();
                 }
-                outcome = puts_finished(&mut self.put_task) => outcome?,
+                outcome = wait_for_puts(&mut self.put_task) => outcome?,
                 response = self.core_conn.next_response() => self.send_responses(response?).await?,
                 read = self.transport.pipe.read(), if may_read => match read {
-                    Ok(Some(bytes)) => self.transport.machine.handle_bytes(clock::now().instant, &bytes),
+                    Ok(Some(bytes)) => self.transport.state_machine.handle_bytes(clock::now().instant, &bytes),
                     Ok(None) => return self.on_socket_closed(Failure::Closed).await,
                     Err(error) => return self.on_socket_closed(error.into()).await,
                 },
                 outcome = self.upload.watch() => {
                     outcome.map_err(Refusal::from)?;
-                    self.transport.machine.handle_bytes(clock::now().instant, &[]);
+                    self.transport.state_machine.handle_bytes(clock::now().instant, &[]);
                 }
-                () = evicted(&mut self.pending_login) => return Err(Failure::Evicted.into()),
+                () = wait_for_eviction(&mut self.pending_login) => return Err(Failure::Evicted.into()),
                 () = alarm.sleep_until(timeout) => match (self.paused_until, clock::now().instant) {
-                    (None, now) => self.transport.machine.handle_timeout(now),
+                    (None, now) => self.transport.state_machine.handle_timeout(now),
                     (Some(until), now) => self.paused_until = Some(until).filter(|until| *until > now),
                 },
             }
@@ -232,18 +234,18 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends a PONG every heartbeat while messages are delayed, and returns when the next is due.
-    fn pong_while_delayed(&mut self) -> Option<Instant> {
+    fn send_keepalive_if_delayed(&mut self) -> Option<Instant> {
         if self.core_conn.backlog.is_empty() && self.next_pong_at.is_none() {
             return None;
         }
         let now = clock::now().instant;
-        self.transport.machine.handle_bytes(now, &[]);
+        self.transport.state_machine.handle_bytes(now, &[]);
         if self
             .next_pong_at
             .take_if(|at| *at <= now || self.core_conn.backlog.is_empty())
             .is_some_and(|at| at <= now)
         {
-            self.transport.machine.send(RequestId(0), &Frame::Pong);
+            self.transport.state_machine.send(RequestId(0), &Frame::Pong);
         }
         let heartbeat = Duration::from_millis(self.server.limits.heartbeat_ms.into());
         (!self.core_conn.backlog.is_empty()).then(|| *self.next_pong_at.get_or_insert(now + heartbeat))
@@ -257,7 +259,7 @@ impl<'a> Connection<'a> {
         if self.unsettled.len() > 1 {
             self.unsettled.retain(|_, deliveries| *deliveries >= SUSPECT_DELIVERIES);
             let uids = self.unsettled.keys().copied().collect();
-            self.core_conn.send_hosted(HostedCommand::Suspect { device, uids }).await?;
+            self.core_conn.send_session_command(SessionCommand::SuspectedPoison { device, uids }).await?;
         } else if let Some((uid, _)) = self.unsettled.pop_first()
             && matches!(failure, Failure::Closed)
             && self.transport.pipe.peer_read_all_output()
@@ -273,7 +275,7 @@ impl<'a> Connection<'a> {
         let bytes: usize = self.queued_puts.iter().map(|waiting| waiting.put.payload.len()).sum();
         let is_full =
             self.queued_puts.len() > self.server.limits.put_credit as usize || bytes > QUEUED_PUT_BYTES_MAX;
-        let machine = &self.transport.machine;
+        let machine = &self.transport.state_machine;
         let partial = PartialMessage {
             received: self.parts.received + machine.buffered(),
             expected: self.parts.expected.max(self.parts.received + machine.announced().unwrap_or(0)),
@@ -283,13 +285,13 @@ impl<'a> Connection<'a> {
 
     /// Queues a complete put for the exits.
     fn submit(&mut self, request: RequestId, put: Put) {
-        let charge = self.upload.complete(put.payload.len()).map(Arc::new);
-        self.queued_puts.push(Submission { charge, ..Submission::native(request, put) });
+        let reservation = self.upload.complete(put.payload.len()).map(Arc::new);
+        self.queued_puts.push(Submission { reservation, ..Submission::native(request, put) });
     }
 
     /// Passes the first HELLO to the core.
     async fn handle_hello(&mut self, request: RequestId, hello: Hello) -> Result<(), CloseReason> {
-        let id = self.transport.machine.id().unwrap_or(hello.device.into());
+        let id = self.transport.state_machine.id().unwrap_or(hello.device.into());
         let Some(origin) = self.origin.take() else {
             let error = Frame::error(ErrorCode::PROTOCOL, 0, "a second HELLO on one connection");
             return Err(self.refuse(request, &error).await);
@@ -330,8 +332,8 @@ impl<'a> Connection<'a> {
                         Ok(link) => CloseReason::Peer(Box::new(link)),
                         Err(reason) => CloseReason::PeerAuthFailed(gateway, reason),
                     },
-                    () = evicted(&mut self.pending_login) => Failure::Evicted.into(),
-                    () = clock::sleep_until(self.transport.machine.poll_timeout()) => EndReason::HandshakeTimeout.into(),
+                    () = wait_for_eviction(&mut self.pending_login) => Failure::Evicted.into(),
+                    () = clock::sleep_until(self.transport.state_machine.poll_timeout()) => EndReason::HandshakeTimeout.into(),
                 });
             }
             Frame::Put(put) => {
@@ -365,7 +367,7 @@ impl<'a> Connection<'a> {
 
     /// Sends a final error frame, and returns the reason for closing.
     async fn refuse(&mut self, request: RequestId, error: &Frame) -> CloseReason {
-        self.transport.machine.send(request, error);
+        self.transport.state_machine.send(request, error);
         let code = if let Frame::Error { code, .. } = error { *code } else { ErrorCode::PROTOCOL };
         self.flush().await.err().unwrap_or(CloseReason::Refused(code))
     }
@@ -383,7 +385,7 @@ impl<'a> Connection<'a> {
             Frame::Welcome(welcome) => {
                 self.core_conn.flow.set_waiting(welcome.waiting);
                 self.transport.uploader =
-                    self.device.map(|device| self.server.parts.welcome(device, welcome));
+                    self.device.map(|device| self.server.parts.update_welcome(device, welcome));
             }
             _ => {}
         }
@@ -391,7 +393,7 @@ impl<'a> Connection<'a> {
 
     async fn handle_events(&mut self) -> Result<(), CloseReason> {
         while self.paused_until.is_none()
-            && let Some(event) = self.transport.machine.poll_event()
+            && let Some(event) = self.transport.state_machine.poll_event()
         {
             if self.parts.received == 0 {
                 self.upload.complete(0);
@@ -408,9 +410,9 @@ impl<'a> Connection<'a> {
             let lane = match &frame {
                 Frame::Resume { .. } => Lane::Control,
                 Frame::Confirm(_) | Frame::Reject { .. } | Frame::Release(_) | Frame::Defer { .. } => {
-                    Lane::Complete
+                    Lane::Completion
                 }
-                _ => Lane::Intake,
+                _ => Lane::Request,
             };
             let CoreConnection { core, conn, .. } = self.core_conn;
             core.send(lane, Command::Device(DeviceCommand::Request { conn, request, frame })).await?;
@@ -423,26 +425,26 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends the responses that are ready, each once it is durable.
-    async fn send_responses(&mut self, response: Box<ToDevice>) -> Result<(), CloseReason> {
+    async fn send_responses(&mut self, response: Box<DeviceOutput>) -> Result<(), CloseReason> {
         let started = clock::now().instant;
         let mut next = Some(response);
         let mut bytes_buffered = 0;
         while let Some(response) = next {
             match *response {
-                ToDevice::Frame { after_durable, request, mut frame } => {
+                DeviceOutput::Frame { after_durable, request, mut frame } => {
                     self.core_conn.wait_durable(after_durable).await?;
                     self.on_outgoing_frame(&mut frame);
-                    self.transport.machine.send(request, &frame);
+                    self.transport.state_machine.send(request, &frame);
                 }
-                ToDevice::Message { after_durable, request, head, body, bytes } => {
+                DeviceOutput::Message { after_durable, request, head, body, bytes } => {
                     let record = self.core_conn.read_message(after_durable, head.uid, body).await?;
                     // Do not track resent messages, because a resend may cross the device's confirm.
                     self.unsettled.extend((request != RequestId(0)).then_some((head.uid, head.deliveries)));
-                    self.transport.machine.send_message(request, head, record.envelope, record.body);
+                    self.transport.state_machine.send_message(request, head, record.envelope, record.body);
                     bytes_buffered += bytes as usize;
                 }
-                ToDevice::Joined { .. } => {}
-                ToDevice::Close { code: reason } => {
+                DeviceOutput::SessionOpened { .. } => {}
+                DeviceOutput::Close { code: reason } => {
                     self.flush().await?;
                     return Err(CloseReason::Refused(reason));
                 }
@@ -467,7 +469,7 @@ const SUSPECT_DELIVERIES: u8 = 3;
 /// A link counts as slow if one coalesced write takes at least this long.
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 
-async fn evicted(pending_login: &mut Option<PendingLogin<'_>>) {
+async fn wait_for_eviction(pending_login: &mut Option<PendingLogin<'_>>) {
     match pending_login {
         Some(pending_login) => pending_login.evicted().await,
         None => std::future::pending().await,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mqe::area::{Caller, Join, Joined};
+use mqe::area::{LoginClientInfo, SessionParams, SessionSnapshot};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use mqe::{ConnId, DeviceId, DeviceName, RequestId, Uid};
 use mqe_tls::Certificate;
@@ -18,8 +18,8 @@ use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, handshake};
 use crate::clock;
 use crate::core::{
-    self, Command, CoreHandle, DeviceCommand, DeviceLogin, DisconnectGuard, HostedCommand, Lane,
-    MemoryPermit, Stopped, ToDevice, TopicRules,
+    self, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane, MemoryPermit,
+    SessionCommand, Stopped, TopicRules,
 };
 use crate::net::UploadError;
 
@@ -87,23 +87,25 @@ pub(super) enum Failure {
 
 /// The remote address and client certificate of a connection.
 #[derive(Debug, Clone)]
-pub(super) struct Origin {
+pub(super) struct ClientOrigin {
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<Arc<Certificate>>,
 }
 
-impl Origin {
+impl ClientOrigin {
     /// Returns the transport-level identity of a client that logs in as `id`.
-    pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<Caller, Refusal> {
+    pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<LoginClientInfo, Refusal> {
         let address = Some(self.address.ip());
-        let Some(certificate) = &self.certificate else { return Ok(Caller { address, certified: None }) };
+        let Some(certificate) = &self.certificate else {
+            return Ok(LoginClientInfo { address, certified: None });
+        };
         let certified = handshake::certified_device(certificate, server.certificate_name, id);
         if certified.is_none() {
             let subject = &certificate.subject;
             tracing::info!(subject, "the certificate names no device; see [devices] certificate_name");
             return Err(Refusal::new(ErrorCode::NOT_AUTHENTICATED, 0, "the certificate names no device"));
         }
-        Ok(Caller { address, certified })
+        Ok(LoginClientInfo { address, certified })
     }
 }
 
@@ -120,7 +122,7 @@ pub(super) struct CoreConnection<'a> {
     pub(super) conn: ConnId,
     /// Responses from the core. Unbounded, because the core never waits for a connection. The windows of the
     /// device's requests limit its length.
-    pub(super) responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    pub(super) responses: mpsc::UnboundedReceiver<Box<DeviceOutput>>,
     pub(super) backlog: Backlog<'a>,
     pub(super) flow: FlowControl<'a>,
     /// Memory permits for bodies that have been read but not yet written to the socket.
@@ -134,7 +136,7 @@ impl<'a> CoreConnection<'a> {
         let disconnect_guard =
             DisconnectGuard::new(Arc::clone(core), Command::Device(DeviceCommand::Closed { conn }));
         core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
-        let (backlog, flow) = (Backlog::default(), server.traffic.flow());
+        let (backlog, flow) = (Backlog::default(), server.traffic.new_flow_control());
         Ok(Self { server, core, conn, responses, backlog, flow, permits: Vec::new(), disconnect_guard })
     }
 
@@ -168,25 +170,29 @@ impl<'a> CoreConnection<'a> {
 
     /// Logs in and opens an MQTT or HTTP session. The result must not be sent to the device until the
     /// returned position is durable.
-    pub(super) async fn join(
+    pub(super) async fn open_session(
         &mut self,
         id: DeviceId,
         token: &[u8],
-        caller: Caller,
-        join: Join,
-    ) -> Result<(Joined, Arc<TopicRules>, Option<Position>), Failure> {
+        caller: LoginClientInfo,
+        join: SessionParams,
+    ) -> Result<(SessionSnapshot, Arc<TopicRules>, Option<Position>), Failure> {
         let hello = Hello { token: bytes::Bytes::copy_from_slice(token), ..Hello::new(id.name()) };
         let login = DeviceLogin { request: RequestId(0), id, hello, caller, join: Some(Box::new(join)) };
         self.log_in(login).await?;
         let mut moved_to = None;
         loop {
             match *self.responses.recv().await.ok_or(Stopped)? {
-                ToDevice::Joined { after_durable, joined, topics } => {
+                DeviceOutput::SessionOpened { after_durable, joined, topics } => {
                     return Ok((*joined, topics, after_durable));
                 }
-                ToDevice::Frame { frame: Frame::Redirect { address, .. }, .. } => moved_to = Some(address),
-                ToDevice::Frame {
-                    after_durable, frame: Frame::Error { code, retry_after_ms, text }, ..
+                DeviceOutput::Frame { frame: Frame::Redirect { address, .. }, .. } => {
+                    moved_to = Some(address);
+                }
+                DeviceOutput::Frame {
+                    after_durable,
+                    frame: Frame::Error { code, retry_after_ms, text },
+                    ..
                 } => {
                     self.wait_durable(after_durable).await?;
                     return Err(Refusal { code, retry_after_ms, text, moved_to }.into());
@@ -197,18 +203,20 @@ impl<'a> CoreConnection<'a> {
     }
 
     /// Sends a command for the device's MQTT or HTTP session to the core.
-    pub(super) async fn send_hosted(&mut self, command: HostedCommand) -> Result<(), Stopped> {
-        self.core.send(Lane::Complete, Command::Hosted(command)).await
+    pub(super) async fn send_session_command(&mut self, command: SessionCommand) -> Result<(), Stopped> {
+        self.core.send(Lane::Completion, Command::Session(command)).await
     }
 
     /// Waits until the core has applied this connection's commands.
     pub(super) async fn barrier(&mut self) -> Result<(), Stopped> {
-        self.core.ask(Lane::Complete, |responder| Command::Hosted(HostedCommand::Barrier { responder })).await
+        self.core
+            .call(Lane::Completion, |responder| Command::Session(SessionCommand::Barrier { responder }))
+            .await
     }
 
     /// Waits until the journal position that a response depends on is durable.
     pub(super) async fn wait_durable(&mut self, after_durable: Option<Position>) -> Result<(), Failure> {
-        self.core.durable(after_durable).await.map_err(|_| Failure::NotDurable)
+        self.core.wait_durable(after_durable).await.map_err(|_| Failure::NotDurable)
     }
 
     /// Reports that the device received a whole message, with no other in flight, and did not settle it.
@@ -217,7 +225,7 @@ impl<'a> CoreConnection<'a> {
         device: DeviceName,
         uid: Uid,
     ) -> Result<(), Stopped> {
-        self.send_hosted(HostedCommand::FailedDelivery { device, uid }).await
+        self.send_session_command(SessionCommand::FailedDelivery { device, uid }).await
     }
 
     /// Reads a message once its delivery is durable.
@@ -259,7 +267,7 @@ impl<'a> CoreConnection<'a> {
 pub(super) type PutTask<'a> = Option<Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send + 'a>>>;
 
 /// Waits for the puts in progress to finish. Stays pending if there are none. Cancel safe.
-pub(super) async fn puts_finished(task: &mut PutTask<'_>) -> Result<(), Stopped> {
+pub(super) async fn wait_for_puts(task: &mut PutTask<'_>) -> Result<(), Stopped> {
     let Some(running) = task else { return std::future::pending().await };
     let outcome = running.await;
     *task = None;

@@ -9,9 +9,9 @@ use mqe::{ConnId, DeviceId, DeviceName};
 use mqe_tls::{Acceptor, Certificate, TlsError};
 
 use super::DeviceServer;
-use super::core_connection::Origin;
+use super::core_connection::ClientOrigin;
 use super::pending_logins::PendingLogin;
-use crate::net::{Accepted, Pipe};
+use crate::net::{AcceptedConnection, Pipe};
 use crate::settings::CertificateName;
 
 /// Registers a new socket as a pending login, and runs the TLS handshake if the listener has an acceptor. A
@@ -19,13 +19,13 @@ use crate::settings::CertificateName;
 pub(super) async fn accept<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
-    Accepted { mut pipe, peer, over_limit, .. }: Accepted,
+    AcceptedConnection { mut pipe, peer, over_limit, .. }: AcceptedConnection,
     acceptor: Option<&Acceptor>,
     needs_tls: Bytes,
-) -> Option<(Pipe, Origin, PendingLogin<'a>)> {
+) -> Option<(Pipe, ClientOrigin, PendingLogin<'a>)> {
     tracing::debug!("connected");
     pipe.tolerate_slow_link();
-    let mut pending_login = server.traffic.pending_logins.enter(conn, over_limit.is_some());
+    let mut pending_login = server.traffic.pending_logins.register(conn, over_limit.is_some());
     if let Some(acceptor) = acceptor {
         // Boxed to keep the task small.
         let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
@@ -37,7 +37,7 @@ pub(super) async fn accept<'a>(
         };
     }
     let certificate = pipe.tls().and_then(mqe_tls::Stream::peer).map(Arc::new);
-    Some((pipe, Origin { address: peer, certificate }, pending_login))
+    Some((pipe, ClientOrigin { address: peer, certificate }, pending_login))
 }
 
 async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {

@@ -20,10 +20,10 @@ use tracing::Instrument;
 
 pub(super) use routes::router;
 
-use super::core_connection::Origin;
+use super::core_connection::ClientOrigin;
 use super::{DeviceServer, handshake};
-use crate::core::{Command, HostedCommand, Lane};
-use crate::net::{Accepted, ReadReceipt};
+use crate::core::{Command, Lane, SessionCommand};
+use crate::net::{AcceptedConnection, ReadReceipt};
 use crate::telemetry;
 
 /// The limits on a request's header count and header size.
@@ -36,7 +36,7 @@ const NEEDS_TLS: &[u8] =
 /// The connection state that is attached to each request.
 #[derive(Debug, Clone)]
 struct Connection {
-    origin: Origin,
+    origin: ClientOrigin,
     /// Cancelled by the first request with valid credentials, which removes the socket from the pending
     /// logins.
     logged_in: CancellationToken,
@@ -55,9 +55,9 @@ impl Connection {
 
     /// Reports that the client has read the last response. A redelivered message in it counts as a failed
     /// delivery unless the client has settled it.
-    async fn response_was_read(&self, server: &DeviceServer) {
+    async fn on_response_read(&self, server: &DeviceServer) {
         if let Some((device, uid)) = self.replace_redelivered(None) {
-            let failed = Command::Hosted(HostedCommand::FailedDelivery { device, uid });
+            let failed = Command::Session(SessionCommand::FailedDelivery { device, uid });
             // Ignore the error: if the core has stopped, there is no count to update.
             let _ = server.core.connection().send(Lane::Control, failed).await;
         }
@@ -65,7 +65,7 @@ impl Connection {
 }
 
 /// Serves one HTTP connection.
-pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: Accepted) {
+pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: AcceptedConnection) {
     let conn = ConnId(server.core.connection().conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
@@ -107,7 +107,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: A
             }
         };
         if connection.receipt.is_confirmed() {
-            connection.response_was_read(&server).await;
+            connection.on_response_read(&server).await;
         }
         if let Err(error) = outcome {
             tracing::debug!(%error, "connection closed");

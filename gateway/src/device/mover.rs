@@ -45,7 +45,7 @@ pub(super) async fn serve(
     // stale state.
     core.confirm_lease().await?;
     let mut upload = budget.upload(SenderKind::Server);
-    while let Some(bytes) = link.receive_within(pipe, Some(&mut upload)).await? {
+    while let Some(bytes) = link.receive_with_budget(pipe, Some(&mut upload)).await? {
         let _charge = upload.complete(bytes.len());
         let mut requests = peer::decode_requests(&bytes)?;
         for (device, request) in &mut requests {
@@ -64,11 +64,11 @@ pub(super) async fn serve(
         let command =
             |responder| Command::Peer(PeerCommand::Requests { peer, link: conn, requests, responder });
         let (results, after_durable) = core
-            .ask(Lane::Intake, command)
+            .call(Lane::Request, command)
             .await
             .ok()
             .context("replaced by a newer link, or the core has stopped")?;
-        core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
+        core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
         link.send(pipe, &peer::encode_responses(&results)).await?;
     }
     Ok(())
@@ -88,15 +88,18 @@ async fn maintain_link(
         if let Some(last_error) = last_error.as_ref().filter(|_| retry == RETRY_FIRST) {
             tracing::warn!(peer = %peer.name, trouble = last_error, "device moves and forwarding are suspended");
         }
-        core.send(Lane::Complete, Command::Peer(PeerCommand::Closed { peer: peer.name, error: last_error }))
-            .await?;
+        core.send(
+            Lane::Completion,
+            Command::Peer(PeerCommand::Closed { peer: peer.name, error: last_error }),
+        )
+        .await?;
         clock::sleep_until(Some(clock::now().instant + retry)).await;
         retry = RETRY_MAX.min(retry * 2);
     }
 }
 
 async fn wait_for_work(core: &CoreHandle, peer: &Peer) -> Result<(), Stopped> {
-    core.ask(Lane::Complete, |responder| Command::Peer(PeerCommand::Wait { peer: peer.name, responder }))
+    core.call(Lane::Completion, |responder| Command::Peer(PeerCommand::Wait { peer: peer.name, responder }))
         .await
 }
 
@@ -112,7 +115,7 @@ async fn run_link(
         Link::connect(server.names.gateway, peer, tls.as_ref(), server.handshake_timeout).await?;
     // The peer uses only the newest link, so a replaced node must not send on one.
     core.confirm_lease().await?;
-    let outcome = send_rounds(core, peer, link, pipe, retry).await;
+    let outcome = send_request_batches(core, peer, link, pipe, retry).await;
     let outcome = outcome.with_context(|| format!("the link to {} failed", peer.addresses[0]));
     if outcome.is_err() {
         // Try the next address first, because the peer's standby may have taken over and a hung node would
@@ -122,7 +125,7 @@ async fn run_link(
     outcome
 }
 
-async fn send_rounds(
+async fn send_request_batches(
     core: &CoreHandle,
     peer: &Peer,
     mut link: Link,
@@ -136,8 +139,8 @@ async fn send_rounds(
     {
         woken?;
         let next = |responder| Command::Peer(PeerCommand::Next { peer: peer.name, responder });
-        let (round, after_durable) = core.ask(Lane::Complete, next).await?;
-        core.durable(Some(after_durable)).await.ok().context("the journal failed")?;
+        let (round, after_durable) = core.call(Lane::Completion, next).await?;
+        core.wait_durable(Some(after_durable)).await.ok().context("the journal failed")?;
         let (requests, mut results) = system::blocking(move || {
             let (mut requests, mut unreadable) = (Vec::new(), Vec::new());
             let read = |body: BodyRef| body.read().map(|record| (record.envelope, record.body));
@@ -164,7 +167,7 @@ async fn send_rounds(
             (last_used, *retry) = (clock::now().instant, RETRY_FIRST);
         }
         core.send(
-            Lane::Complete,
+            Lane::Completion,
             Command::Peer(PeerCommand::Responses { peer: peer.name, responses: results }),
         )
         .await?;

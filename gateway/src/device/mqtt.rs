@@ -24,26 +24,26 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
-use mqe::area::Join;
+use mqe::area::SessionParams;
 use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
-pub(super) use takeover::Takeovers;
+pub(super) use takeover::TakeoverRegistry;
 pub(super) use wills::put_wills;
 
-use super::core_connection::{CoreConnection, Failure, Origin, ProtocolOutput};
+use super::core_connection::{ClientOrigin, CoreConnection, Failure, ProtocolOutput};
 use super::pending_logins::PendingLogin;
 use super::{DeviceServer, handshake};
-use crate::core::{Command, CoreHandle, HostedCommand, Lane};
-use crate::net::{Accepted, Pipe, PipeIo};
+use crate::core::{Command, CoreHandle, Lane, SessionCommand};
+use crate::net::{AcceptedConnection, Pipe, PipeIo};
 use crate::{clock, telemetry};
-use reason::Fault;
+use reason::MqttError;
 use session::Session;
-use topics::Topics;
+use topics::TopicMapper;
 use websocket::WebSocketError;
-use wire::Wire;
+use wire::PacketStream;
 
 /// The maximum number of messages in flight to a 3.1.1 client, which cannot state its own limit.
 const WINDOW_311: u32 = 16;
@@ -52,7 +52,7 @@ const WINDOW_311: u32 = 16;
 #[derive(Debug, thiserror::Error)]
 enum CloseReason {
     #[error("{0}")]
-    Fault(#[from] Fault),
+    Fault(#[from] MqttError),
     #[error("{0}")]
     Failure(Failure),
 }
@@ -64,7 +64,7 @@ impl<T: Into<Failure>> From<T> for CloseReason {
 }
 
 /// Serves a connection to the MQTT listener.
-pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
+pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnection) {
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
@@ -73,7 +73,14 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
         if let Some((pipe, origin, pending_login)) =
             handshake::accept(&server, conn, accepted, tls, Bytes::new()).await
         {
-            run_connection(&server, &core, Wire::new(pipe, server.write_stall), origin, pending_login).await;
+            run_connection(
+                &server,
+                &core,
+                PacketStream::new(pipe, server.write_stall),
+                origin,
+                pending_login,
+            )
+            .await;
         }
     }
     .instrument(span)
@@ -84,7 +91,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: Accepted) {
 /// sent.
 pub(super) fn upgrade(
     server: Arc<DeviceServer>,
-    origin: Origin,
+    origin: ClientOrigin,
     request: Request,
 ) -> Result<Response, WebSocketError> {
     let response = websocket::accept(&request)?;
@@ -99,23 +106,23 @@ pub(super) fn upgrade(
     Ok(response)
 }
 
-async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: Origin) {
+async fn serve_upgraded(server: Arc<DeviceServer>, pipe: Pipe, origin: ClientOrigin) {
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let (span, pending_login) = (
         telemetry::device_connection(conn, origin.address),
-        server.traffic.pending_logins.enter(conn, false),
+        server.traffic.pending_logins.register(conn, false),
     );
-    let wire = Wire::new(pipe, server.write_stall).over_websocket();
+    let wire = PacketStream::new(pipe, server.write_stall).over_websocket();
     run_connection(&server, &core, wire, origin, pending_login).instrument(span).await;
 }
 
 /// Responds to a client's CONNECT with "server unavailable". The caller must apply a timeout.
 pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Duration) -> io::Result<()> {
-    let mut wire = Wire::new(pipe, write_stall);
+    let mut wire = PacketStream::new(pipe, write_stall);
     let fault = loop {
         match wire.next_packet() {
-            Ok(Some(_)) => break Fault::new(reason::SERVER_UNAVAILABLE, reason),
+            Ok(Some(_)) => break MqttError::new(reason::SERVER_UNAVAILABLE, reason),
             Ok(None) => _ = wire.read().await.map_err(io::Error::other)?,
             Err(fault) => break fault,
         }
@@ -129,23 +136,23 @@ pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Du
 async fn run_connection(
     server: &DeviceServer,
     core: &Arc<CoreHandle>,
-    mut wire: Wire,
-    origin: Origin,
+    mut wire: PacketStream,
+    origin: ClientOrigin,
     pending_login: PendingLogin<'_>,
 ) {
-    let _count_guard = server.count.enter();
+    let _count_guard = server.count.register();
     let mut id = None;
     let outcome = async {
         // Boxed, so that an idle connection's task does not reserve space for the handshake.
         let connect = Box::pin(await_connect(server, &mut wire, pending_login)).await?;
         let device = DeviceId::new(&connect.client_id).map_err(|error| {
-            Fault::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
+            MqttError::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
         })?;
         id = Some(device);
         let takeovers = &server.traffic.takeovers;
         let should_wait = !takeovers.contains(device.name())
             || Box::pin(credentials_are_valid(core, server, device, &origin, &connect)).await?;
-        let (ticket, caught_up) = takeovers.enter(device.name(), ConnId(core.conn().0), should_wait);
+        let (ticket, caught_up) = takeovers.register(device.name(), ConnId(core.conn().0), should_wait);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
         let (mut core_conn, has_will) =
@@ -156,7 +163,7 @@ async fn run_connection(
         };
         let outcome = tokio::select! {
             biased;
-            () = core.ended() => Err(Failure::Recovery.into()),
+            () = core.wait_for_journal_failure() => Err(Failure::Recovery.into()),
             outcome = run => outcome,
         };
         // The next connection must not overtake this one's last commands. If the core has stopped, none are
@@ -174,7 +181,7 @@ async fn run_connection(
 
 async fn await_connect(
     server: &DeviceServer,
-    wire: &mut Wire,
+    wire: &mut PacketStream,
     mut pending_login: PendingLogin<'_>,
 ) -> Result<Box<Connect>, CloseReason> {
     let deadline = Some(clock::now().instant + server.handshake_timeout);
@@ -187,7 +194,7 @@ async fn await_connect(
             () = server.quiesce.cancelled() => return Err(crate::core::Stopped.into()),
             () = pending_login.evicted() => return Err(Failure::Evicted.into()),
             () = clock::sleep_until(deadline) => {
-                return Err(Fault::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
+                return Err(MqttError::new(reason::UNSPECIFIED, "timed out waiting for CONNECT").into());
             }
             read = wire.read() => read.map(drop)?,
         }
@@ -199,7 +206,7 @@ async fn credentials_are_valid(
     core: &CoreHandle,
     server: &DeviceServer,
     id: DeviceId,
-    origin: &Origin,
+    origin: &ClientOrigin,
     connect: &Connect,
 ) -> Result<bool, Failure> {
     let hello = Hello { token: connect.password.clone().unwrap_or_default(), ..Hello::new(id.name()) };
@@ -210,17 +217,17 @@ async fn credentials_are_valid(
 /// Logs the client in, and sends CONNACK once its session and will are durable.
 async fn accept<'a>(
     core_conn: &mut CoreConnection<'a>,
-    wire: &mut Wire,
+    wire: &mut PacketStream,
     id: DeviceId,
-    origin: Origin,
+    origin: ClientOrigin,
     mut connect: Box<Connect>,
 ) -> Result<Box<Session<'a>>, CloseReason> {
     let server = core_conn.server;
     if connect.auth_method.is_some() {
         let text = "enhanced authentication is not supported; send the token as the password";
-        return Err(Fault::new(reason::BAD_AUTHENTICATION_METHOD, text).into());
+        return Err(MqttError::new(reason::BAD_AUTHENTICATION_METHOD, text).into());
     }
-    let mut join = Join::default();
+    let mut join = SessionParams::default();
     (join.clean, join.expiry_s) = (connect.clean_start, connect.session_expiry_interval_secs);
     let window =
         if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
@@ -228,10 +235,10 @@ async fn accept<'a>(
     let mut invalid_will = None;
     if let Some(will) = connect.last_will.take() {
         let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
-        match wills::to_put(&Topics::new(id, rules, server.names.q_mgr), will) {
+        match wills::to_put(&TopicMapper::new(id, rules, server.names.q_mgr), will) {
             Ok(will) => join.will = Some(will),
             Err(fault) if credentials_are_valid(core_conn.core, server, id, &origin, &connect).await? => {
-                core_conn.send_hosted(refusal_command(id, fault.text.clone())).await?;
+                core_conn.send_session_command(refusal_command(id, fault.text.clone())).await?;
                 return Err(fault.into());
             }
             // The login fails below, so that an unauthenticated client learns nothing about the device's
@@ -240,13 +247,13 @@ async fn accept<'a>(
         }
     }
     let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
-    let (joined, rules, after_durable) = core_conn.join(id, token, caller, join).await?;
+    let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
     invalid_will.map_or(Ok(()), Err)?;
     if joined.owes_wills {
-        wills::put_pending(core_conn.core, server, id.name()).await?;
+        wills::put_pending_wills(core_conn.core, server, id.name()).await?;
     }
 
-    let topics = Topics::new(id, rules, server.names.q_mgr);
+    let topics = TopicMapper::new(id, rules, server.names.q_mgr);
     let bytes_max = server.limits.frame_bytes_max;
     let credit = u16::try_from(server.limits.put_credit).ok().and_then(NonZeroU16::new);
     wire.accept(
@@ -264,7 +271,7 @@ async fn accept<'a>(
     let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
     // Request messages now, so that the request can share the disk sync that CONNACK waits for.
     let started = async {
-        session.send_steps(core_conn).await?;
+        session.send_session_updates(core_conn).await?;
         core_conn.wait_durable(after_durable).await
     };
     started.await.inspect_err(|_| wire.discard_output())?;
@@ -272,14 +279,14 @@ async fn accept<'a>(
 }
 
 /// Returns the command that records a refusal for `devices show`. Use it only for an authenticated client.
-fn refusal_command(id: DeviceId, detail: String) -> HostedCommand {
-    HostedCommand::Refused { device: id.name(), action: "an MQTT connection with this name", detail }
+fn refusal_command(id: DeviceId, detail: String) -> SessionCommand {
+    SessionCommand::Refused { device: id.name(), action: "an MQTT connection with this name", detail }
 }
 
 /// Reports the reason for closing to the client, the log and `devices show`, and closes the connection.
 async fn close_connection(
     core: &CoreHandle,
-    mut wire: Wire,
+    mut wire: PacketStream,
     id: Option<DeviceId>,
     outcome: Result<(), CloseReason>,
 ) {
@@ -287,7 +294,7 @@ async fn close_connection(
     match outcome {
         Ok(()) => tracing::debug!("ended"),
         Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {
-            wire.count_if_no_input();
+            wire.record_if_empty_connection();
             tracing::debug!("ended");
         }
         // Close at once and log at debug level, because the descriptor is needed now and there may be
@@ -303,7 +310,7 @@ async fn close_connection(
             // The other gateway's MQTT port is not known, so the server reference is only its host.
             let host = refusal.moved_to.as_deref().and_then(|address| Some(address.rsplit_once(':')?.0));
             wire.refuse(
-                &Fault::new(reason::from_error_code(refusal.code, wire.is_accepted()), &*refusal.text),
+                &MqttError::new(reason::from_error_code(refusal.code, wire.is_accepted()), &*refusal.text),
                 host,
             );
         }
@@ -316,7 +323,7 @@ async fn close_connection(
             if let Some(id) = id.filter(|_| wire.is_accepted()) {
                 let refused = refusal_command(id, fault.text);
                 // Ignore the error: if the core has stopped, the refusal cannot be recorded.
-                let _ = core.send(Lane::Control, Command::Hosted(refused)).await;
+                let _ = core.send(Lane::Control, Command::Session(refused)).await;
             }
         }
     }

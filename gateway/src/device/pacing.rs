@@ -10,7 +10,7 @@ use mqe::frame::Frame;
 
 use super::core_connection::CoreConnection;
 use crate::clock;
-use crate::core::{MemoryPermit, Stopped, ToDevice};
+use crate::core::{DeviceOutput, MemoryPermit, Stopped};
 
 /// How long a connection counts as slow after a message was delayed.
 const SLOW_PERIOD: Duration = Duration::from_secs(30);
@@ -19,15 +19,15 @@ const SLOW_PERIOD: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct Backlog<'a> {
     /// The delayed messages, and the responses that must follow them. The device's window bounds its length.
-    held: VecDeque<Box<ToDevice>>,
-    gate: Gate<'a>,
+    deferred: VecDeque<Box<DeviceOutput>>,
+    gate: SendGate<'a>,
     /// The time until which unsolicited resends are skipped.
     slow_until: Option<Instant>,
 }
 
 /// The condition that the first held message waits for.
 #[derive(Default)]
-enum Gate<'a> {
+enum SendGate<'a> {
     #[default]
     Open,
     Rate(Instant),
@@ -44,32 +44,35 @@ impl Backlog<'_> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.deferred.is_empty()
     }
 
     /// Returns whether a response may be sent ahead of the held messages.
-    fn is_independent(&self, response: &ToDevice) -> bool {
+    fn is_independent(&self, response: &DeviceOutput) -> bool {
         if is_settlement(response) {
             // After a settlement the device forgets the uid, and would treat a later resend as a new message.
-            return !self.held.iter().any(|held| is_resend(held) || is_settlement(held));
+            return !self.deferred.iter().any(|held| is_resend(held) || is_settlement(held));
         }
-        !matches!(response, ToDevice::Message { .. } | ToDevice::Frame { frame: Frame::End { .. }, .. })
+        !matches!(
+            response,
+            DeviceOutput::Message { .. } | DeviceOutput::Frame { frame: Frame::End { .. }, .. }
+        )
     }
 }
 
 impl CoreConnection<'_> {
     /// Waits for the next response that can be sent. For a message, its memory permit is added to `permits`.
     /// Cancel safe.
-    pub(super) async fn next_response(&mut self) -> Result<Box<ToDevice>, Stopped> {
+    pub(super) async fn next_response(&mut self) -> Result<Box<DeviceOutput>, Stopped> {
         loop {
-            if let Some(response) = self.release_held() {
+            if let Some(response) = self.pop_deferred() {
                 return Ok(response);
             }
             tokio::select! {
                 biased;
                 () = wait_for_gate(&mut self.backlog.gate) => {}
                 response = self.responses.recv() => {
-                    if let Some(response) = self.pass_or_hold(response.ok_or(Stopped)?) {
+                    if let Some(response) = self.forward_or_defer(response.ok_or(Stopped)?) {
                         return Ok(response);
                     }
                 }
@@ -78,36 +81,36 @@ impl CoreConnection<'_> {
     }
 
     /// Returns a response that can be sent without waiting.
-    pub(super) fn try_next_response(&mut self) -> Option<Box<ToDevice>> {
-        let mut next = self.release_held();
+    pub(super) fn try_next_response(&mut self) -> Option<Box<DeviceOutput>> {
+        let mut next = self.pop_deferred();
         while next.is_none() {
             let response = self.responses.try_recv().ok()?;
-            next = self.pass_or_hold(response);
+            next = self.forward_or_defer(response);
         }
         next
     }
 
-    fn release_held(&mut self) -> Option<Box<ToDevice>> {
-        let bytes = message_bytes(self.backlog.held.front()?);
+    fn pop_deferred(&mut self) -> Option<Box<DeviceOutput>> {
+        let bytes = message_bytes(self.backlog.deferred.front()?);
         if bytes.is_some_and(|bytes| !self.try_admit(bytes)) {
             return None;
         }
-        let response = self.backlog.held.pop_front();
-        if self.backlog.held.is_empty() {
-            self.backlog.held = VecDeque::new();
+        let response = self.backlog.deferred.pop_front();
+        if self.backlog.deferred.is_empty() {
+            self.backlog.deferred = VecDeque::new();
             self.backlog.mark_slow(clock::now().instant);
         }
         response
     }
 
-    fn pass_or_hold(&mut self, response: Box<ToDevice>) -> Option<Box<ToDevice>> {
-        let Backlog { held, slow_until, .. } = &self.backlog;
+    fn forward_or_defer(&mut self, response: Box<DeviceOutput>) -> Option<Box<DeviceOutput>> {
+        let Backlog { deferred, slow_until, .. } = &self.backlog;
         if is_resend(&response)
-            && (!held.is_empty() || slow_until.is_some_and(|until| clock::now().instant < until))
+            && (!deferred.is_empty() || slow_until.is_some_and(|until| clock::now().instant < until))
         {
             return None;
         }
-        let passes = if held.is_empty() {
+        let passes = if deferred.is_empty() {
             message_bytes(&response).is_none_or(|bytes| self.try_admit(bytes))
         } else {
             self.backlog.is_independent(&response)
@@ -115,7 +118,7 @@ impl CoreConnection<'_> {
         if passes {
             return Some(response);
         }
-        self.backlog.held.push_back(response);
+        self.backlog.deferred.push_back(response);
         None
     }
 
@@ -123,24 +126,24 @@ impl CoreConnection<'_> {
     /// the gate and returns `false`.
     fn try_admit(&mut self, bytes: u32) -> bool {
         match &mut self.backlog.gate {
-            Gate::Open => {}
-            Gate::Rate(_) | Gate::Memory(_) => return false,
-            Gate::Granted(permit) => {
+            SendGate::Open => {}
+            SendGate::Rate(_) | SendGate::Memory(_) => return false,
+            SendGate::Granted(permit) => {
                 self.permits.extend(permit.take());
-                self.backlog.gate = Gate::Open;
+                self.backlog.gate = SendGate::Open;
                 return true;
             }
         }
-        let (now, messages) = (clock::now().instant, self.backlog.held.len() + self.responses.len());
+        let (now, messages) = (clock::now().instant, self.backlog.deferred.len() + self.responses.len());
         while let Some(wait) = self.flow.charge(now, bytes.into(), messages as u64) {
             if !wait.is_zero() {
-                self.backlog.gate = Gate::Rate(now + wait);
+                self.backlog.gate = SendGate::Rate(now + wait);
                 return false;
             }
         }
         let bodies = &self.server.bodies;
         let Some(permit) = bodies.try_acquire(bytes as usize) else {
-            self.backlog.gate = Gate::Memory(Box::pin(bodies.acquire(bytes as usize)));
+            self.backlog.gate = SendGate::Memory(Box::pin(bodies.acquire(bytes as usize)));
             return false;
         };
         self.permits.push(permit);
@@ -148,30 +151,30 @@ impl CoreConnection<'_> {
     }
 }
 
-async fn wait_for_gate(gate: &mut Gate<'_>) {
+async fn wait_for_gate(gate: &mut SendGate<'_>) {
     *gate = match gate {
-        Gate::Open | Gate::Granted(_) => std::future::pending().await,
-        Gate::Rate(until) => {
+        SendGate::Open | SendGate::Granted(_) => std::future::pending().await,
+        SendGate::Rate(until) => {
             // Boxed to keep an idle connection's task small.
             Box::pin(clock::sleep_until(Some(*until))).await;
-            Gate::Open
+            SendGate::Open
         }
-        Gate::Memory(permit) => Gate::Granted(permit.await),
+        SendGate::Memory(permit) => SendGate::Granted(permit.await),
     };
 }
 
-fn message_bytes(response: &ToDevice) -> Option<u32> {
-    if let ToDevice::Message { bytes, .. } = response { Some(*bytes) } else { None }
+fn message_bytes(response: &DeviceOutput) -> Option<u32> {
+    if let DeviceOutput::Message { bytes, .. } = response { Some(*bytes) } else { None }
 }
 
 /// Returns `true` for a native message that is resent because its confirm is late.
-fn is_resend(response: &ToDevice) -> bool {
-    matches!(response, ToDevice::Message { request: RequestId(0), .. })
+fn is_resend(response: &DeviceOutput) -> bool {
+    matches!(response, DeviceOutput::Message { request: RequestId(0), .. })
 }
 
-fn is_settlement(response: &ToDevice) -> bool {
+fn is_settlement(response: &DeviceOutput) -> bool {
     matches!(
         response,
-        ToDevice::Frame { frame: Frame::Confirmed { .. } | Frame::Released(_) | Frame::Rejected(..), .. }
+        DeviceOutput::Frame { frame: Frame::Confirmed { .. } | Frame::Released(_) | Frame::Rejected(..), .. }
     )
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::frame::{Put, Welcome};
-use mqe::parts::{PartError, Span, Uploader, Uploads};
+use mqe::parts::{PartError, PartSpan, Uploader, Uploads};
 
 use crate::clock;
-use crate::net::{Charge, IncomingBudget, SenderKind};
+use crate::net::{IncomingBudget, MemoryReservation, SenderKind};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,7 +24,7 @@ pub(crate) struct MultipartPuts {
 struct State {
     uploads: Uploads,
     /// The puts whose connection has closed, with the time of the close and their memory reservation.
-    interrupted: BTreeMap<DeviceName, (Instant, Charge)>,
+    interrupted: BTreeMap<DeviceName, (Instant, MemoryReservation)>,
 }
 
 impl MultipartPuts {
@@ -35,12 +35,17 @@ impl MultipartPuts {
     }
 
     /// Updates WELCOME to announce multi-part puts, and how much of an interrupted put has been received.
-    pub(super) fn welcome(&self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
+    pub(super) fn update_welcome(&self, device: DeviceName, welcome: &mut Welcome) -> Uploader {
         self.lock().uploads.welcome(device, welcome)
     }
 
     /// Adds a part, and returns the put once it is complete.
-    pub(super) fn add(&self, uploader: Uploader, span: Span, part: Put) -> Result<Option<Put>, PartError> {
+    pub(super) fn add(
+        &self,
+        uploader: Uploader,
+        span: PartSpan,
+        part: Put,
+    ) -> Result<Option<Put>, PartError> {
         let mut state = self.lock();
         let added = state.uploads.add(clock::now().instant, uploader, span, part);
         if added.is_ok() || state.uploads.received(&uploader.device()).is_none() {
@@ -54,7 +59,9 @@ impl MultipartPuts {
     pub(super) fn interrupt(&self, uploader: Uploader, received: usize) {
         let mut state = self.lock();
         if state.uploads.received(&uploader.device()) == Some(received) {
-            state.interrupted.insert(uploader.device(), (clock::now().instant, self.budget.charge(received)));
+            state
+                .interrupted
+                .insert(uploader.device(), (clock::now().instant, self.budget.reserve(received)));
         }
     }
 

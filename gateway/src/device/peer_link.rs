@@ -26,7 +26,7 @@ const SECRET_BYTES_MIN: usize = 32;
 const TAG_BYTES: usize = 32;
 /// The maximum size of one batch of requests to a peer. A batch has 1 MiB of messages plus one more message;
 /// the rest is for tombstones.
-const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
+const BATCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The time without progress after which a link is considered broken.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -37,21 +37,21 @@ pub(crate) struct Peer {
     /// The peer's addresses, in the order in which they are tried.
     pub(super) addresses: Vec<String>,
     pub(super) uses_tls: bool,
-    secret: SecretFile,
+    parse_secret: SecretFile,
 }
 
 /// Returns the configured peers, and reads their secrets.
 pub(crate) fn peers(config: &Config) -> anyhow::Result<Vec<Peer>> {
     let peers = config.peers.iter().map(|peer| {
-        let secret =
-            SecretFile::open(&peer.secret_file, secret).with_context(|| format!("[[peer]] {}", peer.name))?;
+        let secret = SecretFile::open(&peer.secret_file, parse_secret)
+            .with_context(|| format!("[[peer]] {}", peer.name))?;
         let addresses = peer.addresses().map(str::to_owned).collect();
-        Ok(Peer { name: peer.name, addresses, uses_tls: peer.tls, secret })
+        Ok(Peer { name: peer.name, addresses, uses_tls: peer.tls, parse_secret: secret })
     });
     peers.collect()
 }
 
-fn secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
+fn parse_secret(bytes: &[u8]) -> anyhow::Result<&[u8]> {
     let secret = bytes.trim_ascii();
     anyhow::ensure!(
         secret.len() >= SECRET_BYTES_MIN,
@@ -138,7 +138,7 @@ impl Link {
         };
         let mut link = Self::new(
             peer.name,
-            &peer.secret.current(),
+            &peer.parse_secret.current(),
             [&greeting, &response.to_bytes(RequestId(0))],
             true,
         )?;
@@ -169,7 +169,7 @@ impl Link {
         let greeting = greeting(own_name)?;
         let mut link = Self::new(
             peer.name,
-            &peer.secret.current(),
+            &peer.parse_secret.current(),
             [&peer_frame.to_bytes(RequestId(0)), &greeting],
             false,
         )?;
@@ -185,11 +185,11 @@ impl Link {
 
     /// Returns the next frame's body, or `None` if the peer has closed the link.
     pub(super) async fn receive(&mut self, pipe: &mut Pipe) -> anyhow::Result<Option<Bytes>> {
-        self.receive_within(pipe, None).await
+        self.receive_with_budget(pipe, None).await
     }
 
     /// Like [`Link::receive`], counting the body against the memory budget.
-    pub(super) async fn receive_within(
+    pub(super) async fn receive_with_budget(
         &mut self,
         pipe: &mut Pipe,
         upload: Option<&mut Upload>,
@@ -222,7 +222,7 @@ impl Link {
         let is_valid = self.tag(!self.is_initiator, self.received + 1, &frame).verify_slice(&tag).is_ok();
         anyhow::ensure!(is_valid, "a frame failed authentication with the secret of [[peer]] {}", self.peer);
         self.received += 1;
-        self.splitter.set_frame_bytes_max(ROUND_BYTES_MAX);
+        self.splitter.set_frame_bytes_max(BATCH_BYTES_MAX);
         Ok(frame)
     }
 

@@ -37,7 +37,7 @@ impl PendingLogins {
     }
 
     /// Adds an accepted socket. Evicts the oldest one if the set is full, or if `lacks_descriptors` is set.
-    pub(super) fn enter(&self, conn: ConnId, lacks_descriptors: bool) -> PendingLogin<'_> {
+    pub(super) fn register(&self, conn: ConnId, lacks_descriptors: bool) -> PendingLogin<'_> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.len() >= self.waiting_max || lacks_descriptors {
             waiting.pop_first();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mqe::area::{
-    Class, Classes, FleetRules, LoginSettings, Onboarding, ParkLimits, Policy, TOKEN_BYTES_MIN, TokenDigest,
-    WhenFull,
+    Class, Classes, FleetRules, LoginSettings, Onboarding, ParkLimits, Policy, QueueFullPolicy,
+    TOKEN_BYTES_MIN, TokenDigest,
 };
 
 use crate::settings::{self, Config, DeviceClass, Devices};
@@ -22,8 +22,8 @@ pub(crate) fn fleet_rules(config: &Config) -> anyhow::Result<FleetRules> {
         onboarding,
         logins,
         classes: classes(config)?,
-        total_messages_max: limit(devices.total_messages_max).unwrap_or(u64::MAX),
-        total_bytes_max: limit(devices.total_bytes_max)
+        total_messages_max: optional_limit(devices.total_messages_max).unwrap_or(u64::MAX),
+        total_bytes_max: optional_limit(devices.total_bytes_max)
             .unwrap_or_else(|| half_of_disk(&config.store.directory)),
         park: ParkLimits {
             messages_max: config.park.messages_max,
@@ -39,8 +39,8 @@ fn classes(config: &Config) -> anyhow::Result<Classes> {
             name: name.clone(),
             pattern: devices.pattern.to_string(),
             policy: policy(devices).with_context(|| format!("[[class]] {name}"))?,
-            total_messages_max: limit(devices.total_messages_max).unwrap_or(u64::MAX),
-            total_bytes_max: limit(devices.total_bytes_max).unwrap_or(u64::MAX),
+            total_messages_max: optional_limit(devices.total_messages_max).unwrap_or(u64::MAX),
+            total_bytes_max: optional_limit(devices.total_bytes_max).unwrap_or(u64::MAX),
         })
     };
     let default = policy(&config.devices).context("[devices]")?;
@@ -62,13 +62,13 @@ fn onboarding(config: &Config) -> (Onboarding, LoginSettings) {
         require_token: config.requires_tokens(),
         registering,
         failures_per_minute_max: devices.failed_logins_per_minute_max,
-        enrolments_per_minute_max: limit(devices.enrolments_per_minute_max).unwrap_or(u32::MAX),
+        enrolments_per_minute_max: optional_limit(devices.enrolments_per_minute_max).unwrap_or(u32::MAX),
     };
     (Onboarding { patterns, devices_max: devices.count_max }, logins)
 }
 
 /// Converts a configured limit, where 0 means no limit.
-fn limit<T: Default + PartialEq>(value: T) -> Option<T> {
+fn optional_limit<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
@@ -84,16 +84,16 @@ pub(crate) fn token_digest(token: &str) -> anyhow::Result<TokenDigest> {
 }
 
 fn policy(devices: &Devices) -> anyhow::Result<Policy> {
-    let seconds = |seconds: u32| limit(seconds.into()).map(Duration::from_secs);
+    let seconds = |seconds: u32| optional_limit(seconds.into()).map(Duration::from_secs);
     let key =
         |file: &Path| enrolment_key(file).with_context(|| format!("enrolment_key_file {}", file.display()));
     Ok(Policy {
         messages_max: u32::try_from(devices.messages_max).unwrap_or(u32::MAX),
         bytes_max: devices.bytes_max,
         when_full: match devices.when_full {
-            settings::WhenFull::ExpiredFirst => WhenFull::ExpiredFirst,
-            settings::WhenFull::Reject => WhenFull::Reject,
-            settings::WhenFull::DropOldest => WhenFull::DropOldest,
+            settings::WhenFull::ExpiredFirst => QueueFullPolicy::ExpiredFirst,
+            settings::WhenFull::Reject => QueueFullPolicy::Reject,
+            settings::WhenFull::DropOldest => QueueFullPolicy::DropOldest,
         },
         age_max: seconds(devices.age_seconds_max),
         in_doubt_age_max: seconds(devices.in_doubt_seconds_max),
@@ -123,7 +123,7 @@ fn half_of_disk(directory: &Path) -> u64 {
 /// Halves a file system size. Zero counts as unknown, because some file systems, such as FUSE, report it when
 /// they have no size.
 fn half_size(size: Option<u64>) -> Option<u64> {
-    size.and_then(|size| limit(size / 2))
+    size.and_then(|size| optional_limit(size / 2))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::core::{
     Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, Lane, Stopped,
     reply_token,
 };
-use crate::net::Charge;
+use crate::net::MemoryReservation;
 use crate::settings::Config;
 
 /// The names and naming rules needed to address a put for the exits.
@@ -53,10 +53,10 @@ pub(super) struct Submission {
     pub(super) refusal: Option<Reason>,
     /// The reason a remote queue manager refused an earlier attempt. The put then becomes a dead letter that
     /// keeps its destination.
-    pub(super) late_refusal: Option<Reason>,
+    pub(super) remote_refusal: Option<Reason>,
     /// Counts a long payload against the memory budget for as long as the connection keeps it.
     #[expect(dead_code, reason = "it is released when it is dropped")]
-    pub(super) charge: Option<Arc<Charge>>,
+    pub(super) reservation: Option<Arc<MemoryReservation>>,
 }
 
 impl Submission {
@@ -67,8 +67,8 @@ impl Submission {
             options: DevicePutOptions::default(),
             can_refuse: true,
             refusal: None,
-            late_refusal: None,
-            charge: None,
+            remote_refusal: None,
+            reservation: None,
         }
     }
 }
@@ -83,7 +83,7 @@ pub(super) async fn submit(
 ) -> Result<(), Stopped> {
     let arrived = puts.iter().map(|Submission { request, put, .. }| (*request, put.sequence)).collect();
     let new = core
-        .ask(Lane::Intake, |responder| {
+        .call(Lane::Request, |responder| {
             Command::Device(DeviceCommand::PutsArrived { conn, puts: arrived, responder })
         })
         .await?;
@@ -93,7 +93,7 @@ pub(super) async fn submit(
         return Ok(());
     }
     core.send(
-        Lane::Intake,
+        Lane::Request,
         Command::Device(DeviceCommand::Puts { conn, puts: prepare(core, server, new).await }),
     )
     .await
@@ -107,12 +107,12 @@ pub(super) async fn prepare(
     puts: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
-    let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.late_refusal).is_none());
+    let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.remote_refusal).is_none());
     let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
     let mut bodies = run_exits(core, server, valid).await.into_iter();
     let puts = puts.into_iter().filter_map(|(device, new)| {
-        let Submission { request, put, mut options, can_refuse, refusal, late_refusal, .. } = new;
-        let (sequence, body) = (put.sequence, refusal.or(late_refusal).map(Err).or_else(|| bodies.next())?);
+        let Submission { request, put, mut options, can_refuse, refusal, remote_refusal, .. } = new;
+        let (sequence, body) = (put.sequence, refusal.or(remote_refusal).map(Err).or_else(|| bodies.next())?);
         if !can_refuse {
             options.dead_letter =
                 body.clone().or_else(|_| original_body(&device, put, server.names)).ok().map(Box::new);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::bucket::TokenBucket;
-use super::mqtt::Takeovers;
+use super::mqtt::TakeoverRegistry;
 use super::pending_logins::PendingLogins;
 use crate::net::{DESCRIPTORS, SocketKind};
 use crate::settings::Limits;
@@ -25,11 +25,11 @@ const PUT_RETRY_MAX: Duration = Duration::from_secs(50);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
-pub(crate) struct Traffic {
+pub(crate) struct TrafficLimiter {
     pub(super) pending_logins: PendingLogins,
-    pub(super) takeovers: Takeovers,
+    pub(super) takeovers: TakeoverRegistry,
     slots: Semaphore,
-    hellos: Mutex<TokenBucket>,
+    login_rate: Mutex<TokenBucket>,
     /// Spreads the retry times of refused logins, so that devices return at the rate at which they can be
     /// admitted.
     login_retries: Mutex<TokenBucket>,
@@ -48,10 +48,10 @@ pub(super) struct RetryLater {
     pub(super) retry_after: Duration,
 }
 
-/// One connection's rate limits, and its share of [`Traffic`].
+/// One connection's rate limits, and its share of [`TrafficLimiter`].
 #[derive(Debug)]
 pub(super) struct FlowControl<'a> {
-    traffic: &'a Traffic,
+    traffic: &'a TrafficLimiter,
     slot: Option<SemaphorePermit<'a>>,
     requests: TokenBucket,
     bytes: TokenBucket,
@@ -60,14 +60,14 @@ pub(super) struct FlowControl<'a> {
     is_backlogged: bool,
 }
 
-impl Traffic {
+impl TrafficLimiter {
     pub(crate) fn new(limits: &Limits) -> Self {
         let hellos = TokenBucket::new(limits.hellos_per_second_max.into());
         Self {
             pending_logins: PendingLogins::new(limits.device_connections_max),
-            takeovers: Takeovers::default(),
+            takeovers: TakeoverRegistry::default(),
             slots: Semaphore::new(limits.device_connections_max as usize),
-            hellos: Mutex::new(hellos),
+            login_rate: Mutex::new(hellos),
             login_retries: Mutex::new(hellos),
             put_retries: Mutex::new(TokenBucket::new(PUT_RETRIES_PER_SECOND)),
             bytes: Mutex::new(TokenBucket::new(limits.fleet_bytes_per_second_max)),
@@ -76,7 +76,7 @@ impl Traffic {
         }
     }
 
-    pub(super) fn flow(&self) -> FlowControl<'_> {
+    pub(super) fn new_flow_control(&self) -> FlowControl<'_> {
         FlowControl {
             traffic: self,
             slot: None,
@@ -90,7 +90,7 @@ impl Traffic {
     /// Returns the retry delay in milliseconds for a put that got BUSY. If thousands of devices resent their
     /// outboxes every second, they would starve the gets that free space for them.
     pub(super) fn put_retry_ms(&self, now: Instant) -> u32 {
-        lock(&self.put_retries).take_within(now, PUT_RETRY_MAX).unwrap_or(PUT_RETRY_MAX).as_millis() as u32
+        lock(&self.put_retries).try_take(now, PUT_RETRY_MAX).unwrap_or(PUT_RETRY_MAX).as_millis() as u32
     }
 }
 
@@ -99,7 +99,7 @@ impl FlowControl<'_> {
     pub(super) fn admit(&mut self, now: Instant) -> Result<Duration, RetryLater> {
         let traffic = self.traffic;
         let retry_later = |detail, at_least: Duration| {
-            let delay = lock(&traffic.login_retries).take_within(now, RETRY_MAX);
+            let delay = lock(&traffic.login_retries).try_take(now, RETRY_MAX);
             RetryLater {
                 detail,
                 retry_after: delay.map_or(RETRY_MAX, |delay| (at_least + delay).min(RETRY_MAX)),
@@ -115,7 +115,7 @@ impl FlowControl<'_> {
         let full = "the gateway has reached [limits] device_connections_max";
         let slot = traffic.slots.try_acquire().map_err(|_| retry_later(full, FULL_RETRY))?;
         let delay_max = Duration::from_secs(traffic.limits.handshake_seconds_max.into()) / 2;
-        let delay = lock(&traffic.hellos).take_within(now, delay_max);
+        let delay = lock(&traffic.login_rate).try_take(now, delay_max);
         let rate_exceeded = "the connection rate exceeds [limits] hellos_per_second_max";
         let delay = delay.ok_or_else(|| retry_later(rate_exceeded, delay_max))?;
         self.slot = Some(slot);
@@ -189,8 +189,8 @@ mod tests {
     /// Returns the bytes that each device receives in `seconds`, given an endless backlog of messages of its
     /// size in `sizes`.
     fn bytes_served(limits: &Limits, sizes: &[u64], seconds: u64) -> Vec<u64> {
-        let (traffic, start) = (Traffic::new(limits), clock::now().instant);
-        let mut flows: Vec<_> = sizes.iter().map(|_| (traffic.flow(), 0)).collect();
+        let (traffic, start) = (TrafficLimiter::new(limits), clock::now().instant);
+        let mut flows: Vec<_> = sizes.iter().map(|_| (traffic.new_flow_control(), 0)).collect();
         let mut turns: BTreeSet<_> = (0..sizes.len()).map(|device| (Duration::ZERO, device)).collect();
         while let Some((at, device)) = turns.pop_first().filter(|(at, _)| at.as_secs() < seconds) {
             let (flow, served) = &mut flows[device];
@@ -225,14 +225,14 @@ mod tests {
 
     #[test]
     fn login_storm_needs_at_most_one_retry() {
-        let traffic = Traffic::new(&Limits { hellos_per_second_max: 500, ..Limits::default() });
+        let traffic = TrafficLimiter::new(&Limits { hellos_per_second_max: 500, ..Limits::default() });
         let start = clock::now().instant;
-        let first: Vec<_> = (0..10_000).map(|_| traffic.flow().admit(start)).collect();
+        let first: Vec<_> = (0..10_000).map(|_| traffic.new_flow_control().admit(start)).collect();
         assert_eq!(first.iter().flatten().count(), 3_000, "the burst, and five seconds");
         let mut in_second = BTreeMap::<u64, u32>::new();
         for outcome in first {
             let retry = |RetryLater { retry_after, .. }| {
-                retry_after + traffic.flow().admit(start + retry_after).unwrap()
+                retry_after + traffic.new_flow_control().admit(start + retry_after).unwrap()
             };
             *in_second.entry(outcome.unwrap_or_else(retry).as_secs()).or_default() += 1;
         }
@@ -242,9 +242,9 @@ mod tests {
 
     #[test]
     fn only_backlogged_connections_shrink_windows() {
-        let traffic = Traffic::new(&Limits::default());
-        let mut others: Vec<_> = (0..8_192).map(|_| traffic.flow()).collect();
-        let flow = traffic.flow();
+        let traffic = TrafficLimiter::new(&Limits::default());
+        let mut others: Vec<_> = (0..8_192).map(|_| traffic.new_flow_control()).collect();
+        let flow = traffic.new_flow_control();
         assert_eq!(flow.window(4 << 20), 4 << 20);
         others.iter_mut().for_each(|other| other.set_waiting(7));
         assert_eq!((flow.window(4 << 20), flow.window(100)), (32 << 10, 100));
@@ -254,16 +254,17 @@ mod tests {
 
     #[test]
     fn put_retries_are_spread_only_under_load() {
-        let (traffic, now) = (Traffic::new(&Limits::default()), clock::now().instant);
+        let (traffic, now) = (TrafficLimiter::new(&Limits::default()), clock::now().instant);
         let seconds: Vec<u32> = (0..300_000).map(|_| traffic.put_retry_ms(now) / 1_000).collect();
         assert_eq!([seconds[3_000], seconds[46_000], seconds[299_999]], [0, 10, 50]);
     }
 
     #[test]
     fn request_flood_pauses_only_its_connection() {
-        let traffic = Traffic::new(&Limits { device_requests_per_second_max: 100, ..Limits::default() });
-        let (mut flood, now) = (traffic.flow(), clock::now().instant);
+        let traffic =
+            TrafficLimiter::new(&Limits { device_requests_per_second_max: 100, ..Limits::default() });
+        let (mut flood, now) = (traffic.new_flow_control(), clock::now().instant);
         assert_eq!((0..300).map(|_| flood.count_request(now)).max(), Some(Duration::from_secs(2)));
-        assert_eq!(traffic.flow().count_request(now), Duration::ZERO);
+        assert_eq!(traffic.new_flow_control().count_request(now), Duration::ZERO);
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Conflict(String);
 
 /// Uploads the account files of a directory that is joining a mirror. Fails with `Conflict` if the database
 /// has different ones.
-pub(crate) fn join(database: &Database, directory: &Path) -> anyhow::Result<()> {
+pub(crate) fn upload_on_join(database: &Database, directory: &Path) -> anyhow::Result<()> {
     for name in FILES {
         if let Some(text) = read(directory, name)?
             && !database.replace_shared_file(name, None, &text)?

@@ -17,7 +17,7 @@ const PCF: [FormatName; 3] = [FormatName::ADMIN, FormatName::EVENT, FormatName::
 
 /// A message split into headers and data.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Parts {
+pub(super) struct MessageParts {
     pub(super) headers: Vec<Header>,
     /// The format, encoding and CCSID of the data, from the last header or the descriptor.
     pub(super) description: DataDescription,
@@ -77,7 +77,7 @@ struct DecodedHeader {
     next: Option<DataDescription>,
 }
 
-impl Parts {
+impl MessageParts {
     /// Decodes all the headers at the start of `data`.
     pub(super) fn parse(description: DataDescription, data: &[u8]) -> Self {
         let mut parts = Self { headers: Vec::new(), description, data_offset: 0, problem: None };

@@ -93,7 +93,7 @@ impl Field {
             (0x400, "FLOAT_TNS"),
         ];
         let names = [integer, decimal, part(0xF00, &floats)].into_iter().flatten().collect();
-        Self::labeled("Encoding", encoding.0, joined("MQENC_", names))
+        Self::labeled("Encoding", encoding.0, join_with_prefix("MQENC_", names))
     }
 
     /// Creates the `CodedCharSetId` field. `zero_name` is the constant name for 0, which differs between
@@ -165,7 +165,7 @@ fn digits(field: &Chars<8>) -> Option<String> {
     field.as_bytes().iter().all(u8::is_ascii_digit).then(|| field.text())
 }
 
-fn joined(prefix: &str, names: Vec<&'static str>) -> String {
+fn join_with_prefix(prefix: &str, names: Vec<&'static str>) -> String {
     names.into_iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(" + ")
 }
 
@@ -175,7 +175,7 @@ fn format_flags(prefix: &str, names: Vec<&'static str>, unknown: u32) -> String 
     if names.is_empty() && unknown == 0 {
         return format!("{prefix}NONE");
     }
-    let mut text = joined(prefix, names);
+    let mut text = join_with_prefix(prefix, names);
     if unknown != 0 {
         let plus = if text.is_empty() { "" } else { " + " };
         // Writing to a `String` cannot fail.

@@ -28,7 +28,7 @@ pub(super) fn message(coding: Coding, data: &[u8]) -> Result<Vec<Field>, PcfErro
 fn parameter(Parameter { id, value }: &Parameter) -> Field {
     let texts = |texts: &[String]| texts.iter().map(|text| text.trim_end().to_owned()).collect();
     let value = match value {
-        ParameterValue::Int(number) => Value::Number((*number).into(), meaning(*id, *number)),
+        ParameterValue::Int(number) => Value::Number((*number).into(), constant_name(*id, *number)),
         ParameterValue::Int64(number) => Value::Number(*number, String::new()),
         ParameterValue::IntList(numbers) => Value::Numbers(numbers.iter().copied().map(i64::from).collect()),
         ParameterValue::Int64List(numbers) => Value::Numbers(numbers.clone()),
@@ -67,7 +67,7 @@ fn attribute(id: ParameterId) -> Option<(ObjectKind, Attribute)> {
 }
 
 /// Returns the constant name for the value of an enumerated parameter, or an empty string.
-fn meaning(id: ParameterId, number: i32) -> String {
+fn constant_name(id: ParameterId, number: i32) -> String {
     match id {
         ParameterId::IA_APPL_TYPE | ParameterId::IACF_EVENT_APPL_TYPE => {
             ApplType(number).name().unwrap_or_default().to_owned()

@@ -34,7 +34,7 @@ fn md(format: FormatName) -> Mqmd {
     }
 }
 
-fn plain(format: FormatName) -> Mqmd {
+fn minimal_md(format: FormatName) -> Mqmd {
     Mqmd { version: 2, ccsid: Ccsid::LATIN_1, format, ..Mqmd::default() }
 }
 
@@ -129,7 +129,7 @@ fn prints_transmission_queue_headers() {
         .encode(writer);
     });
     data.extend_from_slice(b"an order");
-    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::XMIT_Q_HEADER), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&minimal_md(FormatName::XMIT_Q_HEADER), &data), @r"
     MQXQH at offset 0, 428 bytes
       StrucId          : 'XQH'
       Version          : 1
@@ -202,7 +202,7 @@ fn prints_dead_letter_with_properties() {
         .encode(writer);
     });
     data.extend_from_slice(b"text");
-    let md = plain(FormatName::DEAD_LETTER_HEADER);
+    let md = minimal_md(FormatName::DEAD_LETTER_HEADER);
     insta::assert_snapshot!(text_after_descriptor(&md, &data), @r"
     MQDLH at offset 0, 172 bytes
       StrucId          : 'DLH'
@@ -260,7 +260,7 @@ fn decodes_trigger_messages() {
         }
         .encode(writer);
     });
-    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::TRIGGER), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&minimal_md(FormatName::TRIGGER), &data), @r"
     MQTM at offset 0, 684 bytes
       StrucId          : 'TM'
       Version          : 1
@@ -277,18 +277,18 @@ fn decodes_trigger_messages() {
     text.resize(684, b' ');
     text.extend_from_slice(b"QM1");
     text.resize(732, b' ');
-    let parts = Parts::parse(DataDescription::from_md(&plain(FormatName::TRIGGER)), &text);
+    let parts = MessageParts::parse(DataDescription::from_md(&minimal_md(FormatName::TRIGGER)), &text);
     assert_eq!((parts.headers[0].name, parts.headers[0].length, parts.problem), ("MQTMC2", 732, None));
     assert_eq!(parts.headers[0].fields[9], Field::text("QMgrName", "QM1"));
     text[7] = b'1';
-    let parts = Parts::parse(DataDescription::from_md(&plain(FormatName::TRIGGER)), &text[..684]);
+    let parts = MessageParts::parse(DataDescription::from_md(&minimal_md(FormatName::TRIGGER)), &text[..684]);
     assert_eq!((parts.headers[0].length, parts.problem), (684, None));
 }
 
 #[test]
 fn prints_rfh_name_value_string() {
     let data = b"RFH \x01\0\0\0\x30\0\0\0\x22\x02\0\0\x33\x03\0\0MQSTR   \0\0\0\0Command 'go'\0\0\0\0data";
-    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::RF_HEADER), data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&minimal_md(FormatName::RF_HEADER), data), @r"
     MQRFH at offset 0, 48 bytes
       StrucId          : 'RFH'
       Version          : 1
@@ -306,11 +306,11 @@ fn prints_rfh_name_value_string() {
 #[test]
 fn undecodable_header_is_shown_as_data() {
     let check = |format: FormatName, data: &[u8], part: &str| {
-        let text = text_after_descriptor(&plain(format), data);
+        let text = text_after_descriptor(&minimal_md(format), data);
         let first =
             text.lines().find(|line| line.contains("; the rest is shown as data")).unwrap_or_default();
         assert!(first.contains(part), "{part}: {text}");
-        let offset = json(&plain(format), data, None)["data_offset"].as_u64().unwrap();
+        let offset = json(&minimal_md(format), data, None)["data_offset"].as_u64().unwrap();
         assert!(text.contains(&format!("Data: {} bytes at offset {offset}", data.len() as u64 - offset)));
     };
     check(FormatName::DEAD_LETTER_HEADER, b"DLH \x01\0\0\0cut", "MQDLH.reason at offset 8: needs 4 bytes");
@@ -327,14 +327,16 @@ fn undecodable_header_is_shown_as_data() {
     let mut after_valid_header = encoded(|writer| rfh2(FormatName::MD_EXTENSION, &[]).encode(writer));
     after_valid_header.extend_from_slice(b"MDE \x03\0\0\0");
     check(FormatName::RF_HEADER_2, &after_valid_header, "MQMDE.Version at offset 4: unknown version 3");
-    assert!(!text_after_descriptor(&plain(FormatName::truncated("MINE")), b"x").contains("rest is shown"));
+    assert!(
+        !text_after_descriptor(&minimal_md(FormatName::truncated("MINE")), b"x").contains("rest is shown")
+    );
 }
 
 #[test]
-fn handles_any_truncation_and_format() {
+fn handles_truncated_messages_of_every_format() {
     let data = encoded(|writer| {
         Mqxqh {
-            msg_desc: Mqmd { format: FormatName::RF_HEADER_2, ..plain(FormatName::NONE) },
+            msg_desc: Mqmd { format: FormatName::RF_HEADER_2, ..minimal_md(FormatName::NONE) },
             ..Mqxqh::default()
         }
         .encode(writer);
@@ -342,17 +344,17 @@ fn handles_any_truncation_and_format() {
         Mqtm::default().encode(writer);
     });
     for length in 0..data.len() {
-        json(&plain(FormatName::XMIT_Q_HEADER), &data[..length], None);
+        json(&minimal_md(FormatName::XMIT_Q_HEADER), &data[..length], None);
     }
     for format in FormatName::BUILT_IN {
-        text(&plain(*format), &data, Some(0));
+        text(&minimal_md(*format), &data, Some(0));
     }
 }
 
 #[test]
 fn data_text_uses_message_ccsid() {
     let check = |ccsid: i32, encoding: Encoding, data: &[u8], expected: Option<&str>| {
-        let md = Mqmd { ccsid: Ccsid(ccsid), encoding, ..plain(FormatName::STRING) };
+        let md = Mqmd { ccsid: Ccsid(ccsid), encoding, ..minimal_md(FormatName::STRING) };
         assert_eq!(json(&md, data, None)["data_text"].as_str(), expected, "{ccsid}");
     };
     check(1208, Encoding::LITTLE, "ä\"\n".as_bytes(), Some("ä\"\n"));
@@ -369,7 +371,7 @@ fn data_text_uses_message_ccsid() {
 #[test]
 fn long_data_survives_chunked_encoding() {
     let data: Vec<u8> = (0..40_000_u32).map(|at| (at % 251) as u8).collect();
-    let json = json(&plain(FormatName::NONE), &data, None);
+    let json = json(&minimal_md(FormatName::NONE), &data, None);
     assert_eq!(json["data_base64"], BASE64_STANDARD.encode(&data));
     let latin_1: String = data.iter().map(|byte| char::from(*byte)).collect();
     assert_eq!(json["data_text"], latin_1);
@@ -393,7 +395,7 @@ fn prints_pcf_event_with_parameter_names() {
     ];
     let header = Header::event(CommandId::Q_MGR_EVENT, Reason::UNKNOWN_OBJECT_NAME);
     let data = Message { header, parameters }.encode(Coding::NATIVE);
-    insta::assert_snapshot!(text_after_descriptor(&plain(FormatName::EVENT), &data), @r"
+    insta::assert_snapshot!(text_after_descriptor(&minimal_md(FormatName::EVENT), &data), @r"
       PCF at offset 0, 264 bytes
         Type             : 7 (MQCFT_EVENT)
         Version          : 1
@@ -413,10 +415,10 @@ fn prints_pcf_event_with_parameter_names() {
           MQIA_CURRENT_Q_DEPTH: 6
       Data: 0 bytes at offset 264, no format, character set 819
     ");
-    let json = json(&plain(FormatName::EVENT), &data, None);
+    let json = json(&minimal_md(FormatName::EVENT), &data, None);
     let fields = &json["headers"][0]["fields"];
     assert_eq!(fields["MQGACF_Q_STATISTICS_DATA"][1]["MQIA_CURRENT_Q_DEPTH"], 6);
     assert_eq!(fields["MQIAMO_PUTS"], serde_json::json!([1, 2]));
-    let truncated = text_after_descriptor(&plain(FormatName::ADMIN), &data[..50]);
+    let truncated = text_after_descriptor(&minimal_md(FormatName::ADMIN), &data[..50]);
     assert!(truncated.contains("invalid PCF message: "), "{truncated}");
 }

@@ -68,15 +68,10 @@ fn print_fields(fields: &[Field], indent: usize, out: &mut impl Write) -> io::Re
     for Field { name, value } in fields {
         write!(out, "{:indent$}{name:NAMES_WIDTH$}:", "")?;
         match value {
-            Value::Number(number, meaning) => write!(out, " {number}{}", in_parentheses(meaning))?,
-            Value::Text(text, meaning) => write!(out, " {}{}", quoted(text), in_parentheses(meaning))?,
+            Value::Number(number, meaning) => write!(out, " {number}{}", parenthesize(meaning))?,
+            Value::Text(text, meaning) => write!(out, " {}{}", quoted(text), parenthesize(meaning))?,
             Value::Id(bytes) => {
-                write!(
-                    out,
-                    " X'{}'{}",
-                    hex::encode_upper(bytes),
-                    in_parentheses(&embedded_qmgr_name(bytes))
-                )?;
+                write!(out, " X'{}'{}", hex::encode_upper(bytes), parenthesize(&embedded_qmgr_name(bytes)))?;
             }
             Value::Numbers(numbers) => {
                 let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
@@ -97,7 +92,7 @@ fn print_fields(fields: &[Field], indent: usize, out: &mut impl Write) -> io::Re
     Ok(())
 }
 
-fn in_parentheses(text: &str) -> String {
+fn parenthesize(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" ({})", sanitize(text)) }
 }
 
@@ -115,11 +110,11 @@ fn quoted(text: &str) -> String {
 
 /// Replaces characters that could break the line or affect a terminal with `.`.
 fn sanitize(text: &str) -> String {
-    text.chars().map(|c| if is_harmless(c) { c } else { '.' }).collect()
+    text.chars().map(|c| if is_safe_to_print(c) { c } else { '.' }).collect()
 }
 
 /// Returns `true` if `c` is neither a control character nor one that changes the layout of other characters.
-fn is_harmless(c: char) -> bool {
+fn is_safe_to_print(c: char) -> bool {
     let changes_layout = matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
     !c.is_control() && !changes_layout
 }

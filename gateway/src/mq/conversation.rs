@@ -128,8 +128,8 @@ mod tests {
         let open = ReplyContext::Open { save_context: true };
         let opened = |handle| {
             let (od, options, defaults) = Default::default();
-            let opened = qmgr::Opened { handle, od, options, defaults };
-            qmgr::Reply::Opened(Box::new(qmgr::Opened { od: Mqod::default(), ..opened }))
+            let opened = qmgr::OpenResponse { handle, od, options, defaults };
+            qmgr::Reply::Opened(Box::new(qmgr::OpenResponse { od: Mqod::default(), ..opened }))
         };
         for handle in 1..=3 {
             conversation.record_open_or_close(&open, &opened(handle));
@@ -164,7 +164,7 @@ mod tests {
         assert!(!conversation.in_unit);
 
         let (cc, reason, md) = (CompCode::OK, Reason::NONE, Mqmd::default());
-        let done = qmgr::Reply::Put(Box::new(qmgr::PutDone { cc, reason, md, pmo: Mqpmo::default() }));
+        let done = qmgr::Reply::Put(Box::new(qmgr::PutResponse { cc, reason, md, pmo: Mqpmo::default() }));
         conversation.record_put(true, &plain(CompCode::FAILED, Reason::Q_FULL));
         conversation.record_put(false, &done);
         assert!(!conversation.in_unit);

@@ -17,7 +17,7 @@ use qmgr::{Context, GetResult};
 use store::{Id, Position};
 
 use super::convert::{self, ReplyContext};
-use crate::core::{Bodies, CoreHandle, MemoryPermit, MqReply, Records};
+use crate::core::{BodyBudget, CoreHandle, MemoryPermit, MessageRecords, MqReply};
 use crate::system;
 
 /// The result of completing a response.
@@ -33,7 +33,7 @@ pub(super) enum DeliveryResult {
         permit: Option<MemoryPermit>,
     },
     /// The message does not have the requested id, so the core must continue the search after it.
-    Mismatched(Box<qmgr::Mismatch>),
+    Mismatched(Box<qmgr::IdMismatch>),
     /// The message cannot be read.
     Damaged {
         /// The ids of the message and all of its segments.
@@ -57,13 +57,13 @@ impl DeliveryResult {
 /// Turns the core's response into the reply for the client.
 pub(super) async fn deliver(
     core: Arc<CoreHandle>,
-    bodies: Bodies,
+    bodies: BodyBudget,
     after_durable: Option<Position>,
     reply: MqReply,
     q_mgr_ccsid: Ccsid,
     reply_context: &ReplyContext,
 ) -> DeliveryResult {
-    if core.durable(after_durable).await.is_err() {
+    if core.wait_durable(after_durable).await.is_err() {
         return DeliveryResult::NotDurable;
     }
     match reply {
@@ -75,16 +75,16 @@ pub(super) async fn deliver(
             }
             DeliveryResult::plain(convert::to_channel_reply(reply, reply_context))
         }
-        MqReply::Got(got, records) => {
+        MqReply::Message(got, records) => {
             deliver_message(&bodies, got, records, q_mgr_ccsid, reply_context).await
         }
     }
 }
 
 async fn deliver_message(
-    bodies: &Bodies,
+    bodies: &BodyBudget,
     got: Box<GetResult>,
-    records: Records,
+    records: MessageRecords,
     q_mgr_ccsid: Ccsid,
     reply_context: &ReplyContext,
 ) -> DeliveryResult {
@@ -107,7 +107,7 @@ async fn deliver_message(
         // The hash matched but the id does not, so the core continues the search after this message.
         let record = (record.envelope, record.body);
         let request = (**request).clone();
-        return DeliveryResult::Mismatched(Box::new(qmgr::Mismatch { got: *got, record, request }));
+        return DeliveryResult::Mismatched(Box::new(qmgr::IdMismatch { got: *got, record, request }));
     }
     // A message that was browsed or left on its queue saves no context (MQOO_SAVE_ALL_CONTEXT).
     let context = got.taken.then(|| (got.handle, Box::new(Context::from_descriptor(&md))));
@@ -242,8 +242,8 @@ mod tests {
             *record = BodyRef::new(record.id(), Location::default(), Arc::new(FailingReader));
         }
         let reply_context = ReplyContext::Get { request: Box::new(request), conversion };
-        let reply = MqReply::Got(got, records);
-        deliver(Arc::new(core), Bodies::new(1 << 20), None, reply, Ccsid::UTF_8, &reply_context).await
+        let reply = MqReply::Message(got, records);
+        deliver(Arc::new(core), BodyBudget::new(1 << 20), None, reply, Ccsid::UTF_8, &reply_context).await
     }
 
     #[tokio::test]
@@ -283,8 +283,8 @@ mod tests {
                 get_segmented(&[&text], GetOptions::BROWSE_FIRST, length as u32);
             let conversion = Some((Encoding::NATIVE, Ccsid(500)));
             let reply_context = ReplyContext::Get { request: Box::new(request), conversion };
-            let reply = MqReply::Got(got, records);
-            match deliver(Arc::new(core), Bodies::new(1 << 23), None, reply, Ccsid::UTF_8, &reply_context)
+            let reply = MqReply::Message(got, records);
+            match deliver(Arc::new(core), BodyBudget::new(1 << 23), None, reply, Ccsid::UTF_8, &reply_context)
                 .await
             {
                 DeliveryResult::Reply {

@@ -15,12 +15,12 @@ pub(super) struct SocketExits {
     partial: BytesMut,
     /// Whether the client has made a call. From then on, its receive exits process everything that it
     /// receives.
-    called: bool,
+    has_first_call: bool,
 }
 
 impl SocketExits {
     pub(super) fn new(exits: ChannelExits) -> Self {
-        Self { exits, partial: BytesMut::new(), called: false }
+        Self { exits, partial: BytesMut::new(), has_first_call: false }
     }
 
     /// Returns the number of buffered bytes of an incomplete segment.
@@ -40,7 +40,7 @@ impl SocketExits {
         while segments.peek().is_some() {
             let calls: Vec<_> =
                 std::iter::from_fn(|| segments.next_if(|segment| !bypasses_client_exits(segment))).collect();
-            self.called |= !calls.is_empty();
+            self.has_first_call |= !calls.is_empty();
             out.unsplit(self.exits.segments(ExitPoint::Receive, calls, segment_bytes_max).await?.into());
             out.extend_from_slice(&segments.next().unwrap_or_default());
         }
@@ -53,7 +53,7 @@ impl SocketExits {
         mut output: BytesMut,
         segment_bytes_max: u32,
     ) -> Result<Bytes, CloseReason> {
-        if !self.called {
+        if !self.has_first_call {
             return Ok(output.freeze());
         }
         Ok(self.exits.segments(ExitPoint::Send, whole_segments(&mut output)?, segment_bytes_max).await?)

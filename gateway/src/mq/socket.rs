@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use mq_channel::message::FirstSegment;
 use mq_channel::{CallDetails, Event, Reply, Request, ServerConfig, ServerConnection, ServerEvent};
 use mq_wire::{ChannelName, Reason, StatusCode, UserId};
-use mqe_exits::channel::EndedByExit;
+use mqe_exits::channel::ChannelExitError;
 use qmgr::{CallExtras, CallId, ClientSocket, Login, Verb};
 use store::BodyFile;
 use tokio::sync::mpsc;
@@ -27,15 +27,15 @@ use super::convert::{self, PendingCall, ReplyContext};
 use super::deliver::{DeliveryResult, deliver};
 use super::exits::SocketExits;
 use super::pending::PendingOps;
-use crate::channels::instances::Instance;
+use crate::channels::instances::InstanceGuard;
 use crate::channels::{self, ChannelServer};
 use crate::clock;
 use crate::core::{
-    self, Bodies, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, MqCommand, Stopped, ToMq,
+    self, BodyBudget, Command, ConnectionCount, CoreHandle, JmsCommand, Lane, MqCommand, MqResponse, Stopped,
 };
 use crate::net::{
-    Accepted, Charge, DESCRIPTORS, IncomingBudget, Limit, PartialMessage, Pipe, SenderKind, Upload,
-    UploadError,
+    AcceptedConnection, ConnectionLimit, DESCRIPTORS, IncomingBudget, MemoryReservation, PartialMessage,
+    Pipe, SenderKind, Upload, UploadError,
 };
 use crate::telemetry;
 use crate::users::Users;
@@ -47,7 +47,7 @@ pub(crate) struct MqServer {
     /// The configuration for the protocol state machines.
     pub(crate) config: Arc<ServerConfig>,
     /// The memory budget for reading bodies.
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: BodyBudget,
     pub(crate) incoming: IncomingBudget,
     /// The users that can log in.
     pub(crate) users: Arc<Users>,
@@ -77,7 +77,7 @@ const _: () = assert!(mq_channel::UNANSWERED_BYTES_MAX <= store::BODY_FILE_BYTES
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
     #[error("{0}")]
-    Exit(#[from] EndedByExit),
+    Exit(#[from] ChannelExitError),
     #[error("{0}")]
     Length(#[from] mq_channel::SegmentLengthError),
     #[error("{0}")]
@@ -99,17 +99,17 @@ pub(super) enum CloseReason {
 }
 
 /// Serves one client until it disconnects.
-pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
+pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
     // Wait for store recovery. If the core has stopped, close the connection.
     let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
     let span = telemetry::mq_connection(core.conn(), accepted.peer);
-    let count_guard = server.count.enter();
+    let count_guard = server.count.register();
     async {
         tracing::debug!("connected");
-        let Accepted { mut pipe, peer, over_limit, exposed, permit, admin } = accepted;
+        let AcceptedConnection { mut pipe, peer, over_limit, exposed, permit, admin } = accepted;
         if let Some(acceptor) = server.tls.as_ref().filter(|_| !admin) {
-            let secured = Box::pin(server.stop.run_until_cancelled(secure(
+            let secured = Box::pin(server.stop.run_until_cancelled(accept_optional_tls(
                 pipe,
                 acceptor,
                 server.config.handshake_timeout,
@@ -120,13 +120,14 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         // The channel is unbounded because the core never waits for a connection. The state machine limits
         // the outstanding calls, and thus the queued responses.
         let (out, responses) = mpsc::unbounded_channel();
-        let machine = ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
+        let state_machine =
+            ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
         let mut socket = Socket {
             server: &server,
             core: &core,
             peer,
             pipe,
-            machine,
+            state_machine,
             responses,
             out,
             channel: None,
@@ -138,7 +139,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
             conversations: HashMap::new(),
             pending: HashMap::new(),
             upload: server.incoming.upload(SenderKind::Server),
-            charges: Vec::new(),
+            reservations: Vec::new(),
             pending_ops: PendingOps::new(),
             next_call: 1,
             idle_since: clock::now().instant,
@@ -146,24 +147,33 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
         };
         let outcome = tokio::select! {
             biased;
-            () = core.ended() => Err(CloseReason::Recovery),
+            () = core.wait_for_journal_failure() => Err(CloseReason::Recovery),
             outcome = socket.run() => outcome,
         };
         if let Err(CloseReason::Exit(_)) = outcome {
-            socket.machine.close_with(StatusCode::CLOSED_BY_EXIT);
+            socket.state_machine.close_with(StatusCode::CLOSED_BY_EXIT);
             // The exit that closed the channel may block this write too.
             let _ = socket.flush().await;
         }
-        let Socket { pipe, conversations, channel, exits, machine, pending_ops, upload, charges, .. } =
-            socket;
+        let Socket {
+            pipe,
+            conversations,
+            channel,
+            exits,
+            state_machine,
+            pending_ops,
+            upload,
+            reservations,
+            ..
+        } = socket;
         // Closing takes a while, and other connections may be waiting for this memory.
-        drop((machine, pending_ops, upload, charges));
+        drop((state_machine, pending_ops, upload, reservations));
         // Notify the core first, so that units of work are backed out while the socket drains.
         for conversation in conversations.into_values() {
             conversation.close().await;
         }
         match outcome {
-            _ if pipe.count_if_no_input() => tracing::debug!("closed without sending anything"),
+            _ if pipe.record_if_empty_connection() => tracing::debug!("closed without sending anything"),
             _ if pipe.client_attempted_tls() => {
                 tracing::info!("refused: the caller uses TLS, but [queue_manager] lacks tls = true");
             }
@@ -190,16 +200,16 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: Accepted) {
 }
 
 /// Runs a TLS handshake if the caller starts one: TLS and plain channels share a port.
-async fn secure(mut pipe: Pipe, acceptor: &mqe_tls::Acceptor, limit: Duration) -> Option<Pipe> {
+async fn accept_optional_tls(mut pipe: Pipe, acceptor: &mqe_tls::Acceptor, limit: Duration) -> Option<Pipe> {
     if pipe.starts_with_tls(limit).await? { pipe.accept_tls(acceptor, limit).await } else { Some(pipe) }
 }
 
-fn log_refusal(limit: Limit) {
+fn log_refusal(limit: ConnectionLimit) {
     match limit {
-        Limit::Configured => {
+        ConnectionLimit::Configured => {
             tracing::warn!("refused: [limits] mq_connections_max is reached");
         }
-        Limit::OpenFiles => {
+        ConnectionLimit::OpenFiles => {
             DESCRIPTORS.count_refusal();
             tracing::warn!("refused: the limit of open files (ulimit -n) is reached");
         }
@@ -212,16 +222,16 @@ struct Socket<'a> {
     core: &'a CoreHandle,
     peer: SocketAddr,
     pipe: Pipe,
-    machine: ServerConnection,
-    responses: mpsc::UnboundedReceiver<ToMq>,
+    state_machine: ServerConnection,
+    responses: mpsc::UnboundedReceiver<MqResponse>,
     /// The sender for `responses`, passed to the core with each MQCONN.
-    out: mpsc::UnboundedSender<ToMq>,
+    out: mpsc::UnboundedSender<MqResponse>,
     channel: Option<Channel>,
     /// The channel's exits, boxed because few channels have any.
     exits: Option<Box<SocketExits>>,
     /// The initial bytes, buffered until they show whether the peer is a client or a queue manager.
     first_bytes: Option<BytesMut>,
-    over_limit: Option<Limit>,
+    over_limit: Option<ConnectionLimit>,
     /// Whether the socket belongs to the admin listener, which needs no channel and grants all permissions.
     admin: bool,
     /// Whether other hosts can reach the listener.
@@ -231,7 +241,7 @@ struct Socket<'a> {
     pending: HashMap<CallId, PendingCall>,
     upload: Upload,
     /// The memory reservations for the large puts among the outstanding calls.
-    charges: Vec<(CallId, Charge)>,
+    reservations: Vec<(CallId, MemoryReservation)>,
     pending_ops: PendingOps<Completion>,
     next_call: u64,
     /// The time of the last reply.
@@ -249,7 +259,7 @@ struct Channel {
     reads_passwords: bool,
     /// The queue manager's CCSID.
     ccsid: mq_wire::Ccsid,
-    instance: Instance,
+    instance: InstanceGuard,
     tls: Option<Arc<qmgr::TlsSession>>,
     /// The counters that DISPLAY CHSTATUS shows.
     status: Arc<ClientSocket>,
@@ -279,15 +289,15 @@ impl Socket<'_> {
         let mut quiescing = false;
         let mut alarm = clock::Alarm::new();
         loop {
-            while let Some(event) = self.machine.poll_server_event() {
+            while let Some(event) = self.state_machine.poll_server_event() {
                 self.on_event(event).await?;
             }
             self.flush().await?;
-            if self.ended || self.machine.is_finished() {
+            if self.ended || self.state_machine.is_finished() {
                 return Ok(());
             }
             let reads = self.may_read();
-            let timeout = self.machine.poll_timeout();
+            let timeout = self.state_machine.poll_timeout();
             let instance = self.channel.as_ref().map(|channel| &channel.instance);
             let close_at = (quiescing && self.is_idle()).then(|| self.idle_since + QUIESCE_IDLE);
             tokio::select! {
@@ -305,17 +315,17 @@ impl Socket<'_> {
                         self.on_response(response)?;
                     }
                 }
-                () = Instance::disconnect_requested(instance), if self.pending.is_empty() => return Err(CloseReason::ByOperator),
+                () = InstanceGuard::disconnect_requested(instance), if self.pending.is_empty() => return Err(CloseReason::ByOperator),
                 read = self.pipe.read(), if reads => match read? {
                     Some(bytes) => {
                         let Some(mut bytes) = self.classify_peer(bytes)? else { continue };
                         if let Some(exits) = &mut self.exits {
-                            bytes = exits.run_receive_exits(bytes, self.machine.segment_bytes_max()).await?;
+                            bytes = exits.run_receive_exits(bytes, self.state_machine.segment_bytes_max()).await?;
                         }
-                        let outcome = self.machine.handle_bytes(clock::now().instant, &bytes);
+                        let outcome = self.state_machine.handle_bytes(clock::now().instant, &bytes);
                         if let Some(Channel { status, .. }) = &self.channel {
                             status.bytes_received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                            status.segments_received.store(self.machine.segments_received(), Ordering::Relaxed);
+                            status.segments_received.store(self.state_machine.segments_received(), Ordering::Relaxed);
                         }
                         if let Err(error) = outcome {
                             // The state machine may have a final message for the peer.
@@ -324,7 +334,7 @@ impl Socket<'_> {
                         }
                     }
                     None => {
-                        self.machine.handle_end_of_stream()?;
+                        self.state_machine.handle_end_of_stream()?;
                         return Ok(());
                     }
                 },
@@ -332,16 +342,16 @@ impl Socket<'_> {
                     Ok(()) => {}
                     Err(cause @ UploadError::NoMemory) => {
                         tracing::warn!(why = %cause, "a put was refused");
-                        self.machine.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
+                        self.state_machine.refuse_partial_input(Reason::STORAGE_NOT_AVAILABLE);
                     }
                     Err(cause) => return Err(cause.into()),
                 },
                 () = alarm.sleep_until(timeout) => {
                     if self.upload.is_waiting() {
                         // The client's heartbeat response cannot be read while reads are paused.
-                        self.machine.handle_bytes(clock::now().instant, &[])?;
+                        self.state_machine.handle_bytes(clock::now().instant, &[])?;
                     }
-                    if let Err(error) = self.machine.handle_timeout(clock::now().instant) {
+                    if let Err(error) = self.state_machine.handle_timeout(clock::now().instant) {
                         self.flush().await?;
                         return Err(error.into());
                     }
@@ -352,10 +362,10 @@ impl Socket<'_> {
 
     /// Accounts for the buffered input, and returns whether more may be read now.
     fn may_read(&mut self) -> bool {
-        self.charges.retain(|(call, _)| self.pending.contains_key(call));
-        let (received, expected) = self.machine.partial_input();
+        self.reservations.retain(|(call, _)| self.pending.contains_key(call));
+        let (received, expected) = self.state_machine.partial_input();
         let received = received + self.exits.as_ref().map_or(0, |exits| exits.buffered());
-        self.upload.may_read(PartialMessage { received, expected }, self.machine.wants_input())
+        self.upload.may_read(PartialMessage { received, expected }, self.state_machine.wants_input())
     }
 
     /// Buffers the first segment until it shows whether the peer is a client or another queue manager.
@@ -378,13 +388,14 @@ impl Socket<'_> {
     }
 
     async fn stop(&mut self) -> Result<(), CloseReason> {
-        self.machine.terminate();
+        self.state_machine.terminate();
         self.flush().await?;
         Err(Stopped.into())
     }
 
     async fn flush(&mut self) -> Result<(), CloseReason> {
-        let (machine, status) = (&mut self.machine, self.channel.as_ref().map(|channel| &channel.status));
+        let (machine, status) =
+            (&mut self.state_machine, self.channel.as_ref().map(|channel| &channel.status));
         let segment_bytes_max = machine.segment_bytes_max();
         let next = || {
             let segment = machine.poll_output()?;
@@ -418,15 +429,15 @@ impl Socket<'_> {
             ServerEvent::Basic(Event::Security(message)) => {
                 if let Some(socket) = &self.exits {
                     let response = socket.exits.security_message(message).await?;
-                    self.machine.security_reply(response.as_deref());
+                    self.state_machine.security_reply(response.as_deref());
                 }
             }
             ServerEvent::Basic(Event::ConversationEnded { conversation }) => {
-                self.end_conversation(conversation).await;
+                self.close_conversation(conversation).await;
             }
             ServerEvent::ConversationFailed { conversation, error } => {
                 tracing::info!(conversation, why = %error, "conversation closed");
-                self.end_conversation(conversation).await;
+                self.close_conversation(conversation).await;
             }
             ServerEvent::Basic(Event::Ended) => self.ended = true,
             _ => tracing::error!("the channel reported an event that is not handled"),
@@ -434,7 +445,7 @@ impl Socket<'_> {
         Ok(())
     }
 
-    async fn end_conversation(&mut self, conversation: u32) {
+    async fn close_conversation(&mut self, conversation: u32) {
         self.pending.retain(|_, pending| pending.conversation != conversation);
         if let Some(conversation) = self.conversations.remove(&conversation) {
             conversation.close().await;
@@ -491,7 +502,7 @@ impl Socket<'_> {
                 || PendingCall { call, conversation, reply_context: ReplyContext::Empty, in_unit: false };
             let pending = new_pending();
             self.pending.insert(id, new_pending());
-            self.deliver(ToMq { call: id, after_durable, reply }, pending);
+            self.deliver(MqResponse { call: id, after_durable, reply }, pending);
             return Ok(());
         }
         let passed = |handle: i32| state.saved_context(handle);
@@ -503,7 +514,7 @@ impl Socket<'_> {
         let in_unit = state.begin_call(&verb);
         self.pending.insert(id, PendingCall { call, conversation, reply_context, in_unit });
         let data_bytes = convert::put_data(&verb).map_or(0, Bytes::len);
-        self.charges.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
+        self.reservations.extend(self.upload.complete(data_bytes).map(|charge| (id, charge)));
         if data_bytes > store::BODY_FILE_BYTES {
             let core = Arc::clone(&state.core);
             self.pending_ops.push(async move {
@@ -529,8 +540,8 @@ impl Socket<'_> {
     ) -> Result<(), CloseReason> {
         let Some(state) = self.conversations.get(&conversation) else { return Ok(()) };
         let lane = match verb {
-            Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Complete,
-            _ => Lane::Intake,
+            Verb::Commit | Verb::Back | Verb::Disconnect | Verb::Close { .. } => Lane::Completion,
+            _ => Lane::Request,
         };
         let (conn, call) = (state.conn(), id);
         let command = match extras {
@@ -541,11 +552,11 @@ impl Socket<'_> {
     }
 
     /// Handles a response from the core.
-    fn on_response(&mut self, mut response: ToMq) -> Result<(), CloseReason> {
+    fn on_response(&mut self, mut response: MqResponse) -> Result<(), CloseReason> {
         // The conversation may have ended in the meantime.
         let Some(pending) = self.pending.remove(&response.call) else { return Ok(()) };
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };
-        if !self.machine.is_awaited(pending.call)
+        if !self.state_machine.is_awaited(pending.call)
             && let core::MqReply::Plain(reply) = response.reply
         {
             // Complete an asynchronous put now, so that later calls can proceed. Their responses wait until
@@ -567,12 +578,12 @@ impl Socket<'_> {
     }
 
     /// Starts building the reply to a response in the background.
-    fn deliver(&mut self, response: ToMq, pending: PendingCall) {
+    fn deliver(&mut self, response: MqResponse, pending: PendingCall) {
         let Some(state) = self.conversations.get(&pending.conversation) else { return };
         let (core, bodies) = (Arc::clone(&state.core), self.server.bodies.clone());
         // The default is never used, because calls arrive only after the channel is accepted.
         let ccsid = self.channel.as_ref().map_or(mq_wire::Ccsid::UTF_8, |channel| channel.ccsid);
-        let ToMq { call: id, after_durable, reply } = response;
+        let MqResponse { call: id, after_durable, reply } = response;
         self.pending_ops.push(async move {
             let delivered = deliver(core, bodies, after_durable, reply, ccsid, &pending.reply_context).await;
             Completion::Delivered { id, pending, delivered }
@@ -631,7 +642,7 @@ impl Socket<'_> {
                 let command = Command::Mq(MqCommand::Mismatched { conn: state.conn(), call: id, mismatch });
                 let core = Arc::clone(&state.core);
                 self.pending.insert(id, pending);
-                Ok(core.send(Lane::Complete, command).await?)
+                Ok(core.send(Lane::Completion, command).await?)
             }
             DeliveryResult::Damaged { ids, removed, description } => {
                 tracing::error!(what = description, "cannot deliver a stored message");
@@ -644,7 +655,7 @@ impl Socket<'_> {
                     // message that was never delivered. A message retrieved outside syncpoint was already
                     // deleted by the get, on disk too if it was persistent, so the log line above is its only
                     // trace.
-                    core.send(Lane::Complete, Command::Mq(MqCommand::Unreadable { conn, ids })).await?;
+                    core.send(Lane::Completion, Command::Mq(MqCommand::Unreadable { conn, ids })).await?;
                 }
                 self.reply(pending.call, Reply::failed(Reason::OBJECT_DAMAGED))
             }
@@ -655,6 +666,6 @@ impl Socket<'_> {
     fn reply(&mut self, call: mq_channel::CallId, reply: Reply) -> Result<(), CloseReason> {
         let now = clock::now().instant;
         self.idle_since = now;
-        Ok(self.machine.reply(now, call, reply)?)
+        Ok(self.state_machine.reply(now, call, reply)?)
     }
 }

@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
-/// The descriptor budget of this process. It is unlimited until [`Descriptors::use_process_limit`] is called.
-pub(crate) static DESCRIPTORS: Descriptors = Descriptors::new(u64::MAX);
+/// The descriptor budget of this process. It is unlimited until [`DescriptorBudget::use_process_limit`] is called.
+pub(crate) static DESCRIPTORS: DescriptorBudget = DescriptorBudget::new(u64::MAX);
 
 /// The reserve is a quarter of the limit, within these bounds, plus one descriptor for each journal segment.
 const RESERVE_MIN: u64 = 48;
@@ -29,11 +29,11 @@ pub(crate) enum SocketKind {
     /// Accepted on a device listener: native, MQTT or HTTP.
     Device,
     /// Opened by the service or by an administrator. It is counted, but never refused.
-    Own,
+    Internal,
 }
 
 #[derive(Debug)]
-pub(crate) struct Descriptors {
+pub(crate) struct DescriptorBudget {
     state: Mutex<State>,
     released: Notify,
 }
@@ -60,8 +60,8 @@ pub(crate) struct Usage {
 
 /// One socket's part of the budget, released when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Slot {
-    budget: &'static Descriptors,
+pub(crate) struct DescriptorPermit {
+    budget: &'static DescriptorBudget,
     kind: SocketKind,
 }
 
@@ -82,7 +82,7 @@ impl State {
 
     /// Returns the number of sockets that listeners of this kind may have. An eighth is reserved for the
     /// other kind, so that MQ clients and devices cannot lock each other out.
-    fn share(&self, kind: SocketKind) -> u64 {
+    fn max_sockets_for(&self, kind: SocketKind) -> u64 {
         let [mq, devices, own] = self.used;
         let other = if kind == SocketKind::Mq { devices } else { mq };
         let capacity = self.capacity().saturating_sub(own);
@@ -91,7 +91,7 @@ impl State {
     }
 }
 
-impl Descriptors {
+impl DescriptorBudget {
     const fn new(limit: u64) -> Self {
         let state = State { limit, segments: 0, used: [0; 3], refused: 0 };
         Self { state: Mutex::new(state), released: Notify::const_new() }
@@ -121,18 +121,18 @@ impl Descriptors {
     }
 
     /// Takes a slot, or returns `None` if both the listener's share and its overflow are used up.
-    pub(crate) fn take(&'static self, kind: SocketKind) -> Option<Slot> {
+    pub(crate) fn take(&'static self, kind: SocketKind) -> Option<DescriptorPermit> {
         let mut state = self.state();
-        let fits =
-            kind == SocketKind::Own || state.used[kind as usize] < state.share(kind) + state.overflow() / 2;
+        let fits = kind == SocketKind::Internal
+            || state.used[kind as usize] < state.max_sockets_for(kind) + state.overflow() / 2;
         fits.then(|| {
             state.used[kind as usize] += 1;
-            Slot { budget: self, kind }
+            DescriptorPermit { budget: self, kind }
         })
     }
 
     /// Waits for a slot.
-    pub(crate) async fn wait(&'static self, kind: SocketKind) -> Slot {
+    pub(crate) async fn wait(&'static self, kind: SocketKind) -> DescriptorPermit {
         loop {
             let released = self.released.notified();
             match self.take(kind) {
@@ -145,7 +145,7 @@ impl Descriptors {
     /// Returns `true` if the listeners of this kind exceed their share, not counting `evictable` sockets.
     pub(crate) fn is_exceeded(&self, kind: SocketKind, evictable: u64) -> bool {
         let state = self.state();
-        state.used[kind as usize].saturating_sub(evictable) > state.share(kind)
+        state.used[kind as usize].saturating_sub(evictable) > state.max_sockets_for(kind)
     }
 
     pub(crate) fn count_refusal(&self) {
@@ -163,7 +163,7 @@ impl Descriptors {
     }
 }
 
-impl Drop for Slot {
+impl Drop for DescriptorPermit {
     fn drop(&mut self) {
         self.budget.state().used[self.kind as usize] -= 1;
         self.budget.released.notify_waiters();
@@ -174,13 +174,13 @@ impl Drop for Slot {
 mod tests {
     use super::*;
 
-    fn take_all(budget: &'static Descriptors, kind: SocketKind) -> Vec<Slot> {
+    fn take_all(budget: &'static DescriptorBudget, kind: SocketKind) -> Vec<DescriptorPermit> {
         std::iter::from_fn(|| budget.take(kind)).collect()
     }
 
     #[test]
     fn listeners_respect_reserve_and_each_other() {
-        static BUDGET: Descriptors = Descriptors::new(1_024);
+        static BUDGET: DescriptorBudget = DescriptorBudget::new(1_024);
         for (first, second) in [(SocketKind::Mq, SocketKind::Device), (SocketKind::Device, SocketKind::Mq)] {
             let (flood, others) = (take_all(&BUDGET, first), take_all(&BUDGET, second));
             assert_eq!((flood.len(), others.len()), (660, 108));
@@ -192,9 +192,9 @@ mod tests {
 
     #[test]
     fn segments_and_outgoing_sockets_reduce_listener_share() {
-        static BUDGET: Descriptors = Descriptors::new(1_024);
+        static BUDGET: DescriptorBudget = DescriptorBudget::new(1_024);
         BUDGET.set_segments(300);
-        let _own: Vec<_> = (0..36).map(|_| BUDGET.take(SocketKind::Own).unwrap()).collect();
+        let _own: Vec<_> = (0..36).map(|_| BUDGET.take(SocketKind::Internal).unwrap()).collect();
         assert_eq!(take_all(&BUDGET, SocketKind::Device).len(), 350 + 16);
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct PartialMessage {
 
 /// Bytes that count against the budget until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct MemoryReservation {
     budget: IncomingBudget,
     bytes: usize,
 }
@@ -94,7 +94,7 @@ pub(crate) struct Charge {
 /// Accounts for one connection's input, and decides when the connection may read.
 #[derive(Debug)]
 pub(crate) struct Upload {
-    charge: Charge,
+    reservation: MemoryReservation,
     sender: SenderKind,
     state: State,
 }
@@ -122,12 +122,16 @@ impl IncomingBudget {
     }
 
     pub(crate) fn upload(&self, sender: SenderKind) -> Upload {
-        Upload { charge: Charge { budget: self.clone(), bytes: 0 }, sender, state: State::Idle }
+        Upload {
+            reservation: MemoryReservation { budget: self.clone(), bytes: 0 },
+            sender,
+            state: State::Idle,
+        }
     }
 
     /// Counts bytes that are already in memory, whether or not they fit.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
-        let mut charge = Charge { budget: self.clone(), bytes: 0 };
+    pub(crate) fn reserve(&self, bytes: usize) -> MemoryReservation {
+        let mut charge = MemoryReservation { budget: self.clone(), bytes: 0 };
         charge.set(bytes);
         charge
     }
@@ -158,7 +162,7 @@ impl IncomingBudget {
     }
 }
 
-impl Charge {
+impl MemoryReservation {
     fn set(&mut self, bytes: usize) {
         if bytes == self.bytes {
             return;
@@ -189,7 +193,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -200,7 +204,7 @@ impl Upload {
     /// reads are paused for another reason. Call this before each read, and await [`Upload::watch`]
     /// concurrently with the read.
     pub(crate) fn may_read(&mut self, partial: PartialMessage, wants_input: bool) -> bool {
-        let is_counted = self.charge.try_set(partial);
+        let is_counted = self.reservation.try_set(partial);
         let state = match self.state {
             _ if partial.received == 0 || !wants_input => State::Idle,
             State::Waiting { since, .. } if !is_counted => State::Waiting { since, partial },
@@ -247,12 +251,12 @@ impl Upload {
 
     /// Records that a message of this length is complete. A long one counts until the returned reservation is
     /// dropped, which the caller does once the message is stored or refused.
-    pub(crate) fn complete(&mut self, bytes: usize) -> Option<Charge> {
+    pub(crate) fn complete(&mut self, bytes: usize) -> Option<MemoryReservation> {
         self.set_state(State::Idle);
         (bytes > SHORT_BYTES_MAX).then(|| {
-            let counted = bytes.min(self.charge.bytes);
-            self.charge.bytes -= counted;
-            let mut charge = Charge { budget: self.charge.budget.clone(), bytes: counted };
+            let counted = bytes.min(self.reservation.bytes);
+            self.reservation.bytes -= counted;
+            let mut charge = MemoryReservation { budget: self.reservation.budget.clone(), bytes: counted };
             charge.set(bytes);
             charge
         })
@@ -266,15 +270,15 @@ impl Upload {
         let was_waiting = self.is_waiting();
         self.state = state;
         if was_waiting != self.is_waiting() {
-            let mut usage = self.charge.budget.usage();
+            let mut usage = self.reservation.budget.usage();
             usage.waiting = if was_waiting { usage.waiting - 1 } else { usage.waiting + 1 };
         }
     }
 
     async fn wait_for_stall(&self, last_progress: Instant) -> UploadError {
-        let budget = &self.charge.budget;
+        let budget = &self.reservation.budget;
         let deadline = last_progress + budget.0.stall_max;
-        let mut check_at = match self.charge.bytes {
+        let mut check_at = match self.reservation.bytes {
             ..EVICTED_BYTES_MIN => deadline,
             _ => last_progress + self.sender.contended_stall_max(),
         };
@@ -290,10 +294,10 @@ impl Upload {
     }
 
     async fn wait_for_memory(&mut self, since: Instant, partial: PartialMessage) -> Result<(), UploadError> {
-        let (budget, deadline) = (self.charge.budget.clone(), since + self.sender.wait_max());
+        let (budget, deadline) = (self.reservation.budget.clone(), since + self.sender.wait_max());
         loop {
             let released = budget.0.released.notified();
-            if self.charge.try_set(partial) {
+            if self.reservation.try_set(partial) {
                 return Ok(());
             }
             let now = clock::now().instant;

@@ -90,7 +90,7 @@ struct WatchedFiles {
 impl Certificates {
     /// Loads every file that the configuration names.
     pub(crate) fn load(config: &Config) -> anyhow::Result<Self> {
-        let loaded = Self { outbound_files: config.tls.outbound(), ..Self::default() };
+        let loaded = Self { outbound_files: config.tls.outbound_files(), ..Self::default() };
         let acceptor = |section: &str, is_required: bool| -> anyhow::Result<_> {
             let Some(files) = config.listener_files(section) else { return Ok(None) };
             let client_auth = if is_required { ClientAuth::Required } else { ClientAuth::Optional };

@@ -44,7 +44,7 @@ impl OpenConnection {
             control.record_progress(Duration::ZERO);
             match self.put1(settings, &entry, md, body, PutOptions::ASYNC_RESPONSE).await {
                 Ok(put) => async_count += i64::from(!put.answered),
-                Err(LinkError::Refused(..) | LinkError::Unit(..)) => {
+                Err(LinkError::Refused(..) | LinkError::UnitOfWork(..)) => {
                     refused = true;
                     break;
                 }

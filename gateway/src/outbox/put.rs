@@ -69,7 +69,7 @@ pub(super) fn count_local_outcome(outcome: LocalOutcome, report: &mut SourceRepo
         LocalOutcome::Parked => report.parked += 1,
         LocalOutcome::Discarded => report.discarded += 1,
         // A refusal is counted for its device instead.
-        LocalOutcome::Refused | LocalOutcome::AlreadyDropped => {}
+        LocalOutcome::Refused | LocalOutcome::Gone => {}
     }
 }
 

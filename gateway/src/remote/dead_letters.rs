@@ -11,7 +11,7 @@ use super::link::{Link, LinkError};
 use super::reasons::is_temporary;
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusedBy, Stopped, dead_letter_message,
+    Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Stopped, dead_letter_message,
 };
 
 /// Puts dead letters and reports. Opens the dead-letter queue on first use.
@@ -29,7 +29,7 @@ pub(crate) struct DeadLetterWriter {
 pub(crate) struct Refusal {
     pub(crate) reason: Reason,
     pub(crate) detail: String,
-    pub(crate) refused_by: RefusedBy,
+    pub(crate) refused_by: RefusalSource,
 }
 
 pub(crate) fn qmgr_now() -> qmgr::Now {
@@ -51,12 +51,12 @@ impl DeadLetterWriter {
         let reports = std::mem::take(&mut self.dropped);
         let count =
             |responder| Command::Outbox { command: OutboxCommand::ReportsDropped { reports, responder } };
-        let after_durable = core.ask(Lane::Complete, count).await?;
-        core.durable(Some(after_durable)).await.map_err(|_| Stopped)
+        let after_durable = core.call(Lane::Completion, count).await?;
+        core.wait_durable(Some(after_durable)).await.map_err(|_| Stopped)
     }
 
     /// Forgets the dropped reports of a unit of work that was backed out.
-    pub(crate) fn backed_out(&mut self) {
+    pub(crate) fn record_backout(&mut self) {
         self.dropped.clear();
     }
 
@@ -78,7 +78,7 @@ impl DeadLetterWriter {
         }
         let (md, body) = dead_letter_message(dead_letter, now.wall_ms);
         if let Some((reason, detail)) = self.put_dead_letter(link, md, body).await? {
-            return Ok(Some(Refusal { reason, detail, refused_by: RefusedBy::DeadLetterQueue }));
+            return Ok(Some(Refusal { reason, detail, refused_by: RefusalSource::DeadLetterQueue }));
         }
         if let Some(report) = report {
             self.put_report(link, report).await?;
@@ -137,7 +137,7 @@ impl DeadLetterWriter {
             reason
         };
         let detail = format!("cannot put a report to {queue}: {detail}; {dead_letter_detail}");
-        Ok(Some(Refusal { reason, detail, refused_by: RefusedBy::ReportQueues }))
+        Ok(Some(Refusal { reason, detail, refused_by: RefusalSource::ReportQueues }))
     }
 
     /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.

@@ -76,7 +76,7 @@ impl fmt::Display for Endpoint {
 
 /// Returns a source's certificate files, which default to those of `[tls]`.
 pub(crate) fn certificate_files(config: &Config, source: &SourceSection) -> Files {
-    let mut files = config.tls.outbound();
+    let mut files = config.tls.outbound_files();
     if source.cert_file.is_some() || source.key_file.is_some() {
         (files.cert, files.key) = (source.cert_file.clone(), source.key_file.clone());
         files.is_cert_optional = false;

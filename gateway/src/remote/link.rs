@@ -44,7 +44,7 @@ pub(crate) enum LinkError {
     Refused(Reason, String),
     /// The unit of work is full (2024) or was backed out (2003). No single message is at fault, so the whole
     /// unit is retried.
-    Unit(Reason, String),
+    UnitOfWork(Reason, String),
     /// The outcome of the commit is unknown. Reconnect and check.
     OutcomeUnknown(String),
 }
@@ -54,7 +54,7 @@ impl LinkError {
         match self {
             Self::Disconnected(detail)
             | Self::Refused(_, detail)
-            | Self::Unit(_, detail)
+            | Self::UnitOfWork(_, detail)
             | Self::OutcomeUnknown(detail) => detail,
         }
     }
@@ -68,7 +68,7 @@ impl From<ClientError> for LinkError {
             // In both a controlled and an immediate shutdown, this and all later calls fail in this way.
             _ if is_disconnect(reason) => Self::Disconnected(detail),
             ClientError::Call { reason: Reason::BACKED_OUT | Reason::SYNCPOINT_LIMIT_REACHED, .. } => {
-                Self::Unit(reason, detail)
+                Self::UnitOfWork(reason, detail)
             }
             ClientError::Call { reason, .. } => Self::Refused(reason, detail),
             ClientError::TooLongForChannel { .. } => Self::Refused(reason, detail),

@@ -94,7 +94,7 @@ pub(crate) enum SyncLookup {
     /// The sync message's number, and the entries that it lists.
     Message { number: u64, entries: Vec<Id> },
     /// Not found, but the queue has uncommitted changes, so an old unit of work may hold the message.
-    Unsettled,
+    UncommittedChanges,
     /// Not found: the message never existed, or the queue was cleared.
     None,
     /// A message has the expected CorrelId, but belongs to another key.
@@ -133,7 +133,9 @@ impl SyncQueue {
     /// Looks up the sync message.
     pub(crate) async fn find(&mut self, link: &mut Link) -> Result<SyncLookup, LinkError> {
         match self.browse(link).await? {
-            SyncLookup::None if !self.is_settled(link).await? => Ok(SyncLookup::Unsettled),
+            SyncLookup::None if !self.has_no_uncommitted_changes(link).await? => {
+                Ok(SyncLookup::UncommittedChanges)
+            }
             // Browse again, because an old unit of work may have been committed since the first browse. No
             // unit of work can add the message after this browse, because the queue would have shown
             // uncommitted changes.
@@ -188,20 +190,20 @@ impl SyncQueue {
     }
 
     /// Records that the unit of work with the last [`Self::replace`] was committed.
-    pub(crate) fn committed(&mut self) {
+    pub(crate) fn record_commit(&mut self) {
         if let Some(next) = self.next.take() {
             self.current = Some(next);
         }
     }
 
     /// Records that the open unit of work was backed out.
-    pub(crate) fn backed_out(&mut self) {
+    pub(crate) fn record_backout(&mut self) {
         self.next = None;
     }
 
     /// Returns `true` if the queue has no uncommitted changes: its depth before and after browsing equals the
     /// number of messages browsed.
-    async fn is_settled(&self, link: &mut Link) -> Result<bool, LinkError> {
+    async fn has_no_uncommitted_changes(&self, link: &mut Link) -> Result<bool, LinkError> {
         let before = self.depth(link).await?;
         let mut found = 0;
         let mut options = GetOptions::BROWSE_FIRST;

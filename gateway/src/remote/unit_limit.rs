@@ -36,7 +36,7 @@ impl UnitLimit {
     /// Records why a unit of work with this many messages failed, and halves the limit if the unit was too
     /// large. One back-out can have any cause; a second one in a row suggests a full log.
     pub(crate) fn record_failure(&mut self, source: &str, error: &LinkError, messages: usize) {
-        let LinkError::Unit(reason, _) = error else { return };
+        let LinkError::UnitOfWork(reason, _) = error else { return };
         if *reason == Reason::BACKED_OUT && !std::mem::replace(&mut self.backed_out, true) {
             return;
         }
@@ -54,7 +54,7 @@ mod tests {
     fn limit_halves_on_overflow_and_grows_back() {
         let mut limit = UnitLimit::default();
         let mut fail = |reason, messages| {
-            limit.record_failure("hq", &LinkError::Unit(reason, String::new()), messages);
+            limit.record_failure("hq", &LinkError::UnitOfWork(reason, String::new()), messages);
             limit.apply(50)
         };
         assert_eq!(fail(Reason::BACKED_OUT, 50), 50);

@@ -158,41 +158,41 @@ pub(crate) enum Operation {
 
 impl Operation {
     /// Returns how `store replay` treats this operation when it finds it in the audit trail.
-    pub(crate) fn replay(&self) -> Replay<'_> {
-        fn listed(devices: &[DeviceToken], change: DeviceChange) -> Replay<'_> {
-            Replay::Devices(devices.iter().map(|token| token.device.as_str()).collect(), change)
+    pub(crate) fn replay(&self) -> ReplayAction<'_> {
+        fn replay_for_devices(devices: &[DeviceToken], change: DeviceChange) -> ReplayAction<'_> {
+            ReplayAction::Devices(devices.iter().map(|token| token.device.as_str()).collect(), change)
         }
         match self {
             Self::Source { .. } | Self::Reload { .. } | Self::ReloadExits | Self::ResetDevice { .. } => {
-                Replay::Ignored
+                ReplayAction::Ignored
             }
-            Self::ResolveChannel { dry_run: true, .. } => Replay::Ignored,
-            Self::ResolveChannel { channel, .. } => Replay::NotRepeated(vec![channel]),
-            Self::DropEntry { source, entry } => Replay::NotRepeated(vec![source, entry]),
+            Self::ResolveChannel { dry_run: true, .. } => ReplayAction::Ignored,
+            Self::ResolveChannel { channel, .. } => ReplayAction::NotRepeated(vec![channel]),
+            Self::DropEntry { source, entry } => ReplayAction::NotRepeated(vec![source, entry]),
             Self::Park { act, device } => {
                 let act = if *act == ParkAct::Release { "release" } else { "purge" };
-                Replay::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
+                ReplayAction::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
             }
-            Self::PurgeDevice { device } => Replay::NotRepeated(vec![device]),
-            Self::RemoveMessage { device, id, .. } => Replay::NotRepeated(vec![device, id]),
-            Self::AddDevice { device } => Replay::Devices(vec![device], DeviceChange::Added),
-            Self::EnrolDevices { devices } => listed(devices, DeviceChange::Enrolled),
+            Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
+            Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),
+            Self::AddDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Added),
+            Self::EnrolDevices { devices } => replay_for_devices(devices, DeviceChange::Enrolled),
             Self::RotateTokens { devices, at_once } => {
-                listed(devices, DeviceChange::Rotated { at_once: *at_once })
+                replay_for_devices(devices, DeviceChange::Rotated { at_once: *at_once })
             }
-            Self::RevokeDevice { device } => Replay::Devices(vec![device], DeviceChange::Revoked),
+            Self::RevokeDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Revoked),
             Self::DisableDevice { device, intake } => {
-                Replay::Devices(vec![device], DeviceChange::Disabled(*intake))
+                ReplayAction::Devices(vec![device], DeviceChange::Disabled(*intake))
             }
-            Self::EnableDevice { device } => Replay::Devices(vec![device], DeviceChange::Enabled),
-            Self::PauseDevice { device } => Replay::Devices(vec![device], DeviceChange::Paused(true)),
-            Self::ResumeDevice { device } => Replay::Devices(vec![device], DeviceChange::Paused(false)),
-            Self::RemoveDevice { device, .. } => Replay::Devices(vec![device], DeviceChange::Removed),
+            Self::EnableDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Enabled),
+            Self::PauseDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Paused(true)),
+            Self::ResumeDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Paused(false)),
+            Self::RemoveDevice { device, .. } => ReplayAction::Devices(vec![device], DeviceChange::Removed),
             Self::MoveDevice { device, to: MoveTarget::Peer(_) } => {
-                Replay::Devices(vec![device], DeviceChange::Moved(true))
+                ReplayAction::Devices(vec![device], DeviceChange::Moved(true))
             }
             Self::MoveDevice { device, to: MoveTarget::Adopt } | Self::AbandonMove { device } => {
-                Replay::Devices(vec![device], DeviceChange::Moved(false))
+                ReplayAction::Devices(vec![device], DeviceChange::Moved(false))
             }
         }
     }
@@ -200,7 +200,7 @@ impl Operation {
 
 /// The meaning of an operation for a store that was restored from an earlier backup.
 #[derive(Debug)]
-pub(crate) enum Replay<'a> {
+pub(crate) enum ReplayAction<'a> {
     /// The operation needs neither repeating nor mentioning.
     Ignored,
     /// The operation changed messages. It is only listed, with these arguments, because undoing it may be the

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::api::backend::Backend;
 use super::api::routes;
 use super::{Service, Sockets};
-use crate::admin::{self, Access, AdminBounds, AdminSocket};
+use crate::admin::{self, AccessConfig, AdminBounds, AdminSocket};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
 use crate::schema::{ListenerReport, ListenerTls};
@@ -47,7 +47,7 @@ impl OpenListeners {
 
 impl Service {
     pub(super) fn register_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
-        let (listening, certificates) = (&self.backend.listening, &self.certificates);
+        let (listening, certificates) = (&self.backend.open_listeners, &self.certificates);
         listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
         for (name, socket, acceptor) in [
             ("devices", Some(&sockets.devices), &certificates.devices),
@@ -70,7 +70,7 @@ impl Service {
         listener: TcpListener,
         token: String,
     ) -> anyhow::Result<()> {
-        let (listening, directory) = (&self.backend.listening, &config.store.directory);
+        let (listening, directory) = (&self.backend.open_listeners, &config.store.directory);
         listening.add(
             "admin",
             listener.local_addr()?,
@@ -102,7 +102,8 @@ impl Service {
             self.tasks.spawn("monitoring listener", serve);
         }
         let (operators, tls) = (Some(directory.clone()), self.certificates.admin.clone());
-        let access = Access { token, operators, tls, socket: socket.ok(), console: config.admin.console };
+        let access =
+            AccessConfig { token, operators, tls, socket: socket.ok(), console: config.admin.console };
         let serve = admin::serve_api(
             listener,
             access,

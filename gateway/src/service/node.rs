@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use store::StoreError;
-use store::mirror::{Active, LeaseEnd};
+use store::mirror::{ActiveReplica, LeaseEndReason};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use state::NodeState;
@@ -30,15 +30,15 @@ use crate::{standby, system};
 pub(crate) type ConfigCheck = fn(&Config, &mqe_exits::Registry) -> anyhow::Result<()>;
 
 /// The resources that a node holds while it is the active node.
-pub(super) struct Term {
-    pub(super) active: Active,
+pub(super) struct ActiveTerm {
+    pub(super) active: ActiveReplica,
     pub(super) state: Arc<NodeState>,
     pub(super) sockets: Arc<PersistentSockets>,
 }
 
-impl Term {
+impl ActiveTerm {
     /// Waits until the lease has ended, or an operator requests a switchover.
-    pub(super) async fn wait_for_end(&self) {
+    pub(super) async fn wait_for_step_down(&self) {
         let lease = self.active.lease();
         while lease.end().is_none() && !lease.is_handover_requested() {
             tokio::time::sleep(self.state.poll_period()).await;
@@ -67,7 +67,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
         tracing::info!(epoch = lease.epoch(), "taking over");
         state.reload();
         state.set_lease(Some(Arc::clone(&lease)));
-        let term = Term { active, state: Arc::clone(&state), sockets: Arc::clone(&sockets) };
+        let term = ActiveTerm { active, state: Arc::clone(&state), sockets: Arc::clone(&sockets) };
         let result = serve(&term, &mut signals);
         if let Some(failure) = result.as_ref().err().and_then(|error| error.downcast_ref::<StoreError>()) {
             lease.abandon(failure);
@@ -75,7 +75,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
         let lease_end = lease.end();
         // Do not release a lease that was fenced or has expired. After an expiry, the database is unlikely to
         // respond.
-        if !matches!(lease_end, Some(LeaseEnd::Fenced | LeaseEnd::Expired(_)))
+        if !matches!(lease_end, Some(LeaseEndReason::Fenced | LeaseEndReason::Expired(_)))
             && let Err(error) = lease.release()
         {
             tracing::warn!(%error, "cannot free the lease; a standby takes over when it expires");
@@ -96,7 +96,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
     Ok(())
 }
 
-fn serve(term: &Term, signals: &mut Signals) -> anyhow::Result<ExitReason> {
+fn serve(term: &ActiveTerm, signals: &mut Signals) -> anyhow::Result<ExitReason> {
     let (runtime, config) = (super::runtime()?, term.state.config());
     let invocation = term.state.invocation.clone();
     let result = runtime.block_on(super::serve(Arc::clone(&config), invocation, signals, Some(term)));
@@ -111,7 +111,7 @@ async fn run_standby(
     state: &Arc<NodeState>,
     sockets: &PersistentSockets,
     signals: &mut Signals,
-) -> anyhow::Result<(Watcher, Option<Active>)> {
+) -> anyhow::Result<(Watcher, Option<ActiveReplica>)> {
     let stop = CancellationToken::new();
     let _stop_on_return = stop.clone().drop_guard();
     watcher.open_directory()?;

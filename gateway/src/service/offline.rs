@@ -7,7 +7,7 @@ use std::time::Duration;
 use mqe::area::OWNERS;
 use mqe_exits::Registry;
 use mqsc::{Kinds, Pattern};
-use store::mirror::Active;
+use store::mirror::ActiveReplica;
 use store::{Journal, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -24,7 +24,7 @@ use crate::settings::Config;
 /// one.
 pub(super) fn open_indexed(
     config: &Config,
-    active: Option<Active>,
+    active: Option<ActiveReplica>,
 ) -> impl FnOnce(OpenOptions) -> OpenResult + Send + 'static {
     let bytes_max = config.store.index_bytes_max;
     move |options| match active {
@@ -69,7 +69,12 @@ impl Offline {
 
     /// Executes an MQSC command. Blocks.
     pub(crate) fn mqsc(&self, request: &MqscRequest) -> Result<MqscAnswer, Problem> {
-        self.runtime.block_on(execute::run(&self.parts.core, &Arc::default(), request, Actor::this_process()))
+        self.runtime.block_on(execute::run(
+            &self.parts.core,
+            &Arc::default(),
+            request,
+            Actor::current_process(),
+        ))
     }
 
     /// Exports the matching object definitions as MQSC commands. Blocks.

@@ -1,5 +1,5 @@
 //! Reloads the configuration file while the service runs. Every step that can fail is tried before anything
-//! changes. `Config::after_reload` defines which keys take effect.
+//! changes. `Config::with_reloadable_settings` defines which keys take effect.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Reloader {
     /// Handles SIGHUP by reloading the configuration and restarting the exits.
     pub(super) async fn on_sighup(&self) {
         let outcome = self.apply(None, ReloadScope::ChangesAndExits).await.map_err(to_problem);
-        let entry = Entry::new(Actor::named("signal", "SIGHUP"), "reload", serde_json::Value::Null);
+        let entry = Entry::new(Actor::with_name("signal", "SIGHUP"), "reload", serde_json::Value::Null);
         self.core.audit().record_unsynced(entry.with_outcome_and_result(&outcome)).await;
         match outcome {
             Ok(_) => tracing::info!("SIGHUP: the configuration was reloaded"),
@@ -99,7 +99,7 @@ impl Reloader {
             false => self.certificates.reload().await?,
         };
         let from_file = self.load_config()?;
-        let config = Arc::new(current.config.after_reload(&from_file));
+        let config = Arc::new(current.config.with_reloadable_settings(&from_file));
         let exposed = config.exposed().into_iter().find(|(section, _)| Config::is_device_listener(section));
         if let Some((section, address)) = exposed.filter(|_| !config.insecure) {
             anyhow::bail!(
@@ -191,16 +191,16 @@ impl Reloader {
             rules: new.rules.clone(),
             rights: DeviceRights::from_config(&new.config),
             state_factory: Arc::new(new.clone()),
-            listed: listed(&new.config),
-            listed_before: listed(old),
+            configured_devices: listed(&new.config),
+            previous_devices: listed(old),
             remove,
             dry_run,
         });
         let core = self.core.live_connection().await?;
         let (summary, after_durable) = core
-            .ask(Lane::Control, |responder| Command::Admin(AdminCommand::Reconfigure { new, responder }))
+            .call(Lane::Control, |responder| Command::Admin(AdminCommand::Reconfigure { new, responder }))
             .await?;
-        core.durable(Some(after_durable)).await?;
+        core.wait_durable(Some(after_durable)).await?;
         Ok(summary?)
     }
 

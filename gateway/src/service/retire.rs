@@ -27,7 +27,7 @@ pub(super) async fn run(backend: Arc<Backend>) {
         let limits = all.map(|devices| u64::from(devices.retire_after_seconds));
         let shortest = limits.filter(|seconds| *seconds > 0).min();
         if let Some(seconds) = shortest
-            && let Err(error) = retire_unseen(&backend, &config, seconds, started_ms).await
+            && let Err(error) = retire_inactive_devices(&backend, &config, seconds, started_ms).await
         {
             tracing::warn!(%error, "cannot list the devices to retire");
         }
@@ -37,7 +37,7 @@ pub(super) async fn run(backend: Arc<Backend>) {
     }
 }
 
-async fn retire_unseen(
+async fn retire_inactive_devices(
     backend: &Backend,
     config: &Config,
     shortest_s: u64,
@@ -45,9 +45,9 @@ async fn retire_unseen(
 ) -> Result<(), Problem> {
     let core = backend.core.live_connection().await?;
     let uptime = core
-        .ask(Lane::Control, |responder| Command::Admin(AdminCommand::RecordUptime { started_ms, responder }))
+        .call(Lane::Control, |responder| Command::Admin(AdminCommand::RecordUptime { started_ms, responder }))
         .await?;
-    let is_due = |device: &DeviceReport| is_due(device, backend, config, &uptime);
+    let is_due = |device: &DeviceReport| is_due_for_retirement(device, backend, config, &uptime);
     let mut query = DeviceQuery { unseen_for_s: Some(shortest_s), ..DeviceQuery::default() };
     loop {
         let page = messages::devices(&backend.core, query.clone()).await?;
@@ -67,14 +67,15 @@ async fn retire_unseen(
 /// Returns whether a device is due for retirement. Removal frees its name, so a device that an operator has
 /// paused, locked out or listed is never due. A device that has never connected is also exempt, because it
 /// may not have been installed yet.
-fn is_due(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Uptime) -> bool {
+fn is_due_for_retirement(device: &DeviceReport, backend: &Backend, config: &Config, uptime: &Uptime) -> bool {
     let class = config.classes.iter().find(|class| Some(&class.name) == device.class.as_ref());
     let limit_s = u64::from(class.map_or(&config.devices, |class| &class.devices).retire_after_seconds);
     let now = clock::now();
     let grace_is_over =
-        now.instant.duration_since(backend.started).as_secs() >= limit_s.min(GRACE_SECONDS_MAX);
-    let unseen_ms =
-        |seen_ms| if grace_is_over { now.wall_ms.saturating_sub(seen_ms) } else { uptime.since(seen_ms) };
+        now.instant.duration_since(backend.started_at).as_secs() >= limit_s.min(GRACE_SECONDS_MAX);
+    let unseen_ms = |seen_ms| {
+        if grace_is_over { now.wall_ms.saturating_sub(seen_ms) } else { uptime.uptime_since(seen_ms) }
+    };
     limit_s > 0
         && device.last_seen_ms.is_some_and(|seen_ms| unseen_ms(seen_ms) / 1_000 >= limit_s)
         && !device.connected
@@ -90,7 +91,7 @@ async fn retire(backend: &Backend, device: String) {
     let operation =
         Operation::RemoveDevice { device: device.clone(), mode: RemoveMode::Return, force: false };
     let (action, details) = action_and_details(&operation);
-    let entry = Entry::new(Actor::named("gateway", "retirement"), &action, details);
+    let entry = Entry::new(Actor::with_name("gateway", "retirement"), &action, details);
     match backend.audit().perform(entry, backend.operate(operation)).await {
         Ok(_) => tracing::info!(device, "retired a device that was not seen for retire_after_seconds"),
         Err(error) if error.is_unavailable() => {

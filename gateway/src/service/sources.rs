@@ -26,8 +26,8 @@ const REDRIVE_LOCK_OWNER: LockOwner = LockOwner(4);
 /// The source and outbox tasks, built but not yet started.
 #[derive(Default)]
 pub(super) struct SourceTasks {
-    locals: Vec<Listener<LocalQueue>>,
-    remotes: Vec<Listener<RemoteQueue>>,
+    local_listeners: Vec<Listener<LocalQueue>>,
+    remote_listeners: Vec<Listener<RemoteQueue>>,
     outboxes: Vec<(String, OutboxTask)>,
     settings: Vec<Arc<RemoteSettings>>,
 }
@@ -77,12 +77,12 @@ impl SourceTasks {
         if config.gateway.local {
             let listener = local(
                 LOCAL_SOURCE,
-                (config.transmission_queue(), config.further_queue_patterns()),
+                (config.transmission_queue(), config.extra_queue_patterns()),
                 LOCAL_LOCK_OWNER,
                 &parts.message_arrived,
             );
             sources.add(Arc::clone(&listener.control));
-            tasks.locals.push(listener);
+            tasks.local_listeners.push(listener);
         }
         for section in &config.sources {
             let settings = Arc::new(RemoteSettings::from_config(config, section)?);
@@ -104,7 +104,7 @@ impl SourceTasks {
             }
             let control = SourceControl::new(&settings.name, &settings.queue, SourceKind::Remote, desired);
             sources.add(Arc::clone(&control));
-            tasks.remotes.push(Listener {
+            tasks.remote_listeners.push(Listener {
                 core: core.connection(),
                 queue: RemoteQueue::new(settings, store, Arc::clone(&control)),
                 control,
@@ -114,10 +114,14 @@ impl SourceTasks {
                 stop: stop.clone(),
             });
         }
-        let redrive =
-            local(REDRIVE_SOURCE, (redrive_queue(), Arc::default()), REDRIVE_LOCK_OWNER, &parts.redriven);
+        let redrive = local(
+            REDRIVE_SOURCE,
+            (redrive_queue(), Arc::default()),
+            REDRIVE_LOCK_OWNER,
+            &parts.redrive_notify,
+        );
         sources.add(Arc::clone(&redrive.control));
-        tasks.locals.push(redrive);
+        tasks.local_listeners.push(redrive);
         Ok((tasks, sources))
     }
 
@@ -131,10 +135,10 @@ impl SourceTasks {
     }
 
     pub(super) fn start(self, tasks: &Supervisor) {
-        for local in self.locals {
+        for local in self.local_listeners {
             tasks.spawn(format!("source {}", local.control.name()), local.run());
         }
-        for remote in self.remotes {
+        for remote in self.remote_listeners {
             tasks.spawn(format!("source {}", remote.control.name()), remote.run());
         }
         for (name, outbox) in self.outboxes {

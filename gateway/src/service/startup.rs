@@ -15,7 +15,7 @@ use crate::core::Core;
 use crate::schema::Problem;
 use crate::system;
 
-pub(super) async fn before_serving(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
+pub(super) async fn finish_startup(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
     apply_replay(backend, directory).await?;
     if let Some(warning) = backend.core.query(Core::developer_warning).await? {
         tracing::warn!("{warning}");
@@ -42,7 +42,7 @@ async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()>
     let (mut last, mut failed) = (None, BTreeSet::new());
     for operation in &operations {
         let (action, details) = crate::audit::action_and_details(operation);
-        let entry = Entry::new(Actor::named("data-directory", REPLAY_FILE), &action, details);
+        let entry = Entry::new(Actor::with_name("data-directory", REPLAY_FILE), &action, details);
         match operations::apply(backend, operation.clone()).await {
             Ok(applied) => {
                 backend.core.audit().record_unsynced(entry.with_result(json!(applied.report))).await;
@@ -65,7 +65,7 @@ async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()>
         }
     }
     if let Some(last) = last {
-        last.durable().await.ok().context("the journal failed")?;
+        last.wait_until_durable().await.ok().context("the journal failed")?;
     }
     operations.retain(|operation| failed.contains(replay::target_device(operation)));
     let directory = directory.to_owned();

@@ -8,7 +8,7 @@ use qmgr::ExitNames;
 use store::{Batch, Recovered};
 
 use super::Identity;
-use crate::clock::Moment;
+use crate::clock::ClockReading;
 use crate::core::{StateFactory, StateMachines};
 use crate::device;
 use crate::settings::{Config, SourceSection};
@@ -25,7 +25,12 @@ pub(super) struct ConfigStateFactory {
 }
 
 impl StateFactory for ConfigStateFactory {
-    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines> {
+    fn build(
+        &self,
+        recovered: &Recovered,
+        now: ClockReading,
+        batch: &mut Batch,
+    ) -> anyhow::Result<StateMachines> {
         let config = &self.config;
         let identity = Identity::recover(recovered, config.queue_manager.name, now, batch)?;
         let queue_manager = qmgr::QueueManager::new(
@@ -45,7 +50,7 @@ impl StateFactory for ConfigStateFactory {
             now.into(),
             batch,
         )?;
-        let area = device::build_area(config, self.rules.clone(), &identity, recovered, now, batch)?;
+        let area = device::build_device_store(config, self.rules.clone(), &identity, recovered, now, batch)?;
         let target = |source: &SourceSection| TargetSettings {
             name: config.source_name(source),
             messages_max: source.outbox_messages_max,

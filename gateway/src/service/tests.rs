@@ -62,7 +62,7 @@ impl TestService {
         recovered: Recovered,
         disk: Arc<Disk>,
         notifier: Arc<DurabilityNotifier>,
-        durable: Durable,
+        durable: DurabilityWatcher,
         change: impl FnOnce(&mut Config, &Path),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -257,7 +257,7 @@ async fn reject_message(fixture: &TestService) -> (Vec<String>, Vec<String>) {
     let acknowledged = put(fixture, "ORDERS%DEV1", "GATE1", &mut attempts).await;
     let options = DeviceOptions {
         pause_first: Duration::from_millis(5),
-        intake: sim::Intake::Ask,
+        intake: sim::ReceiveMode::Ask,
         ..DeviceOptions::new(fixture.service.backend.listeners.devices.clone(), "DEV1".parse().unwrap())
     };
     let mut device = Device::open(options).await.unwrap();

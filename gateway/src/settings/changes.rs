@@ -18,7 +18,7 @@ const SHOWN_BYTES_MAX: usize = 100;
 
 impl Config {
     /// Returns this configuration with those settings from `requested` that can be applied without a restart.
-    pub(crate) fn after_reload(&self, requested: &Self) -> Self {
+    pub(crate) fn with_reloadable_settings(&self, requested: &Self) -> Self {
         // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
         let Self { devices, classes, park, exits, .. } = requested.clone();
@@ -203,8 +203,8 @@ mod tests {
     #[track_caller]
     fn check(old: &str, new: &str, on_reload: &[&str], after_restart: &[&str]) {
         let [old, new] = [old, new].map(|text| Config::parse("f.toml".as_ref(), text).0);
-        assert_eq!(old.changes(&old.after_reload(&new)), on_reload);
-        assert_eq!(old.after_reload(&new).changes(&new), after_restart);
+        assert_eq!(old.changes(&old.with_reloadable_settings(&new)), on_reload);
+        assert_eq!(old.with_reloadable_settings(&new).changes(&new), after_restart);
     }
 
     #[test]

@@ -58,13 +58,13 @@ pub struct Source<'a> {
     /// The number of problems beyond [`PROBLEMS_MAX`].
     omitted: usize,
     /// The spans of the lines with a syntax error.
-    broken_lines: Vec<Range<usize>>,
+    invalid_lines: Vec<Range<usize>>,
 }
 
 impl<'a> Source<'a> {
     /// Wraps text that was read from `file`.
     pub fn new(file: &'a Path, text: &'a str) -> Self {
-        Self { file, text, problems: Vec::new(), omitted: 0, broken_lines: Vec::new() }
+        Self { file, text, problems: Vec::new(), omitted: 0, invalid_lines: Vec::new() }
     }
 
     /// Returns the directory against which relative paths are resolved.
@@ -75,7 +75,7 @@ impl<'a> Source<'a> {
     /// Records a syntax error. Further problems on the same line are suppressed, because their messages would
     /// quote the line, which may contain a secret.
     pub(super) fn syntax_error(&mut self, span: Range<usize>, message: &str) {
-        if self.problems.len() >= PROBLEMS_MAX || self.is_on_broken_line(&span) {
+        if self.problems.len() >= PROBLEMS_MAX || self.is_on_invalid_line(&span) {
             return self.problem(span, message);
         }
         let at = self.text.floor_char_boundary(span.start);
@@ -89,11 +89,11 @@ impl<'a> Source<'a> {
             span,
             number.map_or_else(|| message.to_owned(), |number| format!("not an integer; write {number}")),
         );
-        self.broken_lines.push(start..end + 1);
+        self.invalid_lines.push(start..end + 1);
     }
 
-    fn is_on_broken_line(&self, span: &Range<usize>) -> bool {
-        self.broken_lines.iter().any(|line| line.contains(&span.start))
+    fn is_on_invalid_line(&self, span: &Range<usize>) -> bool {
+        self.invalid_lines.iter().any(|line| line.contains(&span.start))
     }
 
     /// Returns the problems, sorted by their position in the file.
@@ -112,7 +112,7 @@ impl<'a> Source<'a> {
 
     /// Records a problem at the start of the span.
     pub fn problem(&mut self, span: Range<usize>, message: impl Into<String>) {
-        if self.is_on_broken_line(&span) {
+        if self.is_on_invalid_line(&span) {
             return;
         }
         if self.problems.len() >= PROBLEMS_MAX {

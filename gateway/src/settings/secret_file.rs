@@ -9,19 +9,19 @@ use anyhow::Context;
 use user_input::{Kind, ReadError};
 
 /// A function that extracts the secret from the file's contents. Its errors must not reveal the secret.
-type Parse = fn(&[u8]) -> anyhow::Result<&[u8]>;
+type SecretParser = fn(&[u8]) -> anyhow::Result<&[u8]>;
 
 #[derive(Clone)]
 pub(crate) struct SecretFile {
     path: PathBuf,
-    parse: Parse,
-    last: Arc<Mutex<Vec<u8>>>,
+    parse: SecretParser,
+    last_valid: Arc<Mutex<Vec<u8>>>,
 }
 
 impl SecretFile {
     /// Reads the file for the first time, and fails if it is missing or invalid.
-    pub(crate) fn open(path: &Path, parse: Parse) -> anyhow::Result<Self> {
-        Ok(Self { path: path.to_owned(), parse, last: Arc::new(Mutex::new(read(path, parse)?)) })
+    pub(crate) fn open(path: &Path, parse: SecretParser) -> anyhow::Result<Self> {
+        Ok(Self { path: path.to_owned(), parse, last_valid: Arc::new(Mutex::new(read(path, parse)?)) })
     }
 
     /// Opens a file whose first line is a password.
@@ -33,7 +33,7 @@ impl SecretFile {
     /// replaced, returns the last valid secret.
     pub(crate) fn current(&self) -> Vec<u8> {
         let result = read(&self.path, self.parse);
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_valid.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
             Ok(secret) => *last = secret,
             // Log at debug level, because anyone can trigger this line by connecting as a peer. `reload` and
@@ -59,7 +59,7 @@ fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
         .as_bytes())
 }
 
-fn read(path: &Path, parse: Parse) -> anyhow::Result<Vec<u8>> {
+fn read(path: &Path, parse: SecretParser) -> anyhow::Result<Vec<u8>> {
     let bytes = user_input::read_bytes(path, Kind::SECRET)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let bytes = match user_input::decode(&bytes, Kind::SECRET) {

@@ -139,7 +139,7 @@ section! {
         listed: Vec<QMgrName> = Vec::new();
         /// Names admitted by "pattern" and "registered" onboarding, in addition to class patterns: a name, or
         /// a prefix followed by *.
-        pattern: DevicePattern = DevicePattern::starting_with("DEV");
+        pattern: DevicePattern = DevicePattern::with_prefix("DEV");
         /// Maximum number of automatically created devices; further devices stay unknown.
         count_max: u32 = 100_000, in 1..=10_000_000;
         /// Maximum number of devices created automatically per minute; 0 means no limit.

@@ -26,19 +26,19 @@ pub trait Setting: Sized {
 /// The error for a value of the wrong type.
 #[derive(Debug, thiserror::Error)]
 #[error("expected {expected}, found {}", describe(.found))]
-pub(super) struct Mismatch<'a> {
+pub(super) struct TypeMismatch<'a> {
     expected: &'static str,
     found: &'a DeValue<'a>,
 }
 
-impl From<Mismatch<'_>> for String {
-    fn from(mismatch: Mismatch<'_>) -> Self {
+impl From<TypeMismatch<'_>> for String {
+    fn from(mismatch: TypeMismatch<'_>) -> Self {
         mismatch.to_string()
     }
 }
 
-fn mismatch<'a>(expected: &'static str, found: &'a DeValue<'_>) -> Mismatch<'a> {
-    Mismatch { expected, found }
+fn mismatch<'a>(expected: &'static str, found: &'a DeValue<'_>) -> TypeMismatch<'a> {
+    TypeMismatch { expected, found }
 }
 
 fn describe(value: &DeValue<'_>) -> String {
@@ -54,7 +54,10 @@ fn describe(value: &DeValue<'_>) -> String {
 }
 
 /// Reads a TOML string.
-pub(super) fn read_text<'a>(expected: &'static str, value: &'a DeValue<'_>) -> Result<&'a str, Mismatch<'a>> {
+pub(super) fn read_text<'a>(
+    expected: &'static str,
+    value: &'a DeValue<'_>,
+) -> Result<&'a str, TypeMismatch<'a>> {
     value.as_str().ok_or_else(|| mismatch(expected, value))
 }
 
@@ -69,7 +72,7 @@ fn scalar_text(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// Reads an optional value. The empty string means `None`.
-fn unless_empty<T, E>(value: &DeValue<'_>, read: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
+fn read_optional<T, E>(value: &DeValue<'_>, read: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
     if value.as_str() == Some("") { Ok(None) } else { read().map(Some) }
 }
 
@@ -121,7 +124,7 @@ impl Setting for SocketAddr {
 /// An empty string means `None`.
 impl Setting for Option<SocketAddr> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || SocketAddr::read(value))
+        read_optional(value, || SocketAddr::read(value))
     }
 
     fn suggest_spelling(key: &str, value: &DeValue<'_>) -> Option<String> {
@@ -157,7 +160,7 @@ impl Setting for String {
 /// An empty string means `None`.
 impl Setting for Option<PathBuf> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || PathBuf::read(value))
+        read_optional(value, || PathBuf::read(value))
     }
 
     fn rebase(&mut self, folder: &Path) {
@@ -170,7 +173,7 @@ impl Setting for Option<PathBuf> {
 /// An empty string matches any name.
 impl Setting for Option<QMgrName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || match value.as_str() {
+        read_optional(value, || match value.as_str() {
             Some(group) if group.starts_with('*') => {
                 mq_client::parse_qmgr_or_group(group).map_err(|error| error.to_string())
             }
@@ -182,7 +185,7 @@ impl Setting for Option<QMgrName> {
 /// An empty string means `None`.
 impl Setting for Option<QName> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        unless_empty(value, || {
+        read_optional(value, || {
             QName::new(read_text("the name of a queue", value)?).map_err(|error| error.to_string())
         })
     }

@@ -248,14 +248,14 @@ fn flags_override_config_file() {
 }
 
 #[test]
-fn parses_further_transmission_queue_patterns() {
+fn parses_extra_transmission_queue_patterns() {
     let read = |names: &str| {
         let text = format!("[gateway]\nfurther_transmission_queues = {names}");
         Config::parse(Path::new("x"), &text)
     };
     let (config, problems) = read(r#"["DEV*", "WEST"]"#);
     assert_eq!(problems, []);
-    let value: Vec<String> = config.further_queue_patterns().iter().map(ToString::to_string).collect();
+    let value: Vec<String> = config.extra_queue_patterns().iter().map(ToString::to_string).collect();
     assert_eq!(value, ["DEV*", "WEST"]);
     for (names, expected_error) in [
         (r#"["*"]"#, "specify a name prefix"),

@@ -32,8 +32,8 @@ section! {
 
 impl Tls {
     /// Returns the files for connections that the gateway opens.
-    pub(crate) fn outbound(&self) -> Files {
-        let mut files = self.shared();
+    pub(crate) fn outbound_files(&self) -> Files {
+        let mut files = self.common_files();
         if self.outgoing_cert_file.is_some() {
             (files.cert, files.key) = (self.outgoing_cert_file.clone(), self.outgoing_key_file.clone());
         } else {
@@ -42,7 +42,7 @@ impl Tls {
         files
     }
 
-    fn shared(&self) -> Files {
+    fn common_files(&self) -> Files {
         let mut files = Files::default();
         files.cert.clone_from(&self.cert_file);
         files.key.clone_from(&self.key_file);
@@ -68,7 +68,7 @@ impl Config {
             .listener_tls_settings()
             .into_iter()
             .find(|(name, listener)| *name == section && listener.tls)?;
-        let mut files = self.tls.shared();
+        let mut files = self.tls.common_files();
         if listener.cert.is_some() {
             (files.cert, files.key) = (listener.cert.clone(), listener.key.clone());
         }

@@ -256,7 +256,7 @@ impl DevicePattern {
     }
 
     /// Creates a pattern that matches names with the given prefix, such as the default `DEV*`.
-    pub(super) fn starting_with(prefix: &str) -> Self {
+    pub(super) fn with_prefix(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned(), has_wildcard: true }
     }
 }

@@ -11,7 +11,7 @@ use crate::core::{DeadLetter, Delivery, dead_letter, split_xqh};
 
 /// The settings needed to resolve a message's destination.
 #[derive(Debug, Clone)]
-pub(crate) struct Addressing {
+pub(crate) struct AddressSettings {
     /// The queue manager that has the transmission queue.
     pub(crate) q_mgr: QMgrName,
     /// The names under which the gateway is addressed. The first is its primary name.
@@ -24,7 +24,7 @@ pub(crate) struct Addressing {
 /// MQXQH.
 pub(crate) fn resolve_delivery(
     message: ExitMessage,
-    addressing: &Addressing,
+    addressing: &AddressSettings,
     original: &ExitMessage,
     expiry_ms: u64,
 ) -> Delivery {
@@ -107,7 +107,7 @@ mod tests {
         const DEADLINE_MS: u64 = 5;
         type Exit = fn(&mut ExitMessage);
         let name = QMgrName::new("QM1").unwrap();
-        let addressing = Addressing { q_mgr: name, names: [name].into(), refuses_segments: false };
+        let addressing = AddressSettings { q_mgr: name, names: [name].into(), refuses_segments: false };
         let mut original = TestMessage::to("Q", "DEV1")
             .coded(Encoding::BIG, Ccsid(500))
             .descriptor(|md| md.expiry = 900)

@@ -245,12 +245,15 @@ impl Sources {
         self.0.iter().filter(|control| control.is_listed())
     }
 
-    pub(crate) fn with_unlisted(&self) -> impl Iterator<Item = &Arc<SourceControl>> {
+    pub(crate) fn iter_including_hidden(&self) -> impl Iterator<Item = &Arc<SourceControl>> {
         self.0.iter()
     }
 
     /// Returns the source with this name and its outbox, or all of them if `name` is `None`.
-    pub(crate) fn named<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<SourceControl>> {
+    pub(crate) fn find_by_name<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a Arc<SourceControl>> {
         self.all().filter(move |control| name.is_none_or(|name| control.name() == name))
     }
 
@@ -286,9 +289,9 @@ mod tests {
         {
             sources.add(SourceControl::new(name, &queue, kind, DesiredState::Run));
         }
-        sources.named(Some("hq")).for_each(|control| control.request(DesiredState::Stop));
+        sources.find_by_name(Some("hq")).for_each(|control| control.request(DesiredState::Stop));
         let desired: Vec<DesiredState> = sources.all().map(|control| *control.watch().borrow()).collect();
         assert_eq!(desired, [DesiredState::Run, DesiredState::Stop, DesiredState::Stop]);
-        assert_eq!(sources.named(None).count(), 3);
+        assert_eq!(sources.find_by_name(None).count(), 3);
     }
 }

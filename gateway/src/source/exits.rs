@@ -6,7 +6,7 @@ use std::time::Duration;
 use mq_wire::QMgrName;
 use mqe_exits::{Chain, Verdict};
 
-use super::address::{self, Addressing};
+use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use crate::core::{
     Command, CoreHandle, Delivery, Lane, OutboxCommand, Transfer, has_same_tail, write_body_file,
@@ -41,15 +41,18 @@ impl Exits {
         q_mgr: QMgrName,
         fetched: Vec<SourceMessage>,
     ) -> ResolvedChunk {
-        let addressing =
-            Addressing { q_mgr, names: Arc::clone(&self.names), refuses_segments: self.refuses_segments };
+        let addressing = AddressSettings {
+            q_mgr,
+            names: Arc::clone(&self.names),
+            refuses_segments: self.refuses_segments,
+        };
         let mut resolved = ResolvedChunk::default();
         let mut outboxes = Vec::new();
         for fetched in fetched.iter().filter(|_| self.redrives) {
             let (_, q_mgr) = address::original_destination(&fetched.message);
             let command =
                 |responder| Command::Outbox { command: OutboxCommand::RedriveSource { q_mgr, responder } };
-            match core.ask(Lane::Control, command).await {
+            match core.call(Lane::Control, command).await {
                 Ok(source) => outboxes.push(source),
                 Err(stopped) => return ResolvedChunk { interruption: Some(stopped.into()), ..resolved },
             }

@@ -81,7 +81,7 @@ pub(crate) struct SourceMessage {
 
 /// Selects which chunk of a batch to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Chunk {
+pub(crate) enum ChunkKind {
     /// The first chunk. Waits for a message, and loses nothing if the wait is cancelled.
     First,
     /// The first chunk, without waiting.
@@ -99,7 +99,7 @@ pub(crate) trait TransmissionQueue: Send {
     /// Fetches a chunk of the batch. An empty result means that no more messages are available.
     fn fetch(
         &mut self,
-        chunk: Chunk,
+        chunk: ChunkKind,
         limits: BatchLimits,
     ) -> impl Future<Output = Result<Vec<SourceMessage>, Interruption>> + Send;
 
@@ -207,7 +207,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         let interruption = tokio::select! {
             biased;
             () = stop.cancelled() => return Interruption::Shutdown,
-            () = core.ended() => Interruption::Recovery,
+            () = core.wait_for_journal_failure() => Interruption::Recovery,
             interruption = self.move_batches(&core, desired, pending_counts) => interruption,
         };
         pending_counts.count_durable(&core, &self.control);
@@ -276,7 +276,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             if !batch.is_empty() {
                 match self.move_batch(batch.into(), pending_counts).await {
                     Ok(BatchOutcome::Complete) => {}
-                    Ok(BatchOutcome::Blocked { first, cause }) => {
+                    Ok(BatchOutcome::Blocked { movable_count: first, cause }) => {
                         if first > 0 {
                             self.queue.release().await;
                             next_max = Some(first);
@@ -302,7 +302,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
         pending_counts: &mut PendingCounts,
     ) -> Result<Vec<SourceMessage>, Interruption> {
         if self.undelivered.is_waiting() {
-            let chunk = self.queue.fetch(Chunk::FirstNoWait, limits).await?;
+            let chunk = self.queue.fetch(ChunkKind::FirstNoWait, limits).await?;
             if !chunk.is_empty() {
                 return Ok(chunk);
             }
@@ -310,14 +310,14 @@ impl<Q: TransmissionQueue> Listener<Q> {
             self.undelivered.reset();
             self.control.set(State::Running, None, None);
         }
-        let mut fetch = std::pin::pin!(self.queue.fetch(Chunk::First, limits));
+        let mut fetch = std::pin::pin!(self.queue.fetch(ChunkKind::First, limits));
         loop {
             tokio::select! {
                 biased;
                 () = stop_or_pause_requested(desired) => return Err(Interruption::Operator),
                 chunk = &mut fetch => return chunk,
                 // An error needs no handling here, because it restarts the core.
-                Ok(()) = core.durable(pending_counts.last_position()), if pending_counts.last_position().is_some() => {
+                Ok(()) = core.wait_durable(pending_counts.last_position()), if pending_counts.last_position().is_some() => {
                     pending_counts.count_durable(core, &self.control);
                 }
             }
@@ -348,7 +348,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
             let next = async {
                 let mut next = Vec::new();
                 while !remaining.is_reached() && (next.is_empty() || !exits_done.load(Ordering::Relaxed)) {
-                    let more = queue.fetch(Chunk::Next, remaining).await?;
+                    let more = queue.fetch(ChunkKind::Next, remaining).await?;
                     if more.is_empty() {
                         remaining.messages_max = 0;
                     }
@@ -390,7 +390,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 };
                 match self.undelivered.decide(self.queue.q_mgr(), transfer, refused).await {
                     Ok(delivery) => transfer.delivery = delivery,
-                    Err(cause) => return Ok(BatchOutcome::Blocked { first: at, cause }),
+                    Err(cause) => return Ok(BatchOutcome::Blocked { movable_count: at, cause }),
                 }
             }
         }
@@ -400,9 +400,9 @@ impl<Q: TransmissionQueue> Listener<Q> {
 /// The outcome of transferring a batch.
 enum BatchOutcome {
     Complete,
-    /// A message is blocked. The `first` messages ahead of it can be moved as a smaller batch.
+    /// A message is blocked. The `movable_count` messages ahead of it can be moved as a smaller batch.
     Blocked {
-        first: usize,
+        movable_count: usize,
         cause: Interruption,
     },
 }

@@ -12,10 +12,10 @@ use qmgr::LockOwner;
 use store::{BodyFile, StoreError};
 use tokio::sync::Notify;
 
-use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
+use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
 use super::{RETRY_AFTER, SourceControl};
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, SourceCommand,
+    BatchLimits, BodyBudget, Command, CoreHandle, Lane, LockedBody, MemoryPermit, MessageKey, SourceCommand,
     Transfer, TransferResult,
 };
 
@@ -30,9 +30,9 @@ pub(crate) struct LocalQueue {
     extra_queues: Arc<[Pattern]>,
     origin: Origin,
     lock_owner: LockOwner,
-    bodies: Bodies,
+    bodies: BodyBudget,
     /// Notified when a message arrives on the queue.
-    arrived: Arc<Notify>,
+    message_arrived: Arc<Notify>,
     control: Arc<SourceControl>,
     core: Option<Arc<CoreHandle>>,
     /// The memory permit for the current batch.
@@ -45,8 +45,8 @@ impl LocalQueue {
         queue: QName,
         extra_queues: Arc<[Pattern]>,
         lock_owner: LockOwner,
-        bodies: Bodies,
-        arrived: Arc<Notify>,
+        bodies: BodyBudget,
+        message_arrived: Arc<Notify>,
         control: Arc<SourceControl>,
     ) -> Self {
         let origin = Origin::new(&queue.to_string(), Direction::FromMq);
@@ -57,7 +57,7 @@ impl LocalQueue {
             origin,
             lock_owner,
             bodies,
-            arrived,
+            message_arrived,
             control,
             core: None,
             permit: None,
@@ -73,7 +73,7 @@ impl LocalQueue {
         let lock = |responder| {
             Command::Source(SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder })
         };
-        let locked = self.core()?.ask(Lane::Intake, lock).await?;
+        let locked = self.core()?.call(Lane::Request, lock).await?;
         self.control.record_progress(POLL_EVERY);
         if queue == crate::core::redrive_queue() && matches!(locked, Err(Reason::UNKNOWN_OBJECT_NAME)) {
             // The re-drive queue is defined with its first message.
@@ -117,16 +117,20 @@ impl TransmissionQueue for LocalQueue {
         Ok(())
     }
 
-    async fn fetch(&mut self, chunk: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
-        if chunk == Chunk::Next {
+    async fn fetch(
+        &mut self,
+        chunk: ChunkKind,
+        limits: BatchLimits,
+    ) -> Result<Vec<SourceMessage>, Interruption> {
+        if chunk == ChunkKind::Next {
             // The first lock command already fetched a whole batch.
             return Ok(Vec::new());
         }
         loop {
-            let arrived = Arc::clone(&self.arrived);
+            let arrived = Arc::clone(&self.message_arrived);
             let locked = self.lock(limits).await?;
             if locked.is_empty() {
-                if chunk == Chunk::FirstNoWait {
+                if chunk == ChunkKind::FirstNoWait {
                     return Ok(Vec::new());
                 }
                 let _ = tokio::time::timeout(POLL_EVERY, arrived.notified()).await;
@@ -143,7 +147,7 @@ impl TransmissionQueue for LocalQueue {
         let lock_owner = self.lock_owner;
         let transfer =
             |responder| Command::Source(SourceCommand::Transfer { lock_owner, deliveries, responder });
-        let result = self.core()?.ask(Lane::Complete, transfer).await?;
+        let result = self.core()?.call(Lane::Completion, transfer).await?;
         if result.remaining.is_empty() {
             self.permit = None;
         }
@@ -164,7 +168,10 @@ impl TransmissionQueue for LocalQueue {
             // Unlock everything, because a cancelled lock request may have locked unknown messages. If the
             // core has restarted, the locks are already gone.
             let _ = core
-                .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: self.lock_owner }))
+                .send(
+                    Lane::Completion,
+                    Command::Source(SourceCommand::Unlock { lock_owner: self.lock_owner }),
+                )
                 .await;
         }
     }

@@ -25,13 +25,13 @@ use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrNam
 use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::ReportMessage;
 
-use self::gets::GetSizes;
+use self::gets::GetSizer;
 use super::control::{SourceControl, State};
-use super::listener::{Chunk, Interruption, SourceMessage, TransmissionQueue};
+use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
 use crate::core::{
-    Command, CoreHandle, Delivery, Lane, MessageKey, Refused, RemoteBatch, SourceCommand, Transfer,
+    Command, CoreHandle, Delivery, Lane, MessageKey, RefusedMessage, RemoteBatch, SourceCommand, Transfer,
     TransferResult,
 };
 use crate::remote::{
@@ -53,7 +53,7 @@ pub(crate) struct RemoteQueue {
     origin: Origin,
     backoff: Backoff,
     unit_limit: UnitLimit,
-    sizes: GetSizes,
+    sizes: GetSizer,
     /// Whether the last chunk ended at an empty queue, so that the batch is complete.
     drained: bool,
     core: Option<Arc<CoreHandle>>,
@@ -81,7 +81,7 @@ impl RemoteQueue {
         let origin = Origin::new(&settings.name, Direction::FromMq);
         let backoff = Backoff::new(&settings.name, &store);
         Self {
-            sizes: GetSizes::new(settings.pipelined_gets),
+            sizes: GetSizer::new(settings.pipelined_gets),
             drained: false,
             settings,
             store,
@@ -273,15 +273,19 @@ impl TransmissionQueue for RemoteQueue {
         Ok(())
     }
 
-    async fn fetch(&mut self, kind: Chunk, limits: BatchLimits) -> Result<Vec<SourceMessage>, Interruption> {
+    async fn fetch(
+        &mut self,
+        kind: ChunkKind,
+        limits: BatchLimits,
+    ) -> Result<Vec<SourceMessage>, Interruption> {
         let mut chunk: Vec<SourceMessage> = Vec::new();
-        if std::mem::take(&mut self.drained) && kind == Chunk::Next {
+        if std::mem::take(&mut self.drained) && kind == ChunkKind::Next {
             return Ok(chunk);
         }
         let (mut bytes, mut last) = (0, PipelineResult::Full);
         while chunk.len() < CHUNK_MESSAGES_MAX.min(limits.messages_max) && bytes < limits.bytes_max {
             let before = chunk.len();
-            let wait = (kind == Chunk::First && chunk.is_empty()).then_some(self.settings.wait);
+            let wait = (kind == ChunkKind::First && chunk.is_empty()).then_some(self.settings.wait);
             let in_unit = self.open.as_ref().map_or(0, |open| open.fetched.len());
             let messages_left =
                 self.unit_limit.apply(usize::MAX).saturating_sub(in_unit).min(limits.messages_max - before);
@@ -295,7 +299,7 @@ impl TransmissionQueue for RemoteQueue {
                 chunk.len() == before
             };
             bytes += chunk[before..].iter().map(|fetched| fetched.message.bytes().len()).sum::<usize>();
-            if found_nothing && (kind != Chunk::First || !chunk.is_empty()) {
+            if found_nothing && (kind != ChunkKind::First || !chunk.is_empty()) {
                 self.drained = true;
                 break;
             }
@@ -320,7 +324,7 @@ impl TransmissionQueue for RemoteQueue {
         let msg_ids = open.fetched.iter().map(|(_, id)| *id).collect();
         let batch = Box::new(RemoteBatch { source, deliveries, msg_ids });
         let prepared = core
-            .ask(Lane::Complete, |responder| {
+            .call(Lane::Completion, |responder| {
                 Command::Source(SourceCommand::RemotePrepare { batch, responder })
             })
             .await?;
@@ -330,7 +334,7 @@ impl TransmissionQueue for RemoteQueue {
         // Write the batch and replace the sync message concurrently. MQCMIT waits for both.
         let number = prepared.number;
         let (durable, replaced) = tokio::join!(
-            core.durable(Some(prepared.result.after_durable)),
+            core.wait_durable(Some(prepared.result.after_durable)),
             self.finish_unit(number, prepared.reports)
         );
         if durable.is_err() {
@@ -351,23 +355,23 @@ impl TransmissionQueue for RemoteQueue {
         open.dead_letters.count_dropped(&core).await?;
         match open.link.connection.commit().await.map_err(LinkError::from) {
             Ok(()) => {
-                open.sync.iter_mut().for_each(SyncQueue::committed);
+                open.sync.iter_mut().for_each(SyncQueue::record_commit);
                 open.fetched.clear();
                 open.handled.clear();
                 self.backoff.reset();
                 self.unit_limit.record_commit();
-                self.sizes.committed();
-                self.decide(&core, number, true).await?;
+                self.sizes.record_commit();
+                self.resolve_batch(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.result)
             }
             // The queue manager reports a back-out, so the messages will be fetched again.
-            Err(failure @ LinkError::Unit(Reason::BACKED_OUT, _)) => {
+            Err(failure @ LinkError::UnitOfWork(Reason::BACKED_OUT, _)) => {
                 self.unit_limit.record_failure(&self.settings.name, &failure, open.fetched.len());
-                open.sync.iter_mut().for_each(SyncQueue::backed_out);
+                open.sync.iter_mut().for_each(SyncQueue::record_backout);
                 open.fetched.clear();
                 open.handled.clear();
-                self.decide(&core, number, false).await?;
+                self.resolve_batch(&core, number, false).await?;
                 let detail = format!("the unit of work was not committed: {}", failure.description());
                 Err(Interruption::Retry { detail, after: self.backoff.next() })
             }
@@ -400,8 +404,8 @@ impl TransmissionQueue for RemoteQueue {
         }
         open.fetched.clear();
         open.handled.clear();
-        open.dead_letters.backed_out();
-        open.sync.iter_mut().for_each(SyncQueue::backed_out);
+        open.dead_letters.record_backout();
+        open.sync.iter_mut().for_each(SyncQueue::record_backout);
         if open.link.connection.back().await.is_err() {
             self.open = None;
         }
@@ -435,11 +439,16 @@ impl RemoteQueue {
         }
     }
 
-    async fn decide(&mut self, core: &CoreHandle, number: u64, committed: bool) -> Result<(), Interruption> {
+    async fn resolve_batch(
+        &mut self,
+        core: &CoreHandle,
+        number: u64,
+        committed: bool,
+    ) -> Result<(), Interruption> {
         let source = self.settings.name.clone();
         let decide =
             |responder| Command::Source(SourceCommand::RemoteDecide { source, number, committed, responder });
-        core.ask(Lane::Complete, decide).await?;
+        core.call(Lane::Completion, decide).await?;
         if let Some((_, counts)) = self.in_doubt.take().filter(|(batch, _)| committed && *batch == number) {
             self.control.count(&counts);
             self.control.edit(|report| report.batch = number);
@@ -449,7 +458,10 @@ impl RemoteQueue {
 
     /// Puts the batch's dead letters and exception reports in the unit of work. Returns the messages for
     /// which the queue manager refused them.
-    async fn put_dead_letters(&mut self, deliveries: &VecDeque<Transfer>) -> Result<Vec<Refused>, LinkError> {
+    async fn put_dead_letters(
+        &mut self,
+        deliveries: &VecDeque<Transfer>,
+    ) -> Result<Vec<RefusedMessage>, LinkError> {
         let Some(open) = &mut self.open else {
             return Err(LinkError::Disconnected(CONNECTION_LOST.to_owned()));
         };
@@ -469,7 +481,7 @@ impl RemoteQueue {
                     open.handled.insert(transfer.key);
                 }
                 Some(Refusal { reason, detail, refused_by }) => {
-                    refused.push(Refused {
+                    refused.push(RefusedMessage {
                         key: transfer.key,
                         reason,
                         detail,

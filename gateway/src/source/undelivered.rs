@@ -19,7 +19,7 @@ use mqe_exits::{Rule, UndeliveredAction, UndeliveredMessage};
 use super::address;
 use super::listener::Interruption;
 use crate::clock;
-use crate::core::{Delivery, MessageKey, Refused, RefusedBy, Transfer};
+use crate::core::{Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer};
 
 /// The first retry delay when both the dead-letter queue and the park area refuse a message. It doubles with
 /// each attempt, up to `RETRY_DELAY_MAX`.
@@ -82,7 +82,7 @@ impl UndeliveredHandler {
         &mut self,
         source_q_mgr: QMgrName,
         transfer: &Transfer,
-        refused: &Refused,
+        refused: &RefusedMessage,
     ) -> Result<Delivery, Interruption> {
         // Bypass the rule for a full disk: the source resumes automatically, and any alternative would need
         // space too.
@@ -92,9 +92,10 @@ impl UndeliveredHandler {
         // Also bypass the rule for the refusals below, because they clear without intervention and a dead
         // letter would be permanent.
         if refused.reason == Reason::STORAGE_NOT_AVAILABLE
-            || matches!(refused.refused_by, RefusedBy::Park | RefusedBy::ReportQueues) && refused.temporary
+            || matches!(refused.refused_by, RefusalSource::Park | RefusalSource::ReportQueues)
+                && refused.temporary
         {
-            self.attempt(transfer.original.descriptor().msg_id);
+            self.record_attempt(transfer.original.descriptor().msg_id);
             let (queue, q_mgr) = address::original_destination(&transfer.original);
             let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
             return Err(Interruption::Retry { detail, after: RETRY_DELAY_MIN });
@@ -113,18 +114,18 @@ impl UndeliveredHandler {
             dead_letter: false,
         });
         match refused.refused_by {
-            RefusedBy::Destination => {}
-            RefusedBy::DeadLetterQueue | RefusedBy::ReportQueues => {
+            RefusalSource::Destination => {}
+            RefusalSource::DeadLetterQueue | RefusalSource::ReportQueues => {
                 tried.dead_letter = true;
                 return self.fall_back(source_q_mgr, transfer, refused);
             }
-            RefusedBy::Park => {
+            RefusalSource::Park => {
                 tried.park = true;
                 return self.fall_back(source_q_mgr, transfer, refused);
             }
         }
         let id = transfer.original.descriptor().msg_id;
-        let (attempt, waited) = self.attempt(id);
+        let (attempt, waited) = self.record_attempt(id);
         let (queue, q_mgr) = address::original_destination(&transfer.original);
         let source = transfer.original.origin().source();
         let undelivered = UndeliveredMessage {
@@ -154,7 +155,7 @@ impl UndeliveredHandler {
                 tracing::warn!(source, %queue, %q_mgr, %reason, why = detail, ?action, "undelivered");
                 match action {
                     UndeliveredAction::Park => {
-                        let (device, message) = self.parkable(source_q_mgr, transfer);
+                        let (device, message) = self.message_to_park(source_q_mgr, transfer);
                         Ok(Delivery::Park {
                             device,
                             message,
@@ -174,7 +175,7 @@ impl UndeliveredHandler {
         &mut self,
         q_mgr: QMgrName,
         transfer: &Transfer,
-        refused: &Refused,
+        refused: &RefusedMessage,
     ) -> Result<Delivery, Interruption> {
         let Some(tried) = self.tried.get(&transfer.key) else {
             return Ok(Delivery::DeadLetter(refused.reason));
@@ -182,14 +183,14 @@ impl UndeliveredHandler {
         match tried {
             TriedFallbacks { dead_letter: false, reason, .. } => Ok(Delivery::DeadLetter(*reason)),
             TriedFallbacks { park: false, reason, .. } => {
-                let (device, message) = self.parkable(q_mgr, transfer);
+                let (device, message) = self.message_to_park(q_mgr, transfer);
                 let (queue, q_mgr) = address::original_destination(&transfer.original);
                 let detail =
                     format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {}", refused.reason);
                 Ok(Delivery::Park { device, message, detail })
             }
             TriedFallbacks { .. } => {
-                let (attempt, _) = self.attempt(transfer.original.descriptor().msg_id);
+                let (attempt, _) = self.record_attempt(transfer.original.descriptor().msg_id);
                 let doubled = RETRY_DELAY_MIN.saturating_mul(1 << (attempt - 1).min(10));
                 let detail = format!(
                     "both the dead-letter queue and the park area refused a message: {}",
@@ -202,13 +203,13 @@ impl UndeliveredHandler {
 
     /// Returns the name and message to park. A message that matches no device, or that its device refuses, is
     /// parked under the gateway's own name.
-    fn parkable(&self, q_mgr: QMgrName, transfer: &Transfer) -> (DeviceName, Box<DeviceMessage>) {
+    fn message_to_park(&self, q_mgr: QMgrName, transfer: &Transfer) -> (DeviceName, Box<DeviceMessage>) {
         let saved = self.tried.get(&transfer.key).and_then(|tried| tried.parkable.clone());
         saved.unwrap_or_else(|| (self.gateway, Box::new(address::to_parkable(&transfer.original, q_mgr))))
     }
 
     /// Counts an attempt, and returns its number and how long the message has waited.
-    fn attempt(&mut self, id: MsgId) -> (u32, Duration) {
+    fn record_attempt(&mut self, id: MsgId) -> (u32, Duration) {
         let now = clock::now().instant;
         let retry = self.retries.entry(id).or_insert(RetryState { attempts: 0, since: now });
         retry.attempts = retry.attempts.saturating_add(1);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use mq_channel::message::{Caller, MessageError, MessageTerms};
+use mq_channel::message::{ChannelCaller, MessageChannelConfig, MessageError};
 use mq_client::{ClientError, ConnectOptions, Connection, TlsOptions};
 use mq_wire::{Ccsid, Reason};
 use mqe::frame::{Decoded, Splitter};
@@ -44,7 +44,7 @@ impl Standby {
         Self { mq, devices, mqtt, http, tls, stop, task }
     }
 
-    fn plain_and_secure() -> [Self; 2] {
+    fn start_plain_and_tls() -> [Self; 2] {
         let folder = tempfile::tempdir().unwrap();
         let ca = Authority::create(folder.path()).unwrap();
         ca.server(&[]).unwrap();
@@ -84,7 +84,7 @@ impl Standby {
 
 #[tokio::test]
 async fn mq_clients_get_2543() {
-    for standby in Standby::plain_and_secure() {
+    for standby in Standby::start_plain_and_tls() {
         let options = ConnectOptions::new("ANY".parse().unwrap(), "127.0.0.1", standby.mq.port());
         let refused = Connection::connect_with(&options, standby.tls.map(TlsOptions::new).as_ref()).await;
         assert!(
@@ -96,7 +96,7 @@ async fn mq_clients_get_2543() {
 
 #[tokio::test]
 async fn channel_partners_get_standby_status() {
-    let terms = MessageTerms {
+    let terms = MessageChannelConfig {
         channel: "ONE.TWO".parse().unwrap(),
         qmgr_name: "ONE".parse().unwrap(),
         qmgr_id: Chars::BLANK,
@@ -109,9 +109,9 @@ async fn channel_partners_get_standby_status() {
         fast: false,
         secures: false,
     };
-    for standby in Standby::plain_and_secure() {
+    for standby in Standby::start_plain_and_tls() {
         let now = clock::now().instant;
-        let mut caller = Caller::new(terms.clone(), true, now, LIMIT);
+        let mut caller = ChannelCaller::new(terms.clone(), true, now, LIMIT);
         let proposal = std::iter::from_fn(|| caller.poll_output()).collect::<Vec<_>>().concat();
         let refused = caller.handle_bytes(now, &standby.request(standby.mq, &proposal).await);
         assert!(
@@ -123,7 +123,7 @@ async fn channel_partners_get_standby_status() {
 
 #[tokio::test]
 async fn devices_get_retry_later_error() {
-    for standby in Standby::plain_and_secure() {
+    for standby in Standby::start_plain_and_tls() {
         let mut splitter = Splitter::new(1024);
         splitter.extend(&standby.request(standby.devices, &Frame::Pong.to_bytes(RequestId(1))).await);
         let (_, response) = Frame::decode(&splitter.next_frame().unwrap().unwrap()).unwrap();
@@ -133,7 +133,7 @@ async fn devices_get_retry_later_error() {
 
 #[tokio::test]
 async fn mqtt_clients_get_server_unavailable() {
-    for standby in Standby::plain_and_secure() {
+    for standby in Standby::start_plain_and_tls() {
         assert_eq!(
             standby.request(standby.mqtt, b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01D").await,
             [0x20, 2, 0, 3]
@@ -145,7 +145,7 @@ async fn mqtt_clients_get_server_unavailable() {
 
 #[tokio::test]
 async fn http_requests_and_upgrades_get_503() {
-    for standby in Standby::plain_and_secure() {
+    for standby in Standby::start_plain_and_tls() {
         for request in [
             "POST /v1/devices/D/queues/Q HTTP/1.1\r\nContent-Length: 5\r\n\r\nhello",
             "GET /mqtt HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",

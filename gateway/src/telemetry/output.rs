@@ -28,7 +28,7 @@ impl Output {
             .lossy(true)
             .buffered_lines_limit(BUFFERED_LINES_MAX)
             .thread_name("log-writer")
-            .finish(CountFailures { destination, failed: Arc::clone(&failed) });
+            .finish(ErrorCountingWriter { destination, failed: Arc::clone(&failed) });
         Self { writer, guard: Mutex::new(Some(guard)), failed }
     }
 
@@ -53,12 +53,12 @@ impl Output {
 }
 
 /// Counts write errors, which `tracing-appender` ignores.
-struct CountFailures<W> {
+struct ErrorCountingWriter<W> {
     destination: W,
     failed: Arc<AtomicU64>,
 }
 
-impl<W: Write> Write for CountFailures<W> {
+impl<W: Write> Write for ErrorCountingWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.destination.write_all(line).and_then(|()| self.destination.flush()).is_err() {
             self.failed.fetch_add(1, Ordering::Relaxed);

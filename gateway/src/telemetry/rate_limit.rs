@@ -25,12 +25,12 @@ const EXEMPT_TARGET: &str = "audit";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct RateLimit {
-    statements: Arc<Mutex<HashMap<Identifier, Statement>>>,
+    statements: Arc<Mutex<HashMap<Identifier, CallsiteState>>>,
     suppressed: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
-struct Statement {
+struct CallsiteState {
     lines: u64,
     /// The first suppressed line of the interval.
     example: String,
@@ -43,9 +43,9 @@ impl RateLimit {
     }
 
     /// Starts a new interval, and logs a count for each statement that exceeded the limit in the last one.
-    pub(super) fn end_interval(&self) {
+    pub(super) fn rotate_interval(&self) {
         let ended = std::mem::take(&mut *self.statements.lock().unwrap_or_else(PoisonError::into_inner));
-        for Statement { lines, example } in ended.into_values().filter(|ended| ended.lines > LINES_MAX) {
+        for CallsiteState { lines, example } in ended.into_values().filter(|ended| ended.lines > LINES_MAX) {
             tracing::warn!(count = lines - LINES_MAX, line = example, "similar log lines were suppressed");
         }
     }
@@ -94,7 +94,7 @@ mod tests {
             let refuse = |times| (0..times).for_each(|number| tracing::warn!(number, "refused"));
             refuse(5_000);
             tracing::warn!("something else");
-            limit.end_interval();
+            limit.rotate_interval();
             refuse(1);
         });
         let mut text = String::new();

@@ -46,7 +46,7 @@ fn admin_api_reference_is_current() {
 
 #[test]
 fn cli_reference_is_current() {
-    fn documented(command: &clap::Command) -> impl Iterator<Item = &clap::Command> {
+    fn documented_subcommands(command: &clap::Command) -> impl Iterator<Item = &clap::Command> {
         command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
     }
     fn describe(command: &clap::Command, page: &mut String) {
@@ -55,13 +55,13 @@ fn cli_reference_is_current() {
         let name = command.get_bin_name().unwrap_or(command.get_name());
         writeln!(page, "\n## {name}\n\n```text\n{}\n```", redacted.render_help().to_string().trim_end())
             .unwrap();
-        documented(command).for_each(|command| describe(command, page));
+        documented_subcommands(command).for_each(|command| describe(command, page));
     }
     let mut page = format!("{NOTICE}\n# Command-line reference\n\nThe output of `-h` for each command.\n");
     let mut program = crate::cli::definition();
     program.build();
     page.push('\n');
-    for name in documented(&program).map(clap::Command::get_name) {
+    for name in documented_subcommands(&program).map(clap::Command::get_name) {
         writeln!(page, "[`{name}`](#mqe-gateway-{name})").unwrap();
     }
     describe(&program, &mut page);

@@ -127,7 +127,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Retrieved
         | Event::Report(_)
         | Event::StoppedByExit
-        | Event::PutAgain) => Some(format!("{event:?}")),
+        | Event::ParkedReleased) => Some(format!("{event:?}")),
         _ => None,
     };
     run.history().entries.iter().filter_map(name).collect()

@@ -66,7 +66,7 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
     let users: UserTable = toml::from_str(&text).map_err(|error| {
         let line =
             error.span().map_or(1, |span| 1 + text[..span.start.min(text.len())].matches('\n').count());
-        let message = without_value(error.message());
+        let message = redact_value(error.message());
         anyhow::anyhow!(
             "{path}, line {line}: {message}; repair the file, copy it from a backup, or remove it and add the users again"
         )
@@ -78,7 +78,7 @@ pub(super) fn read_file(file: &Path) -> anyhow::Result<UserTable> {
 }
 
 /// Removes the offending value from a TOML error, which is available only as text.
-fn without_value(message: &str) -> String {
+fn redact_value(message: &str) -> String {
     // The message for a value of the wrong type repeats that value, so keep only its "expected" part.
     let parts = message.rsplit_once(", expected ").filter(|_| message.starts_with("invalid "));
     parts.map_or_else(|| message.to_owned(), |(_, expected)| format!("expected {expected}"))

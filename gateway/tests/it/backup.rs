@@ -29,7 +29,7 @@ impl Service {
     }
 
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
-    fn tool(&self, args: &[&str], input: &str) -> String {
+    fn run_tool(&self, args: &[&str], input: &str) -> String {
         let mut child = Command::new(PROGRAM)
             .args(args)
             .env("MQSERVER", &self.mq)
@@ -71,13 +71,13 @@ fn online_backup_restores_acknowledged_messages() {
     let service = Service::start(&data);
     let lines = |from: u32, to: u32| (from..to).map(|n| format!("message {n}\n")).collect::<String>();
     let put = ["amqsput", "DEV.QUEUE.1", "--persistent"];
-    service.tool(&put, &lines(0, 30));
+    service.run_tool(&put, &lines(0, 30));
     let (status, text) = service.backup(&backup, false);
     assert_eq!(status, 200, "{text}");
     let report: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert!(report["bytes_copied"].as_u64() > Some(0), "{text}");
 
-    service.tool(&put, &lines(30, 40));
+    service.run_tool(&put, &lines(30, 40));
     let (status, text) = service.backup(&backup, false);
     assert_eq!(status, 500, "{text}");
     assert!(text.contains("a backup already exists"), "{text}");
@@ -90,9 +90,9 @@ fn online_backup_restores_acknowledged_messages() {
     assert!(text.contains("inside the data directory"), "{text}");
 
     // Messages put after the backup are not in it.
-    service.tool(&put, &lines(40, 50));
+    service.run_tool(&put, &lines(40, 50));
     drop(service);
     store::tools::restore(&backup, &restored).unwrap();
     let service = Service::start(&restored);
-    assert_eq!(service.tool(&["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), lines(0, 40));
+    assert_eq!(service.run_tool(&["amqsget", "DEV.QUEUE.1", "--wait", "0"], ""), lines(0, 40));
 }

@@ -32,7 +32,7 @@ impl Service {
     }
 
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
-    async fn tool(&self, folder: &Path, args: &[&str]) -> Output {
+    async fn run_tool(&self, folder: &Path, args: &[&str]) -> Output {
         let mut command = Command::new(PROGRAM);
         command
             .args(args)
@@ -49,15 +49,15 @@ impl Service {
     /// Returns one of the store's statistics.
     #[expect(clippy::unwrap_used, reason = "without the statistic there is nothing to test")]
     async fn store_stat(&self, folder: &Path, name: &str) -> u64 {
-        let output = self.tool(folder, &["status", "--json"]).await;
+        let output = self.run_tool(folder, &["status", "--json"]).await;
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         report["store"][name].as_u64().unwrap()
     }
 
-    async fn until_waiting(&self, folder: &Path, device: &str) {
+    async fn wait_for_queued_message(&self, folder: &Path, device: &str) {
         let waiting = async {
             loop {
-                let output = self.tool(folder, &["devices", "list"]).await;
+                let output = self.run_tool(folder, &["devices", "list"]).await;
                 let text = String::from_utf8_lossy(&output.stdout).into_owned();
                 if text.lines().any(|line| line.starts_with(device)) {
                     return;
@@ -83,8 +83,8 @@ async fn large_message_uses_one_body_file() {
     let to_device = bytes(3_000_000);
     std::fs::write(folder.join("down"), &to_device).unwrap();
     let put = ["amqsput", "ORDERS%DEV1", "GATE1", "--persistent", "--file", "down"];
-    service.tool(folder, &put).await;
-    service.until_waiting(folder, "DEV1").await;
+    service.run_tool(folder, &put).await;
+    service.wait_for_queued_message(folder, "DEV1").await;
     assert_eq!(service.store_stat(folder, "body_files").await, 1, "the device's record names the same file");
     assert_eq!(service.store_stat(folder, "body_bytes").await, 3_000_000);
     assert!(
@@ -94,7 +94,7 @@ async fn large_message_uses_one_body_file() {
 
     // The gateway has no such queue, so the message becomes a dead letter. That adds a header but keeps the
     // same body file.
-    service.tool(folder, &["amqsput", "NOWHERE", "GATE1", "--persistent", "--file", "down"]).await;
+    service.run_tool(folder, &["amqsput", "NOWHERE", "GATE1", "--persistent", "--file", "down"]).await;
 
     drop(service);
     let service = Service::start(folder);
@@ -113,8 +113,8 @@ async fn large_message_uses_one_body_file() {
     assert!(service.store_stat(folder, "body_files").await >= 2);
     assert!(service.store_stat(folder, "written_bytes").await < 500_000);
 
-    let output = service.tool(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"]).await;
+    let output = service.run_tool(folder, &["amqsget", "DEV.QUEUE.1", "--wait", "0"]).await;
     assert!(output.stdout[..2_000_000] == from_device[..], "{} bytes", output.stdout.len());
-    let output = service.tool(folder, &["amqsget", "DEV.DEAD.LETTER.QUEUE", "--wait", "0"]).await;
+    let output = service.run_tool(folder, &["amqsget", "DEV.DEAD.LETTER.QUEUE", "--wait", "0"]).await;
     assert!(output.stdout.ends_with(&[&to_device[..], b"\n"].concat()), "{} bytes", output.stdout.len());
 }

@@ -26,7 +26,7 @@ impl Service {
 
     /// Runs a tool with `input` on its standard input.
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
-    fn tool(&self, folder: &Path, args: &[&str], input: &str) -> Output {
+    fn run_tool(&self, folder: &Path, args: &[&str], input: &str) -> Output {
         let mut child = Command::new(PROGRAM)
             .args(args)
             .current_dir(folder)
@@ -45,7 +45,7 @@ impl Service {
 
     /// Runs a tool that must succeed, and returns its output.
     fn run_ok(&self, folder: &Path, args: &[&str], input: &str) -> String {
-        let output = self.tool(folder, args, input);
+        let output = self.run_tool(folder, args, input);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), errors.as_ref()), (Some(0), ""), "{args:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
@@ -108,7 +108,7 @@ fn device_message_appears_in_status() {
     // The gateway transfers the message asynchronously, so poll for it. The number of attempts serves as the
     // deadline.
     let seen = (0..200).any(|_| {
-        let output = service.tool(folder, &["devices", "show", "DEV00042", "--json"], "");
+        let output = service.run_tool(folder, &["devices", "show", "DEV00042", "--json"], "");
         let report: Option<serde_json::Value> = serde_json::from_slice(&output.stdout).ok();
         report.is_some_and(|report| report["waiting"] == 1)
     });
@@ -122,7 +122,7 @@ fn errors_include_reason() {
     let folder = folder.path();
     let service = Service::start(folder);
     let check = |args: &[&str], part: &str| {
-        let output = service.tool(folder, args, "x\n");
+        let output = service.run_tool(folder, args, "x\n");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{args:?}: {errors}");
         assert!(

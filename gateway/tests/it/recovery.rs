@@ -46,7 +46,7 @@ impl Service {
     }
 
     #[expect(clippy::unwrap_used, reason = "without the tool there is nothing to test")]
-    fn tool(&self, folder: &Path, args: &[&str]) -> Output {
+    fn run_tool(&self, folder: &Path, args: &[&str]) -> Output {
         Command::new(PROGRAM)
             .args(args)
             .current_dir(folder)
@@ -61,7 +61,7 @@ impl Service {
     /// Runs a tool that prints one JSON object per line, and returns the message ids.
     #[expect(clippy::unwrap_used, reason = "without the ids there is nothing to test")]
     fn ids(&self, folder: &Path, args: &[&str]) -> Vec<String> {
-        let output = self.tool(folder, args);
+        let output = self.run_tool(folder, args);
         let lines = String::from_utf8_lossy(&output.stdout).into_owned();
         let id = |line: &str| {
             let message: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -72,7 +72,7 @@ impl Service {
 
     #[expect(clippy::unwrap_used, reason = "without the statistic there is nothing to test")]
     fn recoveries(&self, folder: &Path) -> u64 {
-        let output = self.tool(folder, &["status", "--json"]);
+        let output = self.run_tool(folder, &["status", "--json"]);
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         report["store"]["recoveries"].as_u64().unwrap()
     }
@@ -108,10 +108,10 @@ fn recovers_in_process_from_failed_write() {
     let unique: BTreeSet<String> = received.iter().cloned().collect();
     assert_eq!(unique.len(), received.len(), "no message is duplicated");
     assert!(acknowledged.is_subset(&unique), "nothing that was acknowledged is lost");
-    let text = String::from_utf8_lossy(&service.tool(folder, &["status"]).stdout).into_owned();
+    let text = String::from_utf8_lossy(&service.run_tool(folder, &["status"]).stdout).into_owned();
     assert!(text.contains("PROBLEM: the store recovered from"), "{text}");
     assert!(
-        service.tool(folder, &["dmpmqcfg", "-t", "qmgr"]).status.success(),
+        service.run_tool(folder, &["dmpmqcfg", "-t", "qmgr"]).status.success(),
         "commands still work after the recovery"
     );
 

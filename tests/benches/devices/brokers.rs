@@ -122,7 +122,7 @@ impl Broker {
 
     /// Publishes one message for each entry of `devices` on a single connection, and waits for all
     /// acknowledgements.
-    pub(crate) async fn feed(self, devices: Vec<usize>, bytes: usize) {
+    pub(crate) async fn publish_backlog(self, devices: Vec<usize>, bytes: usize) {
         let (sender, body) = (format!("sender{}", devices[0]), vec![b'x'; bytes]);
         let mut client = self.connect(&sender).await;
         for unit in devices.chunks(PIPELINE) {
@@ -162,7 +162,7 @@ impl Broker {
 
     /// Creates an offline subscriber for the devices' messages, so that the broker must store them as a queue
     /// would. Discards the previous subscriber and its messages.
-    pub(crate) async fn reset_collector(self) {
+    pub(crate) async fn reset_offline_subscriber(self) {
         let mut client = Client::new(swarm::connect(self.address, None).await);
         client.mqtt_log_in("collector", true).await;
         client.mqtt_disconnect().await;
@@ -180,11 +180,11 @@ impl Broker {
     /// Connects as a device, receives `messages` messages, and disconnects once the broker has processed the
     /// acknowledgements.
     pub(crate) async fn drain(self, device: usize, messages: usize) {
-        self.drain_over(swarm::connect(self.address, None).await, device, messages).await;
+        self.drain_connection(swarm::connect(self.address, None).await, device, messages).await;
     }
 
     /// Like `drain`, but on an existing connection.
-    pub(crate) async fn drain_over(self, stream: Box<dyn Transport>, device: usize, messages: usize) {
+    pub(crate) async fn drain_connection(self, stream: Box<dyn Transport>, device: usize, messages: usize) {
         let name = device_name(device);
         let mut client = self.log_in(stream, &name).await;
         match self.kind {
@@ -275,7 +275,7 @@ impl Client {
 
     async fn mqtt_disconnect(mut self) {
         self.mqtt_send(DISCONNECT, &[]);
-        while self.exchange().await {}
+        while self.flush_and_read().await {}
     }
 
     fn nats_send(&mut self, subject: &str, reply_to: &str, body: &[u8]) {
@@ -312,11 +312,11 @@ impl Client {
 
     async fn fill(&mut self, bytes: usize) {
         while self.input.len() < bytes {
-            assert!(self.exchange().await, "the broker closed the connection");
+            assert!(self.flush_and_read().await, "the broker closed the connection");
         }
     }
 
-    async fn exchange(&mut self) -> bool {
+    async fn flush_and_read(&mut self) -> bool {
         self.stream.write_all(&self.output).await.unwrap();
         self.stream.flush().await.unwrap();
         self.output.clear();

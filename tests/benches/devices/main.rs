@@ -28,10 +28,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use brokers::Kind;
-use integration_tests::rounds::{Rounds, budget};
+use integration_tests::rounds::{RoundTimings, format_target_result};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, LeanDevice, PIPELINE, SENDERS};
+use integration_tests::swarm::{self, MinimalDevice, PIPELINE, SENDERS};
 use integration_tests::{fleet_stress, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -75,9 +75,9 @@ fn main() {
 }
 
 /// Starts a service and connects each device once. Returns the service, its process id and the devices.
-async fn start_fleet(numbers: &[usize]) -> (Service, u32, Vec<LeanDevice>) {
+async fn start_fleet(numbers: &[usize]) -> (Service, u32, Vec<MinimalDevice>) {
     let mut service = Service::start(GATEWAY);
-    let devices = swarm::drain(LeanDevice::many(&service, numbers, WINDOW), CONCURRENCY, 0).await;
+    let devices = swarm::drain(MinimalDevice::create_many(&service, numbers, WINDOW), CONCURRENCY, 0).await;
     let id = service.process().id();
     (service, id, devices)
 }
@@ -96,13 +96,13 @@ async fn compare_with_brokers(count: usize, install: bool) {
             continue;
         };
         swarm::map_concurrent(0..count, CONCURRENCY, move |device| broker.register(device)).await;
-        others.push((broker, running, <[Rounds; 2]>::default()));
+        others.push((broker, running, <[RoundTimings; 2]>::default()));
     }
     let syncs = || service.status()["store"]["syncs"].as_f64().unwrap();
-    let (mut gateway_rounds, syncs_before) = (<[Rounds; 2]>::default(), syncs());
+    let (mut gateway_rounds, syncs_before) = (<[RoundTimings; 2]>::default(), syncs());
     let rounds = 2 * ROUNDS - 1;
     for round in 1..=rounds {
-        gateway_rounds[0].time(id, swarm::feed(&service, &numbers, MESSAGES, BYTES)).await;
+        gateway_rounds[0].time(id, swarm::put_backlog(&service, &numbers, MESSAGES, BYTES)).await;
         devices = gateway_rounds[1].time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         for (broker, (process, _), [ingest, drain]) in &mut others {
             let broker = *broker;
@@ -115,7 +115,9 @@ async fn compare_with_brokers(count: usize, install: bool) {
             ingest
                 .time(
                     process.id(),
-                    swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)),
+                    swarm::map_concurrent(senders, SENDERS, move |share| {
+                        broker.publish_backlog(share, BYTES)
+                    }),
                 )
                 .await;
             drain
@@ -134,10 +136,10 @@ async fn compare_with_brokers(count: usize, install: bool) {
             let ratio =
                 broker_rounds[step].micros_per_op(total)[0] / gateway_rounds[step].micros_per_op(total)[0];
             let remark = match (broker.kind == Kind::Nats, phase) {
-                (true, "ingest") => budget(ratio >= 1.0, "1 x") + "; one round",
+                (true, "ingest") => format_target_result(ratio >= 1.0, "1 x") + "; one round",
                 (true, _) => "one round".to_owned(),
-                (false, "ingest") => budget(ratio >= 1.5, "1.5 x"),
-                (false, _) => budget(ratio >= 1.3, "1.3 x"),
+                (false, "ingest") => format_target_result(ratio >= 1.5, "1.5 x"),
+                (false, _) => format_target_result(ratio >= 1.3, "1.3 x"),
             };
             let row = broker_rounds[step].row(&format!("{phase}, {}", broker.kind.name()), total);
             println!("{row}; the gateway is {ratio:.2} x as fast; {remark}");
@@ -154,16 +156,16 @@ async fn measure_idle_memory(count: usize) {
     let [idle, peak] = idle_memory(&mut service, &numbers, devices).await;
     println!(
         "  {idle:.1} KiB of resident memory each ({peak:.1} at the peak); {}",
-        budget(idle <= 16.0, "16 KiB")
+        format_target_result(idle <= 16.0, "16 KiB")
     );
 }
 
 /// Returns the memory per connected device in KiB, when idle and at the peak.
-async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<LeanDevice>) -> [f64; 2] {
+async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<MinimalDevice>) -> [f64; 2] {
     let count = numbers.len();
-    swarm::feed(service, numbers, 1, BYTES).await;
+    swarm::put_backlog(service, numbers, 1, BYTES).await;
     // Restart, because the old process has freed memory that connections could reuse without being measured.
-    service.stop().succeeded();
+    service.stop().assert_success();
     service.restart();
     let before = service.resident_kib() as f64;
     let _connected = swarm::receive_and_wait(devices, 1).await;
@@ -177,25 +179,30 @@ async fn measure_storm(count: usize) {
     println!("{count} devices connect and drain {MESSAGES} messages of {BYTES} bytes each");
     let (numbers, total) = (Vec::from_iter(0..count), count * MESSAGES);
     let (service, id, mut devices) = start_fleet(&numbers).await;
-    let [mut paced, mut storm] = <[Rounds; 2]>::default();
+    let [mut paced, mut storm] = <[RoundTimings; 2]>::default();
     for _ in 0..3 {
         for (rounds, concurrency) in [(&mut paced, CONCURRENCY), (&mut storm, count)] {
-            swarm::feed(&service, &numbers, MESSAGES, BYTES).await;
+            swarm::put_backlog(&service, &numbers, MESSAGES, BYTES).await;
             devices = rounds.time(id, swarm::drain(devices, concurrency, MESSAGES)).await;
         }
     }
     let ratio = storm.micros_per_op(total)[0] / paced.micros_per_op(total)[0];
     println!("{}", paced.row(&format!("{CONCURRENCY} at a time"), total));
-    println!("{}; {ratio:.2} x the time; {}", storm.row("all at once", total), budget(ratio <= 1.5, "1.5 x"));
+    println!(
+        "{}; {ratio:.2} x the time; {}",
+        storm.row("all at once", total),
+        format_target_result(ratio <= 1.5, "1.5 x")
+    );
 
     // A backlog of one window would be delivered by the first response.
     let backlog = 2 * MESSAGES;
-    swarm::feed(&service, &numbers, backlog, BYTES).await;
-    let min_received = swarm::measure_fairness(LeanDevice::many(&service, &numbers, 2), backlog).await;
+    swarm::put_backlog(&service, &numbers, backlog, BYTES).await;
+    let min_received =
+        swarm::measure_fairness(MinimalDevice::create_many(&service, &numbers, 2), backlog).await;
     let ratio = backlog as f64 / min_received as f64;
     println!(
         "  all connected, windows of 2: when the first had its {backlog} KiB the last had {min_received}: {ratio:.2} x; {}",
-        budget(ratio <= 2.0, "2 x")
+        format_target_result(ratio <= 2.0, "2 x")
     );
 }
 
@@ -203,15 +210,16 @@ async fn measure_scaling(active: usize) {
     println!(
         "from put to confirm: {MESSAGES} messages for each of {active} devices, picked anew from all in each round"
     );
-    let mut fleets =
-        [1, 10, 100, 1_000].map(|times| (times, service_with_devices(active * times), Rounds::default()));
+    let mut fleets = [1, 10, 100, 1_000]
+        .map(|times| (times, service_with_devices(active * times), RoundTimings::default()));
     for round in 0..2 * ROUNDS - 1 {
         for (times, service, rounds) in &mut fleets {
             let numbers: Vec<usize> =
                 (0..active).map(|index| index * *times + (index + round) * 7 % *times).collect();
-            let (id, devices) = (service.process().id(), LeanDevice::many(service, &numbers, WINDOW));
+            let (id, devices) =
+                (service.process().id(), MinimalDevice::create_many(service, &numbers, WINDOW));
             let both = async {
-                swarm::feed(service, &numbers, MESSAGES, BYTES).await;
+                swarm::put_backlog(service, &numbers, MESSAGES, BYTES).await;
                 swarm::drain(devices, CONCURRENCY, MESSAGES).await;
             };
             rounds.time(id, both).await;
@@ -227,7 +235,7 @@ async fn measure_scaling(active: usize) {
             (service.resident_kib() / 1024, "#".repeat((time * 10.0).round().min(60.0) as usize));
         println!("{row}, {mib:>4} MiB; CPU {cpu:.2} x, time {time:.2} x {bar}");
     }
-    println!("  at worst {worst:.2} x; {}", budget(worst <= 2.0, "2 x"));
+    println!("  at worst {worst:.2} x; {}", format_target_result(worst <= 2.0, "2 x"));
 }
 
 /// Starts a service with `count` registered devices.
@@ -235,7 +243,7 @@ fn service_with_devices(count: usize) -> Service {
     let names: Vec<String> = (0..count).map(swarm::device_name).collect();
     let mut service = Service::prepare(GATEWAY).with_config(&format!("[devices]\nlisted = {names:?}\n"));
     service.restart();
-    service.stop().succeeded();
+    service.stop().assert_success();
     // The devices are in the store by now, and keeping the list would only use memory.
     std::fs::write(service.config_file(), "").unwrap();
     let started = Instant::now();
@@ -259,7 +267,7 @@ fn run_stress_test(protocol: &str, devices: u64) {
         seed.number,
         results,
     );
-    let peaks_mib: Vec<u64> = run.service_kib.iter().map(|kib| kib / 1024).collect();
+    let peaks_mib: Vec<u64> = run.gateway_peak_kib.iter().map(|kib| kib / 1024).collect();
     println!(
         "{}the service was killed {} times; its most resident memory in each life, MiB: {peaks_mib:?}",
         run.table,
@@ -267,7 +275,7 @@ fn run_stress_test(protocol: &str, devices: u64) {
     );
     println!(
         "the simulator's: {} MiB; fleet.json and fleet.svg are in {}",
-        run.simulator_kib / 1024,
+        run.simulator_peak_kib / 1024,
         results.display()
     );
 }

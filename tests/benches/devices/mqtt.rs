@@ -8,7 +8,7 @@ use integration_tests::swarm::{self, SENDERS};
 use integration_tests::wait;
 
 use crate::brokers::{Broker, Kind};
-use crate::{BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, Rounds, budget};
+use crate::{BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, RoundTimings, format_target_result};
 
 /// The number of messages that each publisher sends in a round, and its window. The window is the default of
 /// mosquitto's client.
@@ -39,7 +39,7 @@ async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool
     let (mut service, gateway) = gateway();
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
     let mut sides = [(gateway, service.process().id()), (mosquitto, process.id())]
-        .map(|(broker, process)| (broker, process, <[Rounds; 2]>::default()));
+        .map(|(broker, process)| (broker, process, <[RoundTimings; 2]>::default()));
     let numbers = Vec::from_iter(0..offline);
     for (broker, ..) in &sides {
         let broker = *broker;
@@ -50,12 +50,13 @@ async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool
             let broker = *broker;
             if broker.address == gateway.address {
                 service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)");
-                swarm::feed(&service, &numbers, MESSAGES, BYTES).await;
+                swarm::put_backlog(&service, &numbers, MESSAGES, BYTES).await;
             } else {
-                broker.reset_collector().await;
+                broker.reset_offline_subscriber().await;
                 let senders =
                     (0..SENDERS).map(|sender| swarm::sender_destinations(&numbers, sender, MESSAGES));
-                swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
+                swarm::map_concurrent(senders, SENDERS, move |share| broker.publish_backlog(share, BYTES))
+                    .await;
             }
             drain
                 .time(
@@ -78,7 +79,7 @@ async fn compare_with_mosquitto(offline: usize, publishers: usize, install: bool
         let ratio = mosquitto_rounds.micros_per_op(all)[0] / gateway_rounds.micros_per_op(all)[0];
         println!("{}", gateway_rounds.row(&format!("{phase}, gateway"), all));
         let row = mosquitto_rounds.row(&format!("{phase}, mosquitto"), all);
-        println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
+        println!("{row}; the gateway is {ratio:.2} x as fast; {}", format_target_result(ratio >= 1.0, "1 x"));
     }
 }
 
@@ -97,6 +98,6 @@ async fn measure_idle_memory(count: usize) {
     let kib_per_device = (service.resident_kib() as f64 - before) / count as f64;
     println!(
         "  {kib_per_device:.1} KiB of resident memory each; {}",
-        budget(kib_per_device <= 16.0, "16 KiB")
+        format_target_result(kib_per_device <= 16.0, "16 KiB")
     );
 }

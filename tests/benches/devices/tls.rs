@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use integration_tests::service::{Service, free_address};
-use integration_tests::swarm::{self, ClientTls, LeanDevice, SENDERS};
+use integration_tests::swarm::{self, ClientTls, MinimalDevice, SENDERS};
 use integration_tests::tls::Pki;
 
 use crate::brokers::Kind;
 use crate::{
-    BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, Rounds, WINDOW, budget, idle_memory, start_fleet,
+    BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, RoundTimings, WINDOW, format_target_result, idle_memory,
+    start_fleet,
 };
 
 /// The pause between two timed confirms.
@@ -22,56 +23,61 @@ pub(crate) async fn run(count: usize, install: bool) {
         "{count} devices with mutual TLS 1.3 and ECDSA P-256, {MESSAGES} messages of {BYTES} bytes each, {CONCURRENCY} at a time"
     );
     let (pki, numbers) = (Pki::default(), Vec::from_iter(0..count));
-    let secure = |number| ClientTls { connector: pki.connector(&swarm::device_name(number)), resumes: false };
+    let secure =
+        |number| ClientTls { connector: pki.connector(&swarm::device_name(number)), resume_sessions: false };
     let identities: Arc<[ClientTls]> = (0..=count).map(secure).collect();
     let config = format!("{}[devices]\ntls = true\nrequire_certificate = true\n", pki.config_section());
     let mut service = Service::prepare(GATEWAY).with_config(&config);
     service.restart();
-    let mut devices = LeanDevice::many(&service, &numbers, WINDOW);
+    let mut devices = MinimalDevice::create_many(&service, &numbers, WINDOW);
     devices.iter_mut().zip(&*identities).for_each(|(device, tls)| device.tls = Some(tls.clone()));
 
-    let devices = measure_established(&mut service, &numbers, devices).await;
+    let devices = measure_established_connections(&mut service, &numbers, devices).await;
     let devices = measure_handshakes(&mut service, &numbers, devices, &pki, &identities, install).await;
-    let mut probe = LeanDevice::many(&service, &[count], 1).remove(0);
+    let mut probe = MinimalDevice::create_many(&service, &[count], 1).remove(0);
     probe.tls = Some(identities[count].clone());
     let devices = measure_handshake_storm(&service, count, probe, devices).await;
     let [idle, peak] = idle_memory(&mut service, &numbers, devices).await;
     println!("  an idle TLS device: {idle:.1} KiB of resident memory ({peak:.1} at the peak)");
 }
 
-async fn measure_established(
+async fn measure_established_connections(
     service: &mut Service,
     numbers: &[usize],
-    devices: Vec<LeanDevice>,
-) -> Vec<LeanDevice> {
+    devices: Vec<MinimalDevice>,
+) -> Vec<MinimalDevice> {
     let (plain, plain_id, plain_devices) = start_fleet(numbers).await;
     let id = service.process().id();
     let mut sides = [(&plain, plain_id, plain_devices), (&*service, id, devices)];
-    let mut rounds = <[Rounds; 2]>::default();
+    let mut rounds = <[RoundTimings; 2]>::default();
     for (_, _, devices) in &mut sides {
         *devices = swarm::receive(std::mem::take(devices), CONCURRENCY, 0).await;
     }
     for _ in 0..ROUNDS {
         for ((service, id, devices), rounds) in sides.iter_mut().zip(&mut rounds) {
-            swarm::feed(service, numbers, MESSAGES, BYTES).await;
+            swarm::put_backlog(service, numbers, MESSAGES, BYTES).await;
             *devices = rounds.time(*id, swarm::receive(std::mem::take(devices), CONCURRENCY, MESSAGES)).await;
         }
     }
     let total = numbers.len() * MESSAGES;
     let ratio = rounds[0].micros_per_op(total)[0] / rounds[1].micros_per_op(total)[0];
     println!("{}", rounds[0].row("connected, plain", total));
-    println!("{}; {ratio:.2} x; {}", rounds[1].row("connected, TLS", total), budget(ratio >= 0.8, "0.8 x"));
+    println!(
+        "{}; {ratio:.2} x; {}",
+        rounds[1].row("connected, TLS", total),
+        format_target_result(ratio >= 0.8, "0.8 x")
+    );
     swarm::drain(std::mem::take(&mut sides[1].2), CONCURRENCY, 0).await
 }
 
 async fn measure_handshakes(
     service: &mut Service,
     numbers: &[usize],
-    mut devices: Vec<LeanDevice>,
+    mut devices: Vec<MinimalDevice>,
     pki: &Pki,
     identities: &Arc<[ClientTls]>,
     install: bool,
-) -> Vec<LeanDevice> {
+) -> Vec<MinimalDevice> {
     let (address, folder, id) = (free_address(), pki.folder().display(), service.process().id());
     let listener = format!(
         "listener {} 127.0.0.1\ncafile {folder}/ca.pem\ncertfile {folder}/server.pem\nkeyfile {folder}/server.key\n\
@@ -82,9 +88,12 @@ async fn measure_handshakes(
     if let Some((broker, _)) = mosquitto {
         swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, move |device| broker.register(device)).await;
     }
-    let [mut full, mut resumed, mut mosquitto_rounds] = <[Rounds; 3]>::default();
-    let set_resumes = |devices: &mut [LeanDevice], resumes| {
-        devices.iter_mut().filter_map(|device| device.tls.as_mut()).for_each(|tls| tls.resumes = resumes);
+    let [mut full, mut resumed, mut mosquitto_rounds] = <[RoundTimings; 3]>::default();
+    let set_resumes = |devices: &mut [MinimalDevice], resumes| {
+        devices
+            .iter_mut()
+            .filter_map(|device| device.tls.as_mut())
+            .for_each(|tls| tls.resume_sessions = resumes);
     };
     // Connect once, so that each device receives its first session ticket.
     set_resumes(&mut devices, true);
@@ -92,16 +101,18 @@ async fn measure_handshakes(
     for _ in 0..3 {
         for (rounds, resumes) in [(&mut resumed, true), (&mut full, false)] {
             set_resumes(&mut devices, resumes);
-            swarm::feed(service, numbers, MESSAGES, BYTES).await;
+            swarm::put_backlog(service, numbers, MESSAGES, BYTES).await;
             devices = rounds.time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         }
         let Some((broker, (process, _))) = &mosquitto else { continue };
         let (broker, identities) = (*broker, Arc::clone(identities));
         let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(numbers, sender, MESSAGES));
-        swarm::map_concurrent(senders, SENDERS, move |share| broker.feed(share, BYTES)).await;
+        swarm::map_concurrent(senders, SENDERS, move |share| broker.publish_backlog(share, BYTES)).await;
         let drain = move |device: usize| {
             let tls = identities[device].clone();
-            async move { broker.drain_over(swarm::connect(address, Some(&tls)).await, device, MESSAGES).await }
+            async move {
+                broker.drain_connection(swarm::connect(address, Some(&tls)).await, device, MESSAGES).await;
+            }
         };
         mosquitto_rounds
             .time(process.id(), swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, drain))
@@ -117,7 +128,7 @@ async fn measure_handshakes(
     }
     let ratio = mosquitto_rounds.micros_per_op(total)[0] / full.micros_per_op(total)[0];
     let row = mosquitto_rounds.row("the same, mosquitto", total);
-    println!("{row}; the gateway is {ratio:.2} x as fast; {}", budget(ratio >= 1.0, "1 x"));
+    println!("{row}; the gateway is {ratio:.2} x as fast; {}", format_target_result(ratio >= 1.0, "1 x"));
     devices
 }
 
@@ -126,9 +137,9 @@ async fn measure_handshakes(
 async fn measure_handshake_storm(
     service: &Service,
     number: usize,
-    mut probe: LeanDevice,
-    mut devices: Vec<LeanDevice>,
-) -> Vec<LeanDevice> {
+    mut probe: MinimalDevice,
+    mut devices: Vec<MinimalDevice>,
+) -> Vec<MinimalDevice> {
     let (count, mut quiet, mut in_storm) = (devices.len(), Vec::new(), Vec::new());
     let mut confirm = async |times: &mut Vec<Duration>| {
         times.push(probe.time_confirm().await);
@@ -136,7 +147,7 @@ async fn measure_handshake_storm(
     };
     let mut storm_time = Duration::ZERO;
     for _ in 0..3 {
-        swarm::feed(service, &[number], PROBE_BACKLOG, 64).await;
+        swarm::put_backlog(service, &[number], PROBE_BACKLOG, 64).await;
         for _ in 0..PROBE_BACKLOG / 10 {
             confirm(&mut quiet).await;
         }
@@ -161,7 +172,7 @@ async fn measure_handshake_storm(
     println!(
         "  p99 of a confirm: {quiet:.2?} quiet, {in_storm:.2?} during {count} concurrent handshakes ({storm_time:.2?} each time, \
          {samples} confirms); {ratio:.2} x; {}",
-        budget(ratio <= 3.0, "3 x")
+        format_target_result(ratio <= 3.0, "3 x")
     );
     devices
 }

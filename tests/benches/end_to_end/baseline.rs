@@ -21,7 +21,7 @@ use mq_wire::{PutOptions, QMgrName};
 use tokio::runtime::Runtime;
 
 use crate::{APPLICATIONS, Applications, BODY_BYTES, DEVICES, GATEWAY, TIMEOUT};
-use crate::{confirmed, measure_round, put_all, start_devices, warm_up};
+use crate::{confirmed_count, measure_round, put_all, start_devices, warm_up};
 
 const ROUNDS: usize = 7;
 /// The number of messages per application in a round.
@@ -42,8 +42,8 @@ pub(crate) fn run_selected(runtime: &Runtime) -> bool {
     let mut ran = false;
     for argument in std::env::args().skip(1) {
         match argument.as_str() {
-            "baseline" => put_to_confirm(runtime, &programs),
-            "slow-link" => slow_link(runtime, &programs),
+            "baseline" => measure_put_to_confirm(runtime, &programs),
+            "slow-link" => measure_slow_link(runtime, &programs),
             "latency" => latency(runtime, &programs),
             _ => continue,
         }
@@ -65,7 +65,7 @@ fn compare<S>(label: &str, rounds: usize, sides: &mut [S], mut rate: impl FnMut(
     println!("{label}, median of {rounds}: {own:.0} messages/s{}", against.unwrap_or_default());
 }
 
-fn put_to_confirm(runtime: &Runtime, programs: &[String]) {
+fn measure_put_to_confirm(runtime: &Runtime, programs: &[String]) {
     let side = |program: &String| {
         // The applications may run ahead of the transfer to the devices.
         let mut service = Service::prepare(program).with_args(&["--mqsc", "deep.mqsc"]);
@@ -97,7 +97,7 @@ fn control_source(program: &str, gateway: &Service, verb: &str, state: &str) {
 
 /// Measures draining a backlog over a slow link, in batches of 50. The remote queue manager is always this
 /// build.
-fn slow_link(runtime: &Runtime, programs: &[String]) {
+fn measure_slow_link(runtime: &Runtime, programs: &[String]) {
     let side = |(program, messages): (&String, usize)| {
         let mut hq = remote::queue_manager(GATEWAY);
         hq.restart();
@@ -113,11 +113,11 @@ fn slow_link(runtime: &Runtime, programs: &[String]) {
     let mut sides: Vec<_> = programs.iter().zip(SLOW_MESSAGES).map(side).collect();
     compare("source at 20 ms", SLOW_ROUNDS, &mut sides, |(program, hq, gateway, counts, messages)| {
         control_source(program, gateway, "stop", "STOPPED");
-        let expected = confirmed(counts) + *messages;
+        let expected = confirmed_count(counts) + *messages;
         put_all(&Applications::new(hq), *messages / APPLICATIONS);
         control_source(program, gateway, "start", "RUNNING");
         let started = Instant::now();
-        wait::until("all confirms", TIMEOUT, || (confirmed(counts) == expected).then_some(()));
+        wait::until("all confirms", TIMEOUT, || (confirmed_count(counts) == expected).then_some(()));
         *messages as f64 / started.elapsed().as_secs_f64()
     });
     compare("outbox at 20 ms", SLOW_ROUNDS, &mut sides, |(program, hq, gateway, _, messages)| {
@@ -158,7 +158,7 @@ fn latency(runtime: &Runtime, programs: &[String]) {
         for index in 0..DEVICES {
             let name = format!("DEV{index:05}").parse().unwrap();
             let options = DeviceOptions::new(service.devices().to_string(), name);
-            runtime.spawn(time_arrivals(options, epoch, sender.clone()));
+            runtime.spawn(record_arrival_times(options, epoch, sender.clone()));
         }
         (service, arrivals, Vec::new())
     };
@@ -200,7 +200,7 @@ fn put_paced(applications: &Applications, epoch: Instant, messages: usize) {
     });
 }
 
-async fn time_arrivals(options: DeviceOptions, epoch: Instant, times: mpsc::Sender<Duration>) {
+async fn record_arrival_times(options: DeviceOptions, epoch: Instant, times: mpsc::Sender<Duration>) {
     let mut device = Device::open(options).await.unwrap();
     while let Ok(Some(received)) = device.next(TIMEOUT).await {
         let due = Duration::from_nanos(u64::from_be_bytes(*received.message.payload.first_chunk().unwrap()));

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use device_sim::device::{Counts, Device, DeviceOptions};
 use integration_tests::delay::start_delay_proxy;
 use integration_tests::mq::{Mq, persistent};
-use integration_tests::ping::{Ping, Sizes, echo};
+use integration_tests::ping::{PacketSizes, PingClient, start_echo_server};
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 use mq_client::ConnectOptions;
@@ -47,7 +47,7 @@ const BODY_BYTES: usize = 256;
 /// The number of messages per latency round. Each is put after the previous one is confirmed.
 const LATENCY_SAMPLES: usize = 50;
 const PING_BYTES: usize = 64;
-const PING: Sizes = Sizes { request: PING_BYTES, response: PING_BYTES };
+const PING: PacketSizes = PacketSizes { request: PING_BYTES, response: PING_BYTES };
 const PING_SLICE: Duration = Duration::from_millis(250);
 /// Each added round-trip time between the gateway and the queue manager, with its number of messages per
 /// application in a round.
@@ -129,15 +129,15 @@ fn main() {
     }
     let mut service = Service::start(GATEWAY);
     let counts = start_devices(&runtime, &service);
-    let confirmed = || confirmed(&counts);
+    let confirmed = || confirmed_count(&counts);
     let mut single = Totals::default();
     let applications = Applications::new(&service);
-    let mut ping = Ping::connect(echo(PING), PING);
+    let mut ping = PingClient::connect(start_echo_server(PING), PING);
     warm_up(&applications, &counts);
 
-    let (syncs, threads) = (syncs(&service), thread_millis(service.process().id()));
+    let (syncs, threads) = (sync_count(&service), thread_millis(service.process().id()));
     let (mut ping_pong, stream) = measure_rounds(&mut ping, &applications, &counts, MESSAGES / divisor);
-    let stream_syncs = self::syncs(&service) - syncs;
+    let stream_syncs = sync_count(&service) - syncs;
     let stream_threads = thread_millis(service.process().id());
     for _ in 0..ROUNDS {
         ping_pong.add(ping.round_trips_for(PING_SLICE), PING_SLICE);
@@ -217,7 +217,7 @@ fn compare_exits(runtime: &Runtime, messages: usize) {
 /// Measures put to confirm with the applications on another queue manager, in batches of 50.
 fn measure_remote_source(
     runtime: &Runtime,
-    ping: &mut Ping,
+    ping: &mut PingClient,
     latency: Duration,
     messages: usize,
     local: &Totals,
@@ -258,7 +258,7 @@ fn start_devices(runtime: &Runtime, service: &Service) -> Arc<Counts> {
     counts
 }
 
-fn confirmed(counts: &Counts) -> usize {
+fn confirmed_count(counts: &Counts) -> usize {
     usize::try_from(counts.confirmed.load(Ordering::Relaxed)).unwrap()
 }
 
@@ -266,14 +266,14 @@ fn confirmed(counts: &Counts) -> usize {
 fn warm_up(applications: &Applications, counts: &Counts) {
     put_all(applications, UNIT_MESSAGES);
     wait::until("the first messages", TIMEOUT, || {
-        (confirmed(counts) == APPLICATIONS * UNIT_MESSAGES).then_some(())
+        (confirmed_count(counts) == APPLICATIONS * UNIT_MESSAGES).then_some(())
     });
 }
 
 /// Runs rounds of `messages` messages per application, each preceded by a period of TCP round trips. Returns
 /// the totals for the round trips and for the messages.
 fn measure_rounds(
-    ping: &mut Ping,
+    ping: &mut PingClient,
     applications: &Applications,
     counts: &Counts,
     messages: usize,
@@ -289,10 +289,10 @@ fn measure_rounds(
 
 /// Times `messages` messages per application, from put to confirm.
 fn measure_round(applications: &Applications, counts: &Counts, messages: usize) -> Totals {
-    let (before, started) = (confirmed(counts), Instant::now());
+    let (before, started) = (confirmed_count(counts), Instant::now());
     put_all(applications, messages);
     let count = APPLICATIONS * messages;
-    wait::until("all confirms", TIMEOUT, || (confirmed(counts) == before + count).then_some(()));
+    wait::until("all confirms", TIMEOUT, || (confirmed_count(counts) == before + count).then_some(()));
     Totals { count, time: started.elapsed() }
 }
 
@@ -348,7 +348,7 @@ fn measure_latency(applications: &Applications, confirmed: impl Fn() -> usize) -
 }
 
 /// Returns the number of syncs since the store started.
-fn syncs(service: &Service) -> u64 {
+fn sync_count(service: &Service) -> u64 {
     service.status()["store"]["syncs"].as_u64().unwrap()
 }
 

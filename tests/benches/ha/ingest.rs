@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use integration_tests::postgres::{self, Cluster};
-use integration_tests::rounds::{Rounds, budget};
+use integration_tests::rounds::{RoundTimings, format_target_result};
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, PIPELINE, SENDERS};
 use tokio_postgres::{Client, NoTls, Statement};
@@ -67,11 +67,11 @@ pub(crate) async fn run(divisor: usize) {
     };
     // Let the replicas catch up, so that one variant's replay does not slow down the next.
     let settle = || (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
-    let [mut mirrored_rounds, mut embedded, mut payloads, mut journal] = <[Rounds; 4]>::default();
+    let [mut mirrored_rounds, mut embedded, mut payloads, mut journal] = <[RoundTimings; 4]>::default();
     let (mut steps, mut bytes) = (0, 0);
     for _ in 0..ROUNDS {
         let before = counts();
-        mirrored_rounds.time(mirrored_id, swarm::feed(mirrored, &numbers, per_device, BYTES)).await;
+        mirrored_rounds.time(mirrored_id, swarm::put_backlog(mirrored, &numbers, per_device, BYTES)).await;
         let after = counts();
         (steps, bytes) = (after[0] - before[0], after[1] - before[1]);
         settle();
@@ -80,9 +80,9 @@ pub(crate) async fn run(divisor: usize) {
         let rows = total / PIPELINE / SENDERS;
         payloads.time(std::process::id(), bare.append(SENDERS, rows, PIPELINE * BYTES)).await;
         settle();
-        embedded.time(local_id, swarm::feed(&local, &numbers, per_device, BYTES)).await;
+        embedded.time(local_id, swarm::put_backlog(&local, &numbers, per_device, BYTES)).await;
     }
-    let rate = |rounds: &Rounds| 1e6 / rounds.micros_per_op(total)[0];
+    let rate = |rounds: &RoundTimings| 1e6 / rounds.micros_per_op(total)[0];
     println!("{}", mirrored_rounds.row("mirrored gateway", total));
     println!("    it wrote {} bytes a message, in steps of {} KiB", bytes / total, bytes / steps / 1024);
     println!(
@@ -95,7 +95,7 @@ pub(crate) async fn run(divisor: usize) {
         (&payloads, "only the payloads, a connection for each sender"),
     ] {
         let ratio = rate(&mirrored_rounds) / rate(floor);
-        let verdict = budget(ratio >= 0.7, "0.7");
+        let verdict = format_target_result(ratio >= 0.7, "0.7");
         println!(
             "  bare client, {label}: {:.0} messages/s; mirrored is {ratio:.2} of it; {verdict}",
             rate(floor)

@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::postgres::Cluster;
-use integration_tests::rounds::{budget, median};
+use integration_tests::rounds::{format_target_result, median};
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, LeanDevice};
+use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
@@ -91,15 +91,15 @@ async fn measure_takeover(devices: usize) {
     );
     let fill = async |service: &Service| {
         for _ in 0..MESSAGES_PER_DEVICE {
-            swarm::feed(service, &numbers, 1, BODY_BYTES).await;
+            swarm::put_backlog(service, &numbers, 1, BODY_BYTES).await;
         }
     };
     // Runs before each stop, so that the stop interrupts an active store. It also verifies that the messages
     // are present.
     let work = async |service: &Service, round: usize| {
         let subset = &numbers[round * devices / 100..][..devices / 100];
-        swarm::drain(LeanDevice::many(service, subset, 64), 50, MESSAGES_PER_DEVICE).await;
-        swarm::feed(service, subset, MESSAGES_PER_DEVICE, BODY_BYTES).await;
+        swarm::drain(MinimalDevice::create_many(service, subset, 64), 50, MESSAGES_PER_DEVICE).await;
+        swarm::put_backlog(service, subset, MESSAGES_PER_DEVICE, BODY_BYTES).await;
     };
 
     let mut local = Service::start(GATEWAY);
@@ -110,7 +110,7 @@ async fn measure_takeover(devices: usize) {
         local.kill();
         after_kill.push(time_seconds(|| local.restart()));
         work(&local, 2 * round + 1).await;
-        local.stop().succeeded();
+        local.stop().assert_success();
         after_stop.push(time_seconds(|| local.restart()));
     }
     drop(local);
@@ -141,7 +141,7 @@ async fn measure_takeover(devices: usize) {
         let target = lease + 2.0 * restart;
         println!(
             "  lease + 2 x restart after {cause}; {}",
-            budget(takeover <= target, &format!("{target:.2} s"))
+            format_target_result(takeover <= target, &format!("{target:.2} s"))
         );
     }
 }
@@ -154,11 +154,11 @@ async fn measure_schema_size(interval: Duration) {
     let (gateway, numbers) = (&nodes[0], Vec::from_iter(0..DEVICES));
     println!("each second, {} messages of {BYTES} bytes are put and drained", DEVICES * MESSAGES_PER_DEVICE);
     println!("  seconds  written MiB  schema MiB  files MiB  live MiB");
-    let (mut devices, mut sizes) = (LeanDevice::many(gateway, &numbers, 64), Vec::new());
+    let (mut devices, mut sizes) = (MinimalDevice::create_many(gateway, &numbers, 64), Vec::new());
     let (started, mut next) = (Instant::now(), Instant::now());
     for sample in 1..=SAMPLES as u32 {
         while started.elapsed() < interval * sample {
-            swarm::feed(gateway, &numbers, MESSAGES_PER_DEVICE, BYTES).await;
+            swarm::put_backlog(gateway, &numbers, MESSAGES_PER_DEVICE, BYTES).await;
             devices = swarm::receive(devices, DEVICES, MESSAGES_PER_DEVICE).await;
             next += Duration::from_secs(1);
             wait::pause(next.saturating_duration_since(Instant::now()));
@@ -179,6 +179,6 @@ async fn measure_schema_size(interval: Duration) {
         "  the schema peaked at {first:.0} MiB in the first half and {second:.0} MiB in the second: {:.2} x, where steady \
          growth gives 2; {}",
         second / first,
-        budget(second <= 1.2 * first, "1.2 x")
+        format_target_result(second <= 1.2 * first, "1.2 x")
     );
 }

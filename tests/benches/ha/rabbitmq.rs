@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use integration_tests::postgres::{private_folder, unprivileged};
+use integration_tests::postgres::{private_folder, unprivileged_command};
 use integration_tests::process::{self, Process, processor_time};
 use integration_tests::rounds::median;
 use integration_tests::service::free_address;
@@ -27,7 +27,7 @@ pub(crate) fn confirmed_rate(seconds: usize) -> Option<(f64, f64)> {
     let (folder, client_folder) = (private_folder(), process::folder());
     let class_path = std::env::join_paths(jms::maven_class_path("rabbitmq", client_folder.path())?).unwrap();
     let (folder, names_port) = (folder.path(), free_address().port().to_string());
-    let mut epmd = unprivileged("epmd", folder);
+    let mut epmd = unprivileged_command("epmd", folder);
     epmd.args(["-address", "127.0.0.1", "-port", &names_port]);
     let _epmd = Process::start("epmd", epmd, folder);
     let nodes = [1, 2, 3].map(|node| start_node(folder, node, &names_port));
@@ -61,7 +61,7 @@ fn start_node(folder: &Path, node: usize, names_port: &str) -> (Process, u16) {
     }
     let file = |extension: &str| folder.join(&name).with_extension(extension);
     std::fs::write(file("conf"), config).unwrap();
-    let mut command = unprivileged(SERVER, folder);
+    let mut command = unprivileged_command(SERVER, folder);
     for (variable, extension) in [
         ("CONFIG_FILE", "conf"),
         ("CONF_ENV_FILE", "env"),

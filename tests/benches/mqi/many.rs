@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use integration_tests::mq::persistent;
-use integration_tests::ping::{Ping, Sizes, echo};
+use integration_tests::ping::{PacketSizes, PingClient, start_echo_server};
 use integration_tests::service::Service;
 use mq_client::{ConnectOptions, Connection};
 use mq_wire::{Mqod, Mqpmo, OpenOptions, PutOptions};
@@ -19,17 +19,17 @@ const SAMPLES: usize = 5;
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// The sizes of a put on the wire: TSH 28, API header 16, MQMD 364, MQPMO 128, DataLength 4, and the data.
 /// The reply has no data.
-const SIZES: Sizes =
-    Sizes { request: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, response: 28 + 16 + 364 + 128 + 4 };
+const SIZES: PacketSizes =
+    PacketSizes { request: 28 + 16 + 364 + 128 + 4 + BODY_BYTES, response: 28 + 16 + 364 + 128 + 4 };
 
 pub(crate) fn run() {
     let service = service("DEFINE QLOCAL(MANY) MAXDEPTH(999999999)");
-    let echo = echo(SIZES);
+    let echo = start_echo_server(SIZES);
     let (mut puts, mut pings, mut messages) = (Vec::new(), Vec::new(), 0);
-    let before = syncs(&service);
+    let before = sync_count(&service);
     for _ in 0..SAMPLES {
         pings.push(rate(|barrier| {
-            let mut ping = Ping::connect(echo, SIZES);
+            let mut ping = PingClient::connect(echo, SIZES);
             barrier.wait();
             ping.round_trips_for(SAMPLE_TIME)
         }));
@@ -38,7 +38,7 @@ pub(crate) fn run() {
         messages += count as u64;
         puts.push(count as f64 / SAMPLE_TIME.as_secs_f64());
     }
-    let syncs_per_message = (syncs(&service) - before) as f64 / messages as f64;
+    let syncs_per_message = (sync_count(&service) - before) as f64 / messages as f64;
     let (put, ping) = (median(puts), median(pings));
     println!(
         "MQPUT, {BODY_BYTES} bytes, persistent, {CONNECTIONS} connections: {put:.0}/s; TCP ping-pong of {} and {} bytes over \
@@ -94,6 +94,6 @@ fn rate(work: impl Fn(&Barrier) -> usize + Sync) -> f64 {
     counts.iter().sum::<usize>() as f64 / SAMPLE_TIME.as_secs_f64()
 }
 
-fn syncs(service: &Service) -> u64 {
+fn sync_count(service: &Service) -> u64 {
     service.status()["store"]["syncs"].as_u64().unwrap()
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use integration_tests::java::Java;
 use integration_tests::mq::Mq;
-use integration_tests::ping::{Ping, Sizes, echo};
-use integration_tests::relay::Relay;
+use integration_tests::ping::{PacketSizes, PingClient, start_echo_server};
+use integration_tests::relay::CapturingProxy;
 use integration_tests::service::Service;
 use mq_wire::{GetOptions, Mqmd, OpenOptions, Persistence, PutOptions};
 
@@ -22,8 +22,8 @@ pub(crate) fn run() {
     let (put_sizes, get_sizes) = sizes(&service);
     let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
     let handle = app.open(QUEUE, "", OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).unwrap();
-    let mut put_ping = Ping::connect(echo(put_sizes), put_sizes);
-    let mut get_ping = Ping::connect(echo(get_sizes), get_sizes);
+    let mut put_ping = PingClient::connect(start_echo_server(put_sizes), put_sizes);
+    let mut get_ping = PingClient::connect(start_echo_server(get_sizes), get_sizes);
     for _ in 0..1_000 {
         put_and_get(&mut app, handle);
     }
@@ -51,12 +51,13 @@ pub(crate) fn run_java() {
     let Some(java) = Java::prepare(&folder) else { return };
     let service = Service::start(env!("CARGO_BIN_EXE_mqe-gateway-under-test"));
     let (put_sizes, get_sizes) = java_sizes(&java, &service);
-    let (put_echo, get_echo) = (echo(put_sizes), echo(get_sizes));
+    let (put_echo, get_echo) = (start_echo_server(put_sizes), start_echo_server(get_sizes));
     let numbers = [service.mq().port().into(), put_echo.port().into(), put_sizes.request, put_sizes.response]
         .into_iter()
         .chain([get_echo.port().into(), get_sizes.request, get_sizes.response, BODY_BYTES, SAMPLES]);
     let args: Vec<String> = numbers.map(|number| number.to_string()).collect();
-    let finished = java.run_measured("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
+    let finished =
+        java.run_for_benchmark("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).assert_success();
     let values: Vec<f64> = finished.stdout.split_whitespace().map(|value| value.parse().unwrap()).collect();
     let [put, put_ping, get, get_ping] = values[..] else {
         panic!("expected four numbers: {}", finished.stdout)
@@ -65,7 +66,7 @@ pub(crate) fn run_java() {
     print("MQGET", "IBM's classes for Java", get_sizes, get, get_ping);
 }
 
-fn print(call: &str, client: &str, sizes: Sizes, call_micros: f64, ping_micros: f64) {
+fn print(call: &str, client: &str, sizes: PacketSizes, call_micros: f64, ping_micros: f64) {
     println!(
         "{call}, {BODY_BYTES} bytes, non-persistent, by {client}: {call_micros:.1} us; TCP ping-pong of {} and {} bytes: \
          {ping_micros:.1} us; {:.2} ping-pongs",
@@ -92,9 +93,9 @@ fn put_and_get(app: &mut Mq, handle: i32) -> (Duration, Duration) {
 }
 
 /// Measures the sizes on the wire of a put and a get with mq-client.
-fn sizes(service: &Service) -> (Sizes, Sizes) {
+fn sizes(service: &Service) -> (PacketSizes, PacketSizes) {
     const CALLS: usize = 100;
-    let relay = Relay::start(service.mq(), &service.folder().join("sizes.pcap")).unwrap();
+    let relay = CapturingProxy::start(service.mq(), &service.folder().join("sizes.pcap")).unwrap();
     let text = format!("DEV.APP.SVRCONN/TCP/127.0.0.1({})", relay.address().port());
     let mut app = Mq::connect(&mq_client::ConnectOptions::parse(&text).unwrap()).unwrap();
     let handle = app.open(QUEUE, "", OpenOptions::INPUT_SHARED | OpenOptions::OUTPUT).unwrap();
@@ -104,7 +105,7 @@ fn sizes(service: &Service) -> (Sizes, Sizes) {
             call(&mut app);
         }
         let (up_after, down_after) = relay.bytes();
-        Sizes { request: (up_after - up) / CALLS, response: (down_after - down) / CALLS }
+        PacketSizes { request: (up_after - up) / CALLS, response: (down_after - down) / CALLS }
     };
     let put = measure(&mut |app| {
         app.put(handle, message(), PutOptions::NO_SYNCPOINT, vec![b'x'; BODY_BYTES]).unwrap();
@@ -118,22 +119,22 @@ fn sizes(service: &Service) -> (Sizes, Sizes) {
 
 /// Measures the sizes on the wire with IBM's classes, from the difference between a run with many calls and
 /// one with few.
-fn java_sizes(java: &Java, service: &Service) -> (Sizes, Sizes) {
+fn java_sizes(java: &Java, service: &Service) -> (PacketSizes, PacketSizes) {
     const FEW: usize = 10;
     const MANY: usize = 1_010;
-    let relay = Relay::start(service.mq(), &service.folder().join("java-sizes.pcap")).unwrap();
+    let relay = CapturingProxy::start(service.mq(), &service.folder().join("java-sizes.pcap")).unwrap();
     let bytes = |call: &str, count: usize| {
         let (up, down) = relay.bytes();
         let args =
             [call.to_owned(), relay.address().port().to_string(), BODY_BYTES.to_string(), count.to_string()];
-        java.run("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).succeeded();
+        java.run("RoundTrip", &args, service.folder(), JAVA_TIMEOUT).assert_success();
         let (up_after, down_after) = relay.bytes();
         (up_after - up, down_after - down)
     };
     let call_sizes = |call: &str| {
         let ((few_up, few_down), (many_up, many_down)) = (bytes(call, FEW), bytes(call, MANY));
         let per_call = |few: usize, many: usize| (many - few) / (MANY - FEW);
-        Sizes { request: per_call(few_up, many_up), response: per_call(few_down, many_down) }
+        PacketSizes { request: per_call(few_up, many_up), response: per_call(few_down, many_down) }
     };
     (call_sizes("put"), call_sizes("get"))
 }

@@ -26,7 +26,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |input: &[u8]|
         [PROPERTIES, bytes @ ..] => fuzz::properties(bytes),
         [format, bytes @ ..] => {
             if let Some(format) = FormatName::BUILT_IN.get(usize::from(format - FIRST_FORMAT)) {
-                fuzz::conversion_of(*format, bytes);
+                fuzz::conversion_with_format(*format, bytes);
             }
         }
     }

@@ -56,7 +56,7 @@ impl HeldSegment {
 
     /// Disconnects the client, forwards the request anyway, and waits until the server has processed it.
     #[track_caller]
-    pub fn finish_without_client(self) {
+    pub fn forward_after_disconnect(self) {
         self.disconnect_client();
         let connection = Arc::clone(&self.connection);
         self.release();

@@ -100,7 +100,7 @@ pub fn layer_violations(packages: &[Package], files: &[File]) -> Vec<String> {
     problems
 }
 
-fn allowed(package: &Package) -> Option<&'static [&'static str]> {
+fn allowed_dependencies(package: &Package) -> Option<&'static [&'static str]> {
     if package.folder.starts_with(EXAMPLES.0) {
         return Some(EXAMPLES.1);
     }
@@ -112,7 +112,7 @@ fn check_manifest(package: &Package, packages: &[Package]) -> Vec<String> {
     if name == TESTS {
         return Vec::new();
     }
-    let Some(allowed) = allowed(package) else {
+    let Some(allowed) = allowed_dependencies(package) else {
         return vec![format!("{folder}Cargo.toml: {name} has no place in the layers yet: add it to MAY_USE")];
     };
     let mut problems = Vec::new();
@@ -147,7 +147,7 @@ fn check_source(owner: &Package, packages: &[Package], file: &File) -> Vec<Strin
         let first = path.path.split("::").next().unwrap_or_default();
         let used =
             packages.iter().find(|other| other.name.replace('-', "_") == first && other.name != owner.name);
-        let allowed = allowed(owner).unwrap_or_default();
+        let allowed = allowed_dependencies(owner).unwrap_or_default();
         if let Some(used) = used
             && owner.name != TESTS
             && !allowed.contains(&used.name.as_str())

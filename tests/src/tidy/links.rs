@@ -18,9 +18,10 @@ pub(super) fn dangling_references(files: &[File]) -> Vec<String> {
                         .is_some_and(|(product, tests)| product.contains(name) || tests.contains(name))
             };
             let is_sample = file.path.starts_with("tests/src/tidy");
-            let cited = citations(line).filter(|name| !is_sample && !is_code(name) && !exists(files, name));
+            let cited = markdown_mentions(line)
+                .filter(|name| !is_sample && !is_code(name) && !file_exists(files, name));
             let linked =
-                links(line).filter(|link| file.path.ends_with(".md") && !resolves(files, file, link));
+                links(line).filter(|link| file.path.ends_with(".md") && !is_valid_link(files, file, link));
             problems.extend(
                 cited
                     .chain(linked)
@@ -31,7 +32,7 @@ pub(super) fn dangling_references(files: &[File]) -> Vec<String> {
     problems
 }
 
-fn citations(line: &str) -> impl Iterator<Item = &str> {
+fn markdown_mentions(line: &str) -> impl Iterator<Item = &str> {
     let words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.{".contains(c));
     // `{letter.md` is a field in a format string.
     words
@@ -39,7 +40,7 @@ fn citations(line: &str) -> impl Iterator<Item = &str> {
         .filter(|word| word.len() > 3 && word.ends_with(".md") && !word.contains('{'))
 }
 
-fn exists(files: &[File], name: &str) -> bool {
+fn file_exists(files: &[File], name: &str) -> bool {
     files.iter().any(|file| file.path.rsplit('/').next() == Some(name))
 }
 
@@ -50,7 +51,7 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
         .filter(|link| !link.contains("://"))
 }
 
-fn resolves(files: &[File], from: &File, link: &str) -> bool {
+fn is_valid_link(files: &[File], from: &File, link: &str) -> bool {
     let (relative, anchor) = link.split_once('#').unwrap_or((link, ""));
     let mut parts: Vec<&str> = from.path.split('/').collect();
     if !relative.is_empty() {

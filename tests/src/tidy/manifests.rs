@@ -59,12 +59,13 @@ pub fn manifest_violations(files: &[File]) -> Vec<String> {
             }
         };
         for (name, dependencies) in dependency_tables(&table) {
-            let foreign = dependencies.iter().filter(|(_, dependency)| !from_workspace(dependency));
+            let foreign =
+                dependencies.iter().filter(|(_, dependency)| !is_inherited_from_workspace(dependency));
             problems.extend(foreign.map(|(dependency, _)| {
                 format!("{path}: {dependency} in [{name}] must be taken from the workspace: versions belong in the root manifest")
             }));
         }
-        if !table.get("lints").is_some_and(from_workspace) {
+        if !table.get("lints").is_some_and(is_inherited_from_workspace) {
             problems.push(format!("{path}: [lints] workspace = true is missing"));
         }
     }
@@ -72,7 +73,7 @@ pub fn manifest_violations(files: &[File]) -> Vec<String> {
 }
 
 /// Returns `true` if an entry has `workspace = true` and no source of its own.
-fn from_workspace(entry: &Value) -> bool {
+fn is_inherited_from_workspace(entry: &Value) -> bool {
     let own = ["version", "path", "git", "registry"].iter().any(|key| entry.get(key).is_some());
     entry.get("workspace").and_then(Value::as_bool) == Some(true) && !own
 }

@@ -8,13 +8,13 @@ use crate::tidy::{File, Path, Source};
 const RUST_LINES_MAX: usize = 700;
 
 /// Checks that every Rust file opens with a module comment and is not too long.
-pub fn headers_and_lengths(files: &[File]) -> Vec<String> {
+pub fn check_headers_and_lengths(files: &[File]) -> Vec<String> {
     let mut problems = Vec::new();
     for File { path, text } in files.iter().filter(|file| file.is_rust()) {
         if !text.starts_with("//! ") {
             problems.push(format!("{path}:1: opens without //! saying what the file is for"));
         }
-        let lines = text.lines().filter(|line| !is_row(line)).count();
+        let lines = text.lines().filter(|line| !is_constant_table_row(line)).count();
         if lines > RUST_LINES_MAX {
             problems
                 .push(format!("{path}: {lines} lines, at most {RUST_LINES_MAX} are allowed: split the file"));
@@ -24,7 +24,7 @@ pub fn headers_and_lengths(files: &[File]) -> Vec<String> {
 }
 
 /// Returns `true` for a row of `constants!`, such as `NAME = 1, "description";`.
-fn is_row(line: &str) -> bool {
+fn is_constant_table_row(line: &str) -> bool {
     let name = line.trim_start().split(" = ").next().unwrap_or_default();
     let is_name = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     line.ends_with("\";") && !name.is_empty() && name.chars().all(is_name)
@@ -106,21 +106,21 @@ mod tests {
 
     #[test]
     fn files_need_module_comment() {
-        check(headers_and_lengths, "a.rs", "//! What.\n", None);
-        check(headers_and_lengths, "a.rs", "// What.\n", Some("a.rs:1: opens without"));
-        check(headers_and_lengths, "a.rs", "//!\n", Some("opens without"));
-        check(headers_and_lengths, "a.rs", "\n//! What.\n", Some("opens without"));
-        check(headers_and_lengths, "a.rs", "", Some("opens without"));
-        check(headers_and_lengths, "a.md", "", None);
+        check(check_headers_and_lengths, "a.rs", "//! What.\n", None);
+        check(check_headers_and_lengths, "a.rs", "// What.\n", Some("a.rs:1: opens without"));
+        check(check_headers_and_lengths, "a.rs", "//!\n", Some("opens without"));
+        check(check_headers_and_lengths, "a.rs", "\n//! What.\n", Some("opens without"));
+        check(check_headers_and_lengths, "a.rs", "", Some("opens without"));
+        check(check_headers_and_lengths, "a.md", "", None);
     }
 
     #[test]
     fn rejects_overlong_files() {
         let text_with_lines = |lines: usize| format!("//! What.\n{}", "\n".repeat(lines - 1));
-        check(headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX), None);
-        check(headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX + 1), Some("701 lines"));
+        check(check_headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX), None);
+        check(check_headers_and_lengths, "a.rs", &text_with_lines(RUST_LINES_MAX + 1), Some("701 lines"));
         let rows = "    CA_Q_NAME = 2016, \"name of the queue\";\n".repeat(RUST_LINES_MAX);
-        check(headers_and_lengths, "a.rs", &format!("//! A table.\n{rows}"), None);
+        check(check_headers_and_lengths, "a.rs", &format!("//! A table.\n{rows}"), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use integration_tests::fault_proxy::{Fault, FaultProxy};
-use integration_tests::linked::{Channel, Kind, app, queue_manager};
+use integration_tests::linked::{Channel, ChannelKind, app, queue_manager};
 use integration_tests::mq::persistent;
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
@@ -55,7 +55,7 @@ fn check_faults_at(step: Step) {
     let proxies = ends.each_ref().map(|end| FaultProxy::start(end.mq()).unwrap());
     for channel @ Channel { name, kind } in Channel::ALL {
         channel.define(&ends[0], proxies[0].address(), &ends[1], proxies[1].address(), "BATCHSZ(2)");
-        let sender_connects = kind != Kind::ServerRequester;
+        let sender_connects = kind != ChannelKind::ServerRequester;
         let proxy = &proxies[usize::from(sender_connects)];
         let fault = match (step, sender_connects) {
             (Step::Message(n), true) | (Step::Confirmation(n), false) => Fault::HoldRequest(n),
@@ -65,7 +65,7 @@ fn check_faults_at(step: Step) {
         // it is started again.
         let settle = |[one, two]: &[Service; 2]| {
             wait::until(&format!("{name} to be idle"), TIMEOUT, || {
-                if kind.is_requested() {
+                if kind.is_receiver_initiated() {
                     channel.start(one, two);
                 }
                 let is_running = |end: &Service| {
@@ -107,7 +107,7 @@ fn channel_chain_delivers_exactly_once_across_kills() {
     chain.iter_mut().for_each(Service::restart);
     for (name, from, to) in [("ONE.TWO", 0, 1), ("TWO.THREE", 1, 2)] {
         let (from, to) = (&chain[from], &chain[to]);
-        let channel = Channel { name, kind: Kind::SenderReceiver };
+        let channel = Channel { name, kind: ChannelKind::SenderReceiver };
         channel.define(from, from.mq(), to, to.mq(), "BATCHSZ(7)");
         channel.start(from, to);
     }

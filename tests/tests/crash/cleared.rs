@@ -9,15 +9,15 @@ use integration_tests::mq::persistent;
 use integration_tests::wait;
 use mq_wire::{GetOptions, Mqmd, OpenOptions};
 
-use crate::world::{TIMEOUT, World};
+use crate::world::{RemoteFixture, TIMEOUT};
 
 const SYNC_QUEUE: &str = "MQE.SYNCQ";
 const TRANSMISSION_QUEUE: &str = "GATE1";
 
 /// Prepares a batch of two messages and kills the gateway. The remote unit of work is committed if
 /// `committed` is set, and backed out otherwise.
-fn kill_with_prepared_batch(md: &Mqmd, committed: bool) -> World {
-    let mut world = World::new("wait_seconds = 1");
+fn kill_with_prepared_batch(md: &Mqmd, committed: bool) -> RemoteFixture {
+    let mut world = RemoteFixture::new("wait_seconds = 1");
     world.proxy.arm(Fault::HoldCommit(1), None);
     world.put_with_md(md, &["one", "two"]);
     let held = world.proxy.wait_for_held(TIMEOUT);
@@ -27,7 +27,7 @@ fn kill_with_prepared_batch(md: &Mqmd, committed: bool) -> World {
 
 /// Puts one more message and restarts the gateway. Asserts that `expected` is delivered, followed by that
 /// message.
-fn assert_resumes(mut world: World, expected: &[&str], case: &str) {
+fn assert_resumes(mut world: RemoteFixture, expected: &[&str], case: &str) {
     world.put(&["behind"]);
     world.gateway.restart();
     world.assert_delivers(&[expected, &["behind"]].concat(), case);
@@ -49,7 +49,7 @@ fn prepared_batch_resolves_without_sync_message() {
 #[test]
 fn outbox_without_sync_message_waits_for_operator() {
     for (committed, decision) in [(true, "drained"), (false, "again")] {
-        let mut world = World::new("wait_seconds = 1");
+        let mut world = RemoteFixture::new("wait_seconds = 1");
         world.proxy.arm(Fault::HoldCommit(1), None);
         world.device().push("DEV.QUEUE.1", &["one".to_owned(), "two".to_owned()]);
         let held = world.proxy.wait_for_held(TIMEOUT);

@@ -53,7 +53,7 @@ fn handler_retries_exactly_once_across_kills() {
         get_numbers(&service, &mut received);
         kills_with_backlog += u32::from((received.len() as u64) < put);
     }
-    start_handler(&service).wait(TIMEOUT).succeeded();
+    start_handler(&service).wait(TIMEOUT).assert_success();
     get_numbers(&service, &mut received);
     eprintln!(
         "crash_dead_letters: {kills} kills, {kills_with_backlog} of them with letters left, {put} letters"

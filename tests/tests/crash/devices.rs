@@ -17,7 +17,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use crate::fleet::{Fleet, assert_fleet_exact};
+use crate::fleet::{Fleet, assert_fleet_exactly_once};
 use crate::folders::{INDEX, assert_clean, copy_folder};
 use crate::{CONFIG, GATEWAY};
 
@@ -28,10 +28,10 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(400);
 /// One in this many gateway processes runs until the store has done every kind of maintenance.
 const LONG_RUN_INTERVAL: u32 = 20;
 
-/// The store's maintenance counters. `sums` covers the killed processes, and `current` the current one.
+/// The store's maintenance counters. `totals` covers the killed processes, and `current` the current one.
 #[derive(Debug, Default)]
-struct Maintenance {
-    sums: StoreStats,
+struct MaintenanceCounters {
+    totals: StoreStats,
     current: StoreStats,
 }
 
@@ -74,12 +74,12 @@ impl StoreStats {
         self.entries_read += other.entries_read;
     }
 
-    fn has_all(&self) -> bool {
+    fn has_all_maintenance_kinds(&self) -> bool {
         self.checkpoints > 0 && self.compacted > 0 && self.recycled > 0 && self.moved_bytes > 0
     }
 }
 
-impl Maintenance {
+impl MaintenanceCounters {
     /// Samples the service's counters, and returns the number of records that it has written.
     #[track_caller]
     fn sample(&mut self, service: &Service) -> u64 {
@@ -92,7 +92,7 @@ impl Maintenance {
     }
 
     fn on_process_exit(&mut self) {
-        self.sums.add(std::mem::take(&mut self.current));
+        self.totals.add(std::mem::take(&mut self.current));
     }
 }
 
@@ -107,7 +107,7 @@ fn fleets_deliver_exactly_once_across_kills() {
     let mut service = Service::prepare(GATEWAY).with_config(&format!("{CONFIG}index_bytes_max = 0\n"));
     service.restart();
     let (mut killed, mut fleets) = (0, 0);
-    let mut maintenance = Maintenance::default();
+    let mut maintenance = MaintenanceCounters::default();
     let started = Instant::now();
     // If the fleets finish before the last kill, start new ones on the same data directory.
     while killed < kills {
@@ -127,7 +127,7 @@ fn fleets_deliver_exactly_once_across_kills() {
             service.restart();
         }
         for (process, report) in running {
-            assert_fleet_exact(process, &report, FINISH_TIMEOUT);
+            assert_fleet_exactly_once(process, &report, FINISH_TIMEOUT);
         }
         let status = service.status();
         assert_eq!(status["area"]["messages"], 0, "{status:#}");
@@ -138,16 +138,16 @@ fn fleets_deliver_exactly_once_across_kills() {
     eprintln!(
         "crash_devices: {killed} kills, {fleets} fleets, {:?}, {:?}",
         started.elapsed(),
-        maintenance.sums
+        maintenance.totals
     );
-    assert!(maintenance.sums.has_all(), "{:?}", maintenance.sums);
+    assert!(maintenance.totals.has_all_maintenance_kinds(), "{:?}", maintenance.totals);
     // A short run may never sample the status while a body file exists.
-    assert!(killed < 100 || maintenance.sums.body_files > 0, "{:?}", maintenance.sums);
-    let StoreStats { index_reused, index_rebuilds, entries_read, .. } = maintenance.sums;
+    assert!(killed < 100 || maintenance.totals.body_files > 0, "{:?}", maintenance.totals);
+    let StoreStats { index_reused, index_rebuilds, entries_read, .. } = maintenance.totals;
     assert!(
         index_rebuilds > 1 && (killed < 100 || index_reused.min(entries_read) > 0),
         "{:?}",
-        maintenance.sums
+        maintenance.totals
     );
     service.stop();
     assert_clean(&service.data(), service.folder());
@@ -159,15 +159,16 @@ fn start_fleets(service: &Service, number: u64, seed: u64) -> [RunningFleet; 2] 
     let seed = seed.wrapping_add(number);
     let (devices, messages) = tools::count((200, 20), (40, 10));
     let (prefix, size) = (format!("DEV{number}X"), 2_000);
-    let many = Fleet { devices, messages, size, unit: 50, faults: "cut=0.1,crash=0.01", prefix, seed };
+    let many =
+        Fleet { devices, messages, size, messages_per_unit: 50, faults: "cut=0.1,crash=0.01", prefix, seed };
     let (prefix, size, messages) = (format!("DEV{number}L"), 1_200_000, tools::count(8, 2));
-    let long = Fleet { devices: 3, messages, size, unit: 2, faults: "", prefix, seed };
+    let long = Fleet { devices: 3, messages, size, messages_per_unit: 2, faults: "", prefix, seed };
     [(many, "many"), (long, "long")].map(|(fleet, name)| {
-        let accepted = accepted(service);
+        let accepted = accepted_count(service);
         let running = fleet.start(service, &format!("fleet-{name}-{number}"));
         // A fleet exits if the queue manager is down when it starts, so do not kill before it has connected.
         wait::until("messages of the fleet", PROGRESS_TIMEOUT, || {
-            (self::accepted(service) > accepted).then_some(())
+            (accepted_count(service) > accepted).then_some(())
         });
         running
     })
@@ -175,7 +176,7 @@ fn start_fleets(service: &Service, number: u64, seed: u64) -> [RunningFleet; 2] 
 
 /// Returns the number of messages accepted for devices since the data directory was created.
 #[track_caller]
-fn accepted(service: &Service) -> u64 {
+fn accepted_count(service: &Service) -> u64 {
     service.status()["area"]["ends"]["accepted"].as_u64().unwrap_or(0)
 }
 
@@ -185,7 +186,7 @@ fn wait_for_records(
     service: &Service,
     fleets: &mut [RunningFleet],
     records: u64,
-    maintenance: &mut Maintenance,
+    maintenance: &mut MaintenanceCounters,
 ) -> bool {
     let target = maintenance.sample(service) + records;
     wait::until("progress of the fleets", PROGRESS_TIMEOUT, || {
@@ -198,11 +199,15 @@ fn wait_for_records(
 
 /// Waits until the store has compacted and reused segments, or the fleets have finished.
 #[track_caller]
-fn wait_for_maintenance(service: &Service, fleets: &mut [RunningFleet], maintenance: &mut Maintenance) {
+fn wait_for_maintenance(
+    service: &Service,
+    fleets: &mut [RunningFleet],
+    maintenance: &mut MaintenanceCounters,
+) {
     wait::until("store maintenance", PROGRESS_TIMEOUT, || {
         maintenance.sample(service);
         let is_finished = fleets.iter_mut().all(|(fleet, _)| !fleet.is_running());
-        (is_finished || maintenance.current.has_all()).then_some(())
+        (is_finished || maintenance.current.has_all_maintenance_kinds()).then_some(())
     });
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use integration_tests::fault_proxy::Fault;
 use integration_tests::{tools, wait};
 
-use crate::world::{DEAD_LETTER_QUEUE, TIMEOUT, World};
+use crate::world::{DEAD_LETTER_QUEUE, RemoteFixture, TIMEOUT};
 
 /// An upper bound on the requests in one test iteration: the gets, the dead letter, the sync message and the
 /// MQCMIT on both connections.
@@ -16,13 +16,13 @@ const ROUND_REQUESTS: u32 = 20;
 const RECOVERY_REQUESTS: u32 = 14;
 
 struct Scenario {
-    world: World,
+    world: RemoteFixture,
     round: u32,
 }
 
 impl Scenario {
     fn new(source: &str) -> Self {
-        Self { world: World::new(source), round: 0 }
+        Self { world: RemoteFixture::new(source), round: 0 }
     }
 
     /// Sends two messages to the device, one dead letter and one message from the device. Asserts that
@@ -30,7 +30,7 @@ impl Scenario {
     fn round(&mut self, fault: Fault, then: Option<Fault>) {
         self.round += 1;
         let round = self.round;
-        let World { proxy, app, .. } = &mut self.world;
+        let RemoteFixture { proxy, app, .. } = &mut self.world;
         proxy.arm(fault, then);
         for text in [format!("{round} one"), format!("{round} two")] {
             app.put_one("ORDERS%DEV00001", "GATE1", text).unwrap();
@@ -53,12 +53,12 @@ impl Scenario {
     /// Asserts that no message remains and that none was delivered twice.
     fn finish(mut self) {
         let device = self.world.device();
-        let World { hq, gateway, app, .. } = &mut self.world;
+        let RemoteFixture { queue_manager, gateway, app, .. } = &mut self.world;
         assert_eq!(device.pull_up_to(1, Duration::from_secs(1)).len(), 0);
         for queue in ["DEV.QUEUE.1", DEAD_LETTER_QUEUE] {
             assert_eq!(app.drain(queue).len(), 0, "{queue}");
         }
-        assert_eq!(hq.depth("GATE1"), 0);
+        assert_eq!(queue_manager.depth("GATE1"), 0);
         let delivered = gateway.status()["area"]["ends"]["delivered"].as_u64();
         assert_eq!(delivered, Some(2 * u64::from(self.round)));
     }

@@ -26,7 +26,7 @@ pub(crate) struct Fleet {
     pub(crate) size: u32,
     /// The number of messages per unit of work. A unit of many large messages would never complete between
     /// two kills.
-    pub(crate) unit: u32,
+    pub(crate) messages_per_unit: u32,
     pub(crate) faults: &'static str,
     /// The prefix of the device names. Fleets that share a data directory need different prefixes.
     pub(crate) prefix: String,
@@ -52,7 +52,7 @@ impl Fleet {
         command.args(["--mq", &mq.server("DEV.APP.SVRCONN"), "--via", "GATE1"]);
         command.args(["--queues", &QUEUES.to_string(), "--device-prefix", &self.prefix]);
         command.args(["--devices", &self.devices.to_string(), "--messages", &self.messages.to_string()]);
-        command.args(["--size", &self.size.to_string(), "--unit", &self.unit.to_string()]);
+        command.args(["--size", &self.size.to_string(), "--unit", &self.messages_per_unit.to_string()]);
         // `--give-up` is long because one fleet's final check can take longer than the time between kills,
         // while another fleet is still writing records.
         command.args(["--online", "0.5", "--direction", "both", "--give-up", "300"]);
@@ -64,7 +64,7 @@ impl Fleet {
 
 /// Waits for a fleet to finish, asserts that its ledger shows exactly-once delivery, and returns its report.
 #[track_caller]
-pub(crate) fn assert_fleet_exact(fleet: Process, report: &Path, within: Duration) -> Value {
+pub(crate) fn assert_fleet_exactly_once(fleet: Process, report: &Path, within: Duration) -> Value {
     let finished = fleet.wait(within);
     let report = std::fs::read_to_string(report).unwrap_or_default();
     assert!(finished.status.success(), "{}\n{}\n{report}", finished.stdout, finished.stderr);
@@ -77,10 +77,17 @@ fn fleet_with_faulty_connections_delivers_exactly_once() {
     let (devices, messages) = tools::count((2_000, 10), (50, 3));
     let service = Service::start(GATEWAY);
     let prefix = "DEV".to_owned();
-    let fleet =
-        Fleet { devices, messages, size: 200, unit: 50, faults: "cut=0.1", prefix, seed: seed.number };
+    let fleet = Fleet {
+        devices,
+        messages,
+        size: 200,
+        messages_per_unit: 50,
+        faults: "cut=0.1",
+        prefix,
+        seed: seed.number,
+    };
     let (process, report) = fleet.start(&service, "fleet");
-    let report = assert_fleet_exact(
+    let report = assert_fleet_exactly_once(
         process,
         &report,
         tools::count(Duration::from_secs(400), Duration::from_secs(120)),
@@ -103,7 +110,8 @@ fn ledger_detects_loss_duplication_and_reordering() {
         .args(["--mq", &service.server("DEV.APP.SVRCONN"), "--report", "self.json"])
         .current_dir(service.folder());
     let process = Process::start("self-test", command, service.folder());
-    let report = assert_fleet_exact(process, &service.folder().join("self.json"), Duration::from_secs(120));
+    let report =
+        assert_fleet_exactly_once(process, &service.folder().join("self.json"), Duration::from_secs(120));
     for kind in ["lost", "duplicated", "reordered"] {
         assert_eq!(report["down"][kind]["count"], 1, "{kind}: {report:#}");
     }

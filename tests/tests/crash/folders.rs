@@ -33,6 +33,6 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 pub(crate) fn assert_clean(data: &Path, folder: &Path) {
     let mut command = Command::new(GATEWAY);
     command.args(["store", "check", "--data"]).arg(data);
-    let checked = Process::run("check", command, folder, TIMEOUT).succeeded();
+    let checked = Process::run("check", command, folder, TIMEOUT).assert_success();
     eprintln!("{}", checked.stdout.lines().next().unwrap_or_default());
 }

@@ -11,7 +11,7 @@ use integration_tests::fault_proxy::{Fault, HeldSegment};
 use integration_tests::mq::persistent;
 use integration_tests::{tools, wait};
 
-use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, TIMEOUT, World};
+use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, RemoteFixture, TIMEOUT};
 
 /// A source setting for the longest MQGET wait, so that an idle source sends no requests that the proxy would
 /// count.
@@ -36,25 +36,25 @@ const OUTBOX_RECOVERY: u32 = 9;
 /// is discarded.
 fn close_old_connection(held: HeldSegment, forward_held: bool) {
     if forward_held {
-        held.finish_without_client();
+        held.forward_after_disconnect();
     } else {
         drop(held);
     }
 }
 
-fn put_batch(world: &mut World) {
+fn put_batch(world: &mut RemoteFixture) {
     let [one, two] = ["one", "two"].map(|text| ("ORDERS%DEV00001", text));
     world.put_to(&persistent(), &[one, ("NOWHERE", "dead"), two]);
 }
 
 #[track_caller]
-fn assert_batch_arrives_once(world: &mut World, case: &str) {
+fn assert_batch_arrives_once(world: &mut RemoteFixture, case: &str) {
     world.assert_delivers(&["one", "two"], case);
     assert_arrives_once(world, DEAD_LETTER_QUEUE, case);
 }
 
 #[track_caller]
-fn assert_arrives_once(world: &mut World, queue: &str, case: &str) {
+fn assert_arrives_once(world: &mut RemoteFixture, queue: &str, case: &str) {
     let found = wait::until(queue, TIMEOUT, || Some(world.app.drain(queue)).filter(|all| !all.is_empty()));
     assert_eq!(found.len(), 1, "{case}");
 }
@@ -62,7 +62,7 @@ fn assert_arrives_once(world: &mut World, queue: &str, case: &str) {
 /// Disconnects the source or outbox from the old connection, and triggers an immediate retry. Returns once it
 /// is running or is waiting for the old connection.
 #[track_caller]
-fn disconnect_and_retry(world: &World, kind: &str, held: &HeldSegment, case: &str) {
+fn disconnect_and_retry(world: &RemoteFixture, kind: &str, held: &HeldSegment, case: &str) {
     held.disconnect_client();
     world.gateway.wait_until_source(kind, "RETRYING");
     world.run_cli(&["sources", "start", "hq"]);
@@ -77,7 +77,7 @@ fn disconnect_and_retry(world: &World, kind: &str, held: &HeldSegment, case: &st
 
 #[test]
 fn source_waits_for_half_open_connection() {
-    let mut world = World::new(LONG_WAIT);
+    let mut world = RemoteFixture::new(LONG_WAIT);
     for forward_held in [true, false] {
         let faults = (1..=BATCH_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
         for fault in faults.chain([Fault::HoldCommit(1)]) {
@@ -101,7 +101,7 @@ fn source_waits_for_half_open_connection() {
 /// for a cleared sync queue.
 #[test]
 fn half_open_source_recovery_delivers_exactly_once() {
-    let mut world = World::new(LONG_WAIT);
+    let mut world = RemoteFixture::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=SOURCE_RECOVERY {
             let case = format!("recovery {n}, committed: {committed}");
@@ -127,7 +127,7 @@ fn half_open_source_recovery_delivers_exactly_once() {
 /// waiting, and delivery remains exactly once.
 #[test]
 fn hung_recovery_can_be_stopped() {
-    let mut world = World::new(LONG_WAIT);
+    let mut world = RemoteFixture::new(LONG_WAIT);
     for (kind, steps) in [("remote", SOURCE_RECOVERY), ("outbox", OUTBOX_RECOVERY)] {
         for n in (1..=steps).step_by(tools::count(1, 4) as usize) {
             let case = format!("{kind}, recovery {n}");
@@ -156,7 +156,7 @@ fn hung_recovery_can_be_stopped() {
 
 #[test]
 fn half_open_outbox_connection_causes_no_duplicates() {
-    let mut world = World::new(LONG_WAIT);
+    let mut world = RemoteFixture::new(LONG_WAIT);
     for forward_held in [true, false] {
         for fault in (1..=PUT_REQUESTS).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]) {
             let case = format!("{fault:?}, forwarded: {forward_held}");
@@ -175,7 +175,7 @@ fn half_open_outbox_connection_causes_no_duplicates() {
 
 #[test]
 fn half_open_outbox_recovery_causes_no_duplicates() {
-    let mut world = World::new(LONG_WAIT);
+    let mut world = RemoteFixture::new(LONG_WAIT);
     for committed in [true, false] {
         for n in 1..=OUTBOX_RECOVERY {
             let case = format!("recovery {n}, committed: {committed}");

@@ -116,7 +116,7 @@ fn delivers_from_sled_after_restart() {
     put(&mut app, "ORDERS%DEV00001", "GATE1", &["one", "two", "three"]);
     put(&mut app, "ORDERS%DEV00002", "GATE1", &["four", "five"]);
     wait_until_flushed(&service, 2);
-    service.stop().succeeded();
+    service.stop().assert_success();
     service.restart();
     let (area, index) = (service.status()["area"].clone(), index_stats(&service));
     assert_eq!(
@@ -151,7 +151,7 @@ fn offloaded_message_expires() {
     app.put_md("ORDERS%DEV00001", "GATE1", Mqmd { expiry: 50, ..persistent() }, "brief").unwrap();
     put(&mut app, "ORDERS%DEV00001", "GATE1", &["lasting"]);
     service.wait_until_transferred();
-    service.stop().succeeded();
+    service.stop().assert_success();
     service.restart();
     wait::until("the expiry", Duration::from_secs(120), || {
         (service.status()["area"]["ends"]["expired"] == 1).then_some(())

@@ -32,7 +32,7 @@ impl MovingDevice {
         put_for_device(gateway, &name, &["stored", "in doubt", "waiting"]);
         let mut frames = FrameClient::connect(gateway.devices(), &name, Incarnation(0), SessionId(0));
         let stored = frames.get(2)[0].0;
-        assert_eq!(frames.put(1, &reading()), PutOutcome::Taken);
+        assert_eq!(frames.put(1, &sensor_reading()), PutOutcome::Taken);
         Self { name, frames, stored }
     }
 
@@ -46,7 +46,7 @@ impl MovingDevice {
         assert_eq!(payloads, ["in doubt", "waiting", "late"], "{name}");
         frames.send(&Frame::Confirm(uids));
         assert_eq!(frames.receive(), Frame::Confirmed { ended: 3 });
-        assert_eq!(frames.put(1, &reading()), PutOutcome::Taken);
+        assert_eq!(frames.put(1, &sensor_reading()), PutOutcome::Taken);
         wait::until("the end of forwarding", TIMEOUT, || {
             (gateways[1 - home].device(&name)?["bytes"] == 0).then_some(())
         });
@@ -61,7 +61,7 @@ impl MovingDevice {
     }
 }
 
-fn reading() -> DeviceMessage {
+fn sensor_reading() -> DeviceMessage {
     DeviceMessage::new("DEV.QUEUE.1".parse().unwrap(), "reading".into())
 }
 
@@ -94,9 +94,9 @@ fn move_survives_fault_at_any_frame() {
         let case = MovingDevice::new(&peers.gateways[0], format!("DEV{frame}.{victim}"));
         let (name, hold) = (&case.name, peers.proxy.hold_after(frame));
         if frame < MOVE_FRAMES {
-            peers.move_device(0, &format!("{name} --to GATE2 --wait 0")).succeeded();
+            peers.move_device(0, &format!("{name} --to GATE2 --wait 0")).assert_success();
         } else {
-            peers.move_device(0, &format!("{name} --to GATE2")).succeeded();
+            peers.move_device(0, &format!("{name} --to GATE2")).assert_success();
             put_for_device(&peers.gateways[0], name, &["late"]);
         }
         let held = hold.recv_timeout(TIMEOUT).unwrap();
@@ -120,10 +120,10 @@ fn abandoned_move_survives_fault_at_any_frame() {
         let case = MovingDevice::new(&peers.gateways[0], format!("DEV{frame}.{victim}"));
         // The other gateway has received the batch, and its response is lost.
         let (name, hold) = (&case.name, peers.proxy.hold_after(5));
-        peers.move_device(0, &format!("{name} --to GATE2 --wait 0")).succeeded();
+        peers.move_device(0, &format!("{name} --to GATE2 --wait 0")).assert_success();
         let held = hold.recv_timeout(TIMEOUT).unwrap();
         put_for_device(&peers.gateways[0], name, &["late"]);
-        peers.move_device(0, &format!("{name} --abandon --wait 0")).succeeded();
+        peers.move_device(0, &format!("{name} --abandon --wait 0")).assert_success();
         let hold = peers.proxy.hold_after(frame);
         drop(held);
         let held = hold.recv_timeout(TIMEOUT).unwrap();
@@ -137,7 +137,7 @@ fn abandoned_move_survives_fault_at_any_frame() {
 }
 
 /// Starts GATE1 and GATE2 with two nodes each.
-fn with_standbys(cluster: &Cluster, proxy: &LinkProxy) -> [Nodes; 2] {
+fn start_peers_with_standbys(cluster: &Cluster, proxy: &LinkProxy) -> [Nodes; 2] {
     let services = [(); 2].map(|()| [(); 2].map(|()| Service::prepare(GATEWAY)));
     let addresses = services.each_ref().map(|nodes| nodes.each_ref().map(Service::devices));
     let mut sides = [("GATE1", "GATE2", addresses[1]), ("GATE2", "GATE1", addresses[0])].into_iter();
@@ -151,7 +151,7 @@ fn with_standbys(cluster: &Cluster, proxy: &LinkProxy) -> [Nodes; 2] {
         );
         Nodes::start_all(nodes.into_iter().zip(["a", "b"]).map(|(service, name)| {
             std::fs::write(service.folder().join(SECRET_FILE), "s".repeat(32)).unwrap();
-            Node::new(service.named("QM1", own), cluster, name, &config)
+            Node::new(service.with_names("QM1", own), cluster, name, &config)
         }))
     })
 }
@@ -160,7 +160,7 @@ fn with_standbys(cluster: &Cluster, proxy: &LinkProxy) -> [Nodes; 2] {
 fn move_survives_frozen_active_node() {
     let Some(cluster) = Cluster::start(0) else { return };
     let proxy = LinkProxy::default();
-    let mut gateways = with_standbys(&cluster, &proxy);
+    let mut gateways = start_peers_with_standbys(&cluster, &proxy);
     let all = (0..MOVE_FRAMES).flat_map(|frame| [(frame, 0), (frame, 1)]);
     // The short run freezes the sender before it receives the response to the batch, and the receiver before
     // it receives END.
@@ -169,7 +169,7 @@ fn move_survives_frozen_active_node() {
         let old = &gateways[0][active[0]];
         let case = MovingDevice::new(old, format!("DEV{frame}.{side}"));
         let (name, hold) = (&case.name, proxy.hold_after(frame));
-        move_device(old, &format!("{name} --to GATE2 --wait 0")).succeeded();
+        move_device(old, &format!("{name} --to GATE2 --wait 0")).assert_success();
         let held = hold.recv_timeout(TIMEOUT).unwrap();
         put_for_device(old, name, &["late"]);
 

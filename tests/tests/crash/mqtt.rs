@@ -33,7 +33,7 @@ fn kill_and_resume(service: &mut Service) -> Client {
 }
 
 /// Completes the QoS 2 flow of a message to the device.
-fn complete(client: &mut Client, pkid: u16) {
+fn complete_qos_2_flow(client: &mut Client, pkid: u16) {
     client.send(Packet::PubRec(PubRec::new(pkid, None)));
     expect!(client, Packet::PubRel(release) if release.pkid == pkid);
     client.send(Packet::PubComp(PubComp::new(pkid, None)));
@@ -45,7 +45,7 @@ fn publish_until_pubrec(client: &mut Client, payload: &str) {
     expect!(client, Packet::PubRec(PubRec { pkid: 7, reason: PubRecReason::Success, .. }));
 }
 
-fn release(client: &mut Client) -> PubCompReason {
+fn send_pubrel(client: &mut Client) -> PubCompReason {
     client.send(Packet::PubRel(PubRel::new(7, None)));
     expect!(client, Packet::PubComp(PubComp { pkid: 7, reason, .. }) => reason)
 }
@@ -103,7 +103,7 @@ fn clean_start_before_pubcomp_redelivers_message() {
     let mut client = Client::connect_and_subscribe(&service, ID, QoS::ExactlyOnce);
     let again = client.expect_message("one");
     assert!(!again.dup && again.pkid != first);
-    complete(&mut client, again.pkid);
+    complete_qos_2_flow(&mut client, again.pkid);
     let counters = &service.device(ID).unwrap()["counters"];
     assert_eq!([&counters["delivered"], &counters["possibly_delivered_to_both"]], [1, 1]);
 }
@@ -118,7 +118,7 @@ fn put_and_packet_id_commit_atomically() {
         client = kill_and_resume(&mut service);
         publish_until_pubrec(&mut client, "one");
     }
-    assert_eq!(release(&mut client), PubCompReason::Success);
+    assert_eq!(send_pubrel(&mut client), PubCompReason::Success);
     assert_queue(&service, &["one"]);
 }
 
@@ -134,7 +134,7 @@ fn pubrec_for_duplicate_waits_for_commit() {
         }
         publish_until_pubrec(&mut client, "one");
         client = kill_and_resume(&mut service);
-        assert_eq!(release(&mut client), PubCompReason::Success);
+        assert_eq!(send_pubrel(&mut client), PubCompReason::Success);
     }
     assert_queue(&service, &["one"; ROUNDS]);
 }
@@ -145,9 +145,9 @@ fn packet_id_is_durably_freed_before_pubcomp() {
     let mut client = Client::connect(&service, connect(ID, true), false);
     for _ in 0..ROUNDS {
         publish_until_pubrec(&mut client, "same");
-        assert_eq!(release(&mut client), PubCompReason::Success);
+        assert_eq!(send_pubrel(&mut client), PubCompReason::Success);
         client = kill_and_resume(&mut service);
-        assert_eq!(release(&mut client), PubCompReason::PacketIdentifierNotFound);
+        assert_eq!(send_pubrel(&mut client), PubCompReason::PacketIdentifierNotFound);
     }
     assert_queue(&service, &["same"; ROUNDS]);
 }

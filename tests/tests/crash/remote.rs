@@ -7,7 +7,7 @@ use integration_tests::seed::Seed;
 use integration_tests::{remote, tools, wait};
 use rand::RngExt;
 
-use crate::fleet::{Fleet, assert_fleet_exact};
+use crate::fleet::{Fleet, assert_fleet_exactly_once};
 use crate::{CONFIG, GATEWAY};
 
 /// The timeout for a fleet to finish once the kills have stopped.
@@ -43,8 +43,15 @@ fn run_with_kills(seed: Seed, source: &str) {
         let (devices, messages) = tools::count((200, 20), (30, 8));
         let prefix = format!("DEV{fleets}R");
         let seed = seed.number.wrapping_add(fleets);
-        let fleet =
-            Fleet { devices, messages, size: 500, unit: 25, faults: "cut=0.05,crash=0.01", prefix, seed };
+        let fleet = Fleet {
+            devices,
+            messages,
+            size: 500,
+            messages_per_unit: 25,
+            faults: "cut=0.05,crash=0.01",
+            prefix,
+            seed,
+        };
         let (mut process, report) = fleet.start_with_remote(&service, &hq, &format!("fleet-{fleets}"));
         wait::until("messages of the fleet", Duration::from_secs(60), || {
             (hq.status()["queues"].as_array().is_some_and(|queues| !queues.is_empty())).then_some(())
@@ -67,7 +74,7 @@ fn run_with_kills(seed: Seed, source: &str) {
             }
             killed += 1;
         }
-        assert_fleet_exact(process, &report, FINISH_TIMEOUT);
+        assert_fleet_exactly_once(process, &report, FINISH_TIMEOUT);
         assert_eq!(hq.depth("DEV.DEAD.LETTER.QUEUE"), 0);
         assert_eq!(service.status()["area"]["messages"], 0);
     }

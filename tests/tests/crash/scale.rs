@@ -8,7 +8,7 @@ use integration_tests::device::Device;
 use integration_tests::process::{self, Process};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, LeanDevice};
+use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::{fleet_stress, tools, wait};
 use serde_json::Value;
 
@@ -51,11 +51,12 @@ fn mass_reconnect_uses_bounded_memory() {
     let numbers = Vec::from_iter(0..tools::count(10_000, 900));
     let mut service = Service::start(GATEWAY);
     swarm::runtime().block_on(async {
-        swarm::feed(&service, &numbers, BACKLOG, 256).await;
+        swarm::put_backlog(&service, &numbers, BACKLOG, 256).await;
         service.kill();
         service.restart();
         let before = service.resident_kib();
-        let _connected = swarm::receive_and_wait(LeanDevice::many(&service, &numbers, 1), BACKLOG).await;
+        let _connected =
+            swarm::receive_and_wait(MinimalDevice::create_many(&service, &numbers, 1), BACKLOG).await;
         assert_eq!(service.status()["device_connections"], numbers.len());
         // Allow twice the budget of an idle connection, plus the program's own code and buffers.
         let grown = service.process().peak_kib() - before;
@@ -120,7 +121,7 @@ fn simulator_adapts_to_low_descriptor_limit() {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\""), DEVICE_SIM]);
         let line = "--devices 200 --messages 1 --online 0 --state fleet --connect steady=5000";
-        let finished = start_fleet_with(shell, &service, line).wait(TIMEOUT).succeeded();
+        let finished = start_fleet_with(shell, &service, line).wait(TIMEOUT).assert_success();
         assert!(finished.stderr.contains(expected), "{}", finished.stderr);
     }
 }
@@ -147,7 +148,7 @@ fn fleet_logs_in_with_enrolment_tokens() {
     enrol
         .args("devices enrol --file names --out tokens --data data".split(' '))
         .current_dir(service.folder());
-    Process::run("enrol", enrol, service.folder(), TIMEOUT).succeeded();
+    Process::run("enrol", enrol, service.folder(), TIMEOUT).assert_success();
     wait_for_report(start_fleet(&service, "--devices 2 --token-file tokens"));
     for (line, expected) in
         [("--devices 3 --token-file tokens", "no line for DEV00003"), ("--devices 2", "refused the device")]
@@ -180,7 +181,7 @@ fn start_fleet_with(mut command: Command, service: &Service, line: &str) -> Proc
 
 #[track_caller]
 fn wait_for_report(fleet: Process) -> Value {
-    serde_json::from_str(&fleet.wait(TIMEOUT).succeeded().stdout).unwrap()
+    serde_json::from_str(&fleet.wait(TIMEOUT).assert_success().stdout).unwrap()
 }
 
 fn count(value: &Value) -> u64 {

@@ -8,15 +8,15 @@ use integration_tests::fault_proxy::{Fault, HeldSegment};
 use integration_tests::mq::persistent;
 use integration_tests::{tools, wait};
 
-use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, TIMEOUT, World};
+use crate::world::{BATCH_REQUESTS, DEAD_LETTER_QUEUE, RemoteFixture, TIMEOUT};
 
 /// For each request of a batch, holds first the request and then its reply, and calls `stop`, which must stop
 /// and restart the source. Asserts that the batch arrives exactly once.
-fn check_stop_at_each_step(stop: fn(&mut World, HeldSegment)) {
+fn check_stop_at_each_step(stop: fn(&mut RemoteFixture, HeldSegment)) {
     let step = tools::count(1, 3) as usize;
     let faults =
         (1..=BATCH_REQUESTS).step_by(step).flat_map(|n| [Fault::HoldRequest(n), Fault::HoldReply(n)]);
-    let mut world = World::new("wait_seconds = 1");
+    let mut world = RemoteFixture::new("wait_seconds = 1");
     for fault in faults.chain([Fault::HoldCommit(1)]) {
         let case = format!("{fault:?}");
         world.proxy.arm(fault, None);
@@ -31,7 +31,7 @@ fn check_stop_at_each_step(stop: fn(&mut World, HeldSegment)) {
         });
         assert_eq!(dead.len(), 1, "{case}");
     }
-    assert_eq!(world.proxy.disconnected_in_unit(), 0);
+    assert_eq!(world.proxy.uncommitted_disconnects(), 0);
     assert_eq!(world.app.drain(DEAD_LETTER_QUEUE).len(), 0);
 }
 

@@ -18,7 +18,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::folders::assert_clean;
-use load::Load;
+use load::BackgroundLoad;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// The queue for puts that are sent to a frozen node.
@@ -38,7 +38,7 @@ enum Fault {
     FreezeBriefly,
     /// Freezes the node until all traffic has moved to the other one, which takes the timeouts of the clients
     /// and the queue manager.
-    FreezeLong,
+    FreezeUntilFailover,
     /// Destroys the node, and then its successor while that is starting.
     DestroyTwice,
     /// Destroys the node, and freezes its successor while that is starting.
@@ -49,7 +49,7 @@ impl Fault {
     /// The sequence of faults. Short runs use the first four.
     const ALL: [Self; 8] = [
         Self::Destroy,
-        Self::FreezeLong,
+        Self::FreezeUntilFailover,
         Self::DestroyTwice,
         Self::FreezeBriefly,
         Self::DestroyThenFreeze,
@@ -64,7 +64,7 @@ fn fleet_delivers_exactly_once_across_takeovers() {
     let seed = Seed::new("takeovers");
     let Some(cluster) = Cluster::start(2) else { return };
     let (mut rng, rounds, started) = (seed.rng(), tools::count(100, 4), Instant::now());
-    let (mut load, mut nodes) = Load::start(&cluster.connection(), lease_ms(), seed.number);
+    let (mut load, mut nodes) = BackgroundLoad::start(&cluster.connection(), lease_ms(), seed.number);
     for (round, fault) in Fault::ALL.into_iter().cycle().take(rounds).enumerate() {
         load.wait_for_progress(&mut nodes);
         wait::pause(Duration::from_millis(rng.random_range(0..300)));
@@ -80,13 +80,13 @@ fn fleet_delivers_exactly_once_across_takeovers() {
     // Check each node's data directory after a takeover and a clean stop.
     for _ in 0..nodes.0.len() {
         let active = nodes.active();
-        nodes[active].stop().succeeded();
+        nodes[active].stop().assert_success();
         assert_clean(&nodes[active].data(), nodes[active].folder());
     }
 }
 
 /// Injects `fault`, and returns once another node has taken over and the affected nodes are running again.
-fn inject_fault(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdRng) {
+fn inject_fault(nodes: &mut Nodes, fault: Fault, load: &mut BackgroundLoad, rng: &mut StdRng) {
     let victim = nodes.active();
     let other = 1 - victim;
     match fault {
@@ -95,13 +95,13 @@ fn inject_fault(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdR
             nodes[other].wait_until(Role::Active);
             nodes[victim].start();
         }
-        Fault::FreezeBriefly | Fault::FreezeLong => {
+        Fault::FreezeBriefly | Fault::FreezeUntilFailover => {
             let mut application = app(&nodes[victim]);
             let queue = application.open(FENCED_QUEUE, "", OpenOptions::OUTPUT).unwrap();
             nodes[victim].freeze();
             let put = std::thread::spawn(move || try_put(&mut application, queue));
             nodes[other].wait_until(Role::Active);
-            if let Fault::FreezeLong = fault {
+            if let Fault::FreezeUntilFailover = fault {
                 load.wait_for_progress(nodes);
             }
             nodes[victim].resume();
@@ -109,10 +109,10 @@ fn inject_fault(nodes: &mut Nodes, fault: Fault, load: &mut Load, rng: &mut StdR
             nodes[victim].wait_until(Role::Standby);
         }
         Fault::DestroyTwice | Fault::DestroyThenFreeze => {
-            let taken = leases_taken(&nodes[other]);
+            let taken = takeover_count(&nodes[other]);
             nodes[victim].destroy();
             wait::until("the lease is taken", TIMEOUT, || {
-                (leases_taken(&nodes[other]) > taken).then_some(())
+                (takeover_count(&nodes[other]) > taken).then_some(())
             });
             wait::pause(Duration::from_millis(rng.random_range(0..tools::count(30, 150))));
             let is_frozen = matches!(fault, Fault::DestroyThenFreeze);
@@ -142,6 +142,6 @@ fn try_put(application: &mut Mq, queue: i32) -> bool {
     application.put(queue, persistent(), PutOptions::NO_SYNCPOINT, "to a frozen node").is_ok()
 }
 
-fn leases_taken(node: &Node) -> usize {
+fn takeover_count(node: &Node) -> usize {
     node.log().matches("taking over").count()
 }

@@ -14,7 +14,7 @@ use crate::GATEWAY;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
-fn thermostat_keeps_readings_and_replies_once() {
+fn thermostat_example_survives_crashes() {
     let mut service = Service::prepare(GATEWAY);
     let measure = |reading: &str| {
         std::fs::write(service.folder().join("sensor"), reading).unwrap();

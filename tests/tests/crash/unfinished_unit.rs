@@ -10,13 +10,13 @@ use integration_tests::fault_proxy::Fault;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
 
-use crate::world::{TIMEOUT, World};
+use crate::world::{RemoteFixture, TIMEOUT};
 use crate::{DEVICE_SIM, GATEWAY};
 
 #[test]
-fn source_waits_for_unfinished_unit() {
+fn source_waits_for_uncommitted_transaction() {
     for commits in [true, false] {
-        let mut world = World::new("wait_seconds = 1");
+        let mut world = RemoteFixture::new("wait_seconds = 1");
         world.proxy.arm(Fault::HoldCommit(1), None);
         world.put(&["one", "two"]);
         let held = world.proxy.wait_for_held(TIMEOUT);
@@ -28,14 +28,14 @@ fn source_waits_for_unfinished_unit() {
         world.run_cli(&["sources", "start", "hq"]);
         // The queue is free and the messages are not on it, but that does not prove that they were committed.
         world.gateway.wait_until_source_reason("remote", "RETRYING", "waiting for an earlier unit of work");
-        assert_eq!(world.hq.depth("GATE1"), 0);
+        assert_eq!(world.queue_manager.depth("GATE1"), 0);
         let status = world.gateway.status();
         assert_eq!(
             (&status["area"]["messages"], &world.gateway.source("remote")["batch"]),
             (&0.into(), &0.into())
         );
         if commits {
-            held.finish_without_client();
+            held.forward_after_disconnect();
         } else {
             drop(held);
         }
@@ -46,9 +46,9 @@ fn source_waits_for_unfinished_unit() {
 }
 
 #[test]
-fn outbox_waits_for_unfinished_unit() {
+fn outbox_waits_for_uncommitted_transaction() {
     for commits in [true, false] {
-        let mut world = World::new("wait_seconds = 1");
+        let mut world = RemoteFixture::new("wait_seconds = 1");
         world.proxy.arm(Fault::HoldCommit(1), None);
         world.device().push("DEV.QUEUE.1", &["up".to_owned()]);
         let held = world.proxy.wait_for_held(TIMEOUT);
@@ -57,7 +57,7 @@ fn outbox_waits_for_unfinished_unit() {
         assert_eq!(world.app.drain("DEV.QUEUE.1").len(), 0);
         assert_eq!(world.gateway.source("outbox")["waiting"], 1);
         if commits {
-            held.finish_without_client();
+            held.forward_after_disconnect();
         } else {
             drop(held);
         }
@@ -72,10 +72,10 @@ fn outbox_waits_for_unfinished_unit() {
 /// Both gateways have a device with the same name. A message delivered by one must never be delivered by the
 /// other.
 #[test]
-fn standby_takes_over_after_old_unit_ends() {
+fn standby_takes_over_after_old_transaction_ends() {
     for commits in [true, false] {
-        let mut world = World::new("wait_seconds = 1");
-        let mut standby = remote::gateway(GATEWAY, &world.hq, "wait_seconds = 1", "");
+        let mut world = RemoteFixture::new("wait_seconds = 1");
+        let mut standby = remote::gateway(GATEWAY, &world.queue_manager, "wait_seconds = 1", "");
         standby.restart();
         standby.wait_until_source_reason("remote", "RETRYING", "2042");
         world.proxy.arm(Fault::HoldCommit(1), None);
@@ -87,7 +87,7 @@ fn standby_takes_over_after_old_unit_ends() {
         wait_for_retry(&standby);
         standby.wait_until_source_reason("remote", "RETRYING", "2042");
         if commits {
-            held.finish_without_client();
+            held.forward_after_disconnect();
         } else {
             drop(held);
         }

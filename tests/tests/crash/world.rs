@@ -18,23 +18,23 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const BATCH_REQUESTS: u32 = 7;
 pub(crate) const DEAD_LETTER_QUEUE: &str = "DEV.DEAD.LETTER.QUEUE";
 
-pub(crate) struct World {
-    pub(crate) hq: Service,
+pub(crate) struct RemoteFixture {
+    pub(crate) queue_manager: Service,
     pub(crate) gateway: Service,
     pub(crate) proxy: FaultProxy,
     pub(crate) app: Mq,
 }
 
-impl World {
+impl RemoteFixture {
     /// Starts the queue manager and the gateway, and waits until the source and the outbox are running.
     pub(crate) fn new(source: &str) -> Self {
-        let mut hq = remote::queue_manager(GATEWAY);
-        hq.restart();
-        let proxy = FaultProxy::start(hq.mq()).unwrap();
+        let mut queue_manager = remote::queue_manager(GATEWAY);
+        queue_manager.restart();
+        let proxy = FaultProxy::start(queue_manager.mq()).unwrap();
         let mut gateway = remote::gateway_at(GATEWAY, proxy.address(), source, "");
         gateway.restart();
-        let app = Mq::connect(&hq.connect_options("DEV.APP.SVRCONN")).unwrap();
-        let world = Self { hq, gateway, proxy, app };
+        let app = Mq::connect(&queue_manager.connect_options("DEV.APP.SVRCONN")).unwrap();
+        let world = Self { queue_manager, gateway, proxy, app };
         world.wait_until_running();
         world
     }
@@ -74,7 +74,8 @@ impl World {
         let has_messages =
             |queue: &Value| queue["name"] == "GATE1" && (queue["depth"] != 0 || queue["uncommitted"] != 0);
         wait::until("an empty transmission queue", TIMEOUT, || {
-            (!self.hq.status()["queues"].as_array().unwrap().iter().any(has_messages)).then_some(())
+            (!self.queue_manager.status()["queues"].as_array().unwrap().iter().any(has_messages))
+                .then_some(())
         });
         let waiting = || (self.gateway.status()["area"]["messages"] == 0).then_some(());
         wait::until("an area without messages", TIMEOUT, waiting);
@@ -93,7 +94,7 @@ impl World {
     pub(crate) fn kill(&mut self, held: HeldSegment, finish: bool) {
         self.gateway.kill();
         if finish {
-            held.finish_without_client();
+            held.forward_after_disconnect();
         } else {
             drop(held);
         }

@@ -29,12 +29,12 @@ const PROBE_DEVICE: &str = "DEV00099";
 /// Makes a backup. Returns its report, and the names of the messages that it must contain.
 #[track_caller]
 fn back_up(service: &Service, to: &str, incremental: bool, ledger: &Ledger) -> (Value, Vec<String>) {
-    let before = ledger.must_be_stored();
+    let before = ledger.required_messages();
     let data = service.data().display().to_string();
     let mut args = vec!["store", "backup", to, "--json", "--data", &data];
     args.extend(incremental.then_some("--incremental"));
-    let finished = run_cli(&args, service.folder()).succeeded();
-    let after = ledger.must_be_stored();
+    let finished = run_cli(&args, service.folder()).assert_success();
+    let after = ledger.required_messages();
     assert_clean(&service.folder().join(to), service.folder());
     (
         serde_json::from_str(&finished.stdout).unwrap(),
@@ -49,7 +49,7 @@ fn assert_restores(backup: &Path, required: &[String], original: &Ledger) -> Str
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("restored");
     let (backup, at) = (backup.display().to_string(), data.display().to_string());
-    let restored = run_cli(&["store", "restore", &backup, "--data", &at], folder.path()).succeeded();
+    let restored = run_cli(&["store", "restore", &backup, "--data", &at], folder.path()).assert_success();
     assert!(restored.stdout.contains("new identity"), "{}", restored.stdout);
     assert_clean(&data, folder.path());
     let mut service = Service::prepare(GATEWAY).with_data(&data).with_config(CONFIG);
@@ -64,7 +64,7 @@ fn assert_restores(backup: &Path, required: &[String], original: &Ledger) -> Str
         "the store identity did not change: {pulled:#?}"
     );
 
-    let ledger = Arc::new(Ledger::expecting(required, original));
+    let ledger = Arc::new(Ledger::with_required(required, original));
     let options = service.connect_options("DEV.APP.SVRCONN");
     let names: Vec<String> =
         (1..=3).map(|number| format!("DEV{number:05}")).chain([OFFLINE_DEVICE.to_owned()]).collect();
@@ -79,7 +79,7 @@ fn assert_restores(backup: &Path, required: &[String], original: &Ledger) -> Str
         is_drained(&service).then_some(())
     });
     devices.stop();
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_clean(&service.data(), service.folder());
     uids[0].to_owned()

@@ -44,7 +44,7 @@ fn body_file_lives_as_long_as_message() {
         service.kill();
         service.restart();
         assert!(body_file_count(&service) > 0, "the body file of a live message was deleted");
-        assert_eq!(putter.put(&[500]), Outcome::Broken, "the connection was killed");
+        assert_eq!(putter.put(&[500]), Outcome::ConnectionLost, "the connection was killed");
         // The device pulls the message and puts a large one of its own. Kill the service meanwhile.
         devices.start(QUEUE, 1, LARGE_BODY_BYTES);
         wait::pause(Duration::from_micros(rng.random_range(0..300_000)));
@@ -53,7 +53,7 @@ fn body_file_lives_as_long_as_message() {
         let mut through = Putter::new(&options, QUEUE, "", &format!("through-{round}"), &ledger);
         wait::until("the messages", TIMEOUT, || {
             getter.get(1, Duration::ZERO)?;
-            (ledger.missing() == 0 && is_drained(&service)).then_some(())
+            (ledger.missing_count() == 0 && is_drained(&service)).then_some(())
         });
         devices.stop();
         // Known limitation: a body file is kept while its put is among the newest 8 MiB cached in memory.
@@ -65,14 +65,14 @@ fn body_file_lives_as_long_as_message() {
         }
         // A backup forces a checkpoint, which could otherwise take a minute.
         let (to, data) = (format!("backup-{round}"), service.data().display().to_string());
-        run_cli(&["store", "backup", &to, "--data", &data], service.folder()).succeeded();
+        run_cli(&["store", "backup", &to, "--data", &data], service.folder()).assert_success();
         fs::remove_dir_all(service.folder().join(&to)).unwrap();
         wait::until("the body files to be deleted", CHECKPOINT_TIMEOUT, || {
             (body_file_count(&service) == 0).then_some(())
         });
         assert_eq!(service.status()["store"]["body_files"], 0);
     }
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_eq!(body_file_count(&service), 0);
     assert_clean(&service.data(), service.folder());
@@ -106,5 +106,5 @@ fn get_without_syncpoint_reads_uncached_body_file() {
     let in_a_unit = get(&service, GetOptions::SYNCPOINT).unwrap().unwrap();
     ledger.record_get(&in_a_unit.data);
     assert_eq!(service.depth(QUEUE), 0);
-    assert_eq!(ledger.missing(), 0);
+    assert_eq!(ledger.missing_count(), 0);
 }

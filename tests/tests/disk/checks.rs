@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::process::{Finished, Process};
+use integration_tests::process::{Process, ProcessOutput};
 use integration_tests::service::Service;
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ pub(crate) fn is_drained(service: &Service) -> bool {
 
 /// Runs a gateway command to completion.
 #[track_caller]
-pub(crate) fn run_cli(args: &[&str], folder: &Path) -> Finished {
+pub(crate) fn run_cli(args: &[&str], folder: &Path) -> ProcessOutput {
     let mut command = Command::new(GATEWAY);
     command.args(args).current_dir(folder);
     Process::run("command", command, folder, TIMEOUT)
@@ -50,7 +50,7 @@ pub(crate) fn run_cli(args: &[&str], folder: &Path) -> Finished {
 #[track_caller]
 pub(crate) fn assert_clean(directory: &Path, folder: &Path) {
     let checked = run_cli(&["store", "check", "--json", "--data", &directory.display().to_string()], folder);
-    let checked = checked.succeeded();
+    let checked = checked.assert_success();
     let report: Value = serde_json::from_str(&checked.stdout).unwrap();
     assert_eq!(report["damaged"], false, "{report:#}");
 }

@@ -24,12 +24,12 @@ const LOCAL: &str = "DEV.QUEUE.1";
 /// Makes the allocated but unwritten blocks of the newest segment fail. Returns `false` if there are none.
 fn break_newest_segment(service: &mut Service, disk: &Disk) -> bool {
     let journal = service.data().join("journal");
-    service.process().while_frozen(|| {
+    service.process().while_suspended(|| {
         let names = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
         let newest = names.filter(|path| path.extension().is_some_and(|kind| kind == "seg")).max().unwrap();
         let bytes = fs::read(&newest).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
-        disk.break_from(&newest, end.next_multiple_of(4096))
+        disk.fail_writes_from(&newest, end.next_multiple_of(4096))
     })
 }
 
@@ -37,7 +37,7 @@ fn break_newest_segment(service: &mut Service, disk: &Disk) -> bool {
 fn recovers_from_failed_sync_without_restart() {
     let seed = Seed::new("disk_breaks");
     let mut rng = seed.rng();
-    let Some(disk) = Disk::breakable(192) else { return };
+    let Some(disk) = Disk::with_fault_injection(192) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let id = service.process().id();
@@ -76,7 +76,7 @@ fn recovers_from_failed_sync_without_restart() {
 
 #[test]
 fn exhausted_thin_disk_causes_exit_or_recovery() {
-    let Some(disk) = Disk::thin(256, 24) else { return };
+    let Some(disk) = Disk::thin_provisioned(256, 24) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
     let ledger = Arc::new(Ledger::default());
@@ -84,7 +84,7 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
     let mut putter = Putter::new(&options, LOCAL, "", "local", &ledger);
     let mut getter = Getter::new(&options, LOCAL, &ledger);
     wait::until("a write that fails", TIMEOUT, || {
-        (putter.put(&[200_000; 5]) == Outcome::Broken).then_some(())
+        (putter.put(&[200_000; 5]) == Outcome::ConnectionLost).then_some(())
     });
     assert!(!disk.is_read_only(), "ext4 hit the error before the store did");
     // Recovery also writes, and may or may not be given blocks that already have backing storage. Both a
@@ -109,9 +109,9 @@ fn exhausted_thin_disk_causes_exit_or_recovery() {
     wait::until("a put", TIMEOUT, || (putter.put(&[500]) == Outcome::Committed).then_some(()));
     wait::until("all messages", TIMEOUT, || {
         getter.get(10, Duration::ZERO)?;
-        (ledger.missing() == 0 && is_drained(&service)).then_some(())
+        (ledger.missing_count() == 0 && is_drained(&service)).then_some(())
     });
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_clean(&service.data(), service.folder());
 }

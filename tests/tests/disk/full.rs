@@ -47,7 +47,7 @@ fn putters(service: &Service, names: &[String], ledger: &Arc<Ledger>) -> Vec<Put
 /// Returns `true` if compaction will free no more space: the deleted data is below its threshold, and no
 /// empty segment is waiting for a checkpoint.
 #[track_caller]
-fn is_settled(service: &Service) -> bool {
+fn is_compaction_done(service: &Service) -> bool {
     let store = &service.status()["store"];
     let segments = store["by_segment"].as_array().unwrap();
     let number = |value: &Value| value.as_u64().unwrap();
@@ -65,9 +65,9 @@ fn fill(putters: &mut [Putter]) {
         full = 0;
         for putter in &mut *putters {
             full += usize::from(
-                putter.put(&UNIT) == Outcome::Full
-                    && putter.put(&LARGE) == Outcome::Full
-                    && putter.put(&SMALL) == Outcome::Full,
+                putter.put(&UNIT) == Outcome::StoreFull
+                    && putter.put(&LARGE) == Outcome::StoreFull
+                    && putter.put(&SMALL) == Outcome::StoreFull,
             );
         }
         assert!(started.elapsed() < TIMEOUT, "the disk is never full");
@@ -75,7 +75,7 @@ fn fill(putters: &mut [Putter]) {
 }
 
 #[test]
-fn draining_continues_while_intake_is_paused() {
+fn full_disk_blocks_puts_but_not_gets() {
     let Some(disk) = Disk::healthy(DISK_MIB) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
@@ -103,7 +103,7 @@ fn draining_continues_while_intake_is_paused() {
     let (_, last) = putters.split_at_mut(names.len());
     wait::until("a disk that stays full", TIMEOUT, || {
         fill(last);
-        (is_disk_full(&service) && is_settled(&service)).then_some(())
+        (is_disk_full(&service) && is_compaction_done(&service)).then_some(())
     });
     // A device's puts are deferred, and the device keeps the messages.
     putting_device.start(FROM_DEVICES, 3, 500);
@@ -112,28 +112,28 @@ fn draining_continues_while_intake_is_paused() {
     });
     assert_eq!(from_devices.get(3, Duration::from_millis(300)), Some(0), "a put was accepted on a full disk");
     assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get on a full disk");
-    assert_eq!(putters[0].put(&SMALL), Outcome::Full);
+    assert_eq!(putters[0].put(&SMALL), Outcome::StoreFull);
 
     // Kill the service while the disk is full, and use up the remaining space before the restart.
     service.kill();
     disk.fill(0);
     service.restart();
     assert!(is_disk_full(&service));
-    assert_eq!(putters[0].put(&SMALL), Outcome::Broken, "the connection was killed");
-    assert_eq!(putters[0].put(&SMALL), Outcome::Full);
+    assert_eq!(putters[0].put(&SMALL), Outcome::ConnectionLost, "the connection was killed");
+    assert_eq!(putters[0].put(&SMALL), Outcome::StoreFull);
     assert_eq!(local.get(2, Duration::ZERO), None, "the connection was killed");
     assert_eq!(local.get(2, Duration::ZERO), Some(2), "a get on a full disk");
-    let arrived = ledger.arrived();
+    let arrived = ledger.arrived_count();
     devices.start(FROM_DEVICES, 0, 0);
     wait::until("deliveries to devices on a full disk", TIMEOUT, || {
-        (ledger.arrived() >= arrived + 20).then_some(())
+        (ledger.arrived_count() >= arrived + 20).then_some(())
     });
 
     // Drain everything. That frees enough space, although the filler file is still there.
     wait::until("all messages", TIMEOUT, || {
         while local.get(20, Duration::ZERO)? > 0 {}
         from_devices.get(20, Duration::ZERO)?;
-        (ledger.missing() == 0).then_some(())
+        (ledger.missing_count() == 0).then_some(())
     });
     wait::until("intake to resume", TIMEOUT, || (putters[0].put(&SMALL) == Outcome::Committed).then_some(()));
     assert!(!is_disk_full(&service));
@@ -146,13 +146,13 @@ fn draining_continues_while_intake_is_paused() {
         ledger.count(PutStatus::Acknowledged),
         ledger.count(PutStatus::Refused)
     );
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
 
 #[test]
-fn intake_resumes_when_external_file_is_deleted() {
+fn puts_resume_when_disk_space_is_freed() {
     let Some(disk) = Disk::healthy(DISK_MIB) else { return };
     let mut service = Service::prepare(GATEWAY).with_data(disk.path().join("data")).with_config(CONFIG);
     service.restart();
@@ -168,7 +168,7 @@ fn intake_resumes_when_external_file_is_deleted() {
     // First leave too little space for a large body, and then none at all.
     wait::until("a large body to be refused", TIMEOUT, || {
         disk.fill(1 << 20);
-        (putters[0].put(&LARGE) == Outcome::Full).then_some(())
+        (putters[0].put(&LARGE) == Outcome::StoreFull).then_some(())
     });
     let filler_file = disk.fill(0);
     fill(&mut putters);
@@ -181,7 +181,7 @@ fn intake_resumes_when_external_file_is_deleted() {
     disk.fill(0);
     service.restart();
     for putter in &mut putters {
-        assert_eq!(putter.put(&SMALL), Outcome::Broken, "the connection was closed");
+        assert_eq!(putter.put(&SMALL), Outcome::ConnectionLost, "the connection was closed");
     }
     fill(&mut putters);
     assert!(is_disk_full(&service));
@@ -190,10 +190,10 @@ fn intake_resumes_when_external_file_is_deleted() {
     assert!(!is_disk_full(&service));
     wait::until("all messages", TIMEOUT, || {
         while local.get(20, Duration::ZERO)? > 0 {}
-        (ledger.missing() == 0 && is_drained(&service)).then_some(())
+        (ledger.missing_count() == 0 && is_drained(&service)).then_some(())
     });
     devices.stop();
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_clean(&service.data(), service.folder());
 }
@@ -229,21 +229,21 @@ fn kills_on_full_disk_lose_nothing() {
             [LOCAL, FROM_DEVICES].map(|queue| Getter::new(&options, queue, &ledger).run(&stop_getters, 20));
         devices.start(FROM_DEVICES, 5, 20_000);
         // Puts are accepted and refused repeatedly while the store drains.
-        let arrived = ledger.arrived();
-        wait::until("messages", TIMEOUT, || (ledger.arrived() > arrived + 300).then_some(()));
+        let arrived = ledger.arrived_count();
+        wait::until("messages", TIMEOUT, || (ledger.arrived_count() > arrived + 300).then_some(()));
         service.kill();
         service.restart();
         if round + 1 == rounds {
             stop_putters.store(true, Ordering::Relaxed);
             putters.drain(..).for_each(|putter| putter.join().unwrap());
         }
-        let arrived = ledger.arrived();
+        let arrived = ledger.arrived_count();
         wait::until("messages", TIMEOUT, || {
-            (ledger.missing() == 0 || ledger.arrived() > arrived + 300).then_some(())
+            (ledger.missing_count() == 0 || ledger.arrived_count() > arrived + 300).then_some(())
         });
         if round + 1 == rounds {
             wait::until("all messages", TIMEOUT, || {
-                (ledger.missing() == 0 && is_drained(&service)).then_some(())
+                (ledger.missing_count() == 0 && is_drained(&service)).then_some(())
             });
             wait::until("free space", TIMEOUT, || (!is_disk_full(&service)).then_some(()));
         }
@@ -259,7 +259,7 @@ fn kills_on_full_disk_lose_nothing() {
         "disk full: {rounds} rounds, {} starts, acknowledged/refused/in doubt {counts:?}",
         service.starts()
     );
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
     service.stop();
     assert_clean(&service.data(), service.folder());
 }

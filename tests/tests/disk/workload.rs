@@ -50,8 +50,10 @@ impl Workload {
     /// Waits until `messages` more messages have arrived.
     #[track_caller]
     pub(crate) fn wait_for_arrivals(&self, messages: usize) {
-        let arrived = self.ledger.arrived();
-        wait::until("messages", TIMEOUT, || (self.ledger.arrived() >= arrived + messages).then_some(()));
+        let arrived = self.ledger.arrived_count();
+        wait::until("messages", TIMEOUT, || {
+            (self.ledger.arrived_count() >= arrived + messages).then_some(())
+        });
     }
 
     /// Stops the putters, waits until all messages have arrived, and asserts that each arrived exactly once.
@@ -62,7 +64,9 @@ impl Workload {
             putter.join().unwrap();
         }
         let ledger = &self.ledger;
-        wait::until("all messages", TIMEOUT, || (ledger.missing() == 0 && is_drained(service)).then_some(()));
+        wait::until("all messages", TIMEOUT, || {
+            (ledger.missing_count() == 0 && is_drained(service)).then_some(())
+        });
         self.devices.stop();
         self.stop_getters.store(true, Ordering::Relaxed);
         for getter in self.getters {
@@ -71,6 +75,6 @@ impl Workload {
         let counts =
             [PutStatus::Acknowledged, PutStatus::Refused, PutStatus::InDoubt].map(|put| ledger.count(put));
         eprintln!("{name}: acknowledged/refused/in doubt {counts:?}");
-        ledger.assert_exact();
+        ledger.assert_exactly_once();
     }
 }

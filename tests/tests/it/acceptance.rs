@@ -60,7 +60,7 @@ fn wait_for_echoes(app: &mut Mq, count: usize) -> Vec<GetResult> {
     all
 }
 
-fn wall_ms() -> u64 {
+fn unix_time_ms() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
@@ -77,7 +77,7 @@ fn expiry_counts_down_at_every_hop() {
     // transferred.
     tool(&["sources", "pause", "local"]);
     wait::until("a pause", TIMEOUT, || (service.status()["sources"][0]["state"] == "PAUSED").then_some(()));
-    let started = wall_ms();
+    let started = unix_time_ms();
     for (expiry, text) in [(2, "short"), (600, "a minute"), (30 * DAY, "thirty days"), (-1, "for ever")] {
         put(&mut app, expiry, text);
     }
@@ -107,8 +107,8 @@ fn expiry_counts_down_at_every_hop() {
     put(&mut app, 2, "over while it waits");
     put(&mut app, 600, "a minute again");
     service.wait_until_transferred();
-    let expired_at = wall_ms() + 200;
-    wait::until("the first message to expire", TIMEOUT, || (wall_ms() > expired_at).then_some(()));
+    let expired_at = unix_time_ms() + 200;
+    wait::until("the first message to expire", TIMEOUT, || (unix_time_ms() > expired_at).then_some(()));
     let mut device = FrameClient::connect(service.devices(), DEVICE, Incarnation(0), SessionId(0));
     device.send(&Frame::Get { messages: 10, bytes: 1 << 20, wait_ms: 0 });
     let frame = device.receive();

@@ -29,7 +29,7 @@ fn broken_ports() -> Vec<u16> {
 #[test]
 fn channels_try_every_conname_address() {
     let config = "[queue_manager]\nname = 'ONE'\n[limits]\nhandshake_seconds_max = 1\n";
-    let mut one = Service::prepare(GATEWAY).named("ONE", "GATE1").with_config(config);
+    let mut one = Service::prepare(GATEWAY).with_names("ONE", "GATE1").with_config(config);
     let mut two = linked::queue_manager(GATEWAY, "TWO");
     one.restart();
     two.restart();

@@ -29,7 +29,7 @@ fn runmqsc(service: &Service, script: impl AsRef<[u8]>) -> (String, i32) {
 }
 
 /// Returns a script that defines twenty queues, with `line` inserted as line 7.
-fn with_line_7(line: &str) -> String {
+fn script_with_inserted_line(line: &str) -> String {
     let mut script = String::new();
     for number in 1..=21 {
         match number {
@@ -46,7 +46,7 @@ fn invalid_comment_is_reported_with_line_number() {
     let service = Service::start(GATEWAY);
     for (number, comment) in ["-- test", "# test", "// test"].into_iter().enumerate() {
         let (out, status) =
-            runmqsc(&service, with_line_7(comment).replace("P68.", &format!("P68.{number}.")));
+            runmqsc(&service, script_with_inserted_line(comment).replace("P68.", &format!("P68.{number}.")));
         assert_eq!(status, 10, "{out}");
         assert_eq!(out.matches("AMQ8006I").count(), 20, "the other commands ran: {out}");
         assert!(out.contains("line 7, column 1: ") && out.contains("comments begin with *"), "{out}");
@@ -59,7 +59,7 @@ fn invalid_comment_is_reported_with_line_number() {
     assert!(status == 0 && out.contains("AMQ8006I"), "{out}");
 
     let mut strict = Service::prepare(GATEWAY);
-    fs::write(strict.folder().join("start.mqsc"), with_line_7("-- test")).unwrap();
+    fs::write(strict.folder().join("start.mqsc"), script_with_inserted_line("-- test")).unwrap();
     let mut command = strict.command();
     command.args(["--mqsc", "start.mqsc"]);
     let finished = Process::run("strict", command, strict.folder(), STOP_TIMEOUT);
@@ -85,7 +85,7 @@ fn joins_continued_lines_and_locates_unclosed_quote() {
 }
 
 #[test]
-fn ignstate_accepts_already_reached_state() {
+fn ignstate_makes_state_commands_idempotent() {
     let service = Service::start(GATEWAY);
     let script = "DEFINE LISTENER(P72) TRPTYPE(TCP) PORT(0)\nSTOP LISTENER(P72) IGNSTATE(YES)\n\
                   DELETE QLOCAL(P72.NONE) IGNSTATE(YES)\n";
@@ -130,7 +130,7 @@ fn depth_includes_uncommitted_and_may_exceed_maximum() {
         getter.get(handle, GetOptions::SYNCPOINT, Duration::ZERO).unwrap().unwrap();
     }
     five(&mut putter);
-    getter.back().unwrap();
+    getter.back_out().unwrap();
     let output = |service: &Service| runmqsc(service, "DISPLAY QSTATUS(P28) CURDEPTH UNCOM\n").0;
     assert!(output(&service).contains("CURDEPTH(10)"), "{}", output(&service));
     assert_eq!(reason(putter.put_one("P28", "", "x")), Reason::Q_FULL);

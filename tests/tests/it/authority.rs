@@ -103,7 +103,7 @@ fn ibm_classes_log_in_with_both_modes() {
         cases.iter().flat_map(|(channel, user, password, mode, _)| [channel, user, password, mode]);
     let port = service.mq().port().to_string();
     let args: Vec<String> = std::iter::once(port).chain(case_args.map(|word| (*word).to_owned())).collect();
-    let finished = java.run("Login", &args, service.folder(), TIMEOUT).succeeded();
+    let finished = java.run("Login", &args, service.folder(), TIMEOUT).assert_success();
     let found: Vec<&str> = finished.stdout.lines().collect();
     let expected: Vec<&str> = cases.iter().map(|case| case.4).collect();
     assert_eq!(found, expected, "{}", service.log());
@@ -112,7 +112,7 @@ fn ibm_classes_log_in_with_both_modes() {
 }
 
 #[test]
-fn tools_log_in_and_refusal_logs_remedy() {
+fn tools_authenticate_and_denial_logs_fix() {
     let service = service("");
     let run = |args: &[&str], password: &str| {
         let mut command = Command::new(GATEWAY);

@@ -1,6 +1,6 @@
 //! Tests channel auto-definition.
 
-use integration_tests::linked::{Pair, wait_for_log};
+use integration_tests::linked::{QueueManagerPair, wait_for_log};
 use integration_tests::mq::{Mq, reason};
 use integration_tests::service::Service;
 use mq_wire::Reason;
@@ -20,7 +20,7 @@ fn next_event(service: &Service) -> (i32, Option<i32>) {
 /// An auto-defined receiver survives a kill, and the dead-letter handler forwards its misaddressed message.
 #[test]
 fn auto_defined_receiver_dead_letter_is_forwarded() {
-    let mut pair = Pair::new(GATEWAY);
+    let mut pair = QueueManagerPair::new(GATEWAY);
     pair.two.mqsc("DELETE CHANNEL(ONE.TWO)");
     pair.one.mqsc("ALTER CHANNEL(ONE.TWO) CHLTYPE(SDR) SEQWRAP(5000)");
     pair.send("ORDRES", "misspelt");

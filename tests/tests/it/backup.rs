@@ -42,7 +42,7 @@ fn set_tokens(service: &Service, verb: &[&str], names: &[&str], token: &str) {
 }
 
 /// Connects a new device, and returns the HELLO for its next connection.
-fn first_contact(service: &Service, name: &str) -> Hello {
+fn connect_new_device(service: &Service, name: &str) -> Hello {
     let first = hello(name, "first");
     Hello {
         token: first.token.clone(),
@@ -57,7 +57,7 @@ fn login_error(service: &Service, hello: Hello) -> Option<ErrorCode> {
 }
 
 #[test]
-fn copies_include_users_and_list_omitted_files() {
+fn backup_includes_users_and_lists_omitted_files() {
     let mut service = Service::start(GATEWAY);
     set_user(&service, "add", "ann", "first");
     fs::write(service.data().join("notes.txt"), "mine").unwrap();
@@ -137,7 +137,7 @@ fn revocations_after_the_backup_are_replayed() {
     run_tool(&service, &["devices", "remove", "REMOVED"]);
     run_tool(&service, &["devices", "disable", "DISABLED"]);
     run_tool(&service, &["users", "remove", "ann"]);
-    let late = first_contact(&service, "LATE");
+    let late = connect_new_device(&service, "LATE");
     let assert_replayed = |service: &Service| {
         for name in ["STOLEN", "ROTATED", "REMOVED", "DISABLED", "DEV1"] {
             assert!(login_error(service, hello(name, "first")).is_some(), "{name}");
@@ -199,8 +199,8 @@ fn replay_reports_and_keeps_failed_actions() {
 fn re_enrolled_device_connects_with_old_state() {
     let service = Service::start(GATEWAY);
     set_tokens(&service, &["enrol"], &["PUMP1"], "first");
-    first_contact(&service, "PUMP1");
-    let second_store = first_contact(&service, "PUMP1");
+    connect_new_device(&service, "PUMP1");
+    let second_store = connect_new_device(&service, "PUMP1");
     run_tool(&service, &["devices", "remove", "PUMP1"]);
     set_tokens(&service, &["enrol"], &["PUMP1"], "first");
     // The first WELCOME is lost.
@@ -209,7 +209,7 @@ fn re_enrolled_device_connects_with_old_state() {
 }
 
 #[test]
-fn foreign_store_devices_are_listed_and_reset() {
+fn devices_from_another_store_can_be_reset() {
     let (service, names) = (Service::start(GATEWAY), ["PUMP1", "PUMP2"]);
     set_tokens(&service, &["enrol"], &names, "first");
     let foreign = |name| Hello {
@@ -236,7 +236,7 @@ pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn offline_reads_preserve_store_and_damage_suggests_salvage() {
+fn offline_commands_are_read_only_and_report_corruption() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
     service.restart();
     service.mqsc("DEFINE QLOCAL(LAST.ONE)");

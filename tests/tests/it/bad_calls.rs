@@ -87,7 +87,7 @@ struct Step {
 
 /// How the bytes of a step are split into writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pieces {
+enum WriteSplit {
     Whole,
     /// Pieces of this length, each in its own packet.
     FixedSize(usize),
@@ -186,11 +186,11 @@ struct ReplayStats {
     /// The number of segments that the service sent.
     replies: usize,
     /// The number of MQDISC replies. Each shows that the conversation was valid up to that point.
-    disconnected: usize,
+    disconnect_replies: usize,
 }
 
 /// Replays a recording on one socket.
-struct Player {
+struct Replayer {
     stream: TcpStream,
     received: Vec<u8>,
     /// Maps the conversation id and handle in the recording to the handle that the service returned.
@@ -198,7 +198,7 @@ struct Player {
     stats: ReplayStats,
 }
 
-impl Player {
+impl Replayer {
     fn connect(to: SocketAddr) -> Self {
         let stream = TcpStream::connect(to).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -207,7 +207,7 @@ impl Player {
 
     /// Sends a step, substituting the handle that the service returned. Returns `false` if the service has
     /// closed the connection.
-    fn send(&mut self, bytes: &[u8], pieces: Pieces) -> bool {
+    fn send(&mut self, bytes: &[u8], pieces: WriteSplit) -> bool {
         let mut bytes = bytes.to_vec();
         let recorded =
             handle(&bytes).filter(|_| kind(&bytes).is_some_and(|kind| WITH_HANDLE.contains(&kind)));
@@ -218,8 +218,8 @@ impl Player {
             set_u32(&mut bytes, at, actual.to_le_bytes());
         }
         match pieces {
-            Pieces::Whole => self.stream.write_all(&bytes).is_ok(),
-            Pieces::FixedSize(length) => {
+            WriteSplit::Whole => self.stream.write_all(&bytes).is_ok(),
+            WriteSplit::FixedSize(length) => {
                 bytes.chunks(length).all(|piece| self.stream.write_all(piece).is_ok())
             }
         }
@@ -231,7 +231,7 @@ impl Player {
         self.stream.set_read_timeout(Some(timeout)).unwrap();
         while let Some(segment) = self.read_segment() {
             self.stats.replies += 1;
-            self.stats.disconnected += usize::from(kind(&segment) == Some(MQDISC_REPLY));
+            self.stats.disconnect_replies += usize::from(kind(&segment) == Some(MQDISC_REPLY));
             if kind(&segment) == Some(expected)
                 && (has_flag(&segment, LAST) || !CALLS.contains(&(expected.wrapping_sub(0x10))))
             {
@@ -278,8 +278,8 @@ impl Player {
 }
 
 /// Replays a conversation without corruption, splitting the writes as `pieces` specifies.
-fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> ReplayStats {
-    let mut player = Player::connect(to);
+fn play(to: SocketAddr, steps: &[Step], pieces: WriteSplit) -> ReplayStats {
+    let mut player = Replayer::connect(to);
     for (number, step) in steps.iter().enumerate() {
         let sent = player.send(&step.bytes, pieces);
         assert!(sent && player.wait_for_reply(step, TIMEOUT), "{pieces:?}: no reply to step {number}");
@@ -291,12 +291,15 @@ fn play(to: SocketAddr, steps: &[Step], pieces: Pieces) -> ReplayStats {
 fn play_corrupted(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> ReplayStats {
     let chosen = rng.random_range(0..steps.len());
     let (damaged, is_final) = corrupt_step(steps, chosen, rng);
-    let pieces =
-        if rng.random_range(0..8) == 0 { Pieces::FixedSize(rng.random_range(1..64)) } else { Pieces::Whole };
-    let mut player = Player::connect(to);
+    let pieces = if rng.random_range(0..8) == 0 {
+        WriteSplit::FixedSize(rng.random_range(1..64))
+    } else {
+        WriteSplit::Whole
+    };
+    let mut player = Replayer::connect(to);
     for step in &steps[..chosen] {
         // Another conversation may have consumed an expected message, so a missing reply is not a failure.
-        if !player.send(&step.bytes, Pieces::Whole) || !player.wait_for_reply(step, TIMEOUT) {
+        if !player.send(&step.bytes, WriteSplit::Whole) || !player.wait_for_reply(step, TIMEOUT) {
             return player.close();
         }
     }
@@ -306,7 +309,7 @@ fn play_corrupted(to: SocketAddr, steps: &[Step], rng: &mut StdRng) -> ReplaySta
     player.wait_for_reply(&steps[chosen], SHORT_TIMEOUT);
     if !is_final {
         for step in &steps[chosen + 1..] {
-            if !player.send(&step.bytes, Pieces::Whole) || !player.wait_for_reply(step, SHORT_TIMEOUT) {
+            if !player.send(&step.bytes, WriteSplit::Whole) || !player.wait_for_reply(step, SHORT_TIMEOUT) {
                 break;
             }
         }
@@ -402,10 +405,12 @@ fn bad_calls_do_not_affect_other_clients() {
     let to = service.mq();
     for (name, steps) in RECORDINGS.iter().zip(&recordings) {
         // The conversation must succeed however its bytes are split, even byte by byte.
-        for pieces in [Pieces::Whole, Pieces::FixedSize(1), Pieces::FixedSize(7), Pieces::FixedSize(29)] {
+        for pieces in
+            [WriteSplit::Whole, WriteSplit::FixedSize(1), WriteSplit::FixedSize(7), WriteSplit::FixedSize(29)]
+        {
             let stats = play(to, steps, pieces);
             let expected = steps.iter().filter(|step| step.reply == Some(MQDISC_REPLY)).count();
-            assert!(expected > 0 && stats.disconnected == expected, "{name}, {pieces:?}: {stats:?}");
+            assert!(expected > 0 && stats.disconnect_replies == expected, "{name}, {pieces:?}: {stats:?}");
         }
     }
 
@@ -416,13 +421,13 @@ fn bad_calls_do_not_affect_other_clients() {
         thread::scope(|scope| {
             for _ in 0..CONCURRENCY {
                 scope.spawn(|| {
-                    while let Some(number) = claim(&next, until) {
+                    while let Some(number) = next_index(&next, until) {
                         // Each conversation has its own generator, so that thread scheduling does not affect
                         // what a seed reproduces.
                         let mut rng = seed.worker_rng(number as u64);
                         let stats = play_corrupted(to, &recordings[number % RECORDINGS.len()], &mut rng);
                         replies.fetch_add(stats.replies, Ordering::Relaxed);
-                        finished.fetch_add(usize::from(stats.disconnected > 0), Ordering::Relaxed);
+                        finished.fetch_add(usize::from(stats.disconnect_replies > 0), Ordering::Relaxed);
                     }
                 });
             }
@@ -460,7 +465,7 @@ fn bad_calls_do_not_affect_other_clients() {
     assert!(!log.contains("panicked"), "{log}");
 }
 
-fn claim(next: &AtomicUsize, until: usize) -> Option<usize> {
+fn next_index(next: &AtomicUsize, until: usize) -> Option<usize> {
     next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |number| (number < until).then_some(number + 1))
         .ok()
 }

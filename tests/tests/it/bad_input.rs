@@ -188,7 +188,7 @@ fn bad_connections_close_without_affecting_others() {
         (good.join().unwrap(), reported)
     });
     assert!(rounds > 0, "the good client did nothing meanwhile");
-    let pulled = good_device.wait(CLOSE_TIMEOUT * 3).succeeded();
+    let pulled = good_device.wait(CLOSE_TIMEOUT * 3).assert_success();
     assert_eq!(pulled.stdout.lines().count(), GOOD_MESSAGES, "{}", pulled.stdout);
 
     wait::until("no connection but the good one", CLOSE_TIMEOUT, || {

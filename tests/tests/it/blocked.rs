@@ -35,7 +35,7 @@ fn md_with_report(report: ReportOptions, queue: &str) -> Mqmd {
 }
 
 #[test]
-fn message_refused_by_exit_is_not_overtaken() {
+fn message_refused_by_exit_keeps_its_position() {
     let config = "[gateway]\nundelivered = 'compat'\nundelivered_data = 'first=1 max=1 tries=1000'\n\
         [[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'size-limit'\ndata = 'max=10'\n";
     with_each_source(config, |source, gateway| {
@@ -118,7 +118,7 @@ fn status_lists_pending_report_until_put() {
     assert_eq!(gateway.problems(), "");
 }
 
-fn start_with_twenty_shops(limit: &str) -> Service {
+fn start_with_device_class(limit: &str) -> Service {
     let listed: Vec<String> = (0..20).map(|number| format!("SHOP{number}")).collect();
     let config =
         format!("[devices]\nlisted = {listed:?}\n{limit}\n[[class]]\nname = 'shops'\npattern = 'SHOP*'\n");
@@ -127,7 +127,7 @@ fn start_with_twenty_shops(limit: &str) -> Service {
 
 #[test]
 fn shared_body_counts_once_towards_limit() {
-    let mut gateway = start_with_twenty_shops("total_bytes_max = 8000000");
+    let mut gateway = start_with_device_class("total_bytes_max = 8000000");
     let wait_for = |gateway: &Service, count: u64| {
         wait::until("the copies", TIMEOUT, || (gateway.status()["area"]["messages"] == count).then_some(()));
     };
@@ -144,8 +144,8 @@ fn shared_body_counts_once_towards_limit() {
 }
 
 #[test]
-fn status_lists_blocked_class_message() {
-    let gateway = start_with_twenty_shops("total_messages_max = 12");
+fn status_lists_blocked_multicast_message() {
+    let gateway = start_with_device_class("total_messages_max = 12");
     app(&gateway).put_one("PRICES%/shops", "GATE1", "data").unwrap();
     gateway.wait_until_problem("a message to /shops has reached 12 members and waits for space");
 }

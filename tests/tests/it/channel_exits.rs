@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use integration_tests::linked::{Channel, Pair, app, get_texts, wait_for_log};
+use integration_tests::linked::{Channel, QueueManagerPair, app, get_texts, wait_for_log};
 use integration_tests::mq::{Mq, dead_letter, reason};
 use integration_tests::service::Service;
 use mq_wire::Reason;
@@ -48,10 +48,10 @@ fn tshark_dissects_channels_with_exits() {
 
 #[test]
 fn rejected_partner_does_not_disturb_running_channel() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     let word = "SCYEXIT('watchword') SCYDATA('sesame')";
     pair.restart_channel_with(&format!("{word} SHORTRTY(0) LONGRTY(0)"), word);
-    Pair::CHANNEL.wait_until(&pair.two, "RUNNING");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "RUNNING");
     assert!(pair.two.mqsc("DISPLAY CHSTATUS(ONE.TWO) MCAUSER").contains("MCAUSER(app)"));
     let impostor = start("QM.ONE");
     let sender = format!(
@@ -73,7 +73,7 @@ fn rejected_partner_does_not_disturb_running_channel() {
         "SCYEXIT('allow-partners') SCYDATA('qmgr=HQ') SHORTRTY(999999)",
         "SCYEXIT(' ')",
     );
-    Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.one, "STOPPED");
     wait_for_log(
         &pair.one,
         "AMQ9536: SCYEXIT('allow-partners') ended the channel: \"QM.TWO\" does not match HQ",
@@ -82,7 +82,7 @@ fn rejected_partner_does_not_disturb_running_channel() {
 
 #[test]
 fn exit_closing_channel_loses_no_messages() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     let (with, without) = ("MSGEXIT('when-told')", "MSGEXIT(' ')");
     for (sender, receiver, end) in [(with, without, &pair.one), (without, with, &pair.two)] {
         for (text, output) in [
@@ -95,8 +95,8 @@ fn exit_closing_channel_loses_no_messages() {
                 pair.send("DEV.QUEUE.1", text);
             }
             wait_for_log(end, output);
-            Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
-            Pair::CHANNEL.alter(&pair.one, without, &pair.two, without);
+            QueueManagerPair::CHANNEL.wait_until(&pair.one, "STOPPED");
+            QueueManagerPair::CHANNEL.alter(&pair.one, without, &pair.two, without);
             pair.one.mqsc("START CHANNEL(ONE.TWO)");
             pair.expect("DEV.QUEUE.1", &["before", text, "behind"]);
         }
@@ -109,12 +109,12 @@ fn exit_closing_channel_loses_no_messages() {
 
 #[test]
 fn forced_stop_ends_receiver_with_hung_exit() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.restart_channel_with("", "MSGEXIT('when-told')");
     pair.send("DEV.QUEUE.1", "hang");
     wait_for_log(&pair.two, "an exit hangs");
     pair.two.mqsc("STOP CHANNEL(ONE.TWO) MODE(FORCE)");
-    Pair::CHANNEL.wait_until(&pair.two, "STOPPED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "STOPPED");
     pair.two.mqsc("ALTER CHANNEL(ONE.TWO) CHLTYPE(RCVR) MSGEXIT(' ')");
     pair.two.mqsc("START CHANNEL(ONE.TWO)");
     pair.expect("DEV.QUEUE.1", &["hang"]);
@@ -122,7 +122,7 @@ fn forced_stop_ends_receiver_with_hung_exit() {
 
 #[test]
 fn retry_exit_runs_for_any_reason_code() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.send("GONE", "first");
     pair.send("GONE", "second");
     pair.restart_channel_with("", "MRRTY(0) MREXIT('tries') MRDATA('4')");

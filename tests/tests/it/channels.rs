@@ -6,10 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration_tests::fault_proxy::{Fault, FaultProxy};
-use integration_tests::linked::{Channel, Kind, Pair, app, get_texts, queue_manager, wait_for_log};
+use integration_tests::linked::{
+    Channel, ChannelKind, QueueManagerPair, app, get_texts, queue_manager, wait_for_log,
+};
 use integration_tests::mq::{Mq, dead_letter, persistent, reason};
 use integration_tests::process::Process;
-use integration_tests::relay::Relay;
+use integration_tests::relay::CapturingProxy;
 use integration_tests::service::Service;
 use integration_tests::{tools, wait};
 use mq_wire::{Ccsid, Mqmd, OpenOptions, Reason};
@@ -37,7 +39,7 @@ fn routes_through_intermediate_queue_manager() {
         ("TWO.THREE", &two, &three),
         ("THREE.TWO", &three, &two),
     ] {
-        let channel = Channel { name, kind: Kind::SenderReceiver };
+        let channel = Channel { name, kind: ChannelKind::SenderReceiver };
         channel.define(from, from.mq(), to, to.mq(), "");
         channel.start(from, to);
         channels.push((channel, from));
@@ -80,7 +82,7 @@ fn routes_through_intermediate_queue_manager() {
 #[test]
 fn sender_honours_batchint_convert_and_discint() {
     let (one, two) = (start("QM.ONE"), start("QM.TWO"));
-    let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
+    let channel = Channel { name: "ONE.TWO", kind: ChannelKind::SenderReceiver };
     let attributes = "BATCHSZ(2) BATCHINT(600000) CONVERT(YES) DISCINT(1)";
     channel.define(&one, one.mq(), &two, two.mq(), attributes);
     let mut from = app(&one);
@@ -103,7 +105,7 @@ fn sender_honours_batchint_convert_and_discint() {
 #[test]
 fn next_message_restarts_triggered_channel() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
-    let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
+    let channel = Channel { name: "ONE.TWO", kind: ChannelKind::SenderReceiver };
     channel.define(&one, one.mq(), &two, two.mq(), "DISCINT(1)");
     one.mqsc("ALTER QLOCAL(QM.TWO) TRIGGER TRIGTYPE(FIRST) INITQ(SYSTEM.CHANNEL.INITQ) TRIGDATA(ONE.TWO)");
     let mut from = app(&one);
@@ -128,10 +130,10 @@ fn next_message_restarts_triggered_channel() {
 
 /// Covers `channels resolve` both when the partner can be queried and when it is down.
 #[test]
-fn resolve_explains_and_settles_in_doubt_batch() {
+fn resolve_command_resolves_in_doubt_batch() {
     let (one, mut two) = (start("QM.ONE"), start("QM.TWO"));
     let proxy = FaultProxy::start(two.mq()).unwrap();
-    let channel = Channel { name: "ONE.TWO", kind: Kind::SenderReceiver };
+    let channel = Channel { name: "ONE.TWO", kind: ChannelKind::SenderReceiver };
     channel.define(&one, one.mq(), &two, proxy.address(), "");
     // Stop the channel initiator so that the channel does not reconnect automatically.
     one.mqsc("STOP CHINIT");
@@ -171,8 +173,9 @@ pub(crate) fn dissect_each_channel_type(attributes: &str, filter: &str, packets_
     let (mut from, mut to) = (app(&one), app(&two));
     for channel @ Channel { name, .. } in Channel::ALL {
         let capture = |end: &str| one.folder().join(format!("{name}.{end}.pcap"));
-        let [to_one, to_two] = [(&one, "one"), (&two, "two")]
-            .map(|(service, end)| (Relay::start(service.mq(), &capture(end)).unwrap(), capture(end)));
+        let [to_one, to_two] = [(&one, "one"), (&two, "two")].map(|(service, end)| {
+            (CapturingProxy::start(service.mq(), &capture(end)).unwrap(), capture(end))
+        });
         channel.define(&one, to_one.0.address(), &two, to_two.0.address(), "");
         channel.alter(&one, attributes, &two, attributes);
         channel.start(&one, &two);
@@ -200,7 +203,7 @@ fn count_packets(tshark: &Path, capture: &Path, port: u16, filter: &str) -> usiz
         let mut command = Command::new(tshark);
         command.arg("-r").arg(capture).args(["-d", &format!("tcp.port=={port},mq"), "-Y", filter]);
         command.args(["-T", "fields", "-e", "frame.number", "-e", "_ws.col.Info"]);
-        Process::run("tshark", command, capture.parent().unwrap(), TIMEOUT).succeeded().stdout
+        Process::run("tshark", command, capture.parent().unwrap(), TIMEOUT).assert_success().stdout
     };
     let malformed = lines("_ws.malformed");
     assert_eq!(malformed, "", "{}", capture.display());
@@ -218,7 +221,7 @@ fn delivery_is_exactly_once_across_disconnects() {
     for channel @ Channel { name, kind } in Channel::ALL {
         let [to_one, to_two] = [&one, &two].map(|service| FaultProxy::start(service.mq()).unwrap());
         channel.define(&one, to_one.address(), &two, to_two.address(), "BATCHSZ(2)");
-        let proxy = if kind == Kind::ServerRequester { &to_one } else { &to_two };
+        let proxy = if kind == ChannelKind::ServerRequester { &to_one } else { &to_two };
         // The segments are the initial data (twice), the messages of two batches, and their confirmations.
         for fault in
             (1..=tools::count(9, 7)).flat_map(|n| [Fault::DisconnectBefore(n), Fault::DisconnectAfter(n)])
@@ -254,7 +257,7 @@ fn delivery_is_exactly_once_across_disconnects() {
 
 #[test]
 fn restored_receiver_requires_sender_reset() {
-    let mut pair = Pair::new(GATEWAY);
+    let mut pair = QueueManagerPair::new(GATEWAY);
     let backup = pair.two.folder().join("backup");
     pair.restart_channel_with("", "");
     for text in ["first", "second"] {

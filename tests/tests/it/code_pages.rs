@@ -1,7 +1,7 @@
 //! Non-ASCII text, and headers whose code page differs from the one declared in their descriptor.
 
 use bytes::{Bytes, BytesMut};
-use integration_tests::linked::{self, Pair};
+use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq::{dead_letter, persistent};
 use integration_tests::service::Service;
 use mq_wire::{
@@ -49,7 +49,7 @@ fn xqh_code_page_is_detected_or_rejected() {
 
 #[test]
 fn converts_text_in_every_code_page() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     let service = &pair.one;
     pair.restart_channel_with("", "");
     service.mqsc("DEFINE QLOCAL(INIT)");

@@ -67,7 +67,7 @@ fn operator_fixes_faults_in_chromium() {
         .env("CONSOLE", format!("http://{}/console/", service.admin()))
         .env("ADMIN_TOKEN", add_operator(&service, "ann", "admin"))
         .env("READER_TOKEN", add_operator(&service, "helpdesk", "read-only"));
-    let output = Process::run("browser", browser, service.folder(), TIMEOUT).succeeded().stdout;
+    let output = Process::run("browser", browser, service.folder(), TIMEOUT).assert_success().stdout;
 
     assert_eq!(Device::new(DEVICE_SIM, service.devices(), "STUCK", service.folder()).pull(2).len(), 2);
     assert_eq!(mq.drain("DEV.QUEUE.2")[0].data, "retried");
@@ -76,7 +76,10 @@ fn operator_fixes_faults_in_chromium() {
     let token = service.folder().join("token");
     std::fs::write(&token, between(&output, "token ", '\n')).unwrap();
     let enrolled = Device::new(DEVICE_SIM, service.devices(), "SHOP-0001", service.folder());
-    enrolled.start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"]).wait(TIMEOUT).succeeded();
+    enrolled
+        .start_pull(&["--token-file", token.to_str().unwrap(), "--wait", "1"])
+        .wait(TIMEOUT)
+        .assert_success();
     let actions = audited_actions(&service, "audit.jsonl");
     for act in [
         "resume-device",
@@ -200,6 +203,6 @@ fn demo_serves_fleet_and_cleans_up() {
         wait::until(text, TIMEOUT, || page(name).contains(text).then_some(()));
     }
     demo.terminate();
-    demo.wait(TIMEOUT).succeeded();
+    demo.wait(TIMEOUT).assert_success();
     assert!(!Path::new(between(&output, "--data ", '\n')).exists());
 }

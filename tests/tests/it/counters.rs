@@ -53,7 +53,7 @@ fn check_remote_batch(fault: Fault) {
 }
 
 #[test]
-fn retried_remote_batch_counts_once() {
+fn retried_remote_batch_is_counted_once() {
     check_remote_batch(Fault::BackOut(1));
 }
 
@@ -89,7 +89,7 @@ fn recovered_outbox_batch_is_counted() {
     let (hq, proxy, gateway) = start_with_fault_proxy();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "DEV1", gateway.folder());
     proxy.arm(Fault::ReportFailure(1), None);
-    device.push("DEV.QUEUE.1", &["reply".to_owned()]).succeeded();
+    device.push("DEV.QUEUE.1", &["reply".to_owned()]).assert_success();
     wait::until("the batch is counted", TIMEOUT, || (gateway.source("outbox")["moved"] == 1).then_some(()));
     assert_eq!((proxy.all_fired(), hq.depth("DEV.QUEUE.1")), (true, 1));
 }

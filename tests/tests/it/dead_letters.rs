@@ -60,7 +60,7 @@ fn bad_addresses_are_dead_lettered_without_blocking() {
 }
 
 #[test]
-fn full_device_dead_letters_with_q_full() {
+fn message_for_full_device_is_dead_lettered() {
     let mut service = Service::prepare(GATEWAY).with_args(&["--config", "small.toml"]);
     std::fs::write(service.folder().join("small.toml"), "[devices]\nmessages_max = 3\n").unwrap();
     service.restart();

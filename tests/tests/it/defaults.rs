@@ -34,7 +34,7 @@ const REQUIRED_QUEUES: &[&str] = &[
     "SYSTEM.DEFAULT.INITIATION.QUEUE",
 ];
 
-fn deadq(admin: &mut Mq) -> String {
+fn dead_letter_queue_name(admin: &mut Mq) -> String {
     let object = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
     let handle = admin.open_object(object, OpenOptions::INQUIRE).unwrap();
     admin.inquire_text(handle, Selector::CA_DEAD_LETTER_Q_NAME, 48).unwrap()
@@ -45,7 +45,7 @@ fn default_objects_exist() {
     let service = Service::start(GATEWAY);
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     assert_eq!(admin.queue_manager(), "QM1");
-    assert_eq!(deadq(&mut admin), "DEV.DEAD.LETTER.QUEUE");
+    assert_eq!(dead_letter_queue_name(&mut admin), "DEV.DEAD.LETTER.QUEUE");
     let mut mismatches = Vec::new();
     for &(name, usage, depth_max, length_max) in QUEUES {
         let selectors = [

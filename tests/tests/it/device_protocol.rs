@@ -171,7 +171,7 @@ fn python_device_interoperates_over_version_1() {
             .args(["127.0.0.1", &service.devices().port().to_string(), "DEV1"])
             .arg(service.folder().join("db"))
             .args(put);
-        Process::run("python", command, service.folder(), TIMEOUT).succeeded().stdout
+        Process::run("python", command, service.folder(), TIMEOUT).assert_success().stdout
     };
     assert_eq!(run(&["DEV.QUEUE.1", "reading"]).trim(), "put 1 taken\nORDERS b'one'");
     assert_eq!(run(&[]), "");

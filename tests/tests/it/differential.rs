@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use integration_tests::relay::Relay;
+use integration_tests::relay::CapturingProxy;
 use integration_tests::service::Service;
 use mq_client::{ConnectOptions, Connection, Password};
 use mq_wire::{
@@ -76,14 +76,14 @@ fn mq_client_matches_java_client_bytes() {
     add_user(&service, USER, PASSWORD, &["--group", "mqm"]);
     service.restart();
     service.mqsc("DEFINE QLOCAL(CALLS)");
-    let relay = Relay::start(service.mq(), &service.folder().join("calls.pcap")).unwrap();
+    let relay = CapturingProxy::start(service.mq(), &service.folder().join("calls.pcap")).unwrap();
     let port = relay.address().port();
     let (mut unjustified, mut used) = (Vec::new(), vec![false; ALLOWED_DIFFERENCES.len()]);
     for ccsid in [850, 1208, 500] {
         service.mqsc(&format!("ALTER QMGR CCSID({ccsid})"));
         let java_sent = segments(&relay.record(|| {
             let args = [port.to_string(), CHANNEL.to_owned(), USER.to_owned()];
-            java.run("Differential", &args, service.folder(), Duration::from_secs(120)).succeeded();
+            java.run("Differential", &args, service.folder(), Duration::from_secs(120)).assert_success();
         }));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let ours = segments(&relay.record(|| runtime.block_on(make_calls(port)).unwrap()));

@@ -31,7 +31,7 @@ fn run(service: &Service, line: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-fn state(service: &Service) -> Vec<String> {
+fn state_snapshot(service: &Service) -> Vec<String> {
     let devices: serde_json::Value = serde_json::from_str(&service.get("/devices").1).unwrap();
     let fields = ["name", "state", "credential", "paused", "waiting", "in_doubt"];
     let devices = devices["items"]
@@ -75,9 +75,9 @@ fn dry_run_predicts_status_and_counts() {
         ("park release Y", 1, "nothing is parked"),
         ("devices rotate A --out missing/tokens", 1, "cannot create"),
     ] {
-        let before = state(&service);
+        let before = state_snapshot(&service);
         let predicted = run(&service, &format!("{line} --dry-run"));
-        assert_eq!(state(&service), before, "{line}");
+        assert_eq!(state_snapshot(&service), before, "{line}");
         for (code, output) in [predicted, run(&service, line)] {
             assert!(code == Some(status) && output.contains(text), "{line}: {code:?} {output}");
         }
@@ -135,7 +135,7 @@ fn unscoped_commands_prompt_on_terminal() {
         let output = child.wait_with_output().unwrap();
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
-    let before = state(&service);
+    let before = state_snapshot(&service);
     for (line, effect) in [
         ("park purge", "2 messages for device X would be purged"),
         ("park release", "device Y would be registered"),
@@ -146,7 +146,7 @@ fn unscoped_commands_prompt_on_terminal() {
     }
     let (succeeded, output) = on_terminal("2>/dev/null park purge", "\n");
     assert!(!succeeded && output.contains("Continue?"), "{output}");
-    assert_eq!(state(&service), before);
+    assert_eq!(state_snapshot(&service), before);
     let (succeeded, output) = on_terminal("park purge X", "");
     assert!(succeeded && !output.contains("Continue"), "{output}");
     assert!(on_terminal("park purge", "y\n").0 && on_terminal("sources pause --yes", "").0);

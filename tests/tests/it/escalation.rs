@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a service and connects as Eve, who may use her own queue, send to devices and issue commands, but
 /// may not put to PAYMENTS.
-fn start_with_eve() -> (Service, Mq) {
+fn start_with_restricted_user() -> (Service, Mq) {
     let service = Service::start(GATEWAY);
     mqsc(
         &service,
@@ -39,7 +39,7 @@ fn send_command(eve: &mut Mq, id: CommandId, parameters: Vec<Parameter>, reply_t
 
 #[test]
 fn indirect_puts_require_put_authority() {
-    let (service, mut eve) = start_with_eve();
+    let (service, mut eve) = start_with_restricted_user();
     let mut admin = Mq::connect(&service.connect_options("DEV.ADMIN.SVRCONN")).unwrap();
     let letters = admin.open("DEV.DEAD.LETTER.QUEUE", "", OpenOptions::INPUT_SHARED).unwrap();
     let mut assert_refused = |case: &str| {
@@ -64,7 +64,7 @@ fn indirect_puts_require_put_authority() {
 
 #[test]
 fn description_cannot_inject_commands_into_dump() {
-    let (service, mut eve) = start_with_eve();
+    let (service, mut eve) = start_with_restricted_user();
     let parameters = vec![
         Parameter::text(ParameterId::CA_Q_NAME, "EVE"),
         Parameter::int(ParameterId::IA_Q_TYPE, 1),

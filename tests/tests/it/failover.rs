@@ -11,7 +11,7 @@ use integration_tests::ha::{Node, Nodes, Role};
 use integration_tests::jms::Api;
 use integration_tests::linked::{app, get_texts};
 use integration_tests::postgres::Cluster;
-use integration_tests::process::{self, Finished, Process};
+use integration_tests::process::{self, Process, ProcessOutput};
 use integration_tests::service::Service;
 use integration_tests::{remote, tools, wait};
 
@@ -27,7 +27,7 @@ fn start_standby_and_active(cluster: &Cluster, config: &str) -> Nodes {
 }
 
 /// Runs a gateway command with `input` on stdin. The arguments in `line` are separated by spaces.
-fn run(line: &str, input: &str) -> Finished {
+fn run(line: &str, input: &str) -> ProcessOutput {
     let (mut command, folder) = (Command::new(GATEWAY), process::folder());
     std::fs::write(folder.path().join("input"), input).unwrap();
     command.args(line.split(' ')).stdin(std::fs::File::open(folder.path().join("input")).unwrap());
@@ -39,7 +39,7 @@ fn tools_and_devices_skip_standby() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start_standby_and_active(&cluster, "");
     let connect = format!("--connect DEV.ADMIN.SVRCONN/TCP/{}", nodes.conname());
-    run(&format!("amqsput {connect} ORDERS%DEV1 GATE1"), "down\n").succeeded();
+    run(&format!("amqsput {connect} ORDERS%DEV1 GATE1"), "down\n").assert_success();
     let device = Device::new(DEVICE_SIM, nodes.list(Service::devices), "DEV1", nodes[0].folder());
     assert!(device.pull(1)[0].to_string().contains("down"));
     device.push("DEV.QUEUE.1", &["up".to_owned()]);
@@ -60,12 +60,12 @@ fn admin_commands_find_active_node() {
     let mut nodes = start_standby_and_active(&cluster, "");
     let list = nodes.list(Service::admin);
     let admin = |node: &Service| format!("--admin {list} --data {}", node.data().display());
-    run(&format!("runmqsc {}", admin(&nodes[1])), "DEFINE QLOCAL(FOUND)\n").succeeded();
+    run(&format!("runmqsc {}", admin(&nodes[1])), "DEFINE QLOCAL(FOUND)\n").assert_success();
     nodes[1].freeze();
     nodes[0].wait_until(Role::Active);
     let reversed =
         format!("--admin {},{} --data {}", nodes[1].admin(), nodes[0].admin(), nodes[0].data().display());
-    assert!(run(&format!("dmpmqcfg {reversed}"), "").succeeded().stdout.contains("FOUND"));
+    assert!(run(&format!("dmpmqcfg {reversed}"), "").assert_success().stdout.contains("FOUND"));
 
     nodes[1].resume();
     nodes[1].wait_until(Role::Standby);
@@ -88,9 +88,9 @@ fn source_outbox_and_tools_fail_over() {
     let exchange = |hq: &mut Nodes, text: &str| {
         let active = hq.active();
         let put = format!("amqsput --persistent --connect DEV.APP.SVRCONN/TCP/{} Q%DEV1 GATE1", hq.conname());
-        run(&put, text).succeeded();
+        run(&put, text).assert_success();
         device.push("DEV.QUEUE.1@HQ", &[text.to_owned()]);
-        let pulled = device.start_pull(&["--max", "1", "--wait", "170"]).wait(TIMEOUT).succeeded();
+        let pulled = device.start_pull(&["--max", "1", "--wait", "170"]).wait(TIMEOUT).assert_success();
         assert!(pulled.stdout.contains(text), "{pulled:?}");
         assert_eq!(get_texts(&mut app(&hq[active]), "DEV.QUEUE.1", 1), [text]);
     };
@@ -126,23 +126,23 @@ fn fleet_fails_over_from_frozen_node() {
     let delivered = |node: &Service| node.status()["area"]["ends"]["delivered"].as_u64();
     wait::until("a delivery", TIMEOUT, || delivered(&nodes[0]).filter(|count| *count > 0));
     nodes[0].freeze();
-    fleet.wait(TIMEOUT).succeeded();
+    fleet.wait(TIMEOUT).assert_success();
     assert_eq!(delivered(&nodes[1]), Some(60));
 }
 
 #[test]
 fn ibm_jms_reconnects_after_node_loss() {
-    jms_reconnects(false, Node::destroy);
+    assert_jms_reconnects(false, Node::destroy);
 }
 
 #[test]
 fn ibm_jms_reconnects_after_node_freeze() {
     if tools::is_full_run() {
-        jms_reconnects(true, Node::freeze);
+        assert_jms_reconnects(true, Node::freeze);
     }
 }
 
-fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
+fn assert_jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
     let (Some(java), Some(cluster)) = (crate::jms::client(Api::Javax), Cluster::start(0)) else { return };
     let mut nodes = start_standby_and_active(&cluster, "");
     nodes[1].mqsc("ALTER CHANNEL(DEV.APP.SVRCONN) CHLTYPE(SVRCONN) HBINT(5)");
@@ -161,5 +161,5 @@ fn jms_reconnects(accepts_any: bool, fault: fn(&mut Node)) {
     fault(&mut nodes[1]);
     nodes[0].wait_until(Role::Active);
     app(&nodes[0]).put_one("DEV.QUEUE.2", "", "taken over").unwrap();
-    application.wait(TIMEOUT).succeeded();
+    application.wait(TIMEOUT).assert_success();
 }

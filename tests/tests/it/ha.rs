@@ -11,7 +11,7 @@ use std::time::Duration;
 use integration_tests::ha::{Node, Nodes};
 use integration_tests::linked::app;
 use integration_tests::postgres::Cluster;
-use integration_tests::process::Finished;
+use integration_tests::process::ProcessOutput;
 use integration_tests::service::Service;
 use integration_tests::wait;
 use serde_json::Value;
@@ -75,14 +75,14 @@ fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
 }
 
 #[track_caller]
-fn assert_failed(finished: &Finished, expected: &str) {
+fn assert_failed(finished: &ProcessOutput, expected: &str) {
     assert!(!finished.status.success() && finished.stderr.contains(expected), "{expected:?} in {finished:?}");
 }
 
 /// Stops the node and checks its store.
 #[track_caller]
 fn assert_clean(node: &mut Node) {
-    node.stop().succeeded();
+    node.stop().assert_success();
     let report: Value = serde_json::from_str(&run_tool(node, &["store", "check", "--json"])).unwrap();
     assert_eq!(report["damaged"], false, "{report:#}");
 }

@@ -12,7 +12,7 @@ use integration_tests::service::Service;
 use mq_wire::Reason;
 use serde_json::Value;
 
-use crate::mqtt::{dead_letters, enrol, send, start, wait_until_shown};
+use crate::mqtt::{dead_letters, enrol, send, start, wait_for_device_details};
 use crate::run_tool;
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ fn call(service: &Service, request: &str, headers: &[&str], body: &str) -> Respo
     read_response(begin_request(service, request, headers, body))
 }
 
-fn next(service: &Service) -> Response {
+fn get_next_message(service: &Service) -> Response {
     call(service, "GET messages/next", &[], "")
 }
 
@@ -71,7 +71,7 @@ fn kill_and_restart(service: &mut Service) {
 #[test]
 fn message_is_redelivered_until_confirmed() {
     let mut service = start("");
-    assert_eq!(next(&service).status, 204);
+    assert_eq!(get_next_message(&service).status, 204);
     let poll = begin_request(&service, "GET messages/next?wait=30", &[], "");
     // A put does not disturb the poll.
     assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
@@ -82,19 +82,19 @@ fn message_is_redelivered_until_confirmed() {
         ("one", "CMD", "no-store")
     );
     let confirm = format!("DELETE messages/{}", first.header("mq-uid"));
-    assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
+    assert_eq!(get_next_message(&service).header("mq-uid"), first.header("mq-uid"));
     kill_and_restart(&mut service);
-    assert_eq!(next(&service).header("mq-uid"), first.header("mq-uid"));
+    assert_eq!(get_next_message(&service).header("mq-uid"), first.header("mq-uid"));
 
     // Another device cannot confirm the message.
     call(&service, &format!("DELETE /v1/devices/DEV-2/messages/{}", first.header("mq-uid")), &[], "");
-    assert_eq!(next(&service).body, "one");
+    assert_eq!(get_next_message(&service).body, "one");
     for _ in 0..2 {
         assert_eq!(call(&service, &confirm, &[], "").status, 204);
         kill_and_restart(&mut service);
-        assert_eq!(next(&service).body, "two");
+        assert_eq!(get_next_message(&service).body, "two");
     }
-    wait_until_shown(&service, "DEV-1", "http");
+    wait_for_device_details(&service, "DEV-1", "http");
 }
 
 #[test]
@@ -108,15 +108,15 @@ fn message_can_be_released_deferred_and_rejected() {
             204
         );
     };
-    let first = next(&service);
+    let first = get_next_message(&service);
     settle(&first, "release");
-    let again = next(&service);
+    let again = get_next_message(&service);
     assert_eq!(again.body, "one");
     // A late duplicate of the first release does not affect the second delivery.
     settle(&first, "release?delay=3600");
-    assert_eq!(next(&service).header("etag"), again.header("etag"));
+    assert_eq!(get_next_message(&service).header("etag"), again.header("etag"));
     settle(&again, "release?delay=3600");
-    let second = next(&service);
+    let second = get_next_message(&service);
     for _ in 0..2 {
         settle(&second, "reject?reason=2110");
     }
@@ -124,7 +124,7 @@ fn message_can_be_released_deferred_and_rejected() {
     assert!(
         matches!(&letters[..], [(header, data)] if header.reason == Reason::FORMAT_ERROR && data == "two")
     );
-    assert_eq!(next(&service).status, 204);
+    assert_eq!(get_next_message(&service).status, 204);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn headers_pass_between_devices() {
         "Mq-Properties: Colour=gr%C3%BCn",
     ];
     assert_eq!(call(&service, "POST /v1/devices/DEV2/queues/CHAT%25DEV_1", &headers, "{}").status, 201);
-    let got = next(&service);
+    let got = get_next_message(&service);
     assert_eq!(got.header("mq-correlation-id"), format!("{:0<48}", "c0ffee"));
     assert_eq!([got.header("mq-priority"), got.header("mq-properties")], ["4", "Colour=gr%C3%BCn"]);
     assert_eq!(got.header("content-type"), "text/plain; charset=utf-8");
@@ -194,7 +194,7 @@ fn errors_have_status_and_reason() {
         assert!(response.status == status && response.body.contains(text), "{request}: {response:?}");
     }
     assert_eq!(
-        [call(&service, "GET messages/next", &[&bearer], "").status, next(&service).status],
+        [call(&service, "GET messages/next", &[&bearer], "").status, get_next_message(&service).status],
         [204, 401]
     );
     run_tool(&service, &["devices", "revoke", "DEV-1"]);
@@ -212,7 +212,7 @@ fn temporary_put_failures_are_retryable() {
     assert_eq!(read_response(broken).status, 408);
     run_tool(&service, &["devices", "disable", "DEV-1"]);
     let response = put();
-    assert_eq!((response.status, next(&service).status), (503, 403));
+    assert_eq!((response.status, get_next_message(&service).status), (503, 403));
     assert!(response.body.contains("disabled") && !response.header("retry-after").is_empty());
 }
 
@@ -221,7 +221,7 @@ fn rate_limited_delivery_does_not_block_puts() {
     let service = start("[limits]\ndevice_bytes_per_second_max = 1000\n");
     send(&service, "DEV_1", &[&"x".repeat(200_000)]);
     let _poll = begin_request(&service, "GET messages/next", &[], "");
-    wait_until_shown(&service, "DEV-1", "not confirmed yet");
+    wait_for_device_details(&service, "DEV-1", "not confirmed yet");
     assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
 }
 
@@ -229,7 +229,7 @@ fn rate_limited_delivery_does_not_block_puts() {
 fn unsettled_poison_message_is_isolated() {
     let service = start("");
     send(&service, "DEV_1", &["poison", "innocent"]);
-    let attempts = (0..40).take_while(|_| next(&service).body == "poison").count();
+    let attempts = (0..40).take_while(|_| get_next_message(&service).body == "poison").count();
     assert!((11..40).contains(&attempts), "{attempts}");
     assert_eq!(dead_letters(&service, 1), [(Reason::BACKOUT_THRESHOLD_REACHED, "poison".into())]);
 
@@ -237,7 +237,7 @@ fn unsettled_poison_message_is_isolated() {
     for _ in 0..15 {
         begin_request(&service, "GET messages/next", &[], "").read_exact(&mut [0; 20]).unwrap();
     }
-    assert_eq!(next(&service).body, "innocent");
+    assert_eq!(get_next_message(&service).body, "innocent");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use integration_tests::device::Device;
 use integration_tests::frames::FrameClient;
 use integration_tests::mq::{Mq, dead_letter, persistent, reason};
-use integration_tests::relay::Relay;
+use integration_tests::relay::CapturingProxy;
 use integration_tests::service::Service;
 use integration_tests::{linked, remote, wait};
 use mq_client::{ConnectOptions, GetResult, Password};
@@ -54,7 +54,7 @@ fn with_reports(report: ReportOptions, queue: &str) -> Mqmd {
 #[test]
 fn generated_mqsc_grants_only_required_access() {
     let config = "[queue_manager]\nname = 'HQ'\ndev_objects = false\n[gateway]\nname = 'GATEHQ'\n";
-    let mut hq = Service::prepare(GATEWAY).named("HQ", "GATEHQ").with_config(config);
+    let mut hq = Service::prepare(GATEWAY).with_names("HQ", "GATEHQ").with_config(config);
     add_user(&hq, "mqegate", "secret", &[]);
     add_user(&hq, "admin", "other", &["--group", "mqm"]);
     hq.restart();
@@ -157,7 +157,7 @@ fn dead_letter_keeps_remaining_expiry() {
 fn remote_calls_are_ibm_mq_compatible() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
-    let relay = Relay::start(hq.mq(), &hq.folder().join("calls.pcap")).unwrap();
+    let relay = CapturingProxy::start(hq.mq(), &hq.folder().join("calls.pcap")).unwrap();
     let mut gateway = remote::gateway_at(GATEWAY, relay.address(), "", "");
     let recorded = relay.record(|| {
         gateway.restart();

@@ -317,7 +317,7 @@ fn runmqsc_retypes_system_queue_and_rejects_yaml() {
     let mut service = Service::start(GATEWAY);
     for _ in 0..2 {
         service.mqsc("DEFINE QLOCAL('SYSTEM.REST.REPLY.QUEUE') MAXDEPTH(7) REPLACE");
-        service.stop().succeeded();
+        service.stop().assert_success();
         service.restart();
         assert!(service.mqsc("DISPLAY QLOCAL(SYSTEM.REST.REPLY.QUEUE) MAXDEPTH").contains("MAXDEPTH(7)"));
     }

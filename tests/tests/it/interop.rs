@@ -10,7 +10,7 @@ use std::time::Duration;
 use integration_tests::device::Device;
 use integration_tests::java::Java;
 use integration_tests::process::Process;
-use integration_tests::relay::Relay;
+use integration_tests::relay::CapturingProxy;
 use integration_tests::service::Service;
 use integration_tests::{remote, tools};
 use pretty_assertions::assert_eq;
@@ -88,7 +88,7 @@ fn java_put_reaches_device_through_remote_source() {
     let mut gateway = remote::gateway(GATEWAY, &hq, "", "[devices]\npattern = \"Device*\"\n");
     gateway.restart();
     let put = strings(&[&hq.mq().port(), &"HQ", &"QueueA%Device0001", &"GATE1", &"word for word"]);
-    java.run("Article", &put, hq.folder(), TIMEOUT).succeeded();
+    java.run("Article", &put, hq.folder(), TIMEOUT).assert_success();
     let device = Device::new(DEVICE_SIM, gateway.devices(), "Device0001", gateway.folder());
     let message = &device.pull(1)[0];
     assert_eq!(message["queue"], "QueueA");
@@ -104,11 +104,11 @@ fn java_client_exchanges_messages_with_fleet() {
     let (Some(java), Some(tshark)) = (java(), tools::program("tshark")) else { return };
     let service = Service::start(GATEWAY);
     let capture = service.folder().join("mq.pcap");
-    let relay = Relay::start(service.mq(), &capture).unwrap();
+    let relay = CapturingProxy::start(service.mq(), &capture).unwrap();
     let port = relay.address().port();
 
     let put = strings(&[&"put", &port, &DEVICES, &MESSAGES, &50, &SIZE]);
-    let exited = java.run("Fleet", &put, service.folder(), TIMEOUT).succeeded();
+    let exited = java.run("Fleet", &put, service.folder(), TIMEOUT).assert_success();
     assert!(exited.stdout.contains(&format!("put {MESSAGES}")), "{}", exited.stdout);
     service.wait_until_transferred();
 
@@ -121,7 +121,7 @@ fn java_client_exchanges_messages_with_fleet() {
     check_message(&pulled[42][0]);
 
     let replies = strings(&[&"answers", &port, &"DEV.QUEUE.1", &MESSAGES, &30_000]);
-    let exited = java.run("Fleet", &replies, service.folder(), TIMEOUT).succeeded();
+    let exited = java.run("Fleet", &replies, service.folder(), TIMEOUT).assert_success();
     let received: BTreeSet<&str> = exited.stdout.lines().collect();
     let expected: BTreeSet<String> = (0..MESSAGES).map(|number| format!("answer {number}")).collect();
     assert_eq!(received, expected.iter().map(String::as_str).collect());
@@ -200,7 +200,7 @@ fn dissect(tshark: &Path, capture: &Path, port: u16) {
         let mut command = Command::new(tshark);
         command.arg("-r").arg(capture).args(["-d", &format!("tcp.port=={port},mq"), "-Y", filter]);
         command.args(["-T", "fields", "-e", "frame.number", "-e", "_ws.col.Info"]);
-        let exited = Process::run(name, command, folder, TIMEOUT).succeeded();
+        let exited = Process::run(name, command, folder, TIMEOUT).assert_success();
         exited.stdout.lines().map(str::to_owned).collect()
     };
     let all = lines("tshark-mq", "mq");

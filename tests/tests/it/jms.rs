@@ -37,7 +37,7 @@ fn log_in(service: &Service) -> Vec<String> {
 fn run(java: &Java, service: &Service, mut options: Vec<String>, program: &str, args: &[&str]) -> String {
     options.push(format!("-Dport={}", service.mq().port()));
     let args: Vec<_> = args.iter().map(ToString::to_string).collect();
-    java.start_with(&options, program, &args, service.folder()).wait(TIMEOUT).succeeded().stdout
+    java.start_with(&options, program, &args, service.folder()).wait(TIMEOUT).assert_success().stdout
 }
 
 fn check_all(api: Api, with_user: bool, with_tls: bool) {
@@ -94,9 +94,9 @@ fn message_listener_does_not_delay_shutdown() {
         ([format!("-Dport={}", service.mq().port())], ["Devices.listenUntilShutdown".to_owned()]);
     let mut application = java.start_with(&options, "Checks", &args, service.folder());
     assert_eq!(application.line(TIMEOUT).as_deref(), Some("listening"));
-    let log = service.stop().succeeded().stderr;
+    let log = service.stop().assert_success().stderr;
     assert!(!log.contains("grace period expired"), "{log}");
-    application.wait(TIMEOUT).succeeded();
+    application.wait(TIMEOUT).assert_success();
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn replies_reach_devices_with_unusual_names() {
         device
             .start_push("DEV.QUEUE.1", &[device.name().to_owned()], &["--reply-to", "ANSWERS"])
             .wait(TIMEOUT)
-            .succeeded();
+            .assert_success();
     }
     run(java, &service, Vec::new(), "Checks", &["Devices.replyToAll"]);
     for device in &devices {
@@ -172,7 +172,7 @@ fn jms_safe_reply_to_can_be_disabled() {
         device
             .start_push("DEV.QUEUE.1", &["request".to_owned()], &["--reply-to", "ANSWERS"])
             .wait(TIMEOUT)
-            .succeeded();
+            .assert_success();
         let mut application =
             integration_tests::mq::Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
         assert_eq!(application.drain("DEV.QUEUE.1")[0].md.reply_to_q.to_string(), expected);

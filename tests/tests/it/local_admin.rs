@@ -20,7 +20,7 @@ const ADMIN_TLS: &str =
 /// Runs a script that must succeed, and returns its combined stdout and stderr.
 #[track_caller]
 fn run(folder: &Path, script: &str) -> String {
-    shell(folder, &format!("exec 2>&1; {script}")).succeeded().stdout
+    shell(folder, &format!("exec 2>&1; {script}")).assert_success().stdout
 }
 
 #[test]

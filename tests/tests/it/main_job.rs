@@ -46,7 +46,8 @@ async fn pull_and_reply(gateway: String, number: usize) -> Vec<usize> {
 #[test]
 fn large_fleet_pulls_and_replies_exactly_once() {
     let Some(java) = java() else { return };
-    let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config("[gateway]\nname = 'GATEHQ'\n");
+    let mut hq =
+        Service::prepare(GATEWAY).with_names("QM1", "GATEHQ").with_config("[gateway]\nname = 'GATEHQ'\n");
     add_user(&hq, "mqegate", "secret", &[]);
     hq.restart();
     let password = hq.folder().join("password");
@@ -69,7 +70,7 @@ fn large_fleet_pulls_and_replies_exactly_once() {
 
     let fleet = |args: String| {
         let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
-        java.run("Fleet", &args, hq.folder(), TIMEOUT).succeeded().stdout
+        java.run("Fleet", &args, hq.folder(), TIMEOUT).assert_success().stdout
     };
     let port = hq.mq().port();
     fleet(format!("put {port} {DEVICES} {MESSAGES} 100 200"));

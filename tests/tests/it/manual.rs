@@ -54,7 +54,7 @@ fn run(script: &str) -> String {
     // `timeout` stops the whole process group, background services included.
     let mut command = Command::new("timeout");
     command.args(["120", "bash", "-euc", &format!("{setup}\n{script}")]).current_dir(folder.path());
-    Process::run("example", command, folder.path(), Duration::from_secs(150)).succeeded().stdout
+    Process::run("example", command, folder.path(), Duration::from_secs(150)).assert_success().stdout
 }
 
 #[track_caller]

@@ -15,7 +15,7 @@ use integration_tests::{tools, wait};
 use mq_client::ConnectOptions;
 use mq_wire::QMgrName;
 use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
-use mqe::parts::{PART_BYTES, Span};
+use mqe::parts::{PART_BYTES, PartSpan};
 use mqe::{DeviceMessage, Incarnation, RequestId, Sequence, SessionId};
 
 use crate::mqtt::start;
@@ -49,7 +49,7 @@ fn http_put(address: SocketAddr, device: &str, length: usize, sent: usize) -> Tc
     open(address, &[head.into_bytes(), vec![0; sent]].concat())
 }
 
-fn publication(device: &str, length: usize) -> mqtt::Publish {
+fn publish_packet(device: &str, length: usize) -> mqtt::Publish {
     mqtt::publish(&format!("devices/{device}/out/{QUEUE}"), QoS::AtLeastOnce, 1, &"x".repeat(length))
 }
 
@@ -57,7 +57,7 @@ fn publication(device: &str, length: usize) -> mqtt::Publish {
 fn mqtt_bytes(device: &str, length: usize, sent: usize) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     Packet::Connect(mqtt::connect(device, true), None, None).write(&mut bytes, None).unwrap();
-    Packet::Publish(publication(device, length)).write(&mut bytes, None).unwrap();
+    Packet::Publish(publish_packet(device, length)).write(&mut bytes, None).unwrap();
     bytes[..bytes.len() - (length - sent)].to_vec()
 }
 
@@ -83,7 +83,7 @@ fn send_first_parts(service: &Service, device: &str) -> TcpStream {
     let hello = Hello { part_bytes: PART_BYTES, ..Hello::new(device.parse().unwrap()) };
     let mut frames = FrameClient::resume(service.devices(), hello, Vec::new());
     for offset in (0..SENT as u32).step_by(PART_BYTES as usize) {
-        let span = Span { offset, total: LENGTH as u32, checksum: 0 };
+        let span = PartSpan { offset, total: LENGTH as u32, checksum: 0 };
         frames.send(&Frame::PutPart(span, native_put(PART_BYTES as usize)));
     }
     frames.into_stream()
@@ -118,7 +118,7 @@ fn stall_every_protocol(service: &Service) -> [TcpStream; 6] {
 }
 
 #[track_caller]
-fn wait_until_counted(service: &Service, bytes: usize) {
+fn wait_for_incoming_bytes(service: &Service, bytes: usize) {
     // Allow 1% for protocol headers.
     let is_near = || (service.metric("mqe_incoming_bytes") as usize).abs_diff(bytes) <= bytes / 100;
     wait::until(&format!("{bytes} incoming bytes"), TIMEOUT, || is_near().then_some(()));
@@ -128,7 +128,7 @@ fn wait_until_counted(service: &Service, bytes: usize) {
 fn every_listener_counts_partial_uploads() {
     let service = start("[limits]\nupload_stall_seconds_max = 3600");
     let streams = stall_every_protocol(&service);
-    wait_until_counted(&service, streams.len() * SENT);
+    wait_for_incoming_bytes(&service, streams.len() * SENT);
     let status = run_tool(&service, &["status"]);
     assert!(
         ["1.4", "1.5"].iter().any(|used| status.contains(&format!("{used} MiB of 256.0 MiB"))),
@@ -136,7 +136,7 @@ fn every_listener_counts_partial_uploads() {
     );
     streams.iter().for_each(|stream| stream.shutdown(Shutdown::Write).unwrap());
     // The parts of the multi-part put are kept, so that the device can resume it.
-    wait_until_counted(&service, SENT);
+    wait_for_incoming_bytes(&service, SENT);
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn stalled_and_interrupted_uploads_are_evicted() {
     // Dropping the stream could reset the connection, and lose the end of the last part.
     parts.shutdown(Shutdown::Write).unwrap();
     read_until_closed(parts);
-    wait_until_counted(&service, SENT);
+    wait_for_incoming_bytes(&service, SENT);
     let stalled = http_put(service.http(), "DEV_STALLED", LENGTH, SENT);
-    wait_until_counted(&service, 2 * SENT);
+    wait_for_incoming_bytes(&service, 2 * SENT);
     // This put is larger than the whole budget, so both uploads must be evicted.
     let put = || read_until_closed(http_put(service.http(), "DEV1", 2 << 20, 2 << 20));
     wait::until("the put", TIMEOUT, || put().starts_with("HTTP/1.1 201").then_some(()));
     assert!(read_until_closed(stalled).starts_with("HTTP/1.1 408"));
-    wait_until_counted(&service, 0);
+    wait_for_incoming_bytes(&service, 0);
 }
 
 #[test]
@@ -179,8 +179,8 @@ fn put_over_budget_gets_retryable_error() {
     // A fully received PUBLISH stays in memory while its queue is full.
     service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(0)");
     let mut holder = Client::connect(&service, mqtt::connect("DEV_HOLDER", true), false);
-    holder.send(Packet::Publish(publication("DEV_HOLDER", LENGTH)));
-    wait_until_counted(&service, LENGTH);
+    holder.send(Packet::Publish(publish_packet("DEV_HOLDER", LENGTH)));
+    wait_for_incoming_bytes(&service, LENGTH);
     let mut device = connect_native(&service, "DEV3");
     let mut client = Client::connect(&service, mqtt::connect("DEV2", true), false);
     let address = service.http();
@@ -193,7 +193,7 @@ fn put_over_budget_gets_retryable_error() {
             );
         });
         scope.spawn(move || {
-            client.send(Packet::Publish(publication("DEV2", LENGTH)));
+            client.send(Packet::Publish(publish_packet("DEV2", LENGTH)));
             assert_eq!(client.expect_disconnect(), DisconnectReasonCode::ServerBusy);
         });
         device.send(&Frame::Put(native_put(LENGTH)));
@@ -235,7 +235,7 @@ fn memory_stays_within_budget_under_load() {
         let puts: Vec<_> = (0..clients).map(|_| scope.spawn(put)).collect();
         let mut device = Client::connect(&service, mqtt::connect("DEV1", true), false);
         wait::until("the MQ clients", 5 * TIMEOUT, || {
-            assert_eq!(device.put(publication("DEV1", 200_000)).0, PubAckReason::Success);
+            assert_eq!(device.put(publish_packet("DEV1", 200_000)).0, PubAckReason::Success);
             assert!(service.metric("mqe_incoming_bytes") <= f64::from(budget));
             puts.iter().all(thread::ScopedJoinHandle::is_finished).then_some(())
         });

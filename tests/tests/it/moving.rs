@@ -29,13 +29,13 @@ fn device_follows_move_to_new_gateway() {
         [("first", None), (&long, Some((0, 2))), ("back", Some((1, 1))), ("there again", Some((0, 2)))]
     {
         if let Some((index, to)) = move_step {
-            let output = peers.move_device(index, &format!("DEV1 --to GATE{to}")).succeeded().stdout;
+            let output = peers.move_device(index, &format!("DEV1 --to GATE{to}")).assert_success().stdout;
             assert!(output.contains(&format!("was moved to gateway GATE{to}")), "{output}");
         }
         app.put_one("ORDERS%DEV1", "GATE1", text.to_owned()).unwrap();
         assert!(pull.line(TIMEOUT).unwrap().contains(text));
     }
-    pull.wait(TIMEOUT).succeeded();
+    pull.wait(TIMEOUT).assert_success();
     peers.gateways[0].kill();
     device.push("DEV.QUEUE.1", &["reading".to_owned()]);
     assert_eq!(peers.gateways[1].depth("DEV.QUEUE.1"), 1);
@@ -62,21 +62,21 @@ fn wrong_peer_secret_leaves_device_in_place() {
         let refused = peers.move_device(0, args);
         assert!(!refused.status.success() && refused.stderr.contains(expected_error), "{refused:?}");
     }
-    peers.move_device(0, "DEV1 --to GATE2 --wait 0").succeeded();
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0").assert_success();
     wait::until("the reason in status", TIMEOUT, || {
         old.status()["problems"].to_string().contains("the same secret").then_some(())
     });
     Device::new(DEVICE_SIM, old.devices(), "DEV1", old.folder()).pull(1);
-    assert!(peers.move_device(0, "DEV1 --abandon").succeeded().stdout.contains("is served here"));
+    assert!(peers.move_device(0, "DEV1 --abandon").assert_success().stdout.contains("is served here"));
     assert_eq!(peers.gateways[1].device("DEV1"), None);
 }
 
 #[test]
-fn moved_device_is_not_listed_as_unseen() {
+fn moved_device_is_not_listed_as_inactive() {
     let peers = Peers::start(GATEWAY);
     let [old, new] = &peers.gateways;
     Device::new(DEVICE_SIM, old.devices(), "DEV1", old.folder()).push("DEV.QUEUE.1", &["reading".to_owned()]);
-    peers.move_device(0, "DEV1 --to GATE2").succeeded();
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
     for (gateway, seconds, is_listed) in [(old, 0, false), (new, 86_400, false), (new, 0, true)] {
         let (status, page) = gateway.get(&format!("/devices?unseen_for_s={seconds}"));
         assert_eq!((status, page.contains("DEV1")), (200, is_listed), "{page}");
@@ -85,7 +85,7 @@ fn moved_device_is_not_listed_as_unseen() {
 
 /// Starts GATE1, GATE2 and GATE3 as peers. `address_prefix` is prepended to each peer's address list.
 fn start_three_gateways(address_prefix: &str) -> [Service; 3] {
-    let gateways = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).named("QM1", name));
+    let gateways = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).with_names("QM1", name));
     let peers = gateways.each_ref().map(|gateway| (gateway.names().1, gateway.devices()));
     gateways.map(|gateway| {
         let own = gateway.names().1;
@@ -175,14 +175,14 @@ fn device_is_adopted_after_losing_old_gateway() {
     put(&peers.gateways[0], "transferred");
     // Hold back the response to the transferred batch, so that it is lost.
     let trap = peers.proxy.hold_after(5);
-    peers.move_device(0, "DEV1 --to GATE2 --wait 0").succeeded();
+    peers.move_device(0, "DEV1 --to GATE2 --wait 0").assert_success();
     let held = trap.recv_timeout(TIMEOUT).unwrap();
     put(&peers.gateways[0], "left behind");
     assert!(peers.move_device(0, "DEV1 --adopt").stderr.contains("remove its [[peer]] section"));
     peers.gateways[0].kill();
     drop(held);
 
-    assert!(peers.move_device(1, "DEV1 --adopt").succeeded().stdout.contains("devices enable"));
+    assert!(peers.move_device(1, "DEV1 --adopt").assert_success().stdout.contains("devices enable"));
     assert!(peers.move_device(1, "DEV1 --adopt").stderr.contains("not held by an unfinished move"));
     run_tool(&peers.gateways[1], &["devices", "enable", "DEV1"]);
     assert_pulls(&at_new, &["transferred"]);

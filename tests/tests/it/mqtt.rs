@@ -49,7 +49,7 @@ pub(crate) fn enrol(service: &Service, id: &str) -> String {
 }
 
 #[track_caller]
-pub(crate) fn wait_until_shown(service: &Service, id: &str, text: &str) {
+pub(crate) fn wait_for_device_details(service: &Service, id: &str, text: &str) {
     wait::until(text, TIMEOUT, || run_tool(service, &["devices", "show", id]).contains(text).then_some(()));
 }
 
@@ -58,11 +58,11 @@ fn qos_1(topic: &str, payload: &str) -> Publish {
 }
 
 #[test]
-fn punctuated_ids_work_and_never_collide() {
+fn client_ids_with_punctuation_do_not_collide() {
     let service = start("[devices]\nrequire_token = true\n");
     for id in ["SHOP-0001", "00:1b:44:11:3a:b7", "0b0e4f0c-5a3e-4c56-9d3c-6f1f0a7c9e21"] {
         let (token, name) = (enrol(&service, id), id.replace(['-', ':'], "_"));
-        wait_until_shown(&service, id, &format!("QUEUE%{name} at GATE1"));
+        wait_for_device_details(&service, id, &format!("QUEUE%{name} at GATE1"));
         send(&service, &name, &["hello"]);
         let log_in = |id: &str, token: &str| Client::try_connect(&service, connect(id, true), None, token);
         assert_eq!(log_in(id, "wrong").1.code, ConnectReturnCode::BadUserNamePassword);
@@ -87,7 +87,7 @@ fn native_device_takes_over_mqtt_session() {
     let service = start("[devices]\npattern = 'SHOP-*'\n");
     let client = Client::connect(&service, connect("SHOP-1", true), false);
     send(&service, "SHOP_1", &["hello"]);
-    wait_until_shown(&service, "SHOP-1", "has not subscribed to devices/SHOP-1/in/#");
+    wait_for_device_details(&service, "SHOP-1", "has not subscribed to devices/SHOP-1/in/#");
     let pull = |id| {
         let gateway = service.devices().to_string();
         let args = ["pull", "--gateway", &gateway, "--device", id, "--max", "1"];
@@ -198,7 +198,7 @@ fn qos_0_delivery_requires_class_opt_in() {
     let service = start("[[class]]\nname = 'lossy'\npattern = 'DEV2'\nqos_min = 0\n");
     let mut strict = Client::connect(&service, connect("DEV1", true), false);
     assert!(strict.subscribe("devices/DEV1/in/#", QoS::AtMostOnce).1.contains("qos_min"));
-    wait_until_shown(&service, "DEV1", "subscribe at QoS 1 or higher");
+    wait_for_device_details(&service, "DEV1", "subscribe at QoS 1 or higher");
 
     send(&service, "DEV2", &["once"]);
     assert_eq!(
@@ -264,10 +264,12 @@ fn refused_put_is_explained_or_dead_lettered() {
     let (code, text) = client.put(qos_1("devices/DEV1/out/DEV.NONE", "x"));
     assert!(code == PubAckReason::TopicNameInvalid && text.contains("2085"), "{text}");
     assert_eq!(client.put(qos_1("devices/DEV1/out/PAYROLL", "x")).0, PubAckReason::NotAuthorized);
-    wait_until_shown(&service, "DEV1", "2035");
+    wait_for_device_details(&service, "DEV1", "2035");
 
     let mut client = Client::connect_v3(&service, "DEV1");
-    let put = |queue: &str| v3(0x32, &[&string(&format!("devices/DEV1/out/{queue}")), &[0, 1], b"kept"]);
+    let put = |queue: &str| {
+        encode_v3_packet(0x32, &[&string(&format!("devices/DEV1/out/{queue}")), &[0, 1], b"kept"])
+    };
     client.send_bytes(&put("DEV.NONE"));
     assert_eq!(client.receive_bytes(4), [0x40, 2, 0, 1]);
     let (header, data) = dead_letter(&app(&service).drain("DEV.DEAD.LETTER.QUEUE")[0]);

@@ -139,7 +139,7 @@ fn route_command_also_works_offline() {
 }
 
 #[test]
-fn purges_parked_messages_for_one_or_all() {
+fn purges_parked_messages_per_device_or_globally() {
     let service = Service::start(GATEWAY);
     let mut app = app(&service);
     for (name, count) in [("PUMP7", 3), ("PUMP8", 1), ("PUMP9", 2)] {

@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use device_sim::device::{DeviceOptions, Flushed, NewPut, text_message};
+use device_sim::device::{DeviceOptions, FlushResult, NewPut, text_message};
 use integration_tests::device::Device;
 use integration_tests::mq::{Mq, dead_letter, persistent};
 use integration_tests::service::Service;
@@ -88,7 +88,7 @@ fn wait_for_messages(mq: &mut Mq, queue: &str) -> Vec<GetResult> {
 /// Puts `texts` from a device to `queue` at the gateway's default queue manager, and returns the outcomes.
 /// `change` can modify each put.
 #[track_caller]
-fn put(gateway: &Service, name: &str, queue: &str, texts: &[String], change: fn(&mut NewPut)) -> Flushed {
+fn put(gateway: &Service, name: &str, queue: &str, texts: &[String], change: fn(&mut NewPut)) -> FlushResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let options = DeviceOptions::new(gateway.devices().to_string(), name.parse().unwrap());
     let queue = QName::new(queue).unwrap();
@@ -131,7 +131,7 @@ fn put_wait_acknowledges_after_remote_commit() {
     waiting(&gateway, "the same three puts, with the device connected again");
     assert!(push.is_running(), "{}", push.log());
     hq.restart();
-    push.wait(TIMEOUT).succeeded();
+    push.wait(TIMEOUT).assert_success();
     let mut app = app(&hq);
     assert_eq!(drain_texts(&mut app, "DEV.QUEUE.1"), lines, "each once, in order");
     let status = gateway.status();

@@ -16,7 +16,7 @@ const PASSWORD: &str = "hush-hush";
 fn queue_manager() -> Service {
     let config = "[queue_manager]\nname = 'HQ'\ndev_objects = false\ntls = true\n[gateway]\nname = 'GATEHQ'\n\
                   [tls]\ncert_file = 'server.pem'\nkey_file = 'server.key'\nclient_ca_file = 'ca.pem'\n";
-    let mut hq = Service::prepare(GATEWAY).named("HQ", "GATEHQ").with_config(config);
+    let mut hq = Service::prepare(GATEWAY).with_names("HQ", "GATEHQ").with_config(config);
     assert!(Command::new(GATEWAY).arg("gen-certs").arg(hq.folder()).output().unwrap().status.success());
     add_user(&hq, "mqegate", PASSWORD, &[]);
     hq.restart();
@@ -36,7 +36,7 @@ fn gateway(hq: &Service, keys: &str) -> Service {
 }
 
 /// Runs `sources test`, and returns the checks that did not pass.
-fn findings(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
+fn failed_checks(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
     let output = command(
         gateway,
         &[&["sources", "test", "hq", "--json", "--config", "under-test.toml"], extra_args].concat(),
@@ -52,7 +52,7 @@ fn findings(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
 fn fix_all(hq: &Service, gateway: &Service) -> Vec<String> {
     let mut fixed = Vec::new();
     for _ in 0..6 {
-        let found = findings(gateway, &[]);
+        let found = failed_checks(gateway, &[]);
         if found.is_empty() {
             return fixed;
         }
@@ -62,11 +62,11 @@ fn fix_all(hq: &Service, gateway: &Service) -> Vec<String> {
             fixed.push(check["check"].as_str().unwrap().to_owned());
         }
     }
-    panic!("the fixes do not help: {:#?}", findings(gateway, &[]));
+    panic!("the fixes do not help: {:#?}", failed_checks(gateway, &[]));
 }
 
 #[test]
-fn printed_fixes_make_tls_source_work() {
+fn suggested_fixes_make_tls_source_work() {
     let hq = queue_manager();
     let address = json!({ "host": "localhost", "port": hq.mq().port() });
     let table = json!({ "channel": [{
@@ -105,7 +105,7 @@ fn printed_fixes_make_tls_source_work() {
     );
     let mut app = integration_tests::mq::Mq::connect(&hq.connect_options("APPS")).unwrap();
     app.put_one("ORDERS%DEV1", "WEST", "an order").unwrap();
-    assert_eq!(findings(&gateway, &["--trace", "trace"]), [] as [Value; 0]);
+    assert_eq!(failed_checks(&gateway, &["--trace", "trace"]), [] as [Value; 0]);
     assert_eq!([hq.depth("GATE1"), hq.depth("MQE.SYNCQ")], [1, 0]);
     let trace = std::fs::read_to_string(gateway.folder().join("trace")).unwrap();
     assert!(
@@ -127,7 +127,7 @@ fn printed_fixes_make_tls_source_work() {
 }
 
 #[test]
-fn connection_failure_names_its_layer() {
+fn connection_error_identifies_failing_layer() {
     let hq = queue_manager();
     mqsc(&hq, "DEFINE CHANNEL(MQE.GATEWAY) CHLTYPE(SVRCONN) SSLCIPH(ANY_TLS13)");
     let connect = format!("connect = '{}'\n", hq.server("MQE.GATEWAY"));
@@ -141,7 +141,7 @@ fn connection_failure_names_its_layer() {
         ),
         (connect.clone(), "channel", "cannot be started"),
     ] {
-        let failed = findings(&gateway(&hq, &keys), &[]).pop().unwrap();
+        let failed = failed_checks(&gateway(&hq, &keys), &[]).pop().unwrap();
         assert_eq!([&failed["outcome"], &failed["check"]], ["failed", layer], "{failed}");
         assert!(failed["detail"].as_str().unwrap().contains(detail), "{failed}");
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use integration_tests::device::Device;
 use integration_tests::linked::app;
 use integration_tests::mq::dead_letter;
-use integration_tests::process::{self, Finished, Process};
+use integration_tests::process::{self, Process, ProcessOutput};
 use integration_tests::service::{Service, free_address};
 use integration_tests::{tools, wait};
 use mq_wire::Reason;
@@ -25,7 +25,7 @@ fn monitoring_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/monitoring").join(name)
 }
 
-pub(crate) fn shell(folder: &Path, script: &str) -> Finished {
+pub(crate) fn shell(folder: &Path, script: &str) -> ProcessOutput {
     let mut command = Command::new("bash");
     command
         .args(["-eo", "pipefail", "-c", script])
@@ -48,11 +48,11 @@ fn production_configuration_requires_tls_and_credentials() {
             free_address()
         ),
     )
-    .succeeded();
+    .assert_success();
     assert!(shell(&folder, "$G init --production .").stderr.contains("already exists"));
     service.restart();
     let status =
-        shell(&folder, "$G devices enrol PUMP7 PUMP8 --out tokens; $G status --json").succeeded().stdout;
+        shell(&folder, "$G devices enrol PUMP7 PUMP8 --out tokens; $G status --json").assert_success().stdout;
     assert!(status.contains(r#""problems":[]"#), "{status}");
     let application = format!("--connect 'APPS/TCP/127.0.0.1({mq})' --user orders");
     let (password, tls) = ("export MQ_PASSWORD=a-long-password", "--ca tls/ca.pem");
@@ -66,7 +66,7 @@ fn production_configuration_requires_tls_and_credentials() {
          $G amqsget APP.FROM.DEVICES {application} {tls} --count 1"
         ),
     )
-    .succeeded()
+    .assert_success()
     .stdout;
     assert!(delivered.contains("\"order") && delivered.contains("reading"), "{delivered}");
 
@@ -78,7 +78,7 @@ fn production_configuration_requires_tls_and_credentials() {
          export MQE_DATA=$PWD/data MQSERVER='DEV.ADMIN.SVRCONN/TCP/127.0.0.1({mq})'
          $G runmqdlq -f dead.rules --data $MQE_DATA"
     );
-    let letters = shell(&folder, &letters).succeeded().stdout;
+    let letters = shell(&folder, &letters).assert_success().stdout;
     assert!(letters.contains("astray") && letters.contains("1 discarded"), "{letters}");
 
     // With an invalid configuration file, `status` still finds the service and `reload` reports the error. A
@@ -88,7 +88,7 @@ fn production_configuration_requires_tls_and_credentials() {
         "exec 2>&1; echo misspelt = 1 >> mqe-gateway.toml; $G status > /dev/null; $G reload || true
          $G devices enrol PUMP7 --out unused || test ! -e unused",
     )
-    .succeeded()
+    .assert_success()
     .stdout;
     assert!(output.contains("misspelt"), "{output}");
 
@@ -135,7 +135,7 @@ fn notifies_systemd_and_feeds_watchdog() {
 }
 
 #[test]
-fn retires_unseen_devices_and_returns_messages() {
+fn retires_inactive_devices_and_returns_messages() {
     let config = "[[class]]\nname = \"trial\"\npattern = \"TRIAL*\"\nretire_after_seconds = 3\n";
     let mut service = Service::prepare(GATEWAY).with_config(&config.replace("= 3", "= 0"));
     service.restart();
@@ -143,7 +143,7 @@ fn retires_unseen_devices_and_returns_messages() {
     for name in ["DEV1", "TRIAL_DISABLED", "TRIAL_GONE"] {
         Device::new(DEVICE_SIM, service.devices(), name, service.folder())
             .push("DEV.QUEUE.1", &["x".to_owned()])
-            .succeeded();
+            .assert_success();
     }
     run_tool(&service, &["devices", "disable", "TRIAL_DISABLED"]);
     app(&service).put_one("ORDERS%TRIAL_GONE", "GATE1", "late").unwrap();
@@ -167,11 +167,11 @@ fn frequent_restarts_do_not_postpone_retirement() {
     service.restart();
     Device::new(DEVICE_SIM, service.devices(), "DEV1", service.folder())
         .push("DEV.QUEUE.1", &["x".to_owned()])
-        .succeeded();
+        .assert_success();
     // Each run of the service is shorter than the retirement limit.
     wait::until("the retirement", TIMEOUT, || {
         wait::pause(Duration::from_secs(1));
-        service.stop().succeeded();
+        service.stop().assert_success();
         service.restart();
         service.device("DEV1").is_none().then_some(())
     });
@@ -210,7 +210,7 @@ fn promtool_accepts_metrics_dashboard_and_alerts() {
             monitoring_file("alerts-test.yml").display()
         ),
     )
-    .succeeded();
+    .assert_success();
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn dashboard_and_alert_metrics_exist() {
     let config = "[tls]\ncert_file = \"certs/server.pem\"\nkey_file = \"certs/server.key\"\n[devices]\ntls = true\n\
                   [[class]]\nname = \"pumps\"\npattern = \"PUMP*\"\n";
     let mut service = Service::prepare(GATEWAY).with_config(config);
-    shell(service.folder(), "$G gen-certs certs").succeeded();
+    shell(service.folder(), "$G gen-certs certs").assert_success();
     service.restart();
     service.mqsc("DEFINE QLOCAL(HQ) USAGE(XMITQ)");
     service.mqsc("DEFINE CHANNEL(TO.HQ) CHLTYPE(SDR) XMITQ(HQ) CONNAME('127.0.0.1(1)')");

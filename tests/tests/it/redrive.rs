@@ -100,7 +100,7 @@ fn browse_and_redrive_need_no_channel() {
 }
 
 #[test]
-fn refused_letter_is_retried_once_per_run() {
+fn refused_dead_letter_is_retried_once_per_run() {
     let service = Service::start(GATEWAY);
     run_tool(&service, &["devices", "add", "DEV1"]);
     run_tool(&service, &["devices", "disable", "DEV1", "--intake", "refuse"]);

@@ -199,7 +199,7 @@ fn removes_device_with_messages_in_each_mode() {
 }
 
 #[test]
-fn class_message_reaches_each_member() {
+fn message_to_device_class_reaches_each_member() {
     let mut hq = remote::queue_manager(GATEWAY);
     hq.restart();
     let mut service = remote::gateway(GATEWAY, &hq, "wait_seconds = 1", PUMPS);
@@ -281,7 +281,7 @@ fn sender_gets_report_for_each_outcome() {
 }
 
 #[test]
-fn unseen_devices_are_removed_by_filter() {
+fn inactive_devices_are_removed_by_filter() {
     let (service, _) = start("[devices]\nlisted = ['A', 'B', 'C']");
     let _connected = FrameClient::connect(service.devices(), "B", Incarnation(0), SessionId(0));
     assert_eq!(devices_command(&service, "list --unseen-for 90d --json"), "[]\n", "they were enrolled today");
@@ -334,13 +334,13 @@ fn reload_applies_changed_configuration() {
     assert_eq!(run_tool(&service, &["reload"]), "needs a restart: [limits] grace_seconds: 10 -> 3\n");
     app.put_one("ORDERS%/pumps", "GATE1", "to all").unwrap();
     assert_eq!(dead_letter_summaries(&mut app, 1), ["2053 ORDERS%PUMP0"]);
-    assert!(connected.wait(TIMEOUT).succeeded().stdout.contains("to all"));
+    assert!(connected.wait(TIMEOUT).assert_success().stdout.contains("to all"));
     assert_eq!(service.status()["device_connections_total"], 1);
     assert_eq!(pull_payloads(&service, "PUMP0", 3), ["a", "b", "c"]);
 }
 
 #[test]
-fn unlisting_device_requires_removal_mode() {
+fn removing_configured_device_requires_removal_mode() {
     for mode in ["purge", "return", "drain"] {
         let (mut service, mut app) = start(&listed_pumps_config(0..2, ""));
         app.put_one("ORDERS%PUMP1", "GATE1", "kept").unwrap();

@@ -33,7 +33,7 @@ fn device(gateway: &Service, name: &str) -> Device {
     Device::new(DEVICE_SIM, gateway.devices(), name, gateway.folder())
 }
 
-fn line(text: &str) -> [String; 1] {
+fn single_line(text: &str) -> [String; 1] {
     [text.to_owned()]
 }
 
@@ -46,10 +46,10 @@ fn request_reply_needs_no_per_device_definitions() {
     for (name, reply_queue) in devices {
         let push = device(&gateway, name).start_push(
             "DEV.QUEUE.1",
-            &line("a request"),
+            &single_line("a request"),
             &["--reply-to", reply_queue],
         );
-        push.wait(TIMEOUT).succeeded();
+        push.wait(TIMEOUT).assert_success();
     }
     let mut requests = Vec::new();
     wait::until("the requests", TIMEOUT, || {
@@ -108,7 +108,7 @@ fn rejected_message_is_dead_lettered_at_source() {
     app.put_one("ORDERS%DEV00001", "GATE1", "not wanted").unwrap();
     let refusing =
         device(&gateway, "DEV00001").start_pull(&["--reject", "2110", "--max", "1", "--wait", "10"]);
-    refusing.wait(TIMEOUT).succeeded();
+    refusing.wait(TIMEOUT).assert_success();
     let dead =
         wait::until("the dead letter", TIMEOUT, || Some(app.drain(DEAD)).filter(|all| !all.is_empty()));
     let (header, body) = dead_letter(&dead[0]);
@@ -172,7 +172,7 @@ fn starting_running_source_has_no_effect() {
     // Once a message has passed in each direction, any effect of the start command must be visible.
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
     assert_eq!(device(&gateway, "DEV00001").pull(1)[0]["payload"], "down");
-    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("up"));
+    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &single_line("up"));
     wait::until("the put", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     assert_eq!(since(), before);
 }
@@ -198,7 +198,7 @@ fn stopped_source_keeps_messages_until_started() {
     gateway.wait_until_source("outbox", "STOPPED");
     gateway.wait_until_source("remote", "STOPPED");
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "down").unwrap();
-    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("up"));
+    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &single_line("up"));
     assert_eq!((hq.depth("GATE1"), hq.depth("DEV.QUEUE.1")), (1, 0));
     assert_eq!(gateway.source("outbox")["waiting"], 1);
     run_tool(&gateway, &["sources", "start", "hq"]);
@@ -214,7 +214,7 @@ fn source_reconnects_only_to_same_qmgr() {
     hq.stop();
     gateway.wait_until_source("remote", "RETRYING");
     assert!(gateway.source("remote")["next_try_ms"].as_u64().is_some());
-    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &line("meanwhile"));
+    device(&gateway, "DEV00001").push("DEV.QUEUE.1", &single_line("meanwhile"));
     hq.restart();
     wait::until("the put", TIMEOUT, || (hq.depth("DEV.QUEUE.1") == 1).then_some(()));
     app(&hq).put_one("ORDERS%DEV00001", "GATE1", "again").unwrap();

@@ -16,7 +16,7 @@ const METRIC: &str = "mqe_backup_last_success_timestamp_seconds";
 
 #[track_caller]
 fn run(service: &Service, script: &str) -> String {
-    shell(service.folder(), script).succeeded().stdout
+    shell(service.folder(), script).assert_success().stdout
 }
 
 #[track_caller]
@@ -25,7 +25,7 @@ fn store_json(service: &Service, args: &str) -> Value {
 }
 
 #[test]
-fn generations_are_kept_and_share_files() {
+fn backup_generations_are_kept_and_share_files() {
     let mut service = Service::prepare(GATEWAY).with_config("[store]\nsegment_bytes = 1048576");
     service.restart();
     assert_eq!((service.metric(METRIC), &service.status()["last_backup"]), (0.0, &Value::Null));
@@ -90,7 +90,7 @@ fn another_store_cannot_overwrite_backup() {
 }
 
 #[test]
-fn later_generation_reveals_stale_audit_trail() {
+fn restore_warns_if_backup_is_newer_than_audit_log() {
     let mut service = Service::start(GATEWAY);
     let keep = "backup backup --keep 2 --data data";
     let restore = format!("restore {} --replay first", store_json(&service, keep)["generations"][0]);
@@ -192,7 +192,7 @@ fn operator_changes_survive_repeated_restores() {
 }
 
 #[test]
-fn restore_warns_of_stale_and_foreign_input() {
+fn restore_warns_of_stale_and_mismatched_input() {
     let (mut service, mut other) = (Service::start(GATEWAY), Service::start(GATEWAY));
     run(
         &service,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use integration_tests::device::Device;
 use integration_tests::frames::FrameClient;
-use integration_tests::linked::{self, Pair};
+use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::mq::{Mq, persistent};
 use integration_tests::service::{Service, free_address};
 use integration_tests::{remote, wait};
@@ -57,8 +57,9 @@ fn first_put(service: &Service, device: &str, q_mgr: &str) -> PutOutcome {
 
 /// Starts a queue manager named QM1, which is also the default name of the gateway's embedded queue manager.
 fn start_remote_qm1() -> Service {
-    let service =
-        launch(Service::prepare(GATEWAY).named("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""));
+    let service = launch(
+        Service::prepare(GATEWAY).with_names("QM1", "OTHER").with_config("[gateway]\nname = \"OTHER\""),
+    );
     remote::DEFINITIONS.lines().for_each(|line| drop(service.mqsc(line)));
     service
 }
@@ -86,7 +87,7 @@ fn enrolment_rate_limit_only_delays_messages() {
 }
 
 #[test]
-fn name_clash_prefers_sole_remote_source() {
+fn name_conflict_prefers_single_remote_source() {
     let hq = start_remote_qm1();
     let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
     device(&gateway, "DEV1").push("DEV.QUEUE.1@QM1", &["reply".to_owned()]);
@@ -95,7 +96,7 @@ fn name_clash_prefers_sole_remote_source() {
 }
 
 #[test]
-fn name_clash_between_sources_stops_remote() {
+fn source_name_conflict_stops_remote_source() {
     let hq = start_remote_qm1();
     app(&hq).put_one("ORDERS%DEV1", "GATE1", "stays").unwrap();
     let gateway = launch(remote::gateway(GATEWAY, &hq, "", ""));
@@ -191,15 +192,15 @@ fn cod_report_waits_while_queues_are_inhibited() {
 
 #[test]
 fn status_lists_stalled_channel_and_outbox() {
-    let mut pair = Pair::new(GATEWAY);
+    let mut pair = QueueManagerPair::new(GATEWAY);
     pair.restart_channel_with("", "");
     let mut hq = launch(remote::queue_manager(GATEWAY));
     let gateway = launch(remote::gateway(GATEWAY, &hq, "", NOT_LOCAL));
     gateway.wait_until_source("outbox", "RUNNING");
 
     let (one, two) = (&pair.one, pair.two.process());
-    two.while_frozen(|| {
-        hq.process().while_frozen(|| {
+    two.while_suspended(|| {
+        hq.process().while_suspended(|| {
             app(one).put_one("DEV.QUEUE.1", "QM.TWO", "by channel").unwrap();
             device(&gateway, "DEV1").push("DEV.QUEUE.1", &["by outbox".to_owned()]);
             one.wait_until_problem("ONE.TWO");

@@ -24,7 +24,7 @@ fn start_example() -> [Service; 4] {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/scale-out");
     let names = [("HQ", "GATEHQ"), ("QM1", "GATE1"), ("QM1", "GATE2"), ("QM1", "GATE3")];
     let services =
-        names.map(|(queue_manager, gateway)| Service::prepare(GATEWAY).named(queue_manager, gateway));
+        names.map(|(queue_manager, gateway)| Service::prepare(GATEWAY).with_names(queue_manager, gateway));
     let mut ports = vec![("(14140)".to_owned(), format!("({})", services[0].mq().port()))];
     for (index, service) in services.iter().enumerate() {
         for (prefix, address) in [(1414, service.mq()), (1741, service.devices()), (1941, service.admin())] {
@@ -74,7 +74,7 @@ fn region_moves_between_three_gateways() {
     let mut wait_for = |rounds: u64| {
         wait::until("all messages", TIMEOUT, || {
             readings.get(100, Duration::from_millis(50)).unwrap();
-            (ledger.arrived() as u64 >= rounds * MESSAGES_PER_ROUND * 8).then_some(())
+            (ledger.arrived_count() as u64 >= rounds * MESSAGES_PER_ROUND * 8).then_some(())
         });
     };
     let mut run_fleets = |rounds, meanwhile: &dyn Fn()| {
@@ -106,5 +106,5 @@ fn region_moves_between_three_gateways() {
     assert_eq!(accepted(), [3 * MESSAGES_PER_ROUND; 2], "GATE1 has nothing more to forward");
     assert!(three.device("DEV.EAST1").unwrap()["moving"].is_null());
     assert_eq!(readings.get(100, Duration::ZERO), Some(0));
-    ledger.assert_exact();
+    ledger.assert_exactly_once();
 }

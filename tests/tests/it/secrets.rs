@@ -78,7 +78,7 @@ fn peers_reread_secret_on_connect() {
     peers.gateways[1].kill();
     peers.gateways[1].restart();
     run_tool(&peers.gateways[0], &["devices", "add", "PUMP1"]);
-    assert!(peers.move_device(0, "PUMP1 --to GATE2").succeeded().stdout.contains("was moved"));
+    assert!(peers.move_device(0, "PUMP1 --to GATE2").assert_success().stdout.contains("was moved"));
 }
 
 #[test]

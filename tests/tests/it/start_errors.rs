@@ -6,14 +6,14 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use integration_tests::process::{Finished, Process, folder};
+use integration_tests::process::{Process, ProcessOutput, folder};
 use integration_tests::service::{STOP_TIMEOUT, Service, free_address};
 use pretty_assertions::assert_eq;
 
 use crate::GATEWAY;
 
 #[track_caller]
-fn run(folder: &Path, args: &[&str]) -> Finished {
+fn run(folder: &Path, args: &[&str]) -> ProcessOutput {
     let mut command = Command::new(GATEWAY);
     command.args(args).current_dir(folder);
     // Give each run its own log file, so that the test reads only that run's output.
@@ -24,7 +24,7 @@ fn run(folder: &Path, args: &[&str]) -> Finished {
 /// Asserts that the start failed with `status`, and printed exactly one error line, which contains all of
 /// `parts`.
 #[track_caller]
-fn assert_start_failed(exited: &Finished, status: i32, parts: &[&str]) {
+fn assert_start_failed(exited: &ProcessOutput, status: i32, parts: &[&str]) {
     assert_eq!(exited.status.code(), Some(status), "{}", exited.stderr);
     assert_eq!(exited.stdout, "", "standard output must be empty");
     let errors: Vec<&str> = exited.stderr.lines().filter(|line| line.starts_with("mqe-gateway: ")).collect();
@@ -91,7 +91,7 @@ fn rejects_invalid_configuration() {
 
 /// Asserts that `check` failed with an error that contains all of `parts`.
 #[track_caller]
-fn assert_check_failed(exited: &Finished, parts: &[&str]) {
+fn assert_check_failed(exited: &ProcessOutput, parts: &[&str]) {
     assert_eq!(exited.status.code(), Some(1), "{}", exited.stderr);
     for part in parts {
         assert!(exited.stderr.contains(part), "{part:?} is not in: {}", exited.stderr);

@@ -304,7 +304,7 @@ fn amqsbcg_waits_for_message() {
     let mut waiting = Process::start("amqsbcg", command_with_connect(&service, &args), service.folder());
     assert!(waiting.is_running());
     app(&service).put_one("DEV.QUEUE.1", "", "comes later").unwrap();
-    let finished = waiting.wait(TIMEOUT).succeeded();
+    let finished = waiting.wait(TIMEOUT).assert_success();
     assert!(finished.stdout.contains("'comes later     '"), "{}", finished.stdout);
     let unknown = output(&service, &["amqsbcg", "NO.SUCH.QUEUE"]);
     let stderr = String::from_utf8_lossy(&unknown.stderr);
@@ -382,7 +382,7 @@ fn dspmq_shows_quiescing_and_immediate_stop() {
 fn dspmq_scans_subdirectories() {
     let folder = integration_tests::process::folder();
     let mut named = Service::prepare(GATEWAY)
-        .named("HQ", "GATE1")
+        .with_names("HQ", "GATE1")
         .with_config("[queue_manager]\nname = \"HQ\"\n")
         .with_data(folder.path().join("b"));
     named.restart();

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use integration_tests::linked::{Channel, Kind, queue_manager};
+use integration_tests::linked::{Channel, ChannelKind, queue_manager};
 use integration_tests::mq::{Mq, dead_letter, persistent};
 use integration_tests::service::Service;
 use integration_tests::wait;
@@ -247,7 +247,7 @@ fn process_or_trigdata_triggers_channel() {
         assert_eq!(orders.get_one(handle, TIMEOUT).data, text.as_bytes());
     };
     let wait_until_inactive = |name: &'static str| {
-        Channel { name, kind: Kind::SenderReceiver }.wait_until(&mill, "INACTIVE");
+        Channel { name, kind: ChannelKind::SenderReceiver }.wait_until(&mill, "INACTIVE");
     };
     configure("02-channel-by-process.mqsc");
     for text in ["flour", "and more of it, a while later"] {

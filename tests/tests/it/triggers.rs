@@ -83,7 +83,7 @@ fn ibm_classes_read_mqtm_and_mqtmc2() {
     let file = service.folder().join("given");
     std::fs::write(&file, given.to_mqtmc2(QMgrName::new("QM1").unwrap())).unwrap();
     let args = [service.mq().port().to_string(), "INIT".into(), "JOBS".into(), file.display().to_string()];
-    let exited = java.run("Trigger", &args, service.folder(), TIMEOUT).succeeded();
+    let exited = java.run("Trigger", &args, service.folder(), TIMEOUT).assert_success();
     let expected = "\
 MQTRIG  , 684 bytes, persistence 0, type 7
 TM  |1|JOBS|PRINT|for \u{fc}|6|/bin/print|-v|tray 2

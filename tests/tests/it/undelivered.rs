@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use integration_tests::linked::{Pair, app, wait_for_log};
+use integration_tests::linked::{QueueManagerPair, app, wait_for_log};
 use integration_tests::mq::persistent;
 use integration_tests::service::Service;
 use mq_client::GetResult;
@@ -42,7 +42,7 @@ fn md_with_report(report: ReportOptions, q_mgr: &str) -> Mqmd {
 }
 
 /// Puts a message for `queue` at QM.TWO, and returns the descriptor as filled in by the put.
-fn send(pair: &Pair, queue: &str, md: Mqmd, data: &str) -> Mqmd {
+fn send(pair: &QueueManagerPair, queue: &str, md: Mqmd, data: &str) -> Mqmd {
     let md = Mqmd {
         reply_to_q_mgr: if md.reply_to_q == QName::BLANK {
             "QM.ONE".parse().unwrap()
@@ -111,7 +111,7 @@ fn expect_report(service: &Service, feedback: i32, sent: &Mqmd, data: &str) {
 /// Sends one more message and waits for it. This shows that the channel is running and has processed all
 /// earlier messages.
 #[track_caller]
-fn assert_channel_delivers(pair: &Pair) {
+fn assert_channel_delivers(pair: &QueueManagerPair) {
     pair.send("DEV.QUEUE.1", "next");
     pair.expect("DEV.QUEUE.1", &["next"]);
 }
@@ -123,7 +123,7 @@ pub(crate) fn channel_counter(service: &Service, name: &str) -> u64 {
 
 #[test]
 fn receiver_retries_only_transient_put_failures() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     for queue in ["FULL) MAXDEPTH(0", "SHUT) PUT(DISABLED", "SMALL) MAXMSGL(3"] {
         pair.two.mqsc(&format!("DEFINE QLOCAL({queue})"));
     }
@@ -150,21 +150,21 @@ fn receiver_retries_only_transient_put_failures() {
 
 #[test]
 fn receiver_retries_full_queue_until_mrrty() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.two.mqsc("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
     pair.restart_channel_with("", "MRRTY(999999) MRTMR(50)");
     pair.send("FULL", "first");
     pair.send("DEV.QUEUE.1", "behind it");
-    Pair::CHANNEL.wait_until(&pair.two, "PAUSED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "PAUSED");
     assert_eq!(pair.two.depth("DEV.QUEUE.1"), 0);
     // A stop does not wait for the retries to finish, and the batch is sent again.
     pair.two.mqsc("STOP CHANNEL(ONE.TWO)");
-    Pair::CHANNEL.wait_until(&pair.two, "STOPPED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "STOPPED");
     pair.two.mqsc("START CHANNEL(ONE.TWO)");
-    Pair::CHANNEL.wait_until(&pair.two, "PAUSED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "PAUSED");
     pair.two.mqsc("ALTER QLOCAL(FULL) MAXDEPTH(1)");
     pair.expect("DEV.QUEUE.1", &["behind it"]);
-    Pair::CHANNEL.wait_until(&pair.two, "RUNNING");
+    QueueManagerPair::CHANNEL.wait_until(&pair.two, "RUNNING");
     // The retry interval exceeds the sender's heartbeat timeout. Without heartbeats from the receiver, the
     // sender would reconnect and resend forever.
     pair.restart_channel_with("HBINT(1)", "HBINT(1) MRRTY(1) MRTMR(2500)");
@@ -175,7 +175,7 @@ fn receiver_retries_full_queue_until_mrrty() {
 
 #[test]
 fn exception_report_precedes_dead_letter_or_discard() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.restart_channel_with("", "");
     let data = "0123456789".repeat(15);
     for (report, bytes) in [(ReportOptions::EXCEPTION, 0), (ReportOptions::EXCEPTION_WITH_DATA, 100)] {
@@ -191,7 +191,7 @@ fn exception_report_precedes_dead_letter_or_discard() {
 
 #[test]
 fn unroutable_report_is_dead_lettered_or_blocks() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.two.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
     pair.restart_channel_with("", "");
     let return_to_sender = ReportOptions::EXCEPTION_WITH_FULL_DATA | ReportOptions::DISCARD_MSG;
@@ -209,7 +209,7 @@ fn unroutable_report_is_dead_lettered_or_blocks() {
 
 #[test]
 fn receiver_backs_out_without_usable_dlq() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.two.mqsc("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
     pair.two.mqsc("DEFINE QLOCAL(SHUT) PUT(DISABLED)");
     let rows =
@@ -222,7 +222,7 @@ fn receiver_backs_out_without_usable_dlq() {
         pair.send("DEV.QUEUE.1", "in the same batch");
         pair.send("TARGET", "kept");
         pair.restart_channel_with("SHORTRTY(1) LONGRTY(1)", &format!("MRRTY(0) USEDLQ({used})"));
-        Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
+        QueueManagerPair::CHANNEL.wait_until(&pair.one, "STOPPED");
         assert_eq!((pair.one.depth("QM.TWO"), pair.two.depth("DEV.QUEUE.1")), (2, 0), "{dead_letter_queue}");
         assert_eq!(
             (channel_counter(&pair.two, "dropped"), channel_counter(&pair.two, "backed_out")),
@@ -238,7 +238,7 @@ fn receiver_backs_out_without_usable_dlq() {
 
 #[test]
 fn sender_dead_letters_unsendable_messages() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.one.mqsc("ALTER QLOCAL(QM.TWO) USAGE(NORMAL)");
     let md = Mqmd { reply_to_q_mgr: "QM.ONE".parse().unwrap(), ..foreign_md() };
     let bare = app(&pair.one).put_md("QM.TWO", "", md, "no header").unwrap();
@@ -261,13 +261,13 @@ fn sender_dead_letters_unsendable_messages() {
 
 #[test]
 fn sender_without_dlq_keeps_persistent_message() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.restart_channel_with("MAXMSGL(4) USEDLQ(NO) SHORTRTY(1) LONGRTY(0)", "");
     send(&pair, "DEV.QUEUE.1", Mqmd { persistence: Persistence::NOT_PERSISTENT, ..foreign_md() }, "too long");
     send(&pair, "DEV.QUEUE.1", Mqmd { report: ReportOptions::DISCARD_MSG, ..foreign_md() }, "too long");
     assert_channel_delivers(&pair);
     send(&pair, "DEV.QUEUE.1", md_with_report(ReportOptions::EXCEPTION, "QM.ONE"), "too long");
-    Pair::CHANNEL.wait_until(&pair.one, "STOPPED");
+    QueueManagerPair::CHANNEL.wait_until(&pair.one, "STOPPED");
     assert_eq!(["QM.TWO", "DEV.QUEUE.2", DEAD].map(|queue| pair.one.depth(queue)), [1, 0, 0]);
     assert_eq!(
         ["dropped", "discarded", "backed_out"].map(|name| channel_counter(&pair.one, name)),
@@ -277,7 +277,7 @@ fn sender_without_dlq_keeps_persistent_message() {
 
 #[test]
 fn xmitq_expiry_report_uses_original_descriptor() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     let md = Mqmd { expiry: 1, ..md_with_report(ReportOptions::EXPIRATION_WITH_FULL_DATA, "QM.ONE") };
     let sent = send(&pair, "DEV.QUEUE.1", md, "data");
     expect_report(&pair.one, 258, &sent, "data");
@@ -287,7 +287,7 @@ fn xmitq_expiry_report_uses_original_descriptor() {
 
 #[test]
 fn redriven_channel_dead_letters_are_unchanged() {
-    let pair = Pair::new(GATEWAY);
+    let pair = QueueManagerPair::new(GATEWAY);
     pair.restart_channel_with("MAXMSGL(4)", "");
     let in_group =
         Mqmd { version: 2, msg_flags: MessageFlags::MSG_IN_GROUP, msg_seq_number: 7, ..foreign_md() };

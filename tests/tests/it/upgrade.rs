@@ -115,7 +115,7 @@ fn assert_state_intact(hq: &Service, gateway: &Service) {
     let sender = Device::new(DEVICE_SIM, gateway.devices(), "SENDER", gateway.folder());
     let tokens = fixture("tokens.txt");
     let args = ["--token-file", tokens.to_str().unwrap()];
-    sender.start_push("SALES", &["outbox 3".to_owned()], &args).wait(TIMEOUT).succeeded();
+    sender.start_push("SALES", &["outbox 3".to_owned()], &args).wait(TIMEOUT).assert_success();
     wait::until("an empty outbox", TIMEOUT, || (gateway.source("outbox")["waiting"] == 0).then_some(()));
     let sales = linked::app(hq).drain("SALES");
     assert_eq!(
@@ -125,7 +125,7 @@ fn assert_state_intact(hq: &Service, gateway: &Service) {
 }
 
 #[test]
-fn released_data_directory_loads_intact() {
+fn previous_release_data_directory_loads_intact() {
     let (hq, mut gateway) = prepare();
     copy_dir(&fixture("data"), &gateway.data());
     gateway.restart();
@@ -133,7 +133,7 @@ fn released_data_directory_loads_intact() {
 }
 
 #[test]
-fn released_backup_restores_intact() {
+fn previous_release_backup_restores_intact() {
     let (hq, mut gateway) = prepare();
     let report = run_tool(&gateway, &["store", "restore", fixture("backup").to_str().unwrap()]);
     assert!(report.contains("The backup has no users.toml"), "{report}");
@@ -176,7 +176,7 @@ fn assert_indexed_state_intact(gateway: &Service, operators: &[&str]) {
 }
 
 #[test]
-fn released_index_history_and_operators_load_intact() {
+fn previous_release_index_and_operators_load_intact() {
     let mut gateway = prepare_indexed();
     copy_dir(&indexed_fixture("data"), &gateway.data());
     gateway.restart();
@@ -186,7 +186,7 @@ fn released_index_history_and_operators_load_intact() {
 }
 
 #[test]
-fn released_backup_replays_released_audit_trail() {
+fn previous_release_backup_replays_audit_trail() {
     let mut gateway = prepare_indexed();
     let (backup, trail) = (indexed_fixture("backup"), indexed_fixture("data"));
     let report = run_tool(

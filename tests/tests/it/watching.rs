@@ -121,7 +121,7 @@ fn device_list_filters_sorts_and_pages() {
 }
 
 #[test]
-fn show_explains_why_device_receives_nothing() {
+fn show_command_explains_blocked_delivery() {
     let service = Service::start(GATEWAY);
     let (show, assert_shows) = (["devices", "show", "PUMP.7"], |part| {
         assert_contains(run_tool(&service, &["devices", "show", "PUMP.7"]), part);
@@ -301,12 +301,12 @@ fn trace_finds_message_by_any_id() {
     assert_contains(run_tool(&service, &["trace", &format!("ID:{lost}")]), "dead lettered: 2085");
 
     let waiting = run_json(&service, "messages DEV2");
-    service.stop().succeeded();
+    service.stop().assert_success();
     service.restart();
     let delivered = column(&message, "id").remove(0);
     assert_eq!(column(&run_json(&service, &format!("trace {delivered}"))["events"], "event").len(), 5);
 
-    service.stop().succeeded();
+    service.stop().assert_success();
     fs::remove_dir_all(service.data().join("history")).unwrap();
     service.restart();
     assert_contains(

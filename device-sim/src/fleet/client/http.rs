@@ -55,7 +55,7 @@ pub(super) async fn send(endpoint: &Endpoint) -> ConnectionResult {
     };
     loop {
         while first().await.is_none() {
-            endpoint.outbox_grew.notified().await;
+            endpoint.outbox_notify.notified().await;
         }
         let mut connection = Connection::open(endpoint).await?;
         let mut incarnation = endpoint.read(|state| state.incarnation).await;

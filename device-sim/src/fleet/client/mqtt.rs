@@ -39,10 +39,10 @@ struct Connection<'a> {
     /// The puts in flight, by packet id.
     in_flight: BTreeMap<u16, Sequence>,
     next_put: Sequence,
-    /// The number of acknowledgements sent since the last SUBSCRIBE. `syncing` counts those sent before the
+    /// The number of acknowledgements sent since the last SUBSCRIBE. `acks_awaiting_suback` counts those sent before the
     /// pending SUBSCRIBE, whose SUBACK proves that they are durable.
-    unsynced: usize,
-    syncing: Option<usize>,
+    unsynced_acks: usize,
+    acks_awaiting_suback: Option<usize>,
     subacks: u32,
 }
 
@@ -55,8 +55,8 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> ConnectionResult {
         output: BytesMut::new(),
         in_flight: BTreeMap::new(),
         next_put: Sequence(0),
-        unsynced: 0,
-        syncing: None,
+        unsynced_acks: 0,
+        acks_awaiting_suback: None,
         subacks: 0,
     };
     time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
@@ -81,7 +81,7 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> ConnectionResult {
                 connection.send(Packet::PingReq(PingReq))?;
                 (last_activity, has_pinged) = (Instant::now(), true);
             }
-            () = endpoint.outbox_grew.notified() => {}
+            () = endpoint.outbox_notify.notified() => {}
         }
     }
 }
@@ -154,7 +154,7 @@ impl Connection<'_> {
             }
             Packet::PubComp(PubComp { pkid, .. }) => drop(self.in_flight.remove(&pkid)),
             Packet::SubAck(ack) if matches!(ack.return_codes[..], [SubscribeReasonCode::Success(_)]) => {
-                add(&endpoint.options.counts.confirmed, self.syncing.take().unwrap_or(0));
+                add(&endpoint.options.counts.confirmed, self.acks_awaiting_suback.take().unwrap_or(0));
                 self.subacks += 1;
                 // Queued messages follow the first SUBACK, so only a later one shows that they have all
                 // arrived.
@@ -228,20 +228,20 @@ impl Connection<'_> {
 
     /// Subscribes, and later subscribes again to verify that the gateway has received the acknowledgements.
     async fn sync(&mut self) -> anyhow::Result<()> {
-        if self.syncing.is_some() {
+        if self.acks_awaiting_suback.is_some() {
             return Ok(());
         }
-        if self.subacks > 1 && self.unsynced == 0 {
+        if self.subacks > 1 && self.unsynced_acks == 0 {
             self.endpoint.update_settled().await;
             return Ok(());
         }
-        self.syncing = Some(std::mem::take(&mut self.unsynced));
+        self.acks_awaiting_suback = Some(std::mem::take(&mut self.unsynced_acks));
         let filter = Filter::new(format!("devices/{}/in/#", self.endpoint.id), self.qos);
         self.send(Packet::Subscribe(Subscribe { pkid: SUBSCRIBE_ID, ..Subscribe::new(filter, None) }))
     }
 
     fn acknowledge(&mut self, packet: Packet) -> anyhow::Result<()> {
-        self.unsynced += 1;
+        self.unsynced_acks += 1;
         self.endpoint.status.send_modify(|status| status.settled = false);
         self.send(packet)
     }

@@ -34,7 +34,7 @@ use mq_wire::{ApplName, ApplType, ChannelName, Chars, ControlFlags1, MsgId, QMgr
 use crate::error::{ConnectionError, PeerError, UsageError};
 use crate::event::CallId;
 use crate::link::{Address, Inbound, Message, Outbound};
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::reply::Reply;
 use crate::request::{Password, Request};
 use codec::{PendingCall, PutReplyMode};
@@ -135,7 +135,7 @@ pub struct ReservedIds {
 
 /// The parameters negotiated with the queue manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClientTerms {
+pub struct ClientChannelParams {
     /// The protocol level.
     pub fap_level: u8,
     /// The maximum message length, in bytes.
@@ -153,18 +153,18 @@ pub struct ClientTerms {
 /// The state machine for one connection to a queue manager.
 #[derive(Debug)]
 pub struct ClientConnection {
-    shared: Shared,
+    shared: ConnectionCore,
     state: State,
 }
 
 /// The data common to all connection states.
 #[derive(Debug)]
-struct Shared {
+struct ConnectionCore {
     config: Arc<ClientConfig>,
     inbound: Inbound,
     outbound: Outbound,
     events: VecDeque<ClientEvent>,
-    calls: u64,
+    call_count: u64,
     /// The gets that were sent after the call in progress, in order.
     pipelined: VecDeque<(CallId, PendingCall)>,
     /// The deadline for the handshake or the pending reply.
@@ -185,11 +185,11 @@ impl ClientConnection {
         let mut outbound = Outbound::for_client();
         let proposal = State::proposal(&config);
         State::propose(&proposal, &mut outbound);
-        let shared = Shared {
+        let shared = ConnectionCore {
             inbound: Inbound::new(),
             outbound,
             events: VecDeque::new(),
-            calls: 0,
+            call_count: 0,
             pipelined: VecDeque::new(),
             deadline: Some(now + config.handshake_timeout),
             heartbeat_s: 0,
@@ -206,8 +206,8 @@ impl ClientConnection {
         let negotiated = self.require_idle()?;
         let (pending, message) = self.encode_request(request, negotiated, PutReplyMode::Awaited)?;
         self.shared.outbound.send_call(Address::UNSHARED, &message);
-        self.shared.calls += 1;
-        let call = CallId { conversation: 0, number: self.shared.calls };
+        self.shared.call_count += 1;
+        let call = CallId { conversation: 0, number: self.shared.call_count };
         self.shared.last_activity = now;
         self.shared.deadline = pending.timeout(self.shared.config.reply_timeout).map(|timeout| now + timeout);
         self.state = State::Calling { negotiated, call, pending };
@@ -223,13 +223,13 @@ impl ClientConnection {
         let State::Calling { negotiated, .. } = self.state else { return self.call(now, request) };
         let (pending, message) = self.encode_request(request, negotiated, PutReplyMode::Awaited)?;
         self.shared.outbound.send_call(Address::UNSHARED, &message);
-        self.shared.calls += 1;
-        let call = CallId { conversation: 0, number: self.shared.calls };
+        self.shared.call_count += 1;
+        let call = CallId { conversation: 0, number: self.shared.call_count };
         self.shared.pipelined.push_back((call, pending));
         Ok(call)
     }
 
-    /// Sends an MQPUT or MQPUT1 that gets no reply. Requires [`ClientTerms::unanswered_puts`]. The next call
+    /// Sends an MQPUT or MQPUT1 that gets no reply. Requires [`ClientChannelParams::unanswered_puts`]. The next call
     /// can start immediately. Use MQSTAT to learn the outcome of the put.
     pub fn put(&mut self, request: Request) -> Result<(), UsageError> {
         let negotiated = self.require_idle()?;
@@ -245,11 +245,11 @@ impl ClientConnection {
     }
 
     /// Returns the negotiated parameters, or `None` if the connection is not established.
-    pub fn terms(&self) -> Option<ClientTerms> {
+    pub fn terms(&self) -> Option<ClientChannelParams> {
         let (State::Connected { negotiated } | State::Calling { negotiated, .. }) = &self.state else {
             return None;
         };
-        Some(ClientTerms {
+        Some(ClientChannelParams {
             fap_level: negotiated.fap_level,
             max_msg_length: negotiated.max_msg_length,
             segment_bytes_max: negotiated.segment_bytes_max,
@@ -320,7 +320,7 @@ impl ClientConnection {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let silence = match &self.state {
-            State::Calling { pending, .. } if pending.waits() => {
+            State::Calling { pending, .. } if pending.is_waiting_get() => {
                 self.heartbeat_timeout().map(|max| self.shared.last_activity + max)
             }
             _ => None,
@@ -348,7 +348,7 @@ impl ClientConnection {
     }
 
     /// Returns the negotiated parameters if a new call can start, or an error otherwise.
-    fn require_idle(&self) -> Result<Negotiated, UsageError> {
+    fn require_idle(&self) -> Result<NegotiatedMqiParams, UsageError> {
         match &self.state {
             State::Connected { negotiated } => Ok(*negotiated),
             State::Calling { .. } => Err(UsageError::CallNotPossible("while another call is in progress")),
@@ -360,7 +360,7 @@ impl ClientConnection {
     fn encode_request(
         &self,
         request: Request,
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
         reply_mode: PutReplyMode,
     ) -> Result<(PendingCall, Message), UsageError> {
         let unsplit_bytes_max =

@@ -122,7 +122,7 @@ pub struct ChannelRequest {
 
 /// The limits and options of a channel, which the caller supplies in response to [`Event::ChannelRequested`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ChannelTerms {
+pub struct ServerChannelConfig {
     /// MAXMSGL: the maximum message length in bytes. The lower of the two ends' values applies.
     pub max_msg_length: u32,
     /// HBINT: the heartbeat interval in seconds, or 0 for no heartbeats. The larger of the two ends' values
@@ -143,7 +143,7 @@ pub struct ChannelTerms {
     pub exit_space: Option<u32>,
 }
 
-impl Default for ChannelTerms {
+impl Default for ServerChannelConfig {
     /// Returns the defaults of a channel definition: 4 MiB messages, 300-second heartbeats and 10
     /// conversations.
     fn default() -> Self {

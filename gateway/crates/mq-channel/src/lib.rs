@@ -38,9 +38,9 @@ mod security;
 mod segments;
 mod server;
 
-pub use client::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, ReservedIds};
+pub use client::{ClientChannelParams, ClientConfig, ClientConnection, ClientEvent, ReservedIds};
 pub use error::{ConnectionError, PeerError, UsageError};
-pub use event::{CallDetails, CallId, ChannelRequest, ChannelTerms, Event, ServerEvent};
+pub use event::{CallDetails, CallId, ChannelRequest, Event, ServerChannelConfig, ServerEvent};
 #[doc(hidden)]
 pub use released::*;
 pub use reply::{AsyncPuts, OpenDefaults, PutObject, Reply};

@@ -88,7 +88,7 @@ struct PartialCall {
     header: SegmentHeader,
     buffer: ReassemblyBuffer,
     /// The final length if it is known, or else the maximum allowed length.
-    expected: usize,
+    expected_length: usize,
     reject: Option<Reason>,
     /// The arrival time of the most recent segment.
     last_received: Instant,
@@ -127,7 +127,7 @@ pub(crate) struct Inbound {
     /// The incomplete calls by conversation id, which is 0 on an unshared connection.
     partial_calls: BTreeMap<u32, PartialCall>,
     /// The number of segments received.
-    pub(crate) segments: u64,
+    pub(crate) segment_count: u64,
 }
 
 impl Inbound {
@@ -138,7 +138,7 @@ impl Inbound {
             call_bytes_max: CALL_OVERHEAD_BYTES,
             shared: false,
             partial_calls: BTreeMap::new(),
-            segments: 0,
+            segment_count: 0,
         }
     }
 
@@ -177,7 +177,7 @@ impl Inbound {
     pub(crate) fn partial_sizes(&self) -> (usize, usize) {
         let calls = self.partial_calls.values().filter(|partial| partial.reject.is_none());
         calls.fold((self.buffer.len(), 0), |(received, expected), partial| {
-            (received + partial.buffer.len(), expected + partial.expected)
+            (received + partial.buffer.len(), expected + partial.expected_length)
         })
     }
 
@@ -232,7 +232,7 @@ impl Inbound {
             if self.buffer.len() < length {
                 return Ok(None);
             }
-            self.segments += 1;
+            self.segment_count += 1;
             let mut body = self.buffer.split_to(length);
             let _header = body.split_to(header.length());
             if !header.segment_type.is_call() {
@@ -267,11 +267,17 @@ impl Inbound {
                 Ok(Some(Frame { header, body: body.freeze(), truncated, owns_memory: false }))
             }
             Entry::Vacant(entry) if first => {
-                let expected = put_length(&header, &body).unwrap_or(max).min(max);
+                let expected_length = put_length(&header, &body).unwrap_or(max).min(max);
                 // Copy the segment, so that the incomplete call does not keep the read buffer alive.
                 let mut buffer = ReassemblyBuffer::default();
-                buffer.append(&body, expected);
-                entry.insert(PartialCall { header, buffer, expected, reject: None, last_received: now });
+                buffer.append(&body, expected_length);
+                entry.insert(PartialCall {
+                    header,
+                    buffer,
+                    expected_length,
+                    reject: None,
+                    last_received: now,
+                });
                 Ok(None)
             }
             Entry::Occupied(mut entry) if !first && entry.get().header.is_continued_by(&header) => {
@@ -283,10 +289,10 @@ impl Inbound {
                     // violated the protocol.
                     partial.reject(Reason::MSG_TOO_BIG_FOR_CHANNEL);
                 } else {
-                    if length > partial.expected {
-                        partial.expected = max;
+                    if length > partial.expected_length {
+                        partial.expected_length = max;
                     }
-                    partial.buffer.append(&body, partial.expected);
+                    partial.buffer.append(&body, partial.expected_length);
                 }
                 if !last {
                     return Ok(None);

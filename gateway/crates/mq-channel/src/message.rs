@@ -8,7 +8,7 @@
 //!
 //! Which end connects is independent of which end sends. A sender or server connects to a receiver or
 //! requester, and sends. A requester connects to a server and receives, or asks a sender to call back. The
-//! handshake ([`Caller`] or [`ChannelResponder`]) therefore produces an [`OpenChannel`], from which either
+//! handshake ([`ChannelCaller`] or [`ChannelResponder`]) therefore produces an [`OpenChannel`], from which either
 //! end is created.
 //!
 //! The application must persist the state that has to survive a crash: the last committed batch and the batch
@@ -56,27 +56,27 @@ use mq_wire::{CapFlags1, InitialData, SegmentHeader, SegmentType};
 
 #[doc(hidden)]
 pub use crate::released::message::*;
-pub use caller::{Caller, HandshakeOutcome, SecurityExitInput};
+pub use caller::{ChannelCaller, HandshakeOutcome, SecurityExitInput};
 pub use error::{ChannelEnd, MessageError};
 pub use receiving::{ReceivedMessage, ReceivingEnd, ReceivingEvent};
-pub use responder::{ChannelCall, ChannelResponder};
+pub use responder::{ChannelResponder, ChannelStartRequest};
 pub use sending::{SendingEnd, SendingEvent};
-pub use terms::{AgreedTerms, MessageTerms, Partner};
+pub use terms::{MessageChannelConfig, NegotiatedChannelParams, Partner};
 
 use crate::link::SEGMENT_BYTES_MAX;
-use wire::Wire;
+use wire::FramedBuffers;
 
 /// A negotiated channel, from which the sending or receiving end is created.
 #[derive(Debug)]
 pub struct OpenChannel {
-    wire: Wire,
-    terms: AgreedTerms,
+    wire: FramedBuffers,
+    terms: NegotiatedChannelParams,
     sends: bool,
 }
 
 impl OpenChannel {
     /// Returns the negotiated parameters.
-    pub fn terms(&self) -> &AgreedTerms {
+    pub fn terms(&self) -> &NegotiatedChannelParams {
         &self.terms
     }
 

@@ -9,7 +9,7 @@ use mq_wire::{CapFlags1, CapFlags2, CapFlags3, Coding, ErrFlags1, ErrFlags2, Ini
 
 use crate::client::ClientConfig;
 use crate::error::{ConnectionError, PeerError};
-use crate::event::ChannelTerms;
+use crate::event::ServerChannelConfig;
 use crate::link::{CALL_OVERHEAD_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::server::ServerConfig;
 
@@ -62,7 +62,12 @@ pub(crate) enum SharingMode {
 impl SharingMode {
     /// Chooses the mode to offer. The client's first segment lists its capabilities, but not whether it will
     /// send a password, so that decision depends only on the channel and queue manager settings.
-    pub(crate) fn offer(proposal: &InitialData, fap_level_max: u8, terms: &ChannelTerms, jms: bool) -> Self {
+    pub(crate) fn offer(
+        proposal: &InitialData,
+        fap_level_max: u8,
+        terms: &ServerChannelConfig,
+        jms: bool,
+    ) -> Self {
         let unshared =
             Self::Unshared { fap_level: proposal.fap_level.min(fap_level_max).min(UNSHARED_FAP_LEVEL) };
         let fap_level = proposal.fap_level.min(fap_level_max);
@@ -111,7 +116,7 @@ const CONVERSATIONS_MAX: u32 = 999;
 
 /// The negotiated parameters of an MQI channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Negotiated {
+pub(crate) struct NegotiatedMqiParams {
     pub(crate) fap_level: u8,
     pub(crate) segment_bytes_max: u32,
     pub(crate) max_msg_length: u32,
@@ -122,7 +127,7 @@ pub(crate) struct Negotiated {
     pub(crate) spi: bool,
 }
 
-impl Negotiated {
+impl NegotiatedMqiParams {
     pub(crate) fn is_shared(&self) -> bool {
         self.conversations != 0
     }
@@ -133,7 +138,7 @@ impl Negotiated {
     }
 }
 
-impl From<&InitialData> for Negotiated {
+impl From<&InitialData> for NegotiatedMqiParams {
     fn from(id: &InitialData) -> Self {
         Self {
             fap_level: id.fap_level,
@@ -169,7 +174,7 @@ pub(crate) fn check_initiator(proposal: &InitialData) -> Result<(), ConnectionEr
 pub(crate) fn first_response(
     proposal: &InitialData,
     config: &ServerConfig,
-    terms: &ChannelTerms,
+    terms: &ServerChannelConfig,
     jms: bool,
 ) -> InitialData {
     let mode = SharingMode::offer(proposal, config.fap_level_max, terms, jms);
@@ -262,7 +267,7 @@ pub(crate) fn second_response(
 }
 
 /// Builds a client's first proposal.
-pub(crate) fn propose(config: &ClientConfig) -> InitialData {
+pub(crate) fn build_proposal(config: &ClientConfig) -> InitialData {
     InitialData {
         length: initial_data_length(UNSHARED_FAP_LEVEL),
         fap_level: UNSHARED_FAP_LEVEL,
@@ -283,7 +288,10 @@ pub(crate) fn propose(config: &ClientConfig) -> InitialData {
 }
 
 /// Merges the server's response into the client's proposal, adopting every value that was lowered.
-pub(crate) fn adopt(local: &InitialData, remote: &InitialData) -> Result<InitialData, ConnectionError> {
+pub(crate) fn merge_response(
+    local: &InitialData,
+    remote: &InitialData,
+) -> Result<InitialData, ConnectionError> {
     if remote.fap_level < FAP_LEVEL_MIN {
         return Err(negotiation_error("FAP level", FAP_LEVEL_MIN, remote.fap_level));
     }
@@ -329,7 +337,7 @@ pub(crate) fn encode(id: &InitialData, coding: Coding) -> Bytes {
 /// Replaces the compression lists with "none", and returns the flags of the lists that offered anything else.
 /// Echoing a list would accept its first entry.
 pub(crate) fn refuse_compression(response: &mut InitialData) -> ErrFlags2 {
-    let offers = |list: &[u8]| list.iter().any(|entry| compresses(*entry));
+    let offers = |list: &[u8]| list.iter().any(|entry| is_compression_method(*entry));
     let mut refused = ErrFlags2::empty();
     refused.set(ErrFlags2::HDR_COMP_LIST, offers(&response.hdr_comp_list));
     refused.set(ErrFlags2::MSG_COMP_LIST, offers(&response.msg_comp_list));
@@ -342,11 +350,11 @@ pub(crate) fn refuse_compression(response: &mut InitialData) -> ErrFlags2 {
 
 /// Returns the compression that initial data selects, if any: the first entry of a list.
 pub(crate) fn selected_compression(id: &InitialData) -> Option<u8> {
-    [id.hdr_comp_list[0], id.msg_comp_list[0]].into_iter().find(|entry| compresses(*entry))
+    [id.hdr_comp_list[0], id.msg_comp_list[0]].into_iter().find(|entry| is_compression_method(*entry))
 }
 
 /// Returns `true` unless the entry is 0 (MQCOMPRESS_NONE) or 0xFF (unused).
-fn compresses(entry: u8) -> bool {
+fn is_compression_method(entry: u8) -> bool {
     !matches!(entry, 0 | 0xFF)
 }
 
@@ -415,7 +423,7 @@ mod tests {
             ..java_proposal()
         };
         let config = ServerConfig::new(mq_wire::QMgrName::BLANK, mq_wire::Chars::BLANK);
-        let offer = first_response(&everything, &config, &ChannelTerms::default(), false);
+        let offer = first_response(&everything, &config, &ServerChannelConfig::default(), false);
         assert_eq!(
             (offer.cap_flags_1.bits(), offer.cap_flags_2.bits(), offer.cap_flags_3.bits()),
             (0x26, 0x40, 0x08)
@@ -431,25 +439,26 @@ mod tests {
             Err(negotiation_error("compression", 0, 2))
         );
         let compressed_response = InitialData { conv_per_socket: 0, ..compressed_proposal };
-        assert_eq!(adopt(&offer, &compressed_response), Err(negotiation_error("compression", 0, 2)));
+        assert_eq!(merge_response(&offer, &compressed_response), Err(negotiation_error("compression", 0, 2)));
     }
 
     #[test]
     fn channel_and_proposal_determine_sharing_mode() {
-        let check = |proposal: InitialData, fap_level_max, terms: ChannelTerms, fap_level, conversations| {
-            let mode = SharingMode::offer(&proposal, fap_level_max, &terms, false);
-            assert_eq!((mode.fap_level(), mode.conversations()), (fap_level, conversations), "{terms:?}");
-            let gets = mode.cap_flags_3().contains(CapFlags3::MULTIPLEX_SYNCGET);
-            assert_eq!(gets, conversations != 0);
-        };
-        let terms = ChannelTerms::default();
+        let check =
+            |proposal: InitialData, fap_level_max, terms: ServerChannelConfig, fap_level, conversations| {
+                let mode = SharingMode::offer(&proposal, fap_level_max, &terms, false);
+                assert_eq!((mode.fap_level(), mode.conversations()), (fap_level, conversations), "{terms:?}");
+                let gets = mode.cap_flags_3().contains(CapFlags3::MULTIPLEX_SYNCGET);
+                assert_eq!(gets, conversations != 0);
+            };
+        let terms = ServerChannelConfig::default();
         check(java_proposal(), 14, terms, 14, 10);
         check(java_proposal(), 13, terms, 13, 10);
         check(java_proposal(), 12, terms, 12, 0);
-        check(java_proposal(), 14, ChannelTerms { conversations: 1, ..terms }, 14, 1);
-        check(java_proposal(), 14, ChannelTerms { conversations: u32::MAX, ..terms }, 14, 10);
-        check(java_proposal(), 14, ChannelTerms { conversations: 0, ..terms }, 12, 0);
-        check(java_proposal(), 14, ChannelTerms { passwords_in_clear: true, ..terms }, 12, 0);
+        check(java_proposal(), 14, ServerChannelConfig { conversations: 1, ..terms }, 14, 1);
+        check(java_proposal(), 14, ServerChannelConfig { conversations: u32::MAX, ..terms }, 14, 10);
+        check(java_proposal(), 14, ServerChannelConfig { conversations: 0, ..terms }, 12, 0);
+        check(java_proposal(), 14, ServerChannelConfig { passwords_in_clear: true, ..terms }, 12, 0);
         check(InitialData { conv_per_socket: 0, ..java_proposal() }, 14, terms, 12, 0);
         check(InitialData { conv_per_socket: -1, ..java_proposal() }, 14, terms, 12, 0);
         check(InitialData { conv_per_socket: i32::MAX, ..java_proposal() }, 14, terms, 14, 10);
@@ -457,7 +466,7 @@ mod tests {
         check(InitialData { fap_level: 13, ..java_proposal() }, 14, terms, 13, 10);
         check(InitialData { fap_level: 4, ..java_proposal() }, 14, terms, 4, 0);
         check(InitialData { cap_flags_3: CAP_3, ..java_proposal() }, 14, terms, 12, 0);
-        let many = ChannelTerms { conversations: u32::MAX, ..terms };
+        let many = ServerChannelConfig { conversations: u32::MAX, ..terms };
         check(InitialData { conv_per_socket: i32::MAX, ..java_proposal() }, 14, many, 14, CONVERSATIONS_MAX);
     }
 }

@@ -12,8 +12,8 @@ const BLOCK_BYTES: usize = if cfg!(test) { 16 } else { 256 << 10 };
 
 #[derive(Default)]
 pub(crate) struct ReassemblyBuffer {
-    full: Vec<Vec<u8>>,
-    last: Vec<u8>,
+    full_blocks: Vec<Vec<u8>>,
+    last_block: Vec<u8>,
     length: usize,
 }
 
@@ -24,30 +24,34 @@ impl ReassemblyBuffer {
 
     /// Appends a segment. Never reserves memory beyond the `expected` total length.
     pub(crate) fn append(&mut self, segment: &[u8], expected: usize) {
-        if !self.last.is_empty() && self.last.len() + segment.len() > BLOCK_BYTES {
-            self.full.push(std::mem::take(&mut self.last));
+        if !self.last_block.is_empty() && self.last_block.len() + segment.len() > BLOCK_BYTES {
+            self.full_blocks.push(std::mem::take(&mut self.last_block));
         }
-        if self.last.len() + segment.len() > self.last.capacity() {
-            let growth = self.length.min(BLOCK_BYTES.saturating_sub(self.last.len()));
-            self.last.reserve_exact(growth.min(expected.saturating_sub(self.length)).max(segment.len()));
+        if self.last_block.len() + segment.len() > self.last_block.capacity() {
+            let growth = self.length.min(BLOCK_BYTES.saturating_sub(self.last_block.len()));
+            self.last_block
+                .reserve_exact(growth.min(expected.saturating_sub(self.length)).max(segment.len()));
         }
-        self.last.extend_from_slice(segment);
+        self.last_block.extend_from_slice(segment);
         self.length += segment.len();
     }
 
     /// Keeps at most `length` bytes of the first block, and frees the rest.
     pub(crate) fn truncate(&mut self, length: usize) {
-        let first = self.full.first().unwrap_or(&self.last);
-        let last = first[..first.len().min(length)].to_vec();
-        *self = Self { full: Vec::new(), length: last.len(), last };
+        let first = self.full_blocks.first().unwrap_or(&self.last_block);
+        let last_block = first[..first.len().min(length)].to_vec();
+        *self = Self { full_blocks: Vec::new(), length: last_block.len(), last_block };
     }
 
     pub(crate) fn into_bytes(self) -> Bytes {
-        if self.full.is_empty() {
-            return self.last.into();
+        if self.full_blocks.is_empty() {
+            return self.last_block.into();
         }
         let mut content = Vec::with_capacity(self.length);
-        self.full.into_iter().chain([self.last]).for_each(|block| content.extend_from_slice(&block));
+        self.full_blocks
+            .into_iter()
+            .chain([self.last_block])
+            .for_each(|block| content.extend_from_slice(&block));
         content.into()
     }
 }
@@ -71,7 +75,7 @@ mod tests {
             for segment in content.chunks(segment_bytes) {
                 joined.append(segment, content.len());
                 truncated.append(segment, usize::MAX);
-                assert!(joined.last.capacity() <= BLOCK_BYTES.max(segment_bytes).min(2 * joined.len()));
+                assert!(joined.last_block.capacity() <= BLOCK_BYTES.max(segment_bytes).min(2 * joined.len()));
             }
             truncated.truncate(3);
             assert_eq!((truncated.len(), truncated.into_bytes()), (3, Bytes::copy_from_slice(&content[..3])));

@@ -6,12 +6,16 @@ use bytes::Bytes;
 
 use crate::message::{FirstSegment, OpenChannel, SendingEnd};
 
-pub use crate::UsageError as OwnerError;
+pub use crate::{
+    ClientChannelParams as ClientTerms, ServerChannelConfig as ChannelTerms, UsageError as OwnerError,
+};
 
 pub(crate) mod message {
     pub use crate::message::{
-        ChannelResponder as Called, HandshakeOutcome as Call, OpenChannel as Opened,
-        ReceivedMessage as Received, SecurityExitInput as SecurityTurn,
+        ChannelCaller as Caller, ChannelResponder as Called, ChannelStartRequest as ChannelCall,
+        HandshakeOutcome as Call, MessageChannelConfig as MessageTerms,
+        NegotiatedChannelParams as AgreedTerms, OpenChannel as Opened, ReceivedMessage as Received,
+        SecurityExitInput as SecurityTurn,
     };
 }
 

@@ -1,11 +1,11 @@
 //! The queue manager's end of an MQI channel, with or without conversation sharing.
 //!
 //! ```text
-//!           INITIAL_DATA             channel_accepted             INITIAL_DATA
-//!   Start ───────────────> Deciding ──────────────────> Agreeing ──────────────> Open
-//!                             │ channel_refused: STATUS                            │ client disconnects
-//!                             v                                                    v
-//!                           Closed <───────────────────────────────────────────────┘
+//!           INITIAL_DATA                   channel_accepted                INITIAL_DATA
+//!   Start ───────────────> AwaitingAccept ──────────────────> Negotiating ──────────────> Open
+//!                             │ channel_refused: STATUS                                     │ client disconnects
+//!                             v                                                             v
+//!                           Closed <────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! The second initial data segment determines whether the socket is shared. The `open` module handles the
@@ -36,7 +36,7 @@ use bytes::Bytes;
 use mq_wire::{Chars, Coding, ControlFlags1, QMgrName, Reason, SegmentType, StatusCode};
 
 use crate::error::{ConnectionError, UsageError};
-use crate::event::{CallDetails, CallId, ChannelTerms, Event, ServerEvent};
+use crate::event::{CallDetails, CallId, Event, ServerChannelConfig, ServerEvent};
 use crate::link::{Address, Inbound, Outbound};
 use crate::reply::Reply;
 use crate::request::Request;
@@ -95,7 +95,7 @@ impl ServerConfig {
 /// uncommitted work, unless it has replied to [`Request::Disconnect`](crate::Request::Disconnect).
 #[derive(Debug)]
 pub struct ServerConnection {
-    shared: Shared,
+    shared: ConnectionCore,
     state: State,
 }
 
@@ -104,14 +104,14 @@ pub const HELD_BYTES_MAX: usize = 256 * 1024;
 
 /// The data common to all connection states.
 #[derive(Debug)]
-struct Shared {
+struct ConnectionCore {
     config: Arc<ServerConfig>,
     inbound: Inbound,
     outbound: Outbound,
     events: VecDeque<ServerEvent>,
     /// See [`ServerConnection::with_jms`].
     jms: bool,
-    calls: u64,
+    call_count: u64,
     /// Whether the socket is shared.
     is_shared: bool,
     /// Whether the channel has exits.
@@ -126,12 +126,12 @@ struct Shared {
 impl ServerConnection {
     /// Creates the state machine for a newly accepted connection.
     pub fn new(config: Arc<ServerConfig>, now: Instant) -> Self {
-        let shared = Shared {
+        let shared = ConnectionCore {
             inbound: Inbound::new(),
             outbound: Outbound::new(config.coding),
             events: VecDeque::new(),
             jms: false,
-            calls: 0,
+            call_count: 0,
             is_shared: false,
             has_exits: false,
             segment_bytes_max: config.max_transmission,
@@ -284,9 +284,9 @@ impl ServerConnection {
     }
 
     /// Accepts the channel from [`Event::ChannelRequested`] with the given terms.
-    pub fn channel_accepted(&mut self, terms: ChannelTerms) -> Result<(), ConnectionError> {
+    pub fn channel_accepted(&mut self, terms: ServerChannelConfig) -> Result<(), ConnectionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Deciding { proposal } => {
+            State::AwaitingAccept { proposal } => {
                 self.state = State::accept(&proposal, terms, &mut self.shared);
                 Ok(())
             }
@@ -299,7 +299,7 @@ impl ServerConnection {
     /// connection.
     pub fn channel_refused(&mut self, code: StatusCode) -> Result<(), ConnectionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Deciding { .. } => {
+            State::AwaitingAccept { .. } => {
                 self.shared.refuse(code);
                 self.close();
                 Ok(())
@@ -327,7 +327,7 @@ impl ServerConnection {
 
     /// Returns the number of segments received so far.
     pub fn segments_received(&self) -> u64 {
-        self.shared.inbound.segments
+        self.shared.inbound.segment_count
     }
 
     /// Returns the maximum segment size that the client accepts, in bytes.
@@ -365,7 +365,7 @@ impl ServerConnection {
                     self.shared.refuse(StatusCode::QM_TERMINATING);
                 }
             }
-            State::Deciding { .. } | State::Agreeing { .. } => {
+            State::AwaitingAccept { .. } | State::Negotiating { .. } => {
                 self.shared.refuse(StatusCode::QM_TERMINATING);
             }
         }
@@ -393,11 +393,11 @@ impl ServerConnection {
     }
 }
 
-impl Shared {
+impl ConnectionCore {
     /// Assigns an id to a call and queues it as an event.
     fn emit_call(&mut self, conversation: u32, request: Request, details: CallDetails) -> CallId {
-        self.calls += 1;
-        let call = CallId { conversation, number: self.calls };
+        self.call_count += 1;
+        let call = CallId { conversation, number: self.call_count };
         self.events.push_back(ServerEvent::Call { conversation, call, request, details });
         call
     }

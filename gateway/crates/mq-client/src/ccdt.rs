@@ -93,7 +93,7 @@ enum TableError {
     #[error(transparent)]
     Decode(ReadError),
     #[error("not a JSON table: expected an object with a \"channel\" list at line {line}")]
-    Shape { line: usize },
+    InvalidStructure { line: usize },
     #[error("not a JSON table: {0}")]
     Syntax(serde_json::Error),
     #[error("it has several queue managers; name one of {0:?}")]
@@ -110,7 +110,7 @@ enum TableError {
 #[derive(Debug, thiserror::Error)]
 enum ChannelError {
     #[error("its type must be \"clientConnection\"")]
-    Type,
+    WrongType,
     #[error("unknown attribute {0:?}")]
     UnknownAttribute(String),
     #[error("{} is not supported; remove it", pointer[1..].replace('/', "."))]
@@ -195,7 +195,7 @@ fn parse(bytes: &[u8], qmgr: QMgrName) -> Result<Vec<CcdtEntry>, TableError> {
     // Do not use serde's message for a type mismatch. It quotes the value, which could be a secret if the
     // path names a different file.
     let table: Table = serde_json::from_str(&text).map_err(|error| match error.is_data() {
-        true => TableError::Shape { line: error.line() },
+        true => TableError::InvalidStructure { line: error.line() },
         false => TableError::Syntax(error),
     })?;
     let mut entries = Vec::new();
@@ -237,7 +237,7 @@ fn parse_channel(value: &Value) -> Result<Vec<CcdtEntry>, ChannelError> {
         "transmissionSecurity",
     ];
     if value["type"] != "clientConnection" {
-        return Err(ChannelError::Type);
+        return Err(ChannelError::WrongType);
     }
     let mut keys = value.as_object().into_iter().flat_map(|object| object.keys());
     if let Some(key) = keys.find(|key| !SECTIONS.contains(&key.as_str())) {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn ignored_preferences_produce_notes() {
+    fn ignored_attributes_produce_warnings() {
         let mut table = table();
         table["channel"][1]["compression"] = json!({ "message": ["zlibfast", "none"] });
         table["channel"][1]["connectionManagement"] = json!({ "clientWeight": 5, "affinity": "preferred" });

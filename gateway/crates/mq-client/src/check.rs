@@ -13,7 +13,7 @@ const MQ_7_FAP_LEVEL: u8 = 9;
 const OBJECT_STRING_ERROR: Reason = Reason(2441);
 
 /// Checks the MQOD of an MQOPEN or MQPUT1, and downgrades it if necessary.
-pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
+pub(crate) fn check_od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
     if od.version >= 2 && od.recs_present != 0 {
         // Distribution lists are not supported.
         return Err(Reason::RECS_PRESENT_ERROR);
@@ -33,7 +33,7 @@ pub(crate) fn od(od: Mqod, fap_level: u8) -> Result<Mqod, Reason> {
 }
 
 /// Checks an MQPMO, and downgrades it if necessary.
-pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
+pub(crate) fn check_pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
     if pmo.version >= 2 && pmo.recs_present != 0 {
         return Err(Reason::RECS_PRESENT_ERROR);
     }
@@ -47,7 +47,7 @@ pub(crate) fn pmo(pmo: Mqpmo, fap_level: u8) -> Result<Mqpmo, Reason> {
 }
 
 /// Checks an MQGMO, and downgrades it if necessary.
-pub(crate) fn gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
+pub(crate) fn check_gmo(gmo: Mqgmo, fap_level: u8) -> Result<Mqgmo, Reason> {
     if fap_level >= MQ_7_FAP_LEVEL || gmo.version != 4 {
         return Ok(gmo);
     }
@@ -80,9 +80,9 @@ mod tests {
     fn downgrades_versions_to_fap_level() {
         let check = |fap_level, expected: [u32; 3]| {
             let versions = [
-                od(Mqod { version: 4, ..Mqod::default() }, fap_level).unwrap().version,
-                pmo(Mqpmo { version: 3, ..Mqpmo::default() }, fap_level).unwrap().version,
-                gmo(Mqgmo { version: 4, ..Mqgmo::default() }, fap_level).unwrap().version,
+                check_od(Mqod { version: 4, ..Mqod::default() }, fap_level).unwrap().version,
+                check_pmo(Mqpmo { version: 3, ..Mqpmo::default() }, fap_level).unwrap().version,
+                check_gmo(Mqgmo { version: 4, ..Mqgmo::default() }, fap_level).unwrap().version,
             ];
             assert_eq!(versions.map(|version| version as u32), expected, "FAP {fap_level}");
         };
@@ -90,7 +90,7 @@ mod tests {
         check(8, [3, 2, 3]);
         check(9, [4, 3, 4]);
         check(12, [4, 3, 4]);
-        assert_eq!(od(Mqod::default(), 4).unwrap().version, 1);
+        assert_eq!(check_od(Mqod::default(), 4).unwrap().version, 1);
     }
 
     #[test]
@@ -98,23 +98,26 @@ mod tests {
         let string = Mqcharv { length: 1, ..Mqcharv::default() };
         let refused = |outcome: Result<Mqod, Reason>| outcome.unwrap_err();
         assert_eq!(
-            refused(od(Mqod { version: 2, recs_present: 1, ..Mqod::default() }, 12)),
+            refused(check_od(Mqod { version: 2, recs_present: 1, ..Mqod::default() }, 12)),
             Reason::RECS_PRESENT_ERROR
         );
         assert_eq!(
-            refused(od(Mqod { version: 4, object_string: string, ..Mqod::default() }, 12)),
+            refused(check_od(Mqod { version: 4, object_string: string, ..Mqod::default() }, 12)),
             OBJECT_STRING_ERROR
         );
         assert_eq!(
-            refused(od(Mqod { version: 4, selection_string: string, ..Mqod::default() }, 12)),
+            refused(check_od(Mqod { version: 4, selection_string: string, ..Mqod::default() }, 12)),
             Reason::SELECTION_STRING_ERROR
         );
         let records = Mqpmo { version: 2, recs_present: 2, ..Mqpmo::default() };
-        assert_eq!(pmo(records, 12).unwrap_err(), Reason::RECS_PRESENT_ERROR);
+        assert_eq!(check_pmo(records, 12).unwrap_err(), Reason::RECS_PRESENT_ERROR);
         let handle = Mqpmo { version: 3, new_msg_handle: 1, ..Mqpmo::default() };
-        assert_eq!((pmo(handle.clone(), 8).unwrap_err(), pmo(handle, 9).is_ok()), (Reason::PMO_ERROR, true));
+        assert_eq!(
+            (check_pmo(handle.clone(), 8).unwrap_err(), check_pmo(handle, 9).is_ok()),
+            (Reason::PMO_ERROR, true)
+        );
         let handle = Mqgmo { version: 4, msg_handle: 1, ..Mqgmo::default() };
-        assert_eq!(gmo(handle, 8).unwrap_err(), Reason::WRONG_GMO_VERSION);
+        assert_eq!(check_gmo(handle, 8).unwrap_err(), Reason::WRONG_GMO_VERSION);
     }
 
     #[test]

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mq_channel::{ClientConfig, ClientConnection, ClientEvent, ClientTerms, Password};
+use mq_channel::{ClientChannelParams, ClientConfig, ClientConnection, ClientEvent, Password};
 use mq_wire::{QMgrName, Reason};
 use mqe_tls::TlsError;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time;
 
-use crate::error::{BreakCause, ClientError};
+use crate::error::{ClientError, DisconnectCause};
 use crate::ids::IdPool;
 use crate::options::ConnectOptions;
 use crate::tls::TlsOptions;
@@ -46,10 +46,10 @@ pub struct Connection {
     buffer: Box<[u8]>,
     usable: bool,
     /// Set if the queue manager closed the connection immediately after its last reply.
-    close_cause: Option<BreakCause>,
+    close_cause: Option<DisconnectCause>,
     qmgr_name: QMgrName,
     connection_id: [u8; 24],
-    terms: ClientTerms,
+    terms: ClientChannelParams,
     reply_timeout: Duration,
     /// The reserved message ids for asynchronous puts.
     ids: IdPool,
@@ -168,11 +168,13 @@ impl Connection {
                 Err(ClientError::Refused { qmgr_name: options.qmgr_name, reason })
             }
             Ok(ClientEvent::Reply { .. } | ClientEvent::Reserved { .. }) => Err(ClientError::Unusable),
-            Err(BreakCause::Protocol(source)) => {
+            Err(DisconnectCause::Protocol(source)) => {
                 connection.flush_and_shutdown().await;
                 Err(ClientError::Channel { channel: options.channel, reason: source.reason(), source })
             }
-            Err(BreakCause::Socket(ref error)) if let Some(source) = TlsError::find_in_io_error(error) => {
+            Err(DisconnectCause::Socket(ref error))
+                if let Some(source) = TlsError::find_in_io_error(error) =>
+            {
                 Err(tls_error(options, source.clone()))
             }
             Err(source) => Err(ClientError::Broken { call: "MQCONN", source }),
@@ -202,7 +204,7 @@ impl Connection {
     }
 
     /// Returns the parameters that were negotiated when the channel started.
-    pub fn terms(&self) -> ClientTerms {
+    pub fn terms(&self) -> ClientChannelParams {
         self.terms
     }
 
@@ -214,7 +216,7 @@ impl Connection {
 }
 
 /// The placeholder terms of a connection that has not been negotiated yet.
-const UNNEGOTIATED_TERMS: ClientTerms = ClientTerms {
+const UNNEGOTIATED_TERMS: ClientChannelParams = ClientChannelParams {
     fap_level: 0,
     max_msg_length: 0,
     segment_bytes_max: 0,

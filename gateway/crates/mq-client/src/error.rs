@@ -34,7 +34,7 @@ pub enum ClientError {
         source: mqe_tls::TlsError,
     },
     /// The queue manager refused the channel, or is incompatible with it.
-    #[error("channel {channel} cannot be started: {source}; reason {}", explain_refusal(*reason, source))]
+    #[error("channel {channel} cannot be started: {source}; reason {}", describe_refusal(*reason, source))]
     Channel {
         /// The channel name.
         channel: ChannelName,
@@ -44,7 +44,7 @@ pub enum ClientError {
         source: ConnectionError,
     },
     /// The queue manager refused the connection.
-    #[error("the queue manager refused the connection{}: reason {}", qmgr_suffix(*qmgr_name), explain(*reason))]
+    #[error("the queue manager refused the connection{}: reason {}", qmgr_suffix(*qmgr_name), describe_reason(*reason))]
     Refused {
         /// The requested queue manager, or blank.
         qmgr_name: QMgrName,
@@ -52,7 +52,7 @@ pub enum ClientError {
         reason: Reason,
     },
     /// The call failed with a reason code.
-    #[error("{call} failed with reason {}", explain(*reason))]
+    #[error("{call} failed with reason {}", describe_reason(*reason))]
     Call {
         /// The name of the call.
         call: &'static str,
@@ -87,7 +87,7 @@ pub enum ClientError {
         /// The name of the call.
         call: &'static str,
         /// The underlying error.
-        source: BreakCause,
+        source: DisconnectCause,
     },
     /// The queue manager had already closed the connection. The call was not sent, and the open unit of work
     /// is backed out.
@@ -96,7 +96,7 @@ pub enum ClientError {
         /// The name of the call.
         call: &'static str,
         /// The underlying error.
-        source: BreakCause,
+        source: DisconnectCause,
     },
     /// The connection broke during a call. The call's outcome is unknown, and the open unit of work is backed
     /// out.
@@ -105,7 +105,7 @@ pub enum ClientError {
         /// The name of the call.
         call: &'static str,
         /// The underlying error.
-        source: BreakCause,
+        source: DisconnectCause,
     },
     /// The connection broke earlier, or a call was cancelled.
     #[error("the connection is unusable because an earlier call failed or was cancelled; reconnect")]
@@ -115,7 +115,7 @@ pub enum ClientError {
 /// The cause of a broken connection.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum BreakCause {
+pub enum DisconnectCause {
     /// A socket error.
     #[error("socket error: {0}")]
     Socket(#[from] io::Error),
@@ -165,7 +165,7 @@ impl ClientError {
             Self::OutcomeUnknown { source, .. }
             | Self::Ended { source, .. }
             | Self::Broken { source, .. } => match source {
-                BreakCause::Protocol(source) => source,
+                DisconnectCause::Protocol(source) => source,
                 _ => return None,
             },
             _ => return None,
@@ -187,7 +187,7 @@ impl ClientError {
     }
 }
 
-fn explain(reason: Reason) -> String {
+fn describe_reason(reason: Reason) -> String {
     match reason.meaning() {
         Some(meaning) => format!("{reason}: {meaning}"),
         None => reason.to_string(),
@@ -196,13 +196,13 @@ fn explain(reason: Reason) -> String {
 
 /// Formats a refusal's reason code. Omits the code's general meaning for TLS refusals, where it would mislead
 /// because they have no codes of their own.
-fn explain_refusal(reason: Reason, source: &ConnectionError) -> String {
+fn describe_refusal(reason: Reason, source: &ConnectionError) -> String {
     use StatusCode as Code;
     match source {
         ConnectionError::Refused(
             Code::CIPHER_SPEC | Code::PEER_NAME | Code::SSL_CLIENT_CERTIFICATE | Code::SSL_REFRESHING,
         ) => reason.to_string(),
-        _ => explain(reason),
+        _ => describe_reason(reason),
     }
 }
 

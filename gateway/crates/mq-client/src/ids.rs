@@ -48,7 +48,7 @@ impl IdPool {
 mod tests {
     use super::*;
 
-    fn reserved(base: [u8; 24], granted: u32, counter_offset: usize) -> IdPool {
+    fn id_pool(base: [u8; 24], granted: u32, counter_offset: usize) -> IdPool {
         ReservedIds { base: MsgId(base), granted, counter_offset }.into()
     }
 
@@ -57,7 +57,7 @@ mod tests {
     fn id_counter_is_little_endian() {
         let mut base = [7; 24];
         base[21..].copy_from_slice(&[0x77, 0xAA, 0x00]);
-        let mut ids = reserved(base, 300, 22);
+        let mut ids = id_pool(base, 300, 22);
         let last_bytes = |id: MsgId| <[u8; 3]>::try_from(&id.0[21..]).unwrap();
         let all: Vec<_> = std::iter::from_fn(|| ids.next()).map(last_bytes).collect();
         assert_eq!(all.len(), 300);
@@ -68,7 +68,7 @@ mod tests {
     fn ids_never_repeat() {
         // The first case is what the embedded queue manager grants. The second does not fit its counter.
         for (granted, expected) in [(0x7FFF, 0x7FFF), (100_000, 0x1_0000)] {
-            let mut ids = reserved([0; 24], granted, 23);
+            let mut ids = id_pool([0; 24], granted, 23);
             let mut all: Vec<_> = std::iter::from_fn(|| ids.next()).map(|id| id.0).collect();
             let count = all.len();
             all.sort_unstable();
@@ -81,7 +81,7 @@ mod tests {
     fn exhausted_reservation_yields_no_ids() {
         let mut ids = IdPool::default();
         assert!(ids.has_at_least(0) && !ids.has_at_least(1) && ids.next().is_none());
-        ids = reserved([1; 24], 1, 23);
+        ids = id_pool([1; 24], 1, 23);
         assert!(ids.has_at_least(1) && !ids.has_at_least(2));
         assert!(ids.next().is_some() && ids.next().is_none());
     }

@@ -39,11 +39,11 @@ mod tls;
 
 pub use ccdt::{CcdtEntry, CcdtError, CertificateNeeded, expected_qmgr, parse_qmgr_or_group, read_ccdt};
 pub use connection::{Connection, Transport};
-pub use error::{BreakCause, ClientError};
+pub use error::{ClientError, DisconnectCause};
 pub use options::{ConnectOptions, ParseError};
 pub use results::{GetResult, InquireResult, OpenResult, PutResult};
 pub use tls::{Sni, TlsOptions};
 
-pub use mq_channel::{AsyncPuts, ClientTerms, OpenDefaults, Password};
+pub use mq_channel::{AsyncPuts, ClientChannelParams, OpenDefaults, Password};
 #[doc(hidden)]
 pub use released::*;

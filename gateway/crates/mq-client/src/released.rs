@@ -2,7 +2,10 @@
 
 use crate::{ClientError, ConnectOptions, Connection, Transport};
 
-pub use crate::{GetResult as Got, InquireResult as Inquired, OpenResult as Opened, PutResult as Put};
+pub use crate::{
+    ClientChannelParams as ClientTerms, DisconnectCause as BreakCause, GetResult as Got,
+    InquireResult as Inquired, OpenResult as Opened, PutResult as Put,
+};
 
 impl Connection {
     #[doc(hidden)]

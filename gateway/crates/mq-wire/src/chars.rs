@@ -17,27 +17,27 @@ use crate::codec::{Ccsid, Coding, Field};
 pub struct Chars<const N: usize> {
     bytes: [u8; N],
     /// The offset at which zero padding started in the input, or `u16::MAX` if there was none.
-    zeros_from: u16,
+    zero_padding_offset: u16,
 }
 
 impl<const N: usize> Chars<N> {
     /// All blanks.
-    pub const BLANK: Self = Self { bytes: [b' '; N], zeros_from: u16::MAX };
+    pub const BLANK: Self = Self { bytes: [b' '; N], zero_padding_offset: u16::MAX };
 
     /// Creates a field from raw bytes. The first zero byte and everything after it become blanks.
     pub fn from_bytes(mut bytes: [u8; N]) -> Self {
         // Scan without an early exit so that the loop vectorizes. Most fields contain no zero.
         if !bytes.iter().fold(false, |found, byte| found | (*byte == 0)) {
-            return Self { bytes, zeros_from: u16::MAX };
+            return Self { bytes, zero_padding_offset: u16::MAX };
         }
         let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(N);
         bytes[end..].fill(b' ');
-        Self { bytes, zeros_from: u16::try_from(end).unwrap_or(u16::MAX) }
+        Self { bytes, zero_padding_offset: u16::try_from(end).unwrap_or(u16::MAX) }
     }
 
     /// Creates a field from a literal, for this crate's constants.
     pub(crate) const fn literal(bytes: &[u8; N]) -> Self {
-        Self { bytes: *bytes, zeros_from: u16::MAX }
+        Self { bytes: *bytes, zero_padding_offset: u16::MAX }
     }
 
     /// Creates a field from `text`, padding it with blanks or truncating it to fit. Characters outside
@@ -124,14 +124,14 @@ impl<const N: usize> Field for Chars<N> {
         if coding.ccsid == Ccsid::LATIN_1 {
             return Self::from_bytes(fixed);
         }
-        // Locate the zeros before decoding, because `zeros_from` is a wire offset and decoding UTF-8 shifts
+        // Locate the zeros before decoding, because `zero_padding_offset` is a wire offset and decoding UTF-8 shifts
         // the bytes.
-        let zeros_from = Self::from_bytes(fixed).zeros_from;
-        if let Some(padding) = fixed.get_mut(usize::from(zeros_from)..) {
+        let zero_padding_offset = Self::from_bytes(fixed).zero_padding_offset;
+        if let Some(padding) = fixed.get_mut(usize::from(zero_padding_offset)..) {
             padding.fill(0);
         }
         decode_field(&mut fixed, coding.ccsid);
-        Self { zeros_from, ..Self::from_bytes(fixed) }
+        Self { zero_padding_offset, ..Self::from_bytes(fixed) }
     }
     fn write(&self, out: &mut BytesMut, coding: Coding) {
         let mut bytes = self.bytes;
@@ -140,7 +140,7 @@ impl<const N: usize> Field for Chars<N> {
     }
     fn write_as_read(&self, out: &mut BytesMut, coding: Coding) {
         self.write(out, coding);
-        let mut zeros = N.saturating_sub(usize::from(self.zeros_from));
+        let mut zeros = N.saturating_sub(usize::from(self.zero_padding_offset));
         let end = out.len();
         if coding.ccsid == Ccsid::UTF_8 {
             // Bytes that were not valid UTF-8 grow when they are written, and the zeros must not overwrite

@@ -21,9 +21,9 @@ mod tests;
 
 use bytes::Bytes;
 
-use self::layout::{HEADERS, Header, Length, VariablePart};
-use self::pcf::Strings;
-use self::transcoder::{Form, Transcoder, ensure};
+use self::layout::{HEADERS, Header, LengthRule, VariablePart};
+use self::pcf::PcfTranscoders;
+use self::transcoder::{DataEncoding, Transcoder, ensure};
 use crate::{ByteOrder, Ccsid, EbcdicNewline, Encoding, FormatName, Mqmd, Mqxqh, Reader, Reason};
 
 /// The format, encoding and character set that a message descriptor or header declares for the data after it.
@@ -108,20 +108,20 @@ fn convert_parts(source: DataDescription, data: &Bytes, options: &ConvertOptions
     if data.is_empty() {
         return ConvertedMessage { described: source, data: data.clone(), warning: Reason::NONE };
     }
-    let target = Form { encoding: options.encoding, ccsid: resolve_ccsid(options.ccsid, options) };
+    let target = DataEncoding { encoding: options.encoding, ccsid: resolve_ccsid(options.ccsid, options) };
     let mut converter = MessageConverter {
         data,
         options,
         target,
         position: 0,
         out: None,
-        first: source,
+        first_description: source,
         header: None,
         checkpoint: None,
-        partial: false,
+        partially_converted: false,
     };
     let warning = converter.run(source);
-    let (description, out, at) = (converter.first, converter.out, converter.position);
+    let (description, out, at) = (converter.first_description, converter.out, converter.position);
     let Some(mut out) = out else {
         return ConvertedMessage { described: description, data: data.clone(), warning };
     };
@@ -146,13 +146,13 @@ fn resolve_ccsid(ccsid: Ccsid, options: &ConvertOptions) -> Ccsid {
 struct MessageConverter<'a> {
     data: &'a [u8],
     options: &'a ConvertOptions,
-    target: Form,
+    target: DataEncoding,
     /// The number of input bytes processed.
     position: usize,
     /// The output so far, or `None` while it is identical to the input.
     out: Option<Vec<u8>>,
     /// The description of the first part, which is returned in the message descriptor.
-    first: DataDescription,
+    first_description: DataDescription,
     /// The header that precedes the next part.
     header: Option<PrecedingHeader>,
     /// The state to restore on failure. It is saved before a header whose data inherits its encoding and
@@ -160,7 +160,7 @@ struct MessageConverter<'a> {
     checkpoint: Option<Checkpoint>,
     /// Whether headers were converted to the queue manager's encoding and character set instead of the
     /// requested ones.
-    partial: bool,
+    partially_converted: bool,
 }
 
 /// The header that precedes, and therefore describes, the current part.
@@ -169,14 +169,14 @@ struct PrecedingHeader {
     /// The output offset of the header's Encoding field, which starts the description.
     description_offset: usize,
     /// The header's own encoding and character set in the output.
-    form: Form,
+    form: DataEncoding,
     /// The raw value of the header's CodedCharSetId field.
     ccsid: Ccsid,
     /// The description of the part, with special CCSID values resolved.
     description: DataDescription,
     /// Whether the following data inherits the header's encoding and character set, so that the description
     /// fields are unused.
-    data_inherits_form: bool,
+    data_inherits_encoding: bool,
 }
 
 struct Checkpoint {
@@ -198,7 +198,7 @@ impl MessageConverter<'_> {
             let header = HEADERS.iter().find(|header| header.format == description.format);
             let step = match header {
                 Some(header) => self.header(header, description),
-                None => self.body(description).map(|()| None),
+                None => self.convert_body(description).map(|()| None),
             };
             match step {
                 Ok(Some(next)) => description = next,
@@ -209,13 +209,13 @@ impl MessageConverter<'_> {
     }
 
     fn final_reason(&self) -> Reason {
-        if self.partial { Reason::PARTIALLY_CONVERTED } else { Reason::NONE }
+        if self.partially_converted { Reason::PARTIALLY_CONVERTED } else { Reason::NONE }
     }
 
     /// Stops converting, so that the remaining parts stay unchanged, and returns `reason`.
     fn abort(&mut self, description: DataDescription, reason: Reason) -> Reason {
         if let Some(checkpoint) = self.checkpoint.take() {
-            (self.position, self.first, self.header) =
+            (self.position, self.first_description, self.header) =
                 (checkpoint.position, checkpoint.first, checkpoint.header);
             match (checkpoint.length, &mut self.out) {
                 (Some(length), Some(out)) => out.truncate(length),
@@ -235,7 +235,7 @@ impl MessageConverter<'_> {
         header: &'static Header,
         description: DataDescription,
     ) -> Result<Option<DataDescription>, Reason> {
-        let from = Form { encoding: description.encoding, ccsid: description.ccsid };
+        let from = DataEncoding { encoding: description.encoding, ccsid: description.ccsid };
         let to = self.header_target(header)?;
         let rest = &self.data[self.position..];
         let length = match self.validate_header(header, from) {
@@ -246,12 +246,12 @@ impl MessageConverter<'_> {
         };
         let bytes = &rest[..length];
         let next = next_description(header, bytes, from);
-        if header.data_inherits_form && self.checkpoint.is_none() {
+        if header.data_inherits_encoding && self.checkpoint.is_none() {
             self.checkpoint = Some(Checkpoint {
                 description,
                 position: self.position,
                 length: self.out.as_ref().map(Vec::len),
-                first: self.first,
+                first: self.first_description,
                 header: self.header,
             });
         }
@@ -267,15 +267,15 @@ impl MessageConverter<'_> {
                 encoding: to.encoding,
                 ccsid: to.ccsid,
             });
-            self.partial |= to != self.target;
+            self.partially_converted |= to != self.target;
         } else if let Some(out) = &mut self.out {
             out.extend_from_slice(bytes);
         }
         self.position += length;
-        if !header.data_inherits_form {
+        if !header.data_inherits_encoding {
             self.checkpoint = None;
         }
-        let resolved = if header.data_inherits_form {
+        let resolved = if header.data_inherits_encoding {
             DataDescription { format: next.format, ..description }
         } else if next.ccsid == Ccsid::INHERIT {
             DataDescription { ccsid: description.ccsid, ..next }
@@ -287,23 +287,23 @@ impl MessageConverter<'_> {
             form: to,
             ccsid: next.ccsid,
             description: resolved,
-            data_inherits_form: header.data_inherits_form,
+            data_inherits_encoding: header.data_inherits_encoding,
         });
         Ok(Some(resolved))
     }
 
     /// Returns the encoding and character set that `header` is converted to.
-    fn header_target(&self, header: &Header) -> Result<Form, Reason> {
+    fn header_target(&self, header: &Header) -> Result<DataEncoding, Reason> {
         if !self.target.ccsid.is_utf_16() {
             return Ok(self.target);
         }
         // The data after this header inherits the header's character set, so it cannot be UTF-16.
-        ensure(!header.data_inherits_form, Reason::TARGET_CCSID_ERROR)?;
-        Ok(Form { encoding: Encoding::NATIVE, ccsid: self.options.q_mgr_ccsid })
+        ensure(!header.data_inherits_encoding, Reason::TARGET_CCSID_ERROR)?;
+        Ok(DataEncoding { encoding: Encoding::NATIVE, ccsid: self.options.q_mgr_ccsid })
     }
 
     /// Validates the next header and returns its length.
-    fn validate_header(&self, header: &Header, from: Form) -> Result<usize, Reason> {
+    fn validate_header(&self, header: &Header, from: DataEncoding) -> Result<usize, Reason> {
         ensure(!from.ccsid.is_utf_16(), Reason::SOURCE_CCSID_ERROR)?;
         let rest = &self.data[self.position..];
         // An ASCII header that is declared as EBCDIC would be converted to garbage.
@@ -316,13 +316,13 @@ impl MessageConverter<'_> {
         let known = header.versions.iter().find(|(known, _)| *known == version);
         let (_, fixed) = known.ok_or(header.error)?;
         let length = match header.length {
-            Length::Version => *fixed,
-            Length::Fixed | Length::Variable(_) => {
+            LengthRule::Version => *fixed,
+            LengthRule::Fixed | LengthRule::Variable(_) => {
                 let length: i32 = reader.field("", "StrucLength").map_err(invalid)?;
                 usize::try_from(length).map_err(|_| header.error)?
             }
         };
-        let is_variable = matches!(header.length, Length::Variable(_));
+        let is_variable = matches!(header.length, LengthRule::Variable(_));
         let valid = length == *fixed || (is_variable && length > *fixed);
         ensure(valid && length <= rest.len(), header.error)?;
         if header.id == Mqxqh::ID {
@@ -332,8 +332,8 @@ impl MessageConverter<'_> {
     }
 
     /// Converts the data after the last header.
-    fn body(&mut self, description: DataDescription) -> Result<(), Reason> {
-        let from = Form { encoding: description.encoding, ccsid: description.ccsid };
+    fn convert_body(&mut self, description: DataDescription) -> Result<(), Reason> {
+        let from = DataEncoding { encoding: description.encoding, ccsid: description.ccsid };
         if from == self.target {
             return Ok(());
         }
@@ -357,13 +357,13 @@ impl MessageConverter<'_> {
             transcoder
                 .text(rest.strip_prefix(&mark).filter(|_| leaves_utf_16).unwrap_or(rest), &mut converted)?;
         } else if is_command && from.ccsid == Ccsid::EMBEDDED {
-            let transcoder = Transcoder::embedded(from, to, newline)?;
-            pcf::convert_pcf(rest, &Strings { base: &transcoder, default: None }, &mut converted)?;
+            let transcoder = Transcoder::for_embedded_ccsids(from, to, newline)?;
+            pcf::convert_pcf(rest, &PcfTranscoders { base: &transcoder, default: None }, &mut converted)?;
         } else if is_command {
             let transcoder = Transcoder::new(from, to, newline, true)?;
             pcf::convert_pcf(
                 rest,
-                &Strings { base: &transcoder, default: Some(&transcoder) },
+                &PcfTranscoders { base: &transcoder, default: Some(&transcoder) },
                 &mut converted,
             )?;
         } else if format == FormatName::TRIGGER {
@@ -390,11 +390,11 @@ impl MessageConverter<'_> {
     /// descriptor if there is no header.
     fn record_description(&mut self, description: DataDescription) {
         let Some(header) = self.header else {
-            self.first = description;
+            self.first_description = description;
             return;
         };
         // This header's description fields are reserved and must not change.
-        if header.data_inherits_form {
+        if header.data_inherits_encoding {
             return;
         }
         let ccsid = match header.ccsid {
@@ -422,7 +422,7 @@ impl MessageConverter<'_> {
 
 /// Reads a header's description of the next part. The header's length has been validated, so the fields are
 /// present.
-fn next_description(header: &Header, bytes: &[u8], from: Form) -> DataDescription {
+fn next_description(header: &Header, bytes: &[u8], from: DataEncoding) -> DataDescription {
     let mut reader = Reader::new(bytes.get(header.description_offset..).unwrap_or_default(), from.coding());
     DataDescription {
         encoding: reader.field("", "Encoding").unwrap_or(from.encoding),
@@ -440,16 +440,18 @@ fn convert_header(
 ) -> Result<(), Reason> {
     let start = out.len();
     let fixed = match header.length {
-        Length::Variable(_) => header.versions.iter().map(|(_, length)| *length).max().unwrap_or_default(),
-        Length::Version | Length::Fixed => bytes.len(),
+        LengthRule::Variable(_) => {
+            header.versions.iter().map(|(_, length)| *length).max().unwrap_or_default()
+        }
+        LengthRule::Version | LengthRule::Fixed => bytes.len(),
     };
     layout::convert(&bytes[..fixed], header.fields, transcoder, out)?;
     match header.length {
-        Length::Version | Length::Fixed => Ok(()),
-        Length::Variable(VariablePart::Rfh) => variable::rfh(bytes, transcoder, out, start),
-        Length::Variable(VariablePart::Rfh2) => variable::rfh2(bytes, transcoder, out),
-        Length::Variable(VariablePart::Rmh) => variable::rmh(bytes, transcoder, out, start),
-        Length::Variable(VariablePart::Dh) => variable::dh(bytes, transcoder, out, start),
-        Length::Variable(VariablePart::Eph) => pcf::convert_eph(bytes, transcoder, out, start),
+        LengthRule::Version | LengthRule::Fixed => Ok(()),
+        LengthRule::Variable(VariablePart::Rfh) => variable::convert_rfh(bytes, transcoder, out, start),
+        LengthRule::Variable(VariablePart::Rfh2) => variable::convert_rfh2(bytes, transcoder, out),
+        LengthRule::Variable(VariablePart::Rmh) => variable::convert_rmh(bytes, transcoder, out, start),
+        LengthRule::Variable(VariablePart::Dh) => variable::convert_dh(bytes, transcoder, out, start),
+        LengthRule::Variable(VariablePart::Eph) => pcf::convert_eph(bytes, transcoder, out, start),
     }
 }

@@ -19,10 +19,10 @@ use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output, Refusals, SuspectAddresses, entries};
+use super::link::{Link, LinkEvent, Output, RetryDelayTracker, SuspectAddresses, entries};
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
-use super::{DeviceError, DeviceOptions, Intake, NewPut, Received, Status};
+use super::{DeviceError, DeviceOptions, NewPut, ReceiveMode, Received, Status};
 
 /// The number of consecutive connections that may be fenced, that is, taken over by another connection of the
 /// same device, before this becomes a fatal error. Some fencing is tolerated, because the HELLO of a broken
@@ -38,7 +38,7 @@ const FALL_BACK_EVERY: u32 = 4;
 pub(super) enum Command {
     /// Atomically marks messages as used and puts others.
     Change { used: Vec<Uid>, puts: Vec<NewPut>, reply: oneshot::Sender<Vec<Sequence>> },
-    /// With [`Intake::Ask`]: decides on a message. The reply is whether the message was still undecided.
+    /// With [`ReceiveMode::Ask`]: decides on a message. The reply is whether the message was still undecided.
     Decide { uid: Uid, decision: Decision, reply: oneshot::Sender<bool> },
 }
 
@@ -59,8 +59,8 @@ struct PendingWrite {
     stored: Vec<Uid>,
     /// The number of messages in `stored` that the gateway had sent before.
     resent: usize,
-    to_deliver: Vec<Received>,
-    decided: Vec<(Sequence, PutOutcome)>,
+    deliveries: Vec<Received>,
+    put_outcomes: Vec<(Sequence, PutOutcome)>,
     changes: Vec<(oneshot::Sender<Vec<Sequence>>, Vec<Sequence>)>,
     decisions: Vec<oneshot::Sender<bool>>,
 }
@@ -87,17 +87,17 @@ pub(super) struct Driver<S> {
     connections: u64,
     /// The number of failed connections since the device was last ready.
     failures: u32,
-    fenced: u32,
+    fenced_count: u32,
     /// Whether this connection is to the configured address although a REDIRECT named another.
-    fell_back: bool,
+    using_fallback_address: bool,
     /// The number of connection attempts since a gateway last responded.
-    unanswered: u32,
-    suspects: SuspectAddresses,
+    unanswered_attempts: u32,
+    suspect_addresses: SuspectAddresses,
     /// The remote address of the last connection.
     peer: Option<SocketAddr>,
     /// The number of addresses in the list that was dialled last.
     address_count: usize,
-    refusals: Refusals,
+    refusals: RetryDelayTracker,
     status: Status,
     commands: mpsc::Receiver<Command>,
     inbox: mpsc::UnboundedSender<Received>,
@@ -110,7 +110,7 @@ pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) inbox: mpsc::UnboundedSender<Received>,
     pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
-    pub(super) published: watch::Sender<Status>,
+    pub(super) status_sender: watch::Sender<Status>,
 }
 
 impl<S: DeviceStore> Driver<S> {
@@ -119,7 +119,7 @@ impl<S: DeviceStore> Driver<S> {
         options: DeviceOptions,
         tls: Option<Connector>,
         store: S,
-        Channels { commands, inbox, outcomes, published }: Channels,
+        Channels { commands, inbox, outcomes, status_sender }: Channels,
     ) -> Self {
         let protocol = new_protocol(&options, &store).with_id(id);
         let delivered_count = store.content().unused().len() as u64;
@@ -138,18 +138,18 @@ impl<S: DeviceStore> Driver<S> {
             drained: false,
             connections: 0,
             failures: 0,
-            fenced: 0,
-            fell_back: false,
-            unanswered: 0,
-            suspects: SuspectAddresses::default(),
+            fenced_count: 0,
+            using_fallback_address: false,
+            unanswered_attempts: 0,
+            suspect_addresses: SuspectAddresses::default(),
             peer: None,
             address_count: 1,
-            refusals: Refusals::default(),
+            refusals: RetryDelayTracker::default(),
             status: Status::default(),
             commands,
             inbox,
             outcomes,
-            status_sender: published,
+            status_sender,
         };
         driver.update_status();
         driver
@@ -198,16 +198,16 @@ impl<S: DeviceStore> Driver<S> {
         match event {
             LinkEvent::Dial => {
                 let mut redirected = self.protocol.state().address.clone();
-                self.unanswered = self.unanswered.wrapping_add(1);
-                let is_fallback_due = self.unanswered.is_multiple_of(FALL_BACK_EVERY);
-                self.fell_back = redirected.take_if(|_| is_fallback_due).is_some();
+                self.unanswered_attempts = self.unanswered_attempts.wrapping_add(1);
+                let is_fallback_due = self.unanswered_attempts.is_multiple_of(FALL_BACK_EVERY);
+                self.using_fallback_address = redirected.take_if(|_| is_fallback_due).is_some();
                 let address = redirected.unwrap_or_else(|| self.options.route.address(self.connections));
                 self.connections += 1;
                 self.address_count = entries(&address).count();
                 self.link = Link::dial(
                     address,
                     self.tls.clone(),
-                    self.suspects.clone(),
+                    self.suspect_addresses.clone(),
                     self.options.connect_timeout,
                 );
             }
@@ -306,13 +306,13 @@ impl<S: DeviceStore> Driver<S> {
         self.pending.entries.push(Entry::Deliveries(uid, deliveries));
         self.pending.stored.push(uid);
         self.delivered_count += 1;
-        self.fenced = 0;
+        self.fenced_count = 0;
     }
 
     /// Performs the state machine's actions until there are none left.
     async fn process_actions(&mut self) -> Result<(), DeviceError> {
         loop {
-            if self.fell_back && self.protocol.is_ready() {
+            if self.using_fallback_address && self.protocol.is_ready() {
                 self.protocol.set_address(None);
             }
             while let Some(action) = self.protocol.poll_action() {
@@ -338,13 +338,13 @@ impl<S: DeviceStore> Driver<S> {
             }
             // Send the outcomes before updating the status, so that a caller that sees no open puts finds all
             // of them.
-            for outcome in pending.decided {
+            for outcome in pending.put_outcomes {
                 let _ = self.outcomes.send(outcome);
             }
             self.update_status();
             // Deliver the messages and replies after updating the status, so that their receivers see the new
             // status. A receiver may have been dropped.
-            for received in pending.to_deliver {
+            for received in pending.deliveries {
                 let _ = self.inbox.send(received);
             }
             for (reply, sequences) in pending.changes {
@@ -376,17 +376,17 @@ impl<S: DeviceStore> Driver<S> {
             }
             Action::Deliver { head, envelope, payload } => self.on_delivery(head, envelope, payload),
             Action::PutDecided { sequence, outcome } => {
-                self.fenced = 0;
+                self.fenced_count = 0;
                 let counts = &self.options.counts;
                 match outcome {
                     PutOutcome::Taken => increment(&counts.taken, 1),
                     PutOutcome::Refused(_) => increment(&counts.put_refused, 1),
                     PutOutcome::Busy(_) => {}
                 }
-                self.pending.decided.push((sequence, outcome));
+                self.pending.put_outcomes.push((sequence, outcome));
             }
             Action::Empty => {
-                self.fenced = 0;
+                self.fenced_count = 0;
                 self.status.empty += 1;
                 self.drained = self.options.get_wait.is_zero();
             }
@@ -395,7 +395,7 @@ impl<S: DeviceStore> Driver<S> {
                     (CloseReason::Gateway { code, text }, _) => {
                         self.check_refusal(*code, text, retry_after)?;
                     }
-                    (CloseReason::Silent, Some(peer)) => self.suspects.add(peer),
+                    (CloseReason::Silent, Some(peer)) => self.suspect_addresses.add(peer),
                     _ => {}
                 }
                 self.on_disconnect(reason.to_string(), retry_after);
@@ -406,7 +406,7 @@ impl<S: DeviceStore> Driver<S> {
 
     fn on_delivery(&mut self, head: MessageHead, envelope: Bytes, payload: Bytes) {
         let MessageHead { uid, deliveries, .. } = head;
-        if self.options.intake != Intake::Ask
+        if self.options.intake != ReceiveMode::Ask
             && self.options.take_max.is_some_and(|max| self.delivered_count >= max)
         {
             return self.protocol.release(now(), uid);
@@ -415,8 +415,8 @@ impl<S: DeviceStore> Driver<S> {
             // Redelivery would not make the message decodable.
             Err(_) => self.protocol.reject(now(), uid, Reason::FORMAT_ERROR),
             Ok(message) => {
-                self.pending.to_deliver.push(Received { uid, deliveries, again: false, message });
-                if self.options.intake == Intake::Ask {
+                self.pending.deliveries.push(Received { uid, deliveries, again: false, message });
+                if self.options.intake == ReceiveMode::Ask {
                     self.undecided.insert(uid, (head, envelope, payload));
                 } else {
                     self.stage_message(head, envelope, payload);
@@ -432,15 +432,15 @@ impl<S: DeviceStore> Driver<S> {
         text: &str,
         retry_after: Option<Duration>,
     ) -> Result<(), DeviceError> {
-        self.unanswered = 0;
+        self.unanswered_attempts = 0;
         let is_final = match code {
             ErrorCode::LATER | ErrorCode::TIMED_OUT | ErrorCode::STOPPING => false,
             // The old gateway may have removed the device, or may not know its new token.
-            _ if self.fell_back => false,
+            _ if self.using_fallback_address => false,
             ErrorCode::MOVED => self.protocol.state().address.is_none(),
             ErrorCode::FENCED => {
-                self.fenced += 1;
-                self.fenced >= FENCED_MAX
+                self.fenced_count += 1;
+                self.fenced_count >= FENCED_MAX
             }
             _ => retry_after.is_none(),
         };
@@ -450,9 +450,9 @@ impl<S: DeviceStore> Driver<S> {
     fn can_request(&self) -> bool {
         match self.options.intake {
             _ if self.drained => false,
-            Intake::Off => false,
-            Intake::Ask => self.undecided.is_empty(),
-            Intake::Store => {
+            ReceiveMode::Off => false,
+            ReceiveMode::Ask => self.undecided.is_empty(),
+            ReceiveMode::Store => {
                 self.options.take_max.is_none_or(|max| self.delivered_count < max)
                     && self.store.content().unused().len() < self.options.unused_max
             }
@@ -471,10 +471,10 @@ impl<S: DeviceStore> Driver<S> {
             self.status.trouble = None;
             self.failures = 0;
             if let Some(peer) = self.peer {
-                self.suspects.remove(peer);
+                self.suspect_addresses.remove(peer);
             }
-            self.refusals = Refusals::default();
-            self.unanswered = 0;
+            self.refusals = RetryDelayTracker::default();
+            self.unanswered_attempts = 0;
         }
         self.publish_status();
     }

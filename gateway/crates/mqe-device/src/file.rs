@@ -20,7 +20,7 @@ use bytes::{BufMut, BytesMut};
 use mqe::DeviceName;
 use mqe::device_end::{DeviceRecord, Records};
 
-use super::storage::{Content, DeviceStore, Entry, StateError};
+use super::storage::{DeviceStore, Entry, StateError, StoreContent};
 
 const MAGIC: &[u8; 8] = b"MQEDEV1\n";
 const NAME_BYTES: usize = 48;
@@ -34,7 +34,7 @@ const COMPACT_FACTOR: usize = 4;
 /// A [`DeviceStore`] that keeps a device's state in a directory.
 #[derive(Debug)]
 pub struct FileStore {
-    content: Content,
+    content: StoreContent,
     open: Arc<OpenFiles>,
     device: DeviceName,
     length: usize,
@@ -60,11 +60,11 @@ impl FileStore {
         // Remove any temporary file left by a crash during compaction. The old file is still complete.
         let _ = fs::remove_file(new_path(directory));
         if !path.exists() {
-            let open = replace(directory, lock, device, &Content::default())?;
+            let open = replace(directory, lock, device, &StoreContent::default())?;
             let length = HEADER_BYTES;
             let open = Arc::new(open);
             return Ok(Self {
-                content: Content::default(),
+                content: StoreContent::default(),
                 open,
                 device,
                 length,
@@ -117,7 +117,7 @@ impl FileStore {
 }
 
 impl DeviceStore for FileStore {
-    fn content(&self) -> &Content {
+    fn content(&self) -> &StoreContent {
         &self.content
     }
 
@@ -165,14 +165,14 @@ fn replace(
     directory: &Path,
     lock: Arc<File>,
     device: DeviceName,
-    content: &Content,
+    content: &StoreContent,
 ) -> Result<OpenFiles, StateError> {
     let (new, path) = (new_path(directory), log_path(directory));
     let mut bytes = BytesMut::new();
     bytes.put_slice(MAGIC);
     bytes.put_slice(device.trimmed());
     bytes.put_bytes(b' ', NAME_BYTES - device.trimmed().len());
-    if *content != Content::default() {
+    if *content != StoreContent::default() {
         encode_group(&content.snapshot(), &mut bytes);
     }
     let options = OpenOptions::new().create(true).truncate(false).append(true).open(&new);
@@ -188,7 +188,11 @@ fn replace(
 }
 
 /// Parses a log file. Returns its content, and its length without any torn final write.
-fn parse_log(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Content, usize), StateError> {
+fn parse_log(
+    bytes: &[u8],
+    device: DeviceName,
+    directory: &Path,
+) -> Result<(StoreContent, usize), StateError> {
     let damaged = |offset| StateError::Damaged { path: log_path(directory).display().to_string(), offset };
     // A file is renamed into place only when it is complete, so a short header means damage.
     let (header, _) = bytes.split_at_checked(HEADER_BYTES).ok_or(damaged(0))?;
@@ -200,7 +204,7 @@ fn parse_log(bytes: &[u8], device: DeviceName, directory: &Path) -> Result<(Cont
             wanted: device.to_string(),
         });
     }
-    let mut content = Content::default();
+    let mut content = StoreContent::default();
     let mut at = HEADER_BYTES;
     while let Some((entries, length)) = decode_group(&bytes[at..]) {
         entries.iter().for_each(|entry| content.apply(entry));

@@ -33,12 +33,12 @@ use tokio::time;
 
 pub use file::{FileStore, decode_group, encode_group};
 pub use memory::{MemoryDisk, MemoryStore};
-pub use options::{DeviceOptions, Intake, Route, StateLocation};
-pub use poller::{AfterFailure, Poller, Trigger};
+pub use options::{DeviceOptions, ReceiveMode, Route, StateLocation};
+pub use poller::{PollFailurePolicy, Poller, Trigger};
 #[doc(hidden)]
 pub use released::*;
 pub use status::{Counts, Status};
-pub use storage::{Content, DeviceStore, Entry, StateError, StoredMessage};
+pub use storage::{DeviceStore, Entry, StateError, StoreContent, StoredMessage};
 
 use driver::{Command, Decision, Driver};
 
@@ -85,7 +85,7 @@ pub struct NewPut {
 
 /// The result of [`Device::flush`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Flushed {
+pub struct FlushResult {
     /// The outcomes of the puts that completed since the previous flush.
     pub outcomes: Vec<(Sequence, PutOutcome)>,
     /// The number of puts that have no outcome yet.
@@ -99,7 +99,7 @@ pub enum DeviceError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The gateway refused the device, and retrying will not help.
-    #[error("the gateway refused the device: {code}: {text}{}", remedy(*code))]
+    #[error("the gateway refused the device: {code}: {text}{}", error_hint(*code))]
     Refused {
         /// The error code.
         code: ErrorCode,
@@ -115,7 +115,7 @@ pub enum DeviceError {
 }
 
 /// Returns advice on fixing a refusal, to append to the gateway's reason.
-fn remedy(code: ErrorCode) -> &'static str {
+fn error_hint(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::INCARNATION => "; an operator must reset the device",
         ErrorCode::UNKNOWN_DEVICE => "; an operator must enrol the device",
@@ -199,7 +199,7 @@ impl Device {
                 commands: command_receiver,
                 inbox: inbox_sender,
                 outcomes: outcome_sender,
-                published: status_sender,
+                status_sender,
             },
         );
         let task = tokio::spawn(driver.run());
@@ -242,36 +242,36 @@ impl Device {
         response.await.map_err(|_| self.stopped_error())
     }
 
-    /// With [`Intake::Ask`]: stores and confirms a message. It must still be marked as used.
+    /// With [`ReceiveMode::Ask`]: stores and confirms a message. It must still be marked as used.
     pub async fn accept(&self, uid: Uid) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Accept).await
     }
 
-    /// With [`Intake::Ask`]: rejects a message permanently. It goes to the dead-letter queue.
+    /// With [`ReceiveMode::Ask`]: rejects a message permanently. It goes to the dead-letter queue.
     pub async fn reject(&self, uid: Uid, reason: Reason) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Reject(reason)).await
     }
 
-    /// With [`Intake::Ask`]: returns a message to the gateway for later delivery.
+    /// With [`ReceiveMode::Ask`]: returns a message to the gateway for later delivery.
     pub async fn release(&self, uid: Uid) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Release).await
     }
 
-    /// With [`Intake::Ask`]: returns a message to the gateway until the delay has passed. Later messages are
+    /// With [`ReceiveMode::Ask`]: returns a message to the gateway until the delay has passed. Later messages are
     /// delivered meanwhile.
     pub async fn release_for(&self, uid: Uid, delay: Duration) -> Result<(), DeviceError> {
         self.decide(uid, Decision::Defer(delay)).await
     }
 
     /// Waits until all puts have an outcome, or until the timeout.
-    pub async fn flush(&mut self, wait: Duration) -> Result<Flushed, DeviceError> {
+    pub async fn flush(&mut self, wait: Duration) -> Result<FlushResult, DeviceError> {
         self.until(wait, |status| status.open_puts == 0).await?;
         let mut outcomes = Vec::new();
         while let Ok(outcome) = self.outcomes.try_recv() {
             outcomes.push(outcome);
         }
         let open = self.status.borrow().open_puts;
-        Ok(Flushed { outcomes, open })
+        Ok(FlushResult { outcomes, open })
     }
 
     /// Waits until the gateway has acknowledged all confirms, rejections and puts. Returns `false` on

@@ -216,12 +216,12 @@ impl SuspectAddresses {
 /// Tracks consecutive refusals that specify a retry delay. A standby's refusal must not delay the attempt at
 /// the next address, so the delay applies only once there have been as many refusals as addresses.
 #[derive(Debug, Default)]
-pub(super) struct Refusals {
+pub(super) struct RetryDelayTracker {
     count: usize,
     longest: Duration,
 }
 
-impl Refusals {
+impl RetryDelayTracker {
     /// Records a refusal, and returns the delay to wait now, if any.
     pub(super) fn add(&mut self, delay: Duration, addresses: usize) -> Option<Duration> {
         (self.count, self.longest) = (self.count + 1, self.longest.max(delay));
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn longest_delay_applies_after_all_refuse() {
-        let (mut refusals, seconds) = (Refusals::default(), Duration::from_secs);
+        let (mut refusals, seconds) = (RetryDelayTracker::default(), Duration::from_secs);
         assert_eq!(refusals.add(seconds(3), 1), Some(seconds(3)));
         assert_eq!(refusals.add(seconds(10), 2), None);
         assert_eq!(refusals.add(seconds(1), 2), Some(seconds(10)));

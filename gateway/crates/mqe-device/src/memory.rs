@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::storage::{Content, DeviceStore, Entry, StateError};
+use super::storage::{DeviceStore, Entry, StateError, StoreContent};
 
 /// The in-memory disk of a simulated device. A device that is reopened on it finds whatever was synced.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
-    synced: Arc<Mutex<Content>>,
+    synced: Arc<Mutex<StoreContent>>,
     sync_time: Duration,
 }
 
@@ -24,7 +24,7 @@ impl MemoryDisk {
     }
 
     /// Returns the content that a device would find if it were opened now.
-    pub fn content(&self) -> Content {
+    pub fn content(&self) -> StoreContent {
         self.synced.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -32,12 +32,12 @@ impl MemoryDisk {
 /// The store of a simulated device, from opening until it closes or crashes.
 #[derive(Debug)]
 pub struct MemoryStore {
-    content: Content,
+    content: StoreContent,
     disk: MemoryDisk,
 }
 
 impl DeviceStore for MemoryStore {
-    fn content(&self) -> &Content {
+    fn content(&self) -> &StoreContent {
         &self.content
     }
 

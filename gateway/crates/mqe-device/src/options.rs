@@ -25,7 +25,7 @@ pub struct DeviceOptions {
     /// The location of the device's state.
     pub place: StateLocation,
     /// Whether the device receives messages, and whether the library or the application accepts them.
-    pub intake: Intake,
+    pub intake: ReceiveMode,
     /// The number of messages requested at a time.
     pub window_messages: u32,
     /// The number of bytes requested at a time.
@@ -33,10 +33,10 @@ pub struct DeviceOptions {
     /// The time that a GET waits at the gateway. With zero, the device requests messages until none are left,
     /// and then stops requesting on that connection.
     pub get_wait: Duration,
-    /// With [`Intake::Store`]: the total number of messages to accept while the device is open. Further
+    /// With [`ReceiveMode::Store`]: the total number of messages to accept while the device is open. Further
     /// messages are released.
     pub take_max: Option<u64>,
-    /// With [`Intake::Store`]: stop requesting messages while this many are not yet marked as used.
+    /// With [`ReceiveMode::Store`]: stop requesting messages while this many are not yet marked as used.
     pub unused_max: usize,
     /// The time limit for connecting and the handshake.
     pub connect_timeout: Duration,
@@ -70,7 +70,7 @@ impl DeviceOptions {
             token: Bytes::new(),
             product: format!("mqe-device {}", env!("CARGO_PKG_VERSION")),
             place: StateLocation::Memory(MemoryDisk::default()),
-            intake: Intake::Store,
+            intake: ReceiveMode::Store,
             window_messages: 64,
             window_bytes: 256 * 1024,
             get_wait: Duration::from_secs(30),
@@ -124,7 +124,7 @@ pub enum StateLocation {
 
 /// The mode in which a device receives messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Intake {
+pub enum ReceiveMode {
     /// Request, store and confirm messages automatically.
     Store,
     /// Request messages, and let the application accept, reject or release each one while the connection

@@ -10,7 +10,7 @@ use crate::{Connector, Device, DeviceError, DeviceOptions};
 
 /// The behaviour of a [`Poller`] after a poll that did not reach the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AfterFailure {
+pub enum PollFailurePolicy {
     /// Poll again after the interval.
     GoOn,
     /// Stop polling until triggered, as MQe does.
@@ -23,7 +23,7 @@ pub struct Poller {
     options: DeviceOptions,
     tls: Option<Connector>,
     interval: Duration,
-    after_failure: AfterFailure,
+    after_failure: PollFailurePolicy,
     due: Option<Instant>,
     trigger: Trigger,
 }
@@ -43,7 +43,7 @@ impl Trigger {
 impl Poller {
     /// Creates a poller whose first poll is due immediately. With an interval of zero, it polls only when
     /// triggered.
-    pub fn new(options: DeviceOptions, interval: Duration, after_failure: AfterFailure) -> Self {
+    pub fn new(options: DeviceOptions, interval: Duration, after_failure: PollFailurePolicy) -> Self {
         let options = DeviceOptions { get_wait: Duration::ZERO, ..options };
         let due = (!interval.is_zero()).then(Instant::now);
         Self { options, tls: None, interval, after_failure, due, trigger: Trigger::default() }
@@ -79,7 +79,7 @@ impl Poller {
         self.due = Instant::now().checked_add(self.interval).filter(|_| !self.interval.is_zero());
         let mut device = Device::open_with(self.options.clone(), self.tls.clone()).await?;
         device.until(self.options.connect_timeout, |status| status.ready || status.trouble.is_some()).await?;
-        if device.status().sessions == 0 && self.after_failure == AfterFailure::Stop {
+        if device.status().sessions == 0 && self.after_failure == PollFailurePolicy::Stop {
             self.due = None;
         }
         Ok(device)

@@ -33,7 +33,7 @@ pub struct StoredMessage {
 
 /// The state that results from applying entries in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Content {
+pub struct StoreContent {
     /// The protocol's state.
     pub state: DeviceState,
     /// The messages that the application has not marked as used, keyed by order of arrival.
@@ -42,7 +42,7 @@ pub struct Content {
     next_position: u64,
 }
 
-impl Content {
+impl StoreContent {
     /// Applies an entry.
     pub fn apply(&mut self, entry: &Entry) {
         match entry {
@@ -112,7 +112,7 @@ impl Content {
 /// A device's durable store. It has one owner at a time.
 pub trait DeviceStore: Debug + Send + 'static {
     /// Returns the content, including everything written so far.
-    fn content(&self) -> &Content;
+    fn content(&self) -> &StoreContent;
 
     /// Writes entries atomically. They are durable when the future completes. If the future is dropped, they
     /// may or may not be durable, and the store must be reopened.

@@ -10,7 +10,7 @@ use rustls::{ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
 use crate::error::{FileError, TlsError};
-use crate::files::{Files, Material};
+use crate::files::{Files, TlsMaterial};
 use crate::finding::Finding;
 use crate::rejection::Role;
 use crate::reloading::{Expiry, Reload, Reloader};
@@ -46,7 +46,7 @@ impl Acceptor {
         let loaded = self.current.loaded();
         let connection = ServerConnection::new(Arc::clone(&loaded.config)).map_err(TlsError::from_rustls)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
-        self.current.admit(&stream, &loaded)?;
+        self.current.verify_and_register(&stream, &loaded)?;
         Ok(stream)
     }
 }
@@ -69,7 +69,7 @@ impl Reload for Acceptor {
     }
 }
 
-fn configure(material: &Material, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, FileError> {
+fn configure(material: &TlsMaterial, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, FileError> {
     let identity =
         material.identity.as_ref().ok_or(FileError::Incomplete("a TLS server needs a certificate"))?;
     let verifier = match (&material.authorities, client_auth) {

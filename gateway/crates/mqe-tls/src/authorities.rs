@@ -13,7 +13,7 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use crate::der::Element;
 use crate::name::Name;
 use crate::parsed::ParsedCert;
-use crate::rejection::{Flaw, Rejection, Role};
+use crate::rejection::{CertDefect, Rejection, Role};
 use crate::revocation::Crls;
 use crate::signature::{self, ALGORITHMS};
 
@@ -43,7 +43,7 @@ struct PathChecker<'a> {
     authorities: &'a Authorities,
     params: VerifyParams<'a>,
     /// The intermediate certificates that the peer sent.
-    sent: &'a [ParsedCert],
+    peer_intermediates: &'a [ParsedCert],
     /// Returns `true` if the path satisfies the given encoded name constraints.
     satisfies_constraints: &'a dyn Fn(&[u8]) -> bool,
 }
@@ -86,11 +86,15 @@ impl Authorities {
         intermediates: &[CertificateDer<'_>],
         params: VerifyParams<'_>,
     ) -> Result<(), Rejection> {
-        let leaf = ParsedCert::new(leaf).ok_or(Flaw::Malformed)?;
+        let leaf = ParsedCert::new(leaf).ok_or(CertDefect::Malformed)?;
         leaf.check_as_end_entity(params.role, params.seconds())?;
         let sent: Vec<_> = intermediates.iter().filter_map(|der| ParsedCert::new(der)).collect();
-        let checker =
-            PathChecker { authorities: self, params, sent: &sent, satisfies_constraints: &|_| true };
+        let checker = PathChecker {
+            authorities: self,
+            params,
+            peer_intermediates: &sent,
+            satisfies_constraints: &|_| true,
+        };
         if let Some(pinned) = self.with_subject(&leaf.subject).find(|entry| entry.certificate.der == leaf.der)
         {
             return checker.check_ancestors(pinned, &[&leaf]);
@@ -106,7 +110,7 @@ impl Authorities {
                 self.with_subject(&issued.issuer).map(move |entry| (entry, anchor(issued, entry)))
             })
             .unzip();
-        let end_entity = EndEntityCert::try_from(&leaf.der).map_err(|_| Flaw::Malformed)?;
+        let end_entity = EndEntityCert::try_from(&leaf.der).map_err(|_| CertDefect::Malformed)?;
         let usage =
             if params.role == Role::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
         let rejected = RefCell::new(None);
@@ -133,7 +137,7 @@ impl Authorities {
             .verify_for_usage(ALGORITHMS.all, &anchors, intermediates, params.now, usage, None, Some(&accept))
             .map(drop)
             .map_err(|error| {
-                rejected.take().unwrap_or_else(|| self.explain(error, &leaf, &sent, params.role))
+                rejected.take().unwrap_or_else(|| self.to_rejection(error, &leaf, &sent, params.role))
             })
     }
 
@@ -145,53 +149,59 @@ impl Authorities {
             certificate.check_as_end_entity(params.role, now)?;
         } else if signature::is_supported_key(&certificate.key) {
             let outcome = certificate.check_as_issuer(&[], entry.issuers.is_empty(), params.role, now);
-            outcome.map_err(|rejection| rejection.flaw().clone())?;
+            outcome.map_err(|rejection| rejection.defect().clone())?;
         } else {
-            return Err(Flaw::Key.into());
+            return Err(CertDefect::UnsupportedKey.into());
         }
         // For a CA, the first element is a placeholder for a certificate that it issued, so that the CA
         // counts towards path length limits.
         let path = vec![certificate; 1 + usize::from(entry.is_ca())];
-        PathChecker { authorities: self, params, sent: &[], satisfies_constraints: &|_| true }
+        PathChecker { authorities: self, params, peer_intermediates: &[], satisfies_constraints: &|_| true }
             .check_ancestors(entry, &path)
     }
 
     /// Converts webpki's error for a chain without a valid path to a `Rejection`.
-    fn explain(&self, error: webpki::Error, leaf: &ParsedCert, sent: &[ParsedCert], role: Role) -> Rejection {
+    fn to_rejection(
+        &self,
+        error: webpki::Error,
+        leaf: &ParsedCert,
+        sent: &[ParsedCert],
+        role: Role,
+    ) -> Rejection {
         use webpki::Error as E;
         let seconds = |time: UnixTime| time.as_secs().cast_signed();
-        let flaw = match error {
-            E::CertExpired { not_after, .. } => Flaw::Expired(seconds(not_after)),
-            E::CertNotValidYet { not_before, .. } => Flaw::NotYetValid(seconds(not_before)),
-            E::RequiredEkuNotFoundContext(_) | E::EmptyEkuExtension => Flaw::Purpose(role),
-            E::EndEntityUsedAsCa => Flaw::NotCa,
-            E::PathLenConstraintViolated => Flaw::PathTooLong,
-            E::UnsupportedCriticalExtension => Flaw::CriticalExtension,
-            E::NameConstraintViolation => return Flaw::NameConstraint.into(),
-            E::CaUsedAsEndEntity if !leaf.is_self_signed() => return Flaw::IsCa.into(),
+        let defect = match error {
+            E::CertExpired { not_after, .. } => CertDefect::Expired(seconds(not_after)),
+            E::CertNotValidYet { not_before, .. } => CertDefect::NotYetValid(seconds(not_before)),
+            E::RequiredEkuNotFoundContext(_) | E::EmptyEkuExtension => CertDefect::WrongPurpose(role),
+            E::EndEntityUsedAsCa => CertDefect::NotCa,
+            E::PathLenConstraintViolated => CertDefect::PathTooLong,
+            E::UnsupportedCriticalExtension => CertDefect::CriticalExtension,
+            E::NameConstraintViolation => return CertDefect::NameConstraint.into(),
+            E::CaUsedAsEndEntity if !leaf.is_self_signed() => return CertDefect::IsCa.into(),
             E::MaximumPathDepthExceeded
             | E::MaximumPathBuildCallsExceeded
             | E::MaximumSignatureChecksExceeded
-            | E::MaximumNameConstraintComparisonsExceeded => return Flaw::TooComplex.into(),
-            _ => return self.explain_untrusted(leaf, sent),
+            | E::MaximumNameConstraintComparisonsExceeded => return CertDefect::TooComplex.into(),
+            _ => return self.untrusted_rejection(leaf, sent),
         };
-        Rejection::Issuer { issuer: "an intermediate certificate".to_owned(), flaw }
+        Rejection::Issuer { issuer: "an intermediate certificate".to_owned(), defect }
     }
 
-    fn explain_untrusted(&self, leaf: &ParsedCert, sent: &[ParsedCert]) -> Rejection {
+    fn untrusted_rejection(&self, leaf: &ParsedCert, sent: &[ParsedCert]) -> Rejection {
         let known = sent.iter().chain([leaf]).flat_map(|below| self.with_subject(&below.issuer));
         let mut issuers = sent.iter().chain(known.map(|entry| &entry.certificate));
         if let Some(issuer) = issuers.find(|issuer| !signature::is_supported_key(&issuer.key)) {
-            return issuer.issuer_rejection(Flaw::Key);
+            return issuer.issuer_rejection(CertDefect::UnsupportedKey);
         }
         let mut issued = sent.iter().chain([leaf]).filter(|cert| !cert.is_self_signed());
         if let Some(algorithm) = issued.find_map(|cert| signature::unsupported_algorithm(&cert.der)) {
-            return Flaw::Algorithm(algorithm).into();
+            return CertDefect::UnsupportedAlgorithm(algorithm).into();
         }
-        Rejection::Own(match self.with_subject(&leaf.subject).next() {
-            Some(_) => Flaw::Replaced,
-            None if leaf.is_self_signed() => Flaw::SelfSigned,
-            None => Flaw::Untrusted,
+        Rejection::Leaf(match self.with_subject(&leaf.subject).next() {
+            Some(_) => CertDefect::Replaced,
+            None if leaf.is_self_signed() => CertDefect::SelfSigned,
+            None => CertDefect::Untrusted,
         })
     }
 }
@@ -212,7 +222,8 @@ impl<'a> PathChecker<'a> {
     ) -> Result<(), Rejection> {
         let mut path = vec![leaf];
         for der in used {
-            let issuer = self.sent.iter().find(|sent| sent.der == *der).ok_or(Flaw::Malformed)?;
+            let issuer =
+                self.peer_intermediates.iter().find(|sent| sent.der == *der).ok_or(CertDefect::Malformed)?;
             self.check_link(&path, issuer, false)?;
             path.push(issuer);
         }
@@ -224,7 +235,7 @@ impl<'a> PathChecker<'a> {
         let issuer = &entry.certificate;
         self.check_link(path, issuer, entry.issuers.is_empty())?;
         if !issuer.host_constraints.as_deref().is_none_or(self.satisfies_constraints) {
-            return Err(Flaw::NameConstraint.into());
+            return Err(CertDefect::NameConstraint.into());
         }
         self.check_ancestors(entry, &[path, &[issuer]].concat())
     }
@@ -246,17 +257,20 @@ impl<'a> PathChecker<'a> {
         // the peer sent those issuers, they are checked for revocation too.
         let (top, crls) = (&entry.certificate, self.params.crls);
         let is_revoked = match top.is_self_signed() {
-            true => crls.revokes(top, Some(&top.key)),
-            false => {
-                self.sent.iter().filter(|sent| is_new(sent)).chain([top]).any(|cert| crls.revokes(cert, None))
-            }
+            true => crls.is_revoked(top, Some(&top.key)),
+            false => self
+                .peer_intermediates
+                .iter()
+                .filter(|sent| is_new(sent))
+                .chain([top])
+                .any(|cert| crls.is_revoked(cert, None)),
         };
-        if is_revoked { Err(Flaw::Revoked.into()) } else { Ok(()) }
+        if is_revoked { Err(CertDefect::Revoked.into()) } else { Ok(()) }
     }
 
     fn check_link(&self, path: &[&ParsedCert], issuer: &ParsedCert, is_top: bool) -> Result<(), Rejection> {
-        if path.last().is_some_and(|issued| self.params.crls.revokes(issued, Some(&issuer.key))) {
-            return Err(Flaw::Revoked.into());
+        if path.last().is_some_and(|issued| self.params.crls.is_revoked(issued, Some(&issuer.key))) {
+            return Err(CertDefect::Revoked.into());
         }
         issuer.check_as_issuer(path, is_top, self.params.role, self.params.seconds())
     }

@@ -11,9 +11,9 @@ use rustls::{ClientConfig, ClientConnection, Error};
 use tokio::net::TcpStream;
 
 use crate::error::{FileError, TlsError};
-use crate::files::{Files, Material};
+use crate::files::{Files, TlsMaterial};
 use crate::finding::Finding;
-use crate::inspection::Inspection;
+use crate::inspection::FileInspector;
 use crate::rejection::Role;
 use crate::reloading::{Expiry, LoadedConfig, Reload, Reloader};
 use crate::stream::Stream;
@@ -57,7 +57,7 @@ struct Client {
     identity: Option<Arc<CertifiedKey>>,
     /// The configuration that all [`Connector::connect`] calls share, because rustls resumes a session only
     /// with the verifier that created it.
-    resuming: Arc<ClientConfig>,
+    resumption_config: Arc<ClientConfig>,
 }
 
 impl Connector {
@@ -76,8 +76,14 @@ impl Connector {
         timeout: Duration,
     ) -> Result<Stream, TlsError> {
         let loaded = self.loaded();
-        self.handshake(socket, &loaded, Arc::clone(&loaded.config.resuming), server_name(host)?, timeout)
-            .await
+        self.handshake(
+            socket,
+            &loaded,
+            Arc::clone(&loaded.config.resumption_config),
+            server_name(host)?,
+            timeout,
+        )
+        .await
     }
 
     /// Like [`Connector::connect`], with a choice of SNI, cipher suites and name check. It never resumes a
@@ -105,7 +111,7 @@ impl Connector {
 
     /// Returns the current configuration, for a protocol library that runs the handshake itself.
     pub fn client_config(&self) -> ClientConfig {
-        ClientConfig::clone(&self.loaded().config.resuming)
+        ClientConfig::clone(&self.loaded().config.resumption_config)
     }
 
     fn loaded(&self) -> Arc<LoadedConfig<Client>> {
@@ -125,7 +131,7 @@ impl Connector {
     ) -> Result<Stream, TlsError> {
         let connection = ClientConnection::new(config, name).map_err(TlsError::from_rustls)?;
         let stream = Stream::handshake(socket, connection.into(), timeout).await?;
-        self.current.admit(&stream, loaded)?;
+        self.current.verify_and_register(&stream, loaded)?;
         Ok(stream)
     }
 }
@@ -149,18 +155,18 @@ impl Reload for Connector {
 }
 
 impl Client {
-    fn new(inspection: &Inspection<'_>, material: &Material) -> Result<Self, FileError> {
+    fn new(inspection: &FileInspector<'_>, material: &TlsMaterial) -> Result<Self, FileError> {
         let authorities = material.authorities.clone().filter(|all| !all.entries().is_empty());
         let authorities =
             authorities.ok_or(FileError::Incomplete("this system has no trusted CAs; specify a CA file"))?;
         let verifier =
             ServerVerifier { authorities, crls: Arc::clone(&material.crls), name: HostName::Requested };
-        let identity = material.identity.as_ref().filter(|identity| inspection.presents(identity));
+        let identity = material.identity.as_ref().filter(|identity| inspection.sends_certificate(identity));
         let identity = identity.map(|identity| Arc::clone(&identity.certified));
         let mut config = configure(crate::provider(), verifier.clone(), identity.clone())
             .map_err(FileError::from_setup)?;
         config.resumption = Resumption::in_memory_sessions(SESSIONS_MAX);
-        Ok(Self { verifier, identity, resuming: Arc::new(config) })
+        Ok(Self { verifier, identity, resumption_config: Arc::new(config) })
     }
 }
 

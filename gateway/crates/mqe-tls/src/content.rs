@@ -16,14 +16,14 @@ const GENERALIZED_TIME: u8 = 0x18;
 
 /// The path and bytes of a file.
 #[derive(Hash)]
-pub(crate) struct Content {
+pub(crate) struct FileContent {
     pub(crate) path: PathBuf,
     bytes: Vec<u8>,
 }
 
 /// The DER-encoded objects found in a file.
 #[derive(Default)]
-pub(crate) struct Objects {
+pub(crate) struct DerObjects {
     pub(crate) certificates: Vec<Vec<u8>>,
     pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) has_encrypted_key: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Objects {
     pub(crate) findings: Vec<Finding>,
 }
 
-impl Content {
+impl FileContent {
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
         let bytes = user_input::read_bytes(path, user_input::Kind::CERTIFICATES);
         Ok(Self { path: path.to_owned(), bytes: bytes.map_err(|error| FileError::unreadable(path, &error))? })
@@ -42,8 +42,8 @@ impl Content {
         FileError::invalid(&self.path, problem)
     }
 
-    pub(crate) fn objects(&self, password: &str) -> Result<Objects, FileError> {
-        let mut objects = Objects::default();
+    pub(crate) fn objects(&self, password: &str) -> Result<DerObjects, FileError> {
+        let mut objects = DerObjects::default();
         let lossy = String::from_utf8_lossy(&self.bytes);
         let is_wide = matches!(self.bytes[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 0, 0xFE, 0xFF, ..]);
         match user_input::decode(&self.bytes, user_input::Kind::CERTIFICATES) {
@@ -61,7 +61,7 @@ impl Content {
         Ok(objects)
     }
 
-    fn read_pem(&self, text: &str, objects: &mut Objects) -> Result<(), FileError> {
+    fn read_pem(&self, text: &str, objects: &mut DerObjects) -> Result<(), FileError> {
         let pem = pem::parse(text).map_err(|error| self.invalid(error))?;
         let mut findings = Vec::new();
         let mut report = |severity, text: String| findings.push(Finding::new(severity, &self.path, text));
@@ -101,7 +101,7 @@ impl Content {
         Ok(())
     }
 
-    fn read_binary(&self, password: &str, objects: &mut Objects) -> Result<(), FileError> {
+    fn read_binary(&self, password: &str, objects: &mut DerObjects) -> Result<(), FileError> {
         let rest = objects.add_all(&self.bytes);
         if rest.len() == self.bytes.len() {
             let archive = self.archive(password)?;
@@ -148,7 +148,7 @@ impl Content {
     }
 }
 
-impl Objects {
+impl DerObjects {
     /// Adds consecutive DER values, and returns the remaining bytes from the first unrecognised value.
     fn add_all<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some((value, rest)) = Element::split(bytes)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-use crate::rejection::{Flaw, Rejection};
+use crate::rejection::{CertDefect, Rejection};
 use crate::signature::SUPPORTED_KEYS;
 
 /// A certificate, key or revocation list that cannot be used. The message never quotes a file's content.
@@ -99,14 +99,14 @@ impl TlsError {
         match rustls_cause(error) {
             Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => true,
             Some(Error::InvalidCertificate(CertificateError::Other(other))) => {
-                other.0.downcast_ref().map(Rejection::flaw) == Some(&Flaw::Untrusted)
+                other.0.downcast_ref().map(Rejection::defect) == Some(&CertDefect::Untrusted)
             }
             _ => false,
         }
     }
 
     pub(crate) fn revoked() -> Self {
-        Rejection::from(Flaw::Revoked).into()
+        Rejection::from(CertDefect::Revoked).into()
     }
 
     pub(crate) fn from_io(error: &io::Error) -> Self {
@@ -195,13 +195,13 @@ fn incompatibility(reason: &PeerIncompatible) -> String {
 fn certificate_problem(error: CertificateError) -> String {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
-            Flaw::Expired(not_after.as_secs().cast_signed()).to_string()
+            CertDefect::Expired(not_after.as_secs().cast_signed()).to_string()
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            Flaw::NotYetValid(not_before.as_secs().cast_signed()).to_string()
+            CertDefect::NotYetValid(not_before.as_secs().cast_signed()).to_string()
         }
-        CertificateError::Revoked => Flaw::Revoked.to_string(),
-        CertificateError::UnknownIssuer => Flaw::Untrusted.to_string(),
+        CertificateError::Revoked => CertDefect::Revoked.to_string(),
+        CertificateError::UnknownIssuer => CertDefect::Untrusted.to_string(),
         CertificateError::Other(other) if other.0.is::<Rejection>() => other.0.to_string(),
         // The chain has already been verified at this point, so these errors concern the handshake signature.
         CertificateError::BadSignature
@@ -221,7 +221,7 @@ fn certificate_problem(error: CertificateError) -> String {
                 names.replace(char::is_control, "?")
             )
         }
-        _ => Flaw::Malformed.to_string(),
+        _ => CertDefect::Malformed.to_string(),
     }
 }
 

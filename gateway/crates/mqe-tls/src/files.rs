@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use crate::authorities::Authorities;
-use crate::content::{Content, Objects};
+use crate::content::{DerObjects, FileContent};
 use crate::error::FileError;
 use crate::finding::{Finding, Severity};
 use crate::identity::Identity;
@@ -54,11 +54,11 @@ impl Files {
         Self { crl: Some(crl.into()), ..self }
     }
 
-    pub(crate) fn read(&self) -> Result<Contents, FileError> {
-        let read = |path: &Option<PathBuf>| path.as_deref().map(Content::read).transpose();
+    pub(crate) fn read(&self) -> Result<RawFiles, FileError> {
+        let read = |path: &Option<PathBuf>| path.as_deref().map(FileContent::read).transpose();
         let password =
             |path| user_input::first_line(path).map_err(|error| FileError::unreadable(path, &error));
-        Ok(Contents {
+        Ok(RawFiles {
             cert: read(&self.cert)?,
             key: read(&self.key)?,
             password: self.password.as_deref().map(password).transpose()?,
@@ -70,17 +70,17 @@ impl Files {
 
 /// The bytes of all files, read together.
 #[derive(Hash)]
-pub(crate) struct Contents {
-    cert: Option<Content>,
-    key: Option<Content>,
+pub(crate) struct RawFiles {
+    cert: Option<FileContent>,
+    key: Option<FileContent>,
     password: Option<String>,
-    ca: Option<Content>,
-    crl: Option<Content>,
+    ca: Option<FileContent>,
+    crl: Option<FileContent>,
 }
 
 /// The parsed certificates, key and revocation lists.
 #[derive(Clone, Default)]
-pub(crate) struct Material {
+pub(crate) struct TlsMaterial {
     pub(crate) identity: Option<Arc<Identity>>,
     /// The trusted CAs, or `None` for a server without a CA file.
     pub(crate) authorities: Option<Arc<Authorities>>,
@@ -90,11 +90,11 @@ pub(crate) struct Material {
     crls_digest: u64,
 }
 
-impl Contents {
+impl RawFiles {
     /// Parses the files for an endpoint with the given role.
-    pub(crate) fn parse(&self, role: Role) -> Result<Material, FileError> {
-        let mut material = Material::default();
-        let mut objects = |file: &Content| {
+    pub(crate) fn parse(&self, role: Role) -> Result<TlsMaterial, FileError> {
+        let mut material = TlsMaterial::default();
+        let mut objects = |file: &FileContent| {
             let mut objects = file.objects(self.password.as_deref().unwrap_or_default())?;
             material.unused_findings.append(&mut objects.findings);
             material.unused_findings.extend(self.find_misplaced(file, &objects));
@@ -128,9 +128,9 @@ impl Contents {
     }
 
     /// Reports objects that are ignored because they are in the wrong file, such as a CRL in the CA file.
-    fn find_misplaced(&self, file: &Content, objects: &Objects) -> Vec<Finding> {
+    fn find_misplaced(&self, file: &FileContent, objects: &DerObjects) -> Vec<Finding> {
         let is_same_file =
-            |other: &Option<Content>| other.as_ref().is_some_and(|other| other.path == file.path);
+            |other: &Option<FileContent>| other.as_ref().is_some_and(|other| other.path == file.path);
         let is_key_file = is_same_file(if self.key.is_some() { &self.key } else { &self.cert });
         let cases = [
             (
@@ -154,7 +154,7 @@ impl Contents {
     }
 }
 
-impl Material {
+impl TlsMaterial {
     pub(crate) fn local_chain(&self) -> impl Iterator<Item = &ParsedCert> {
         self.identity.iter().flat_map(|identity| [&identity.leaf].into_iter().chain(&identity.issuers))
     }
@@ -166,7 +166,7 @@ impl Material {
     /// Rereads the CRL file. Returns a copy with the new revocation lists, or `None` if the file is
     /// unchanged.
     pub(crate) fn with_changed_crls(&self, files: &Files) -> Result<Option<Self>, FileError> {
-        let crl = files.crl.as_deref().map(Content::read).transpose()?;
+        let crl = files.crl.as_deref().map(FileContent::read).transpose()?;
         let Some(crl) = crl.filter(|crl| digest(crl) != self.crls_digest) else { return Ok(None) };
         let (mut material, mut objects) = (self.clone(), crl.objects("")?);
         material.unused_findings.append(&mut objects.findings);
@@ -174,7 +174,7 @@ impl Material {
         Ok(Some(material))
     }
 
-    fn set_crls(&mut self, file: &Content, objects: Objects) -> Result<(), FileError> {
+    fn set_crls(&mut self, file: &FileContent, objects: DerObjects) -> Result<(), FileError> {
         if objects.crls.is_empty() {
             return Err(
                 file.invalid("the file contains no revocation list; use the CRL that the CA publishes")
@@ -187,7 +187,7 @@ impl Material {
     }
 }
 
-fn certificates(file: &Content, objects: &Objects) -> Result<Vec<ParsedCert>, FileError> {
+fn certificates(file: &FileContent, objects: &DerObjects) -> Result<Vec<ParsedCert>, FileError> {
     if objects.certificates.is_empty() {
         return Err(file.invalid(
             "the file contains no certificate; it needs a PEM section BEGIN CERTIFICATE, and not a request, a key or a \
@@ -201,7 +201,7 @@ fn certificates(file: &Content, objects: &Objects) -> Result<Vec<ParsedCert>, Fi
     (1..).zip(&objects.certificates).map(parse).collect()
 }
 
-fn private_key<'a>(file: &Content, objects: &'a Objects) -> Result<&'a [u8], FileError> {
+fn private_key<'a>(file: &FileContent, objects: &'a DerObjects) -> Result<&'a [u8], FileError> {
     match &objects.keys[..] {
         _ if objects.has_encrypted_key => Err(file.invalid(format!(
             "encrypted PEM keys are not supported; use PKCS#12, or decrypt the key with `openssl pkey -in {} -out \

@@ -6,7 +6,7 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 
-use crate::content::Content;
+use crate::content::FileContent;
 use crate::der;
 use crate::error::FileError;
 use crate::parsed::ParsedCert;
@@ -26,9 +26,9 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn new(
-        cert_file: &Content,
+        cert_file: &FileContent,
         mut chain: Vec<ParsedCert>,
-        key_file: &Content,
+        key_file: &FileContent,
         key: &[u8],
     ) -> Result<Self, FileError> {
         let loaded = load(key);

@@ -7,11 +7,11 @@ use rustls::pki_types::UnixTime;
 use crate::authorities::{Authorities, Entry, VerifyParams};
 use crate::certificate::date;
 use crate::error::FileError;
-use crate::files::{Files, Material};
+use crate::files::{Files, TlsMaterial};
 use crate::finding::{Finding, Severity};
 use crate::identity::Identity;
 use crate::parsed::ParsedCert;
-use crate::rejection::{Flaw, Rejection, Role};
+use crate::rejection::{CertDefect, Rejection, Role};
 use crate::revocation::Crls;
 use crate::signature;
 
@@ -24,15 +24,15 @@ const ENTRIES_MAX: usize = 10;
 const PRIVATE_CAS_MAX: usize = 50;
 
 /// An inspection of an endpoint's files at one point in time.
-pub(crate) struct Inspection<'a> {
+pub(crate) struct FileInspector<'a> {
     pub(crate) files: &'a Files,
     /// The role of the local endpoint.
     pub(crate) role: Role,
     pub(crate) now: UnixTime,
 }
 
-impl Inspection<'_> {
-    pub(crate) fn findings(&self, material: &Material) -> Vec<Finding> {
+impl FileInspector<'_> {
+    pub(crate) fn findings(&self, material: &TlsMaterial) -> Vec<Finding> {
         let mut findings = material.unused_findings.clone();
         if let (Some(path), Some(identity)) = (&self.files.cert, &material.identity) {
             findings.extend(self.identity_finding(path, identity, &material.crls));
@@ -48,7 +48,11 @@ impl Inspection<'_> {
 
     /// Rejects new files that would break handshakes. Faults that the current files also have are ignored, so
     /// that an expired certificate cannot block a new revocation list.
-    pub(crate) fn check_replacement(&self, current: &Material, new: &Material) -> Result<(), FileError> {
+    pub(crate) fn check_replacement(
+        &self,
+        current: &TlsMaterial,
+        new: &TlsMaterial,
+    ) -> Result<(), FileError> {
         let mut known = self.findings(current);
         // A revocation list takes effect even if it revokes the local certificate.
         if let (Some(path), Some(identity)) = (&self.files.cert, &current.identity) {
@@ -73,7 +77,7 @@ impl Inspection<'_> {
     }
 
     /// Returns `true` if the endpoint presents its certificate in handshakes.
-    pub(crate) fn presents(&self, identity: &Identity) -> bool {
+    pub(crate) fn sends_certificate(&self, identity: &Identity) -> bool {
         !self.files.is_cert_optional || identity.leaf.check_usage(self.role).is_ok()
     }
 
@@ -99,12 +103,16 @@ impl Inspection<'_> {
 
     fn identity_finding(&self, path: &Path, identity: &Identity, crls: &Crls) -> Option<Finding> {
         let (severity, description) = self.identity_defect(identity, crls)?;
-        Some(Finding::new(severity, path, format!("the certificate {} {description}", identity.leaf.title)))
+        Some(Finding::new(
+            severity,
+            path,
+            format!("the certificate {} {description}", identity.leaf.display_name),
+        ))
     }
 
     fn identity_defect(&self, identity: &Identity, crls: &Crls) -> Option<(Severity, String)> {
         let Identity { leaf, issuers, .. } = identity;
-        if !self.presents(identity) {
+        if !self.sends_certificate(identity) {
             let description = "is not for clients, so outgoing connections present no certificate; if they need one, set \
                         outgoing_cert_file in [tls]";
             return Some((Severity::Note, description.to_owned()));
@@ -116,12 +124,19 @@ impl Inspection<'_> {
         let verified = trusted.verify(&leaf.der, &[], VerifyParams { crls, role: self.role, now: self.now });
         let mut signed = issuers.iter().filter(|issuer| has_issuer && !issuer.is_self_signed()).chain([leaf]);
         let obsolete = signed.find(|cert| !cert.is_self_signed() && signature::is_obsolete(&cert.der));
-        let algorithm = |cert: &ParsedCert| signature::unsupported_algorithm(&cert.der).map(Flaw::Algorithm);
+        let algorithm = |cert: &ParsedCert| {
+            signature::unsupported_algorithm(&cert.der).map(CertDefect::UnsupportedAlgorithm)
+        };
         if let Some(flaw) = obsolete.and_then(algorithm) {
             return Some((Severity::Fault, flaw.to_string()));
         }
         let limitation = match verified {
-            Err(limitation) if matches!(limitation.flaw(), Flaw::Algorithm(_) | Flaw::Key | Flaw::IsCa) => {
+            Err(limitation)
+                if matches!(
+                    limitation.defect(),
+                    CertDefect::UnsupportedAlgorithm(_) | CertDefect::UnsupportedKey | CertDefect::IsCa
+                ) =>
+            {
                 Some(limitation)
             }
             Err(rejection) => return Some((Severity::Fault, rejection.to_string())),
@@ -154,13 +169,13 @@ impl Inspection<'_> {
         let expiry = if is_public_bundle { Severity::Note } else { Severity::Warning };
         let mut findings = Vec::new();
         for entry in entries {
-            let ParsedCert { title, subject, not_after, .. } = &entry.certificate;
+            let ParsedCert { display_name, subject, not_after, .. } = &entry.certificate;
             let has_successor =
                 || authorities.with_subject(subject).any(|other| other.certificate.not_after > *not_after);
             let is_due = *not_after < self.seconds() + EXPIRY_WARNING_DAYS * 86_400 && !has_successor();
             let (severity, description) = match authorities.check_entry(entry, self.peer_verify_params(crls)) {
                 Err(rejection) if is_useless => (Severity::Fault, rejection.to_string()),
-                Err(Rejection::Own(Flaw::Expired(_))) if is_due => (
+                Err(Rejection::Leaf(CertDefect::Expired(_))) if is_due => (
                     expiry,
                     format!("expired on {}, and admits nobody; renew or remove it", date(*not_after)),
                 ),
@@ -181,7 +196,11 @@ impl Inspection<'_> {
                     "is not a CA, so it admits only itself and nothing that it signed".to_owned(),
                 ),
             };
-            findings.push(Finding::new(severity, path, format!("the certificate {title} {description}")));
+            findings.push(Finding::new(
+                severity,
+                path,
+                format!("the certificate {display_name} {description}"),
+            ));
         }
         findings.sort();
         if let Some(next) = findings.get(ENTRIES_MAX).map(|next| next.severity) {
@@ -203,14 +222,14 @@ impl Inspection<'_> {
         for old in working() {
             let successors = new.with_subject(&old.certificate.subject).map(|entry| match old.is_ca() {
                 true if entry.certificate.key == old.certificate.key && !entry.is_ca() => {
-                    Err(Flaw::NotCa.into())
+                    Err(CertDefect::NotCa.into())
                 }
                 _ => self.check_entry(new, entry),
             });
             if let Some(Err(rejection)) = successors.reduce(Result::or) {
                 return Err(FileError::invalid(
                     path,
-                    format!("the certificate {} {rejection}", old.certificate.title),
+                    format!("the certificate {} {rejection}", old.certificate.display_name),
                 ));
             }
         }
@@ -240,7 +259,7 @@ impl Inspection<'_> {
 
 /// Returns an error message if the new certificate lacks its issuer although the current one needs an
 /// intermediate.
-fn missing_issuer_problem(current: &Identity, new: &Identity, material: &Material) -> Option<String> {
+fn missing_issuer_problem(current: &Identity, new: &Identity, material: &TlsMaterial) -> Option<String> {
     let intermediate = current.path().nth(1).filter(|issuer| !issuer.is_self_signed())?;
     let mut roots = current.issuers.iter().chain(material.trusted()).filter(|cert| cert.is_self_signed());
     if new.leaf.is_self_signed()
@@ -250,7 +269,7 @@ fn missing_issuer_problem(current: &Identity, new: &Identity, material: &Materia
         return None;
     }
     Some(match new.leaf.is_issued_by(intermediate) {
-        true => format!("the file no longer has the intermediate certificate {}; append it", intermediate.title),
+        true => format!("the file no longer has the intermediate certificate {}; append it", intermediate.display_name),
         false => "the file no longer has an intermediate certificate; append the certificate of the new issuer, even \
                   if that is a root"
             .to_owned(),

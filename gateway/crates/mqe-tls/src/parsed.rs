@@ -8,7 +8,7 @@ use x509_parser::prelude::{
 };
 
 use crate::name::{self, Name};
-use crate::rejection::{Flaw, Rejection, Role};
+use crate::rejection::{CertDefect, Rejection, Role};
 use crate::signature::{self, Signature};
 use crate::{certificate, der};
 
@@ -19,7 +19,7 @@ const DIRECTORY_NAME: u8 = 0xA4;
 pub(crate) struct ParsedCert {
     pub(crate) der: CertificateDer<'static>,
     /// The subject, formatted for error messages.
-    pub(crate) title: String,
+    pub(crate) display_name: String,
     pub(crate) subject: Name,
     pub(crate) issuer: Name,
     pub(crate) encoded_subject: Vec<u8>,
@@ -45,7 +45,7 @@ pub(crate) struct ParsedCert {
     roles: Option<Vec<Role>>,
     permitted: Vec<Name>,
     excluded: Vec<Name>,
-    extension_flaw: Option<Flaw>,
+    extension_error: Option<CertDefect>,
 }
 
 /// A key identifier, which may be absent.
@@ -75,7 +75,7 @@ impl ParsedCert {
             parsed.read(extension);
         }
         if certificate.extensions_map().is_err() {
-            parsed.extension_flaw = Some(Flaw::Malformed);
+            parsed.extension_error = Some(CertDefect::Malformed);
         }
         Some(parsed)
     }
@@ -128,24 +128,24 @@ impl ParsedCert {
     }
 
     /// Checks that this certificate is valid as the end-entity certificate for `role`.
-    pub(crate) fn check_as_end_entity(&self, role: Role, now: i64) -> Result<(), Flaw> {
+    pub(crate) fn check_as_end_entity(&self, role: Role, now: i64) -> Result<(), CertDefect> {
         if self.is_version_1 {
-            return Err(Flaw::Version1);
+            return Err(CertDefect::Version1);
         }
         self.check_validity(now)?;
         self.check_usage(role)?;
         if !signature::is_supported_key(&self.key) {
-            return Err(Flaw::Key);
+            return Err(CertDefect::UnsupportedKey);
         }
         match webpki::EndEntityCert::try_from(&self.der) {
-            Ok(_) => self.extension_flaw.clone().map_or(Ok(()), Err),
-            Err(webpki::Error::UnsupportedCriticalExtension) => Err(Flaw::CriticalExtension),
-            Err(_) => Err(Flaw::Malformed),
+            Ok(_) => self.extension_error.clone().map_or(Ok(()), Err),
+            Err(webpki::Error::UnsupportedCriticalExtension) => Err(CertDefect::CriticalExtension),
+            Err(_) => Err(CertDefect::Malformed),
         }
     }
 
     /// Checks the key usage and extended key usage of an end-entity certificate.
-    pub(crate) fn check_usage(&self, role: Role) -> Result<(), Flaw> {
+    pub(crate) fn check_usage(&self, role: Role) -> Result<(), CertDefect> {
         self.check_role(role)?;
         // Accept the same usages as OpenSSL, although only digitalSignature is strictly correct for ECDHE.
         let may_sign = self.key_usage.is_none_or(|usage| {
@@ -153,18 +153,18 @@ impl ParsedCert {
                 || usage.key_agreement()
                 || role == Role::Server && usage.key_encipherment()
         });
-        if may_sign { Ok(()) } else { Err(Flaw::MayNotSign) }
+        if may_sign { Ok(()) } else { Err(CertDefect::MayNotSign) }
     }
 
     /// Checks that this certificate may issue others. Only the top of a chain may lack basicConstraints, as
     /// old roots do.
-    pub(crate) fn check_authority(&self, is_top: bool) -> Result<(), Flaw> {
+    pub(crate) fn check_authority(&self, is_top: bool) -> Result<(), CertDefect> {
         let may_issue = self.key_usage.map(|usage| usage.key_cert_sign());
         let is_old_root = is_top && (self.is_version_1 && self.is_self_signed() || may_issue == Some(true));
         if !self.is_ca.unwrap_or(is_old_root) {
-            return Err(Flaw::NotCa);
+            return Err(CertDefect::NotCa);
         }
-        if may_issue == Some(false) { Err(Flaw::MayNotIssue) } else { Ok(()) }
+        if may_issue == Some(false) { Err(CertDefect::MayNotIssue) } else { Ok(()) }
     }
 
     /// Checks this certificate as the issuer of the path `below`, which starts with the end-entity
@@ -177,46 +177,46 @@ impl ParsedCert {
         now: i64,
     ) -> Result<(), Rejection> {
         let own = self.check_authority(is_top).and(self.check_validity(now)).and(self.check_role(role));
-        own.and(self.extension_flaw.clone().map_or(Ok(()), Err))
+        own.and(self.extension_error.clone().map_or(Ok(()), Err))
             .map_err(|flaw| self.issuer_rejection(flaw))?;
         // Self-issued certificates, as used for CA key rollover, are exempt from path length and name
         // constraints (RFC 5280, 6.1).
         let authorities = below.iter().skip(1).filter(|item| item.subject != item.issuer);
         if self.path_length.is_some_and(|limit| authorities.clone().count() > limit as usize) {
-            return Err(self.issuer_rejection(Flaw::PathTooLong));
+            return Err(self.issuer_rejection(CertDefect::PathTooLong));
         }
         let is_allowed = |name: &Name| {
             let is_in = |subtrees: &[Name]| subtrees.iter().any(|subtree| name.is_within(subtree));
             name.is_empty() || (self.permitted.is_empty() || is_in(&self.permitted)) && !is_in(&self.excluded)
         };
         let are_allowed = below.first().into_iter().chain(authorities).all(|item| is_allowed(&item.subject));
-        if are_allowed { Ok(()) } else { Err(Flaw::NameConstraint.into()) }
+        if are_allowed { Ok(()) } else { Err(CertDefect::NameConstraint.into()) }
     }
 
-    /// Returns the rejection for a chain in which this certificate is an issuer with `flaw`.
-    pub(crate) fn issuer_rejection(&self, flaw: Flaw) -> Rejection {
-        Rejection::Issuer { issuer: format!("the certificate {}", self.title), flaw }
+    /// Returns the rejection for a chain in which this certificate is an issuer with `defect`.
+    pub(crate) fn issuer_rejection(&self, defect: CertDefect) -> Rejection {
+        Rejection::Issuer { issuer: format!("the certificate {}", self.display_name), defect }
     }
 
-    pub(crate) fn check_validity(&self, now: i64) -> Result<(), Flaw> {
+    pub(crate) fn check_validity(&self, now: i64) -> Result<(), CertDefect> {
         if now > self.not_after {
-            return Err(Flaw::Expired(self.not_after));
+            return Err(CertDefect::Expired(self.not_after));
         }
-        if now < self.not_before { Err(Flaw::NotYetValid(self.not_before)) } else { Ok(()) }
+        if now < self.not_before { Err(CertDefect::NotYetValid(self.not_before)) } else { Ok(()) }
     }
 
-    fn check_role(&self, role: Role) -> Result<(), Flaw> {
+    fn check_role(&self, role: Role) -> Result<(), CertDefect> {
         if self.roles.as_ref().is_none_or(|roles| roles.contains(&role)) {
             Ok(())
         } else {
-            Err(Flaw::Purpose(role))
+            Err(CertDefect::WrongPurpose(role))
         }
     }
 
     fn without_extensions(certificate: &X509Certificate<'_>) -> Self {
         Self {
             der: certificate.as_raw().to_vec().into(),
-            title: name::display(certificate.subject()),
+            display_name: name::display(certificate.subject()),
             subject: Name::new(certificate.subject()),
             issuer: Name::new(certificate.issuer()),
             encoded_subject: certificate.subject().as_raw().to_vec(),
@@ -236,7 +236,7 @@ impl ParsedCert {
             roles: None,
             permitted: Vec::new(),
             excluded: Vec::new(),
-            extension_flaw: None,
+            extension_error: None,
         }
     }
 
@@ -260,12 +260,12 @@ impl ParsedCert {
             // The OID arc 2.5.29 holds the standard extensions. An unparsable restriction must not be
             // ignored.
             _ => match extension.oid.as_bytes() {
-                [0x55, 0x1D, 15 | 19 | 30 | 37] => self.extension_flaw = Some(Flaw::Malformed),
+                [0x55, 0x1D, 15 | 19 | 30 | 37] => self.extension_error = Some(CertDefect::Malformed),
                 // Alternative names, distribution points and policy extensions are accepted even if they are
                 // critical. No certificate policy is ever required.
                 [0x55, 0x1D, 17 | 31 | 32 | 33 | 36 | 54] => {}
                 _ if extension.oid == x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE => {}
-                _ if extension.critical => self.extension_flaw = Some(Flaw::CriticalExtension),
+                _ if extension.critical => self.extension_error = Some(CertDefect::CriticalExtension),
                 _ => {}
             },
         }

@@ -19,7 +19,7 @@ pub(crate) enum Role {
 
 /// A defect of a single certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Flaw {
+pub(crate) enum CertDefect {
     #[error("expired on {}; replace it", date(*.0))]
     Expired(i64),
     #[error("is not valid before {}; check the clock, or wait until then", date(*.0))]
@@ -46,7 +46,7 @@ pub(crate) enum Flaw {
     #[error("has a name that a CA's name constraints do not allow; reissue it with permitted names only")]
     NameConstraint,
     #[error("is not for {0}s; reissue it with the extended key usage {0}Auth")]
-    Purpose(Role),
+    WrongPurpose(Role),
     #[error("may not sign handshakes; reissue it with the key usage digitalSignature")]
     MayNotSign,
     #[error(
@@ -58,9 +58,9 @@ pub(crate) enum Flaw {
     #[error(
         "relies on a signature with {0}, which is not supported; have it signed with {SUPPORTED_SIGNATURES}"
     )]
-    Algorithm(String),
+    UnsupportedAlgorithm(String),
     #[error("has a key that is not supported; use {SUPPORTED_KEYS}")]
-    Key,
+    UnsupportedKey,
     #[error(
         "has a chain that is too long or complex; send only the intermediates that it needs, at most six"
     )]
@@ -73,15 +73,15 @@ pub(crate) enum Flaw {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
     #[error(transparent)]
-    Own(#[from] Flaw),
-    #[error("depends on {issuer}, which {flaw}")]
-    Issuer { issuer: String, flaw: Flaw },
+    Leaf(#[from] CertDefect),
+    #[error("depends on {issuer}, which {defect}")]
+    Issuer { issuer: String, defect: CertDefect },
 }
 
 impl Rejection {
-    pub(crate) fn flaw(&self) -> &Flaw {
-        let (Self::Own(flaw) | Self::Issuer { flaw, .. }) = self;
-        flaw
+    pub(crate) fn defect(&self) -> &CertDefect {
+        let (Self::Leaf(defect) | Self::Issuer { defect, .. }) = self;
+        defect
     }
 }
 
@@ -99,14 +99,14 @@ impl From<Rejection> for rustls::Error {
         };
         let time = UnixTime::now();
         Self::InvalidCertificate(match rejection {
-            Rejection::Own(Flaw::Expired(expiry)) => {
+            Rejection::Leaf(CertDefect::Expired(expiry)) => {
                 CertificateError::ExpiredContext { time, not_after: at(expiry) }
             }
-            Rejection::Own(Flaw::NotYetValid(start)) => {
+            Rejection::Leaf(CertDefect::NotYetValid(start)) => {
                 CertificateError::NotValidYetContext { time, not_before: at(start) }
             }
-            Rejection::Own(Flaw::Revoked) => CertificateError::Revoked,
-            Rejection::Own(Flaw::Untrusted) => CertificateError::UnknownIssuer,
+            Rejection::Leaf(CertDefect::Revoked) => CertificateError::Revoked,
+            Rejection::Leaf(CertDefect::Untrusted) => CertificateError::UnknownIssuer,
             other => CertificateError::Other(OtherError(Arc::new(other))),
         })
     }

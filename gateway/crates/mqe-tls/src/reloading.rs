@@ -11,11 +11,11 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use crate::authorities::Authorities;
 use crate::certificate::Certificate;
 use crate::error::{FileError, TlsError};
-use crate::files::{Contents, Files, Material};
+use crate::files::{Files, RawFiles, TlsMaterial};
 use crate::finding::Finding;
-use crate::inspection::Inspection;
+use crate::inspection::FileInspector;
 use crate::parsed::ParsedCert;
-use crate::rejection::{Flaw, Rejection, Role};
+use crate::rejection::{CertDefect, Rejection, Role};
 use crate::revocation::Crls;
 use crate::stream::{Socket, Stream};
 
@@ -57,12 +57,12 @@ pub(crate) struct Reloader<C> {
     role: Role,
     /// The last load attempt. A reload holds this lock during file I/O, and not the lock on `state`, so
     /// handshakes never wait for a file.
-    attempt: Mutex<Attempt>,
+    attempt: Mutex<LoadAttempt>,
     state: Mutex<State<C>>,
 }
 
 /// The last attempt to load the files.
-struct Attempt {
+struct LoadAttempt {
     digest: u64,
     outcome: Result<(), FileError>,
     /// The time at which to retry with the same contents, because a rejected certificate becomes valid then.
@@ -72,12 +72,12 @@ struct Attempt {
 struct State<C> {
     loaded: Arc<LoadedConfig<C>>,
     /// The connections that a later revocation list may close.
-    live: Vec<Arc<VerifiedConnection>>,
+    connections: Vec<Arc<VerifiedConnection>>,
 }
 
 pub(crate) struct LoadedConfig<C> {
     pub(crate) config: C,
-    material: Material,
+    material: TlsMaterial,
     /// The time at which the next entry of the CA file expires.
     next_expiry: Option<i64>,
 }
@@ -90,15 +90,15 @@ struct VerifiedConnection {
     time: UnixTime,
 }
 
-type Build<'a, C> = &'a dyn Fn(&Inspection<'_>, &Material) -> Result<C, FileError>;
+type ConfigBuilder<'a, C> = &'a dyn Fn(&FileInspector<'_>, &TlsMaterial) -> Result<C, FileError>;
 
 impl<C> Reloader<C> {
-    pub(crate) fn load(files: Files, role: Role, build: Build<'_, C>) -> Result<Self, FileError> {
+    pub(crate) fn load(files: Files, role: Role, build: ConfigBuilder<'_, C>) -> Result<Self, FileError> {
         let contents = files.read()?;
-        let inspection = Inspection { files: &files, role, now: UnixTime::now() };
+        let inspection = FileInspector { files: &files, role, now: UnixTime::now() };
         let loaded = LoadedConfig::new(&inspection, contents.parse(role)?, build)?;
-        let attempt = Attempt { digest: digest(&contents), outcome: Ok(()), retry_at: None };
-        let state = State { loaded, live: Vec::new() };
+        let attempt = LoadAttempt { digest: digest(&contents), outcome: Ok(()), retry_at: None };
+        let state = State { loaded, connections: Vec::new() };
         Ok(Self { files, role, attempt: Mutex::new(attempt), state: Mutex::new(state) })
     }
 
@@ -132,7 +132,7 @@ impl<C> Reloader<C> {
         self.inspection().check_replacement(&self.loaded().material, &self.files.read()?.parse(self.role)?)
     }
 
-    pub(crate) fn reload(&self, build: Build<'_, C>) -> Result<bool, FileError> {
+    pub(crate) fn reload(&self, build: ConfigBuilder<'_, C>) -> Result<bool, FileError> {
         let mut attempt = lock(&self.attempt);
         let contents = self.files.read().inspect_err(|_| {
             // Once new revocation lists are applied, the content of the last attempt is not the one in use.
@@ -145,17 +145,21 @@ impl<C> Reloader<C> {
         if digest == attempt.digest && attempt.retry_at.is_none_or(|time| now < time) {
             return attempt.outcome.clone().map(|()| false);
         }
-        let (outcome, retry_at) = self.try_contents(&contents, now, build);
+        let (outcome, retry_at) = self.try_install(&contents, now, build);
         if outcome.is_err() {
             self.reload_crls(build);
         }
-        *attempt = Attempt { digest, outcome: outcome.clone(), retry_at };
+        *attempt = LoadAttempt { digest, outcome: outcome.clone(), retry_at };
         outcome.map(|()| true)
     }
 
     /// Completes the verification of a connection whose handshake used `loaded`, and registers it for later
     /// revocations.
-    pub(crate) fn admit(&self, stream: &Stream, loaded: &Arc<LoadedConfig<C>>) -> Result<(), TlsError> {
+    pub(crate) fn verify_and_register(
+        &self,
+        stream: &Stream,
+        loaded: &Arc<LoadedConfig<C>>,
+    ) -> Result<(), TlsError> {
         let (Some(authorities), chain @ [certificate, intermediates @ ..]) =
             (&loaded.material.authorities, stream.peer_chain())
         else {
@@ -188,18 +192,18 @@ impl<C> Reloader<C> {
         let current = lock(&self.state).register(Arc::clone(&connection));
         // The revocation lists may have changed during the handshake.
         if !Arc::ptr_eq(&current, loaded) && self.is_revoked(&connection, &current.material.crls) {
-            return Err(Rejection::from(Flaw::Revoked).into());
+            return Err(Rejection::from(CertDefect::Revoked).into());
         }
         Ok(())
     }
 
     /// Tries to install `contents`. Returns the outcome, and the time at which a retry with the same contents
     /// may succeed.
-    fn try_contents(
+    fn try_install(
         &self,
-        contents: &Contents,
+        contents: &RawFiles,
         now: i64,
-        build: Build<'_, C>,
+        build: ConfigBuilder<'_, C>,
     ) -> (Result<(), FileError>, Option<i64>) {
         let material = match contents.parse(self.role) {
             Ok(material) => material,
@@ -214,12 +218,12 @@ impl<C> Reloader<C> {
 
     /// Applies changed revocation lists while another file is invalid, and returns whether it did. Errors are
     /// dropped because the caller already has one to report.
-    fn reload_crls(&self, build: Build<'_, C>) -> bool {
+    fn reload_crls(&self, build: ConfigBuilder<'_, C>) -> bool {
         let changed = self.loaded().material.with_changed_crls(&self.files);
         changed.ok().flatten().is_some_and(|material| self.replace(material, build).is_ok())
     }
 
-    fn replace(&self, mut material: Material, build: Build<'_, C>) -> Result<(), FileError> {
+    fn replace(&self, mut material: TlsMaterial, build: ConfigBuilder<'_, C>) -> Result<(), FileError> {
         let (inspection, previous) = (self.inspection(), self.loaded());
         inspection.check_replacement(&previous.material, &material)?;
         let authorities = material.authorities.clone().unwrap_or_default();
@@ -230,7 +234,7 @@ impl<C> Reloader<C> {
         let live = {
             let mut state = lock(&self.state);
             state.loaded = Arc::clone(&loaded);
-            state.live.clone()
+            state.connections.clone()
         };
         let crls = &loaded.material.crls;
         // Verifying every connection again would be slow. Do it only if a list names a certificate that the
@@ -240,13 +244,16 @@ impl<C> Reloader<C> {
             let Some(socket) = connection.socket.upgrade() else { continue };
             let known = listed_cache.iter().find(|(file, _)| Arc::ptr_eq(file, &connection.authorities));
             let has_listed_entry = known.map(|(_, is_listed)| *is_listed).unwrap_or_else(|| {
-                let is_listed =
-                    connection.authorities.entries().iter().any(|entry| crls.mentions(&entry.certificate));
+                let is_listed = connection
+                    .authorities
+                    .entries()
+                    .iter()
+                    .any(|entry| crls.contains_serial(&entry.certificate));
                 listed_cache.push((&connection.authorities, is_listed));
                 is_listed
             });
             let mut sent = connection.chain.iter().filter_map(|der| ParsedCert::new(der));
-            if (has_listed_entry || sent.any(|item| crls.mentions(&item)))
+            if (has_listed_entry || sent.any(|item| crls.contains_serial(&item)))
                 && self.is_revoked(connection, crls)
             {
                 socket.revoke();
@@ -258,36 +265,36 @@ impl<C> Reloader<C> {
     /// Verifies a connection again with new revocation lists, as of its original time. It passed before, so
     /// only the lists can cause a failure.
     fn is_revoked(&self, connection: &VerifiedConnection, crls: &Crls) -> bool {
-        let params = Inspection { now: connection.time, ..self.inspection() }.peer_verify_params(crls);
+        let params = FileInspector { now: connection.time, ..self.inspection() }.peer_verify_params(crls);
         let verify =
             |(certificate, intermediates)| connection.authorities.verify(certificate, intermediates, params);
         connection.chain.split_first().map(verify).is_some_and(|outcome| outcome.is_err())
     }
 
-    fn inspection(&self) -> Inspection<'_> {
-        Inspection { files: &self.files, role: self.role, now: UnixTime::now() }
+    fn inspection(&self) -> FileInspector<'_> {
+        FileInspector { files: &self.files, role: self.role, now: UnixTime::now() }
     }
 }
 
 impl<C> State<C> {
     /// Registers a connection and returns the current configuration.
     fn register(&mut self, connection: Arc<VerifiedConnection>) -> Arc<LoadedConfig<C>> {
-        if self.live.len() == self.live.capacity() {
-            self.live.retain(|item| item.socket.strong_count() > 0);
+        if self.connections.len() == self.connections.capacity() {
+            self.connections.retain(|item| item.socket.strong_count() > 0);
             // Reserve as much free capacity as there are live entries, so that pruning takes amortized
             // constant time.
-            self.live.reserve(self.live.len());
+            self.connections.reserve(self.connections.len());
         }
-        self.live.push(connection);
+        self.connections.push(connection);
         Arc::clone(&self.loaded)
     }
 }
 
 impl<C> LoadedConfig<C> {
     fn new(
-        inspection: &Inspection<'_>,
-        material: Material,
-        build: Build<'_, C>,
+        inspection: &FileInspector<'_>,
+        material: TlsMaterial,
+        build: ConfigBuilder<'_, C>,
     ) -> Result<Arc<Self>, FileError> {
         let expiry_times = material.trusted().map(|item| item.not_after);
         let next_expiry = expiry_times.filter(|expiry| *expiry >= seconds(inspection.now)).min();

@@ -22,7 +22,7 @@ pub(crate) struct Crls(Vec<Crl>);
 #[derive(Debug, Clone)]
 struct Crl {
     /// The issuer, formatted for messages.
-    title: String,
+    issuer_display_name: String,
     issuer: Name,
     key_id: KeyId,
     signer: Signer,
@@ -35,7 +35,7 @@ struct Crl {
     /// Whether the CA file has the issuer's name, but only with keys that did not sign this list.
     is_from_other_key: bool,
     /// Whether the list was retained from an earlier load because the current file has no replacement for it.
-    is_kept: bool,
+    is_retained: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -59,9 +59,11 @@ impl Crls {
         // list for that CA.
         let is_alone =
             |list: &Crl| lists.iter().all(|other| other.issuer != list.issuer || other.is_from_other_key);
-        if let Some(Crl { title, .. }) = lists.iter().find(|list| list.is_from_other_key && is_alone(list)) {
+        if let Some(Crl { issuer_display_name, .. }) =
+            lists.iter().find(|list| list.is_from_other_key && is_alone(list))
+        {
             let problem = format!(
-                "the revocation list is not signed by the CA that it names, {title}; use that CA's current list, or \
+                "the revocation list is not signed by the CA that it names, {issuer_display_name}; use that CA's current list, or \
                  add the CA's other key to the CA file"
             );
             return Err(FileError::invalid(path, problem));
@@ -79,24 +81,24 @@ impl Crls {
             Signer::Unknown(_) => false,
         };
         let is_lost = |old: &&Crl| {
-            !old.serials.is_empty() && !is_retired(old) && !self.0.iter().any(|new| new.replaces(old))
+            !old.serials.is_empty() && !is_retired(old) && !self.0.iter().any(|new| new.supersedes(old))
         };
         let mut kept =
-            previous.0.iter().filter(is_lost).map(|old| Crl { is_kept: true, ..old.clone() }).peekable();
+            previous.0.iter().filter(is_lost).map(|old| Crl { is_retained: true, ..old.clone() }).peekable();
         kept.peek()?;
         Some(Self(self.0.iter().cloned().chain(kept).collect()))
     }
 
     /// Returns `true` if any list contains the certificate's issuer name and serial number. Signatures are
     /// not checked.
-    pub(crate) fn mentions(&self, certificate: &ParsedCert) -> bool {
-        self.0.iter().any(|list| list.mentions(certificate))
+    pub(crate) fn contains_serial(&self, certificate: &ParsedCert) -> bool {
+        self.0.iter().any(|list| list.contains_serial(certificate))
     }
 
     /// Returns `true` if a certificate is revoked. If the issuer's key is unknown, a list applies unless it
     /// was evidently signed by another key.
-    pub(crate) fn revokes(&self, certificate: &ParsedCert, issuer_key: Option<&[u8]>) -> bool {
-        self.0.iter().filter(|list| list.mentions(certificate)).any(|list| {
+    pub(crate) fn is_revoked(&self, certificate: &ParsedCert, issuer_key: Option<&[u8]>) -> bool {
+        self.0.iter().filter(|list| list.contains_serial(certificate)).any(|list| {
             let signature = match (&list.signer, issuer_key) {
                 (Signer::Known(signer), Some(key)) => return signer == key,
                 (Signer::Known(signer), None) => signature::verify(&certificate.der, signer),
@@ -115,7 +117,7 @@ impl Crls {
                 findings.push(Finding::new(
                     severity,
                     path,
-                    format!("the revocation list of {} {description}", list.title),
+                    format!("the revocation list of {} {description}", list.issuer_display_name),
                 ));
             };
             if let Some(algorithm) = &list.unsupported_algorithm {
@@ -125,7 +127,7 @@ impl Crls {
                     &format!("is signed with {algorithm}, which is not supported; {remedy}"),
                 );
             }
-            if list.is_kept {
+            if list.is_retained {
                 add(
                     Severity::Warning,
                     "is missing, or older than the one in use, which stays in force until a restart; put the current \
@@ -154,9 +156,12 @@ impl Crl {
         let Ok((_, list)) = CertificateRevocationList::from_der(&der) else {
             return Err(FileError::invalid(path, "a revocation list is damaged; fetch it again"));
         };
-        let (title, issuer) = (name::display(list.issuer()), Name::new(list.issuer()));
+        let (issuer_display_name, issuer) = (name::display(list.issuer()), Name::new(list.issuer()));
         if let Some(description) = unsupported_form(&list) {
-            return Err(FileError::invalid(path, format!("the revocation list of {title} {description}")));
+            return Err(FileError::invalid(
+                path,
+                format!("the revocation list of {issuer_display_name} {description}"),
+            ));
         }
         let keys = authorities.with_subject(&issuer).map(|entry| &entry.certificate.key);
         let signatures: Vec<_> = keys.map(|key| (key, signature::verify(&der, key))).collect();
@@ -169,17 +174,17 @@ impl Crl {
                 .map_or_else(|| Signer::Unknown(der.clone()), |(key, _)| Signer::Known((*key).clone())),
             serials: serials.map(Box::from).collect(),
             version: (list.last_update().timestamp(), list.crl_number().cloned()),
-            is_kept: false,
+            is_retained: false,
             next_update: list.next_update().map(|time| time.timestamp()),
             unsupported_algorithm: signature::unsupported_algorithm(&der),
             is_from_other_key: !signatures.is_empty()
                 && signatures.iter().all(|(_, signature)| *signature == Signature::Invalid),
-            title,
+            issuer_display_name,
             issuer,
         })
     }
 
-    fn replaces(&self, old: &Self) -> bool {
+    fn supersedes(&self, old: &Self) -> bool {
         let has_same_key = match (&self.signer, &old.signer) {
             (Signer::Known(key), Signer::Known(old_key)) => key == old_key,
             _ => self.key_id.equals(&old.key_id) != Some(false),
@@ -188,7 +193,7 @@ impl Crl {
         self.issuer == old.issuer && has_same_key && is_current
     }
 
-    fn mentions(&self, certificate: &ParsedCert) -> bool {
+    fn contains_serial(&self, certificate: &ParsedCert) -> bool {
         self.issuer == certificate.issuer && self.serials.contains(certificate.serial.as_slice())
     }
 }

@@ -62,15 +62,18 @@ use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 #[doc(hidden)]
 pub use crate::released::area::*;
 pub use access::{Access, AccessState, Credential, TOKEN_BYTES_MIN, TokenDigest};
-pub use classes::{Class, Classes, Policy, WhenFull, matches};
-pub use clear::Cleared;
+pub use classes::{Class, Classes, Policy, QueueFullPolicy, matches};
+pub use clear::PurgeSummary;
 pub use counters::{Counter, Counters, DeferredRefusals};
-pub use device::{number_of as device_of_owner, owner as owner_of};
-pub use evict::{ColdError, ColdWork, cold_entries};
+pub use device::{owner as owner_of, owner_device_number as device_of_owner};
+pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
-pub use hosted::{CORRELATIONS_MAX, Claim, Filters, Join, Joined, Protocol, Slot, Step, WillId};
-pub use intake::{Accepted, Undelivered};
-pub use login::{Caller, LoginSettings};
+pub use hosted::{
+    CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, SessionAction, SessionParams,
+    SessionSnapshot, WillId,
+};
+pub use intake::{EnqueueError, EnqueueOutcome};
+pub use login::{LoginClientInfo, LoginSettings};
 pub use moving::{AdoptError, MoveError, MoveView, Role};
 pub use notices::{Notice, NoticeKind};
 pub use offload::{OWNERS, unsettled_owners};
@@ -79,7 +82,7 @@ pub use park::{ParkLimits, ParkedView};
 pub use pending_reports::PendingReport;
 pub use puts::{PutCheck, PutConflict};
 pub use recover::RecoverError;
-pub use retire::Removal;
+pub use retire::RemovalMode;
 pub use rules::FleetRules;
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};
@@ -249,21 +252,21 @@ pub struct Area {
     devices: Devices,
     next_number: u32,
     /// The number of automatically enrolled devices.
-    enrolled: u32,
+    auto_enrolled_count: u32,
     login_period: login::LoginPeriod,
     /// Previous tokens, each valid until its device first uses the new one.
-    former_tokens: BTreeMap<u32, TokenDigest>,
+    previous_tokens: BTreeMap<u32, TokenDigest>,
     /// The device ids that differ from their device's name, by device number.
-    ids: BTreeMap<u32, DeviceId>,
-    hosted: hosted::HostedSessions,
-    retiring: retire::PendingRemovals,
+    bound_ids: BTreeMap<u32, DeviceId>,
+    hosted_sessions: hosted::HostedSessions,
+    pending_removals: retire::PendingRemovals,
     limit_state: limits::LimitState,
     /// The unsuccessful deliveries of each message that has had any.
-    attempts: BTreeMap<(u32, Id), poison::Attempts>,
+    attempts: BTreeMap<(u32, Id), poison::DeliveryAttempts>,
     fan_outs: fan_out::FanOuts,
     notices: notices::Notices,
     links: BTreeMap<ConnId, u32>,
-    units: BTreeMap<UnitId, intake::OpenUnit>,
+    open_units: BTreeMap<UnitId, intake::OpenUnit>,
     timers: BTreeSet<(Instant, u32)>,
     sessions_issued: u64,
     /// The state of the disk. While space is short, nothing new is accepted.
@@ -280,22 +283,22 @@ pub struct Area {
     last_seen: times::LastSeen,
     /// The most recent monotonic time passed in by the caller.
     now: Instant,
-    sweep: expire::Sweep,
+    sweep: expire::ExpirySweep,
     /// The devices whose delivery mark (the high-water mark of sent messages) is obsolete and can be removed.
-    idle_marks: BTreeSet<u32>,
+    obsolete_delivery_marks: BTreeSet<u32>,
     /// Devices with a purge in progress.
-    clearing: BTreeSet<u32>,
+    purging_devices: BTreeSet<u32>,
     offloaded: evict::OffloadedQueues,
     /// The offloading state, or `None` until [`Area::start_offloading`] is called.
-    offload: Option<offload::Offload>,
+    offload: Option<offload::OffloadSchedule>,
     delays: defer::Delays,
     moves: moving::Moves,
     pending_reports: pending_reports::PendingReports,
     /// Puts whose response waits for an outbox entry to complete, by the id of that entry.
-    put_waits: BTreeMap<Id, puts::PutWait>,
+    deferred_puts: BTreeMap<Id, puts::DeferredPut>,
     parked: park::ParkIndex,
     /// The numbers of the placeholder records for unknown devices with parked messages.
-    parked_numbers: BTreeSet<u32>,
+    placeholder_numbers: BTreeSet<u32>,
     orphan_counters: counters::OrphanCounters,
     /// The refusals collected while their counting is deferred.
     deferred_refusals: Option<DeferredRefusals>,
@@ -312,7 +315,7 @@ impl Area {
     /// sum over all devices that is computed in several steps is valid only if this value has not changed in
     /// between.
     pub fn counter_moves(&self) -> u64 {
-        self.orphan_counters.moves
+        self.orphan_counters.transfer_count
     }
 
     fn is_low_on_disk(&self) -> bool {

@@ -38,7 +38,7 @@ impl DeviceMessage {
     pub fn with_extracted_properties(mut self) -> Self {
         let description = DataDescription::from_md(&self.descriptor);
         let length = properties_length(description, &self.payload);
-        let Some(after) = describe_after_headers(description, &self.payload, length) else { return self };
+        let Some(after) = format_after_headers(description, &self.payload, length) else { return self };
         let found = parse_properties(description, &self.payload);
         let mut properties = Fields::new();
         for property in found.iter() {
@@ -72,7 +72,7 @@ impl DeviceMessage {
 
     /// Checks that MQ can hold every property of a device's put under its own name.
     pub fn check_properties_for_mq(&self) -> Result<(), Reason> {
-        let (mut names, properties) = (BTreeSet::new(), flattened(&self.properties));
+        let (mut names, properties) = (BTreeSet::new(), flatten_fields(&self.properties));
         let fits = match &self.headers {
             _ if properties.is_empty() => true,
             // The headers are passed on instead of the fields, so the two must agree.
@@ -100,13 +100,14 @@ impl DeviceMessage {
             return (Mqmd { format, encoding: *encoding, ccsid: *ccsid, ..md }, combined.freeze());
         }
         let mut properties = Properties::default();
-        for (name, value) in flattened(&self.properties) {
+        for (name, value) in flatten_fields(&self.properties) {
             let name = mq_property_name(name);
             // An invalid name occurs only in a dead letter or report for a device-to-device message.
             if check_property_name(&name).is_ok() && properties.get(&name).is_none() {
                 let _ = properties.set(&name, value);
             } else {
-                let _ = properties.set(&format!("usr.{}_{}", escaped(&name), properties.len()), value);
+                let _ = properties
+                    .set(&format!("usr.{}_{}", escape_property_name(&name), properties.len()), value);
             }
         }
         let (after, payload) = prepend_properties(&properties, DataDescription::from_md(&md), &self.payload);
@@ -116,7 +117,7 @@ impl DeviceMessage {
 
 /// Returns the format of the data after the property headers, or `None` if there are no headers or they are
 /// too long to parse.
-fn describe_after_headers(
+fn format_after_headers(
     description: DataDescription,
     payload: &Bytes,
     length: usize,
@@ -146,7 +147,7 @@ fn to_field_value(value: &PropertyValue) -> Value {
 
 /// Returns the properties with nested fields as `outer.inner`, and the elements of an array as `name_0`,
 /// `name_1` and so on.
-fn flattened(fields: &Fields) -> Vec<(String, PropertyValue)> {
+fn flatten_fields(fields: &Fields) -> Vec<(String, PropertyValue)> {
     fn add(name: String, value: &Value, all: &mut Vec<(String, PropertyValue)>) {
         match (to_property_value(value), value) {
             (Some(property), _) => all.push((name, property)),
@@ -175,7 +176,7 @@ fn mq_property_name(name: String) -> String {
 }
 
 /// Returns a valid property name that resembles `name`.
-fn escaped(name: &str) -> String {
+fn escape_property_name(name: &str) -> String {
     "_".chars()
         .chain(name.chars().take(1_000).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }))
         .collect()

@@ -102,8 +102,8 @@ enum Phase {
     Disconnected,
     /// Connected, but waiting for the caller to settle the messages from the previous connection, so that
     /// RESUME can list them.
-    Settling,
-    Greeting,
+    AwaitingDecisions,
+    AwaitingWelcome,
     /// Waiting for the incarnation and session to become durable.
     Persisting(PersistToken),
     Resuming,
@@ -115,9 +115,9 @@ enum Phase {
 enum PersistPurpose {
     Resume,
     Put(Sequence),
-    Decided(Sequence),
+    PutOutcome(Sequence),
     Refusal(Uid),
-    Note,
+    Bookkeeping,
 }
 
 /// The device's protocol state machine. See the module documentation.
@@ -144,21 +144,21 @@ pub struct Device {
     /// Received messages that await the caller's decision. The value is `false` until the caller has been
     /// notified.
     undecided: BTreeMap<Uid, bool>,
-    to_confirm: BTreeSet<Uid>,
-    confirming: Option<(RequestId, Vec<Uid>)>,
+    pending_confirms: BTreeSet<Uid>,
+    confirm_in_flight: Option<(RequestId, Vec<Uid>)>,
     /// The stored and released uids listed in the outstanding RESUME.
-    resuming: Vec<Uid>,
+    resume_uids: Vec<Uid>,
     /// The refusals that were sent in this session.
     refusals_sent: BTreeSet<Uid>,
     pending_get: Option<RequestId>,
     should_get: bool,
     early_get: bool,
     /// Puts that are not yet durable in the device's store.
-    unwritten: BTreeSet<Sequence>,
+    unpersisted_puts: BTreeSet<Sequence>,
     /// Puts whose outcome is not yet durable in the device's store. They still count against the credit.
-    settling: BTreeSet<Sequence>,
+    unpersisted_outcomes: BTreeSet<Sequence>,
     /// The highest sequence number sent in this session.
-    sent: Sequence,
+    highest_sent: Sequence,
     busy_until: Option<Instant>,
 }
 
@@ -190,15 +190,15 @@ impl Device {
             next_token: 0,
             pending: BTreeMap::new(),
             undecided: BTreeMap::new(),
-            to_confirm: BTreeSet::new(),
-            confirming: None,
-            resuming: Vec::new(),
+            pending_confirms: BTreeSet::new(),
+            confirm_in_flight: None,
+            resume_uids: Vec::new(),
             refusals_sent: BTreeSet::new(),
             pending_get: None,
             early_get: false,
-            unwritten: BTreeSet::new(),
-            settling: BTreeSet::new(),
-            sent: Sequence(0),
+            unpersisted_puts: BTreeSet::new(),
+            unpersisted_outcomes: BTreeSet::new(),
+            highest_sent: Sequence(0),
             busy_until: None,
         }
     }
@@ -214,7 +214,7 @@ impl Device {
     /// (exactly-once.md#gateway-to-device).
     pub fn connected(&mut self, now: Instant) {
         self.disconnected();
-        self.phase = Phase::Settling;
+        self.phase = Phase::AwaitingDecisions;
         (self.last_received, self.last_sent) = (now, now);
         self.pump(now);
     }
@@ -227,12 +227,12 @@ impl Device {
         // Discard the messages that the caller has not seen yet, as if they had never arrived.
         self.actions.retain(|action| !matches!(action, Action::Deliver { .. }));
         self.undecided.retain(|_, is_notified| *is_notified);
-        self.to_confirm.clear();
-        self.confirming = None;
-        self.resuming.clear();
+        self.pending_confirms.clear();
+        self.confirm_in_flight = None;
+        self.resume_uids.clear();
         self.refusals_sent.clear();
         self.pending_get = None;
-        self.sent = Sequence(0);
+        self.highest_sent = Sequence(0);
         self.busy_until = None;
     }
 
@@ -263,13 +263,13 @@ impl Device {
         match self.pending.remove(&token) {
             Some(PersistPurpose::Resume) if self.phase == Phase::Persisting(token) => self.send_resume(now),
             Some(PersistPurpose::Put(sequence)) => {
-                self.unwritten.remove(&sequence);
+                self.unpersisted_puts.remove(&sequence);
             }
-            Some(PersistPurpose::Decided(sequence)) => {
-                self.settling.remove(&sequence);
+            Some(PersistPurpose::PutOutcome(sequence)) => {
+                self.unpersisted_outcomes.remove(&sequence);
             }
             Some(PersistPurpose::Refusal(uid)) => self.send_refusal(now, uid),
-            Some(PersistPurpose::Resume | PersistPurpose::Note) | None => {}
+            Some(PersistPurpose::Resume | PersistPurpose::Bookkeeping) | None => {}
         }
         self.pump(now);
     }
@@ -279,7 +279,7 @@ impl Device {
         if self.undecided.remove(&uid).is_some() {
             self.state.noted.insert(uid);
             if self.phase == Phase::Ready {
-                self.to_confirm.insert(uid);
+                self.pending_confirms.insert(uid);
             }
         }
         self.pump(now);
@@ -308,7 +308,7 @@ impl Device {
         if self.state.address != address {
             let record = DeviceRecord::Address(address);
             self.state.apply(&record);
-            self.persist(vec![record], PersistPurpose::Note);
+            self.persist(vec![record], PersistPurpose::Bookkeeping);
         }
     }
 
@@ -329,7 +329,7 @@ impl Device {
         };
         let record = DeviceRecord::Put { sequence, put };
         self.state.apply(&record);
-        self.unwritten.insert(sequence);
+        self.unpersisted_puts.insert(sequence);
         self.persist(vec![record], PersistPurpose::Put(sequence));
         self.pump(now);
         sequence
@@ -347,8 +347,10 @@ impl Device {
             self.busy_until = None;
         }
         let silent = match self.phase {
-            Phase::Disconnected | Phase::Settling | Phase::Persisting(_) => false,
-            Phase::Greeting | Phase::Resuming => self.last_received + self.settings.handshake_timeout <= now,
+            Phase::Disconnected | Phase::AwaitingDecisions | Phase::Persisting(_) => false,
+            Phase::AwaitingWelcome | Phase::Resuming => {
+                self.last_received + self.settings.handshake_timeout <= now
+            }
             Phase::Ready => self.last_received + 3 * self.heartbeat() <= now,
         };
         if silent {
@@ -363,8 +365,10 @@ impl Device {
     /// Returns when [`Device::handle_timeout`] should be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Disconnected | Phase::Settling | Phase::Persisting(_) => None,
-            Phase::Greeting | Phase::Resuming => Some(self.last_received + self.settings.handshake_timeout),
+            Phase::Disconnected | Phase::AwaitingDecisions | Phase::Persisting(_) => None,
+            Phase::AwaitingWelcome | Phase::Resuming => {
+                Some(self.last_received + self.settings.handshake_timeout)
+            }
             Phase::Ready => {
                 let deadline =
                     (self.last_sent + self.heartbeat()).min(self.last_received + 3 * self.heartbeat());
@@ -423,8 +427,8 @@ impl Device {
                     self.close(CloseReason::Gateway { code, text }, retry);
                 }
             }
-            (Phase::Greeting, Frame::Welcome(welcome)) => self.handle_welcome(&welcome),
-            (Phase::Greeting, Frame::Redirect { address, .. }) => self.set_address(Some(address)),
+            (Phase::AwaitingWelcome, Frame::Welcome(welcome)) => self.handle_welcome(&welcome),
+            (Phase::AwaitingWelcome, Frame::Redirect { address, .. }) => self.set_address(Some(address)),
             (Phase::Resuming, Frame::Resumed { .. }) => self.handle_resumed(),
             (Phase::Ready, Frame::Message(head, envelope, payload)) => {
                 self.handle_message(head, envelope, payload);
@@ -448,8 +452,8 @@ impl Device {
                 }
             }
             (Phase::Ready, Frame::Confirmed { .. }) => {
-                if let Some((_, uids)) = self.confirming.take_if(|(pending, _)| *pending == request) {
-                    self.forget(&uids);
+                if let Some((_, uids)) = self.confirm_in_flight.take_if(|(pending, _)| *pending == request) {
+                    self.remove_confirmed(&uids);
                 }
             }
             (Phase::Ready, Frame::Rejected(uid, _) | Frame::Released(uid)) => self.handle_refusal_ack(uid),
@@ -488,7 +492,7 @@ impl Device {
         let stored: Vec<Uid> = self.state.noted.iter().copied().collect();
         let refused: Vec<_> = self.state.refusals.iter().map(|(uid, refusal)| (*uid, *refusal)).collect();
         let released = refused.iter().filter(|(_, refusal)| !matches!(refusal, Refusal::Rejected(_)));
-        self.resuming = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
+        self.resume_uids = stored.iter().copied().chain(released.map(|(uid, _)| *uid)).collect();
         self.refusals_sent = refused.iter().map(|(uid, _)| *uid).collect();
         self.phase = Phase::Resuming;
         // Send the early GET only if there are no refusals. If a released message were sent again and RESUMED
@@ -502,10 +506,10 @@ impl Device {
     }
 
     fn handle_resumed(&mut self) {
-        let listed = std::mem::take(&mut self.resuming);
+        let listed = std::mem::take(&mut self.resume_uids);
         let (released, stored): (Vec<Uid>, Vec<Uid>) =
             listed.into_iter().partition(|uid| self.state.refusals.contains_key(uid));
-        self.forget(&stored);
+        self.remove_confirmed(&stored);
         released.into_iter().for_each(|uid| self.handle_refusal_ack(uid));
         self.phase = Phase::Ready;
         self.should_get |= self.settings.receive && self.pending_get.is_none();
@@ -516,9 +520,9 @@ impl Device {
         if self.state.noted.contains(&uid) {
             // This is a duplicate of a stored message. Confirm it again, unless a confirm is already in
             // flight.
-            let confirming = self.confirming.as_ref().is_some_and(|(_, uids)| uids.contains(&uid));
+            let confirming = self.confirm_in_flight.as_ref().is_some_and(|(_, uids)| uids.contains(&uid));
             if !confirming {
-                self.to_confirm.insert(uid);
+                self.pending_confirms.insert(uid);
             }
             return;
         }
@@ -560,17 +564,17 @@ impl Device {
         if self.state.refusals.contains_key(&uid) {
             let record = DeviceRecord::RefusalAnswered { uid };
             self.state.apply(&record);
-            self.persist(vec![record], PersistPurpose::Note);
+            self.persist(vec![record], PersistPurpose::Bookkeeping);
         }
     }
 
     /// Forgets messages whose confirms the gateway has acknowledged, because they cannot be sent again.
-    fn forget(&mut self, uids: &[Uid]) {
+    fn remove_confirmed(&mut self, uids: &[Uid]) {
         let known: Vec<Uid> = uids.iter().copied().filter(|uid| self.state.noted.contains(uid)).collect();
         if !known.is_empty() {
             let record = DeviceRecord::Forgotten(known);
             self.state.apply(&record);
-            self.persist(vec![record], PersistPurpose::Note);
+            self.persist(vec![record], PersistPurpose::Bookkeeping);
         }
     }
 
@@ -588,8 +592,8 @@ impl Device {
 
     /// Sends every frame that the current state allows.
     fn pump(&mut self, now: Instant) {
-        if self.phase == Phase::Settling && self.undecided.is_empty() {
-            self.phase = Phase::Greeting;
+        if self.phase == Phase::AwaitingDecisions && self.undecided.is_empty() {
+            self.phase = Phase::AwaitingWelcome;
             let hello = Hello {
                 incarnation: self.state.incarnation,
                 last_session: self.state.session,
@@ -605,11 +609,11 @@ impl Device {
         if self.phase != Phase::Ready {
             return;
         }
-        let enough = self.undecided.is_empty() || self.to_confirm.len() >= self.settings.confirm_batch;
-        if self.confirming.is_none() && !self.to_confirm.is_empty() && enough {
-            let uids: Vec<Uid> = std::mem::take(&mut self.to_confirm).into_iter().collect();
+        let enough = self.undecided.is_empty() || self.pending_confirms.len() >= self.settings.confirm_batch;
+        if self.confirm_in_flight.is_none() && !self.pending_confirms.is_empty() && enough {
+            let uids: Vec<Uid> = std::mem::take(&mut self.pending_confirms).into_iter().collect();
             let request = self.send(now, &Frame::Confirm(uids.clone()));
-            self.confirming = Some((request, uids));
+            self.confirm_in_flight = Some((request, uids));
         }
         self.send_get(now);
         self.send_puts(now);

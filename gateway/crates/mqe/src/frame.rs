@@ -11,7 +11,7 @@ mod splitter;
 use bytes::{BufMut, Bytes, BytesMut};
 use mq_wire::{QMgrName, QName, Reason};
 
-use crate::parts::Span;
+use crate::parts::PartSpan;
 use crate::{
     DecodeError, DeviceId, DeviceName, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid,
 };
@@ -315,7 +315,7 @@ pub enum Frame {
     /// 0x08, from the device: a heartbeat.
     Ping,
     /// 0x09, from the device, version 2: a part of a put. Only the last part has the envelope.
-    PutPart(Span, Put),
+    PutPart(PartSpan, Put),
     /// 0x0A, from the device, version 2: releases a message with a delay.
     Defer {
         /// The released message.
@@ -367,7 +367,7 @@ pub enum Frame {
         waiting: u32,
     },
     /// 0x8B, version 2: a part of a message. Only the last part has the envelope.
-    MessagePart(Span, MessageHead, Bytes, Bytes),
+    MessagePart(PartSpan, MessageHead, Bytes, Bytes),
     /// 0x8C, version 2: redirects the device to the gateway that serves it. [`ErrorCode::MOVED`] follows.
     Redirect {
         /// The other gateway's name.

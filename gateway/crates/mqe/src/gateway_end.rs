@@ -67,8 +67,8 @@ pub enum EndReason {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Hello { until: Instant },
-    Greeting { until: Instant },
+    AwaitingHello { until: Instant },
+    Authenticating { until: Instant },
     Open,
     Ended,
 }
@@ -87,7 +87,7 @@ pub struct DeviceConnection {
     output_bytes: usize,
     /// The request id of the latest unanswered PING. One PONG answers all earlier ones too.
     pong: Option<RequestId>,
-    ended: Option<EndReason>,
+    end_reason: Option<EndReason>,
     id: Option<DeviceId>,
 }
 
@@ -95,7 +95,7 @@ impl DeviceConnection {
     /// Creates the state for a newly accepted connection.
     pub fn new(now: Instant, limits: Limits, handshake_timeout: Duration) -> Self {
         Self {
-            state: State::Hello { until: now + handshake_timeout },
+            state: State::AwaitingHello { until: now + handshake_timeout },
             splitter: Splitter::new(HELLO_BYTES_MAX),
             limits,
             version: 0,
@@ -104,7 +104,7 @@ impl DeviceConnection {
             output: VecDeque::new(),
             output_bytes: 0,
             pong: None,
-            ended: None,
+            end_reason: None,
             id: None,
         }
     }
@@ -123,7 +123,7 @@ impl DeviceConnection {
             return;
         }
         let (reason, text) = match self.state {
-            State::Hello { .. } | State::Greeting { .. } => {
+            State::AwaitingHello { .. } | State::Authenticating { .. } => {
                 (EndReason::HandshakeTimeout, "the handshake took too long")
             }
             State::Open | State::Ended => (EndReason::Silent, "nothing received for several heartbeats"),
@@ -134,7 +134,7 @@ impl DeviceConnection {
     /// Returns the time at which [`DeviceConnection::handle_timeout`] should be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Hello { until } | State::Greeting { until } => Some(until),
+            State::AwaitingHello { until } | State::Authenticating { until } => Some(until),
             State::Open => {
                 let silence = Duration::from_millis(u64::from(self.limits.heartbeat_ms)) * SILENT_HEARTBEATS;
                 Some(self.last_received + silence)
@@ -179,7 +179,7 @@ impl DeviceConnection {
                 }
             }
         }
-        self.ended.take().map(DeviceEvent::Ended)
+        self.end_reason.take().map(DeviceEvent::Ended)
     }
 
     /// Returns the device id from the last HELLO. The HELLO event has only the name that the id maps to.
@@ -283,11 +283,13 @@ impl DeviceConnection {
 
     fn handle_frame(&mut self, request: RequestId, frame: Frame) -> Option<DeviceEvent> {
         match (self.state, &frame) {
-            (State::Hello { until }, Frame::Hello(hello)) => {
+            (State::AwaitingHello { until }, Frame::Hello(hello)) => {
                 self.part_splitter = PartSplitter { part_bytes: hello.part_bytes, partial: hello.partial };
-                self.state = State::Greeting { until };
+                self.state = State::Authenticating { until };
             }
-            (State::Hello { until }, Frame::Peer { .. }) => self.state = State::Greeting { until },
+            (State::AwaitingHello { until }, Frame::Peer { .. }) => {
+                self.state = State::Authenticating { until }
+            }
             (State::Open, Frame::Defer { .. }) if self.version >= 2 => {}
             // On a slow link, the device's PING is queued after all its parts. Send a PONG so that the device
             // does not time out meanwhile.
@@ -324,7 +326,7 @@ impl DeviceConnection {
     fn fail(&mut self, request: RequestId, code: ErrorCode, text: String, reason: EndReason) {
         self.send(request, &Frame::error(code, 0, text));
         self.close();
-        self.ended = Some(reason);
+        self.end_reason = Some(reason);
     }
 
     fn push(&mut self, bytes: Bytes) {

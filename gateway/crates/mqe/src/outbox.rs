@@ -23,10 +23,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, BytesMut};
-use store::{Batch, Commit, Deletion, Id, Location, Moved, NewMessage, OwnerId, Recovered, UnitId};
+use store::{Batch, Commit, Deletion, Id, Location, MovedMessage, NewMessage, OwnerId, Recovered, UnitId};
 
 use crate::{DeviceMessage, DeviceName, Now, digest};
 
+#[doc(hidden)]
+pub use crate::released::outbox::*;
 pub use entry::{EntryKind, OutboxEntry};
 
 /// The bits that are set in the owner id of every outbox record.
@@ -98,7 +100,7 @@ pub struct TargetState {
 
 /// A summary of the entries waiting for a target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Depth {
+pub struct OutboxDepth {
     /// The number of entries.
     pub messages: usize,
     /// The total size of the entries.
@@ -112,7 +114,7 @@ struct Entry {
     location: Location,
     bytes: u32,
     /// A hash of the device's name. Entries with the same key are put in order.
-    lane: u64,
+    ordering_key: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -175,7 +177,7 @@ impl Outbox {
         for message in recovered.messages.iter().filter(|message| is_outbox(message.owner)) {
             let number = (message.owner.0 & !OUTBOX_BITS) as u32;
             let bytes = message.envelope_length.saturating_add(message.body_length);
-            let entry = Entry { location: message.place, bytes, lane: message.tags[0] };
+            let entry = Entry { location: message.place, bytes, ordering_key: message.tags[0] };
             if let Some(target) = outbox.target_by_number(number) {
                 target.bytes += u64::from(bytes);
                 target.entries.insert(message.id, entry);
@@ -263,7 +265,7 @@ impl Outbox {
         if bounded && full {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }
-        let lane = device.map_or(0, device_lane);
+        let ordering_key = device.map_or(0, device_ordering_key);
         let stored = batch.message(NewMessage {
             unit: Some(unit),
             owner: OwnerId(OUTBOX_BITS | u64::from(found.number)),
@@ -273,12 +275,12 @@ impl Outbox {
             // The store must not expire the entry. Expiry is detected when the entry is put, or at its
             // destination.
             expiry_ms: 0,
-            tags: [lane, 0],
+            tags: [ordering_key, 0],
             envelope,
             body: message.payload.clone(),
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
-        let queued = Entry { location: stored.place, bytes: bytes as u32, lane };
+        let queued = Entry { location: stored.place, bytes: bytes as u32, ordering_key };
         found.uncommitted = (found.uncommitted.0 + 1, found.uncommitted.1 + bytes as u64);
         self.units.entry(unit).or_default().push((found.number, stored.id, queued));
         Ok(stored.id)
@@ -340,7 +342,7 @@ impl Outbox {
         let Some(found) = self.targets.get_mut(target).filter(|_| !is_held) else { return (0, Vec::new()) };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (id, entry) in &found.entries {
-            if found.backoffs.get(&entry.lane).is_some_and(|backoff| backoff.until > now.instant) {
+            if found.backoffs.get(&entry.ordering_key).is_some_and(|backoff| backoff.until > now.instant) {
                 continue;
             }
             bytes += u64::from(entry.bytes);
@@ -367,7 +369,7 @@ impl Outbox {
         for id in ids {
             if let Some(entry) = found.entries.remove(id) {
                 found.bytes -= u64::from(entry.bytes);
-                found.backoffs.remove(&entry.lane);
+                found.backoffs.remove(&entry.ordering_key);
                 commit.delete(*id, entry.location);
             }
         }
@@ -382,7 +384,7 @@ impl Outbox {
         let Some(found) = self.targets.get_mut(target) else { return false };
         let Some(entry) = found.entries.remove(&id) else { return false };
         found.bytes -= u64::from(entry.bytes);
-        found.backoffs.remove(&entry.lane);
+        found.backoffs.remove(&entry.ordering_key);
         commit.delete(id, entry.location);
         let in_flight = found.state.in_flight.len();
         found.state.in_flight.retain(|other| *other != id);
@@ -394,20 +396,23 @@ impl Outbox {
 
     /// Returns whether any entry of the device is still waiting to be put.
     pub fn has_entries_for(&self, device: &DeviceName) -> bool {
-        let lane = device_lane(device);
-        self.targets.values().flat_map(|target| target.entries.values()).any(|entry| entry.lane == lane)
+        let lane = device_ordering_key(device);
+        self.targets
+            .values()
+            .flat_map(|target| target.entries.values())
+            .any(|entry| entry.ordering_key == lane)
     }
 
     /// Returns an entry's ordering key. Entries with the same key belong to one device, and are put in order.
     pub fn lane(&self, target: &str, id: Id) -> Option<u64> {
-        Some(self.targets.get(target)?.entries.get(&id)?.lane)
+        Some(self.targets.get(target)?.entries.get(&id)?.ordering_key)
     }
 
     /// Delays all entries of this entry's device, because its put was refused temporarily. Returns the delay,
     /// which grows exponentially.
     pub fn hold(&mut self, now: Now, target: &str, id: Id) -> Option<Duration> {
         let found = self.targets.get_mut(target)?;
-        let lane = found.entries.get(&id)?.lane;
+        let lane = found.entries.get(&id)?.ordering_key;
         let backoff = found.backoffs.entry(lane).or_insert(Backoff { until: now.instant, tries: 0 });
         let wait = BACKOFF_MIN.saturating_mul(1 << backoff.tries.min(6)).min(BACKOFF_MAX);
         *backoff = Backoff { until: now.instant + wait, tries: backoff.tries.saturating_add(1) };
@@ -425,8 +430,8 @@ impl Outbox {
     }
 
     /// Returns a summary of the entries waiting for a target.
-    pub fn depth(&self, target: &str) -> Depth {
-        self.targets.get(target).map_or(Depth::default(), |target| Depth {
+    pub fn depth(&self, target: &str) -> OutboxDepth {
+        self.targets.get(target).map_or(OutboxDepth::default(), |target| OutboxDepth {
             messages: target.entries.len(),
             bytes: target.bytes,
             oldest: target.entries.first_key_value().map(|(id, _)| *id),
@@ -440,7 +445,7 @@ impl Outbox {
 
     /// Updates the location of an entry that compaction moved. Always returns `true`, meaning that no
     /// reference to the old location remains.
-    pub fn moved(&mut self, moved: &Moved) -> bool {
+    pub fn moved(&mut self, moved: &MovedMessage) -> bool {
         if let Some(target) = self.target_by_number((moved.owner.0 & !OUTBOX_BITS) as u32)
             && let Some(entry) = target.entries.get_mut(&moved.id)
         {
@@ -491,6 +496,6 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
 }
 
 /// Returns the ordering key for a device's entries. Key 0 is reserved for entries without a device.
-fn device_lane(device: &DeviceName) -> u64 {
+fn device_ordering_key(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }

@@ -13,6 +13,9 @@ use crate::frame::{ErrorCode, FRAME_BYTES_MAX, Frame, Put, Welcome};
 use crate::wire::Cursor;
 use crate::{DecodeError, DeviceName, Incarnation, Sequence, SessionId};
 
+#[doc(hidden)]
+pub use crate::released::parts::*;
+
 /// The default part size. A device may request another.
 pub const PART_BYTES: u32 = 64 * 1024;
 /// The minimum part size. Shorter parts would be mostly headers.
@@ -22,7 +25,7 @@ const STALE_AFTER: Duration = Duration::from_secs(30);
 
 /// The position of a part within its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span {
+pub struct PartSpan {
     /// The byte offset of the part.
     pub offset: u32,
     /// The size of the whole payload.
@@ -32,7 +35,7 @@ pub struct Span {
     pub checksum: u32,
 }
 
-impl Span {
+impl PartSpan {
     pub(crate) fn encode(self, out: &mut BytesMut) {
         out.put_u32(self.offset);
         out.put_u32(self.total);
@@ -94,7 +97,7 @@ impl<K: PartialEq> PartSplitter<K> {
         key: &K,
         envelope: &Bytes,
         payload: &Bytes,
-    ) -> Option<Vec<(Span, Bytes, Bytes)>> {
+    ) -> Option<Vec<(PartSpan, Bytes, Bytes)>> {
         let (step, total) = (self.part_bytes.max(PART_BYTES_MIN), payload.len() as u32);
         if self.part_bytes == 0 || total <= step {
             return None;
@@ -106,7 +109,7 @@ impl<K: PartialEq> PartSplitter<K> {
         let part = |offset: u32| {
             let end = (offset + step).min(total);
             let envelope = if end == total { envelope.clone() } else { Bytes::new() };
-            (Span { offset, total, checksum }, envelope, payload.slice(offset as usize..end as usize))
+            (PartSpan { offset, total, checksum }, envelope, payload.slice(offset as usize..end as usize))
         };
         Some((partial.map_or(0, |(_, bytes)| bytes)..total).step_by(step as usize).map(part).collect())
     }
@@ -115,7 +118,7 @@ impl<K: PartialEq> PartSplitter<K> {
 /// Reassembles parts on the receiving side. Holds the received prefix of one payload, and the span that the
 /// next part must have.
 #[derive(Debug)]
-pub(crate) struct Reassembler<K>(Option<(K, Span, BytesMut)>);
+pub(crate) struct Reassembler<K>(Option<(K, PartSpan, BytesMut)>);
 
 impl<K: Copy + PartialEq> Reassembler<K> {
     pub(crate) const EMPTY: Self = Self(None);
@@ -126,7 +129,7 @@ impl<K: Copy + PartialEq> Reassembler<K> {
     }
 
     /// Adds a part, and returns the payload once it is complete. An error discards the received prefix.
-    pub(crate) fn add(&mut self, key: K, span: Span, data: &[u8]) -> Result<Option<Bytes>, PartError> {
+    pub(crate) fn add(&mut self, key: K, span: PartSpan, data: &[u8]) -> Result<Option<Bytes>, PartError> {
         let mut bytes = match self.0.take() {
             _ if span.total as usize > FRAME_BYTES_MAX => return Err(PartError::TooLong(span.total)),
             _ if span.offset == 0 => BytesMut::new(),
@@ -138,7 +141,7 @@ impl<K: Copy + PartialEq> Reassembler<K> {
         }
         bytes.extend_from_slice(data);
         if bytes.len() < span.total as usize {
-            self.0 = Some((key, Span { offset: bytes.len() as u32, ..span }, bytes));
+            self.0 = Some((key, PartSpan { offset: bytes.len() as u32, ..span }, bytes));
             return Ok(None);
         }
         if crc32fast::hash(&bytes) == span.checksum {
@@ -182,7 +185,7 @@ struct Upload {
     /// The size of the whole payload. It is charged to the budget from the first part, so that a started put
     /// can always finish.
     total: u64,
-    touched: Instant,
+    last_activity: Instant,
 }
 
 impl Uploads {
@@ -211,7 +214,7 @@ impl Uploads {
         &mut self,
         now: Instant,
         uploader: Uploader,
-        span: Span,
+        span: PartSpan,
         part: Put,
     ) -> Result<Option<Put>, PartError> {
         let Uploader { device, incarnation, session } = uploader;
@@ -233,7 +236,7 @@ impl Uploads {
         }
         self.bytes += total;
         self.by_age.insert((now, device));
-        self.by_device.insert(device, Upload { reassembler, session, total, touched: now });
+        self.by_device.insert(device, Upload { reassembler, session, total, last_activity: now });
         Ok(None)
     }
 
@@ -251,7 +254,7 @@ impl Uploads {
 
     fn remove(&mut self, device: &DeviceName) -> Option<Upload> {
         let upload = self.by_device.remove(device)?;
-        self.by_age.remove(&(upload.touched, *device));
+        self.by_age.remove(&(upload.last_activity, *device));
         self.bytes -= upload.total;
         Some(upload)
     }

@@ -81,7 +81,7 @@ pub struct Handover {
     pub(crate) last_seen_ms: u64,
     /// The encoded device id and MQTT or HTTP session. If not empty, it is appended to END under a separate
     /// request type, so that other devices can still move to gateways that do not support it.
-    pub(crate) hosted: Vec<u8>,
+    pub(crate) encoded_session: Vec<u8>,
 }
 
 /// The response to a [`Request`]. It is sent only when the state that it reports is durable.
@@ -140,7 +140,8 @@ pub fn encode_requests(requests: &[(DeviceName, Request<(Bytes, Bytes)>)]) -> Ve
                 });
             }
             Request::End(id, handover) => {
-                let hosted = handover.iter().map(|handover| &handover.hosted).find(|bytes| !bytes.is_empty());
+                let hosted =
+                    handover.iter().map(|handover| &handover.encoded_session).find(|bytes| !bytes.is_empty());
                 out.put_u8(if hosted.is_some() { 6 } else { 4 });
                 id.write(out);
                 put_list(handover, out, |handover, out| handover.write(out));
@@ -173,7 +174,7 @@ pub fn decode_requests(bytes: &Bytes) -> Result<Vec<(DeviceName, Request)>, Deco
             code @ (4 | 6) => {
                 let (id, mut handover) = (MoveId::read(cursor)?, read_list(cursor, Handover::read)?.pop());
                 if let Some(handover) = handover.as_mut().filter(|_| code == 6) {
-                    handover.hosted = cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?.to_vec();
+                    handover.encoded_session = cursor.length_prefixed(CONTEXT, FRAME_BYTES_MAX)?.to_vec();
                 }
                 Request::End(id, handover.map(Box::new))
             }
@@ -295,7 +296,7 @@ impl Handover {
             })?,
             access_state: read_short_bytes(cursor)?,
             last_seen_ms: cursor.u64(CONTEXT)?,
-            hosted: Vec::new(),
+            encoded_session: Vec::new(),
         })
     }
 }

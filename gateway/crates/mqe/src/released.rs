@@ -8,6 +8,15 @@ use crate::DeviceName;
 use crate::device_end::Device;
 use crate::frame::ErrorCode;
 
+#[cfg(feature = "gateway")]
+pub(crate) mod parts {
+    pub use crate::parts::PartSpan as Span;
+}
+
+pub(crate) mod outbox {
+    pub use crate::outbox::OutboxDepth as Depth;
+}
+
 pub(crate) mod device_end {
     pub use crate::device_end::CloseReason as EndWhy;
 }
@@ -57,17 +66,113 @@ pub(crate) mod area {
     use std::collections::BTreeSet;
     use std::time::Instant;
 
+    use mq_wire::{QMgrName, Reason};
     use store::{Batch, Commit, Deletion, DiskSpace, Id, UnitId};
 
-    use crate::area::{AccessState, Area, AreaEffect, Classes, MoveView, OnboardError, TraceKey};
+    use crate::area::{
+        AccessState, Area, AreaEffect, Class, Classes, MoveView, OffloadRequest, OnboardError, SessionAction,
+        SessionParams, SessionSnapshot, TraceKey, WillId,
+    };
     pub use crate::area::{
-        AccessState as Standing, PendingReport as Owed, PutConflict as PutGone, TraceEntry as Traced,
-        TraceEventKind as Happened, TraceKey as Sought,
+        AccessState as Standing, EnqueueError as Undelivered, EnqueueOutcome as Accepted,
+        InFlightSlot as Slot, LoginClientInfo as Caller, OffloadIndexError as ColdError,
+        OffloadRequest as ColdWork, PacketIdClaim as Claim, PendingReport as Owed, PurgeSummary as Cleared,
+        PutConflict as PutGone, QueueFullPolicy as WhenFull, RemovalMode as Removal, SessionAction as Step,
+        SessionParams as Join, SessionSnapshot as Joined, TraceEntry as Traced, TraceEventKind as Happened,
+        TraceKey as Sought, rebuild_offloaded_entries as cold_entries,
     };
     use crate::outbox::Outbox;
-    use crate::{DecodeError, DeviceName, Now};
+    use crate::{ConnId, DecodeError, DeviceId, DeviceName, Incarnation, Now, RequestId};
 
     impl Area {
+        #[doc(hidden)]
+        pub fn poll_cold(&mut self) -> Option<OffloadRequest> {
+            self.poll_offload_request()
+        }
+
+        #[doc(hidden)]
+        pub fn warm(&mut self, device: &DeviceName) -> Result<bool, OnboardError> {
+            self.ensure_loaded(device)
+        }
+
+        #[doc(hidden)]
+        pub fn warm_parked(&mut self, device: &DeviceName) -> Option<bool> {
+            self.ensure_parked_loaded(device)
+        }
+
+        #[doc(hidden)]
+        pub fn not_evicted(&mut self, number: u32) {
+            self.eviction_failed(number);
+        }
+
+        #[doc(hidden)]
+        pub fn introduce(&mut self, conn: ConnId, id: DeviceId, join: Option<Box<SessionParams>>) {
+            self.set_login_params(conn, id, join);
+        }
+
+        #[doc(hidden)]
+        pub fn take_joined(&mut self, conn: ConnId) -> Option<SessionSnapshot> {
+            self.take_session_snapshot(conn)
+        }
+
+        #[doc(hidden)]
+        pub fn steps(
+            &mut self,
+            now: Now,
+            request: (ConnId, RequestId),
+            steps: &[SessionAction],
+            batch: &mut Batch,
+            out: &mut Vec<AreaEffect>,
+        ) {
+            self.apply_session_actions(now, request, steps, batch, out);
+        }
+
+        #[doc(hidden)]
+        pub fn number_puts(
+            &mut self,
+            conn: ConnId,
+            reserved: Option<Incarnation>,
+            batch: &mut Batch,
+        ) -> Option<bool> {
+            self.select_put_incarnation(conn, reserved, batch)
+        }
+
+        #[doc(hidden)]
+        pub fn end_will(&mut self, id: WillId, commit: &mut Commit) {
+            self.remove_will(id, commit);
+        }
+
+        #[doc(hidden)]
+        pub fn link_ended(&mut self, now: Now, peer: QMgrName, stall_reason: Option<&str>) {
+            self.on_peer_disconnected(now, peer, stall_reason);
+        }
+
+        #[doc(hidden)]
+        pub fn entries_ended(
+            &mut self,
+            entries: &[Id],
+            refused: Option<Reason>,
+            commit: &mut Commit,
+            batch: &Batch,
+            out: &mut Vec<AreaEffect>,
+        ) {
+            self.on_outbox_entries_completed(entries, refused, commit, batch, out);
+        }
+
+        #[doc(hidden)]
+        pub fn awaiting(&self, entry: Id) -> Option<DeviceName> {
+            self.device_awaiting_entry(entry)
+        }
+
+        #[doc(hidden)]
+        pub fn holders<'a>(
+            &'a self,
+            id: Id,
+            after: Option<&DeviceName>,
+        ) -> impl Iterator<Item = (DeviceName, bool)> + use<'a> {
+            self.scan_devices_for_message(id, after)
+        }
+
         #[doc(hidden)]
         pub fn owed(&self) -> usize {
             self.pending_report_count()
@@ -155,6 +260,11 @@ pub(crate) mod area {
     }
 
     impl Classes {
+        #[doc(hidden)]
+        pub fn of(&self, device: &DeviceName) -> Option<&Class> {
+            self.class_for(device)
+        }
+
         #[doc(hidden)]
         pub fn addressed(&self, address: &DeviceName) -> Option<usize> {
             self.index_of_address(address)

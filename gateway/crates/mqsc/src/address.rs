@@ -21,7 +21,7 @@ impl AddressPattern {
             return Ok(None);
         }
         if let Ok(address) = text.parse::<IpAddr>() {
-            return Ok(Some(Self::exactly(address.to_canonical())));
+            return Ok(Some(Self::from_address(address.to_canonical())));
         }
         let v6 = text.contains(':');
         let (separator, radix, count, highest) = if v6 { (':', 16, 8, 0xFFFF) } else { ('.', 10, 4, 255) };
@@ -54,7 +54,7 @@ impl AddressPattern {
         Ok(Some(Self { v6, parts }))
     }
 
-    fn exactly(address: IpAddr) -> Self {
+    fn from_address(address: IpAddr) -> Self {
         let parts = address_parts(address).iter().map(|part| (*part, *part)).collect();
         Self { v6: address.is_ipv6(), parts }
     }

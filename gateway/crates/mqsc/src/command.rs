@@ -143,19 +143,19 @@ pub struct Display {
     /// The names to match. For the queue manager, it matches every name.
     pub pattern: Pattern,
     /// The attributes to display.
-    pub show: Show,
+    pub show: AttributeSelection,
     /// The WHERE condition that objects must satisfy.
     pub filter: Option<Filter>,
     /// Attribute values that objects must have. These are the selection parameters of DISPLAY CHSTATUS,
     /// CHLAUTH and AUTHREC.
     pub select: Vec<(Attribute, Value)>,
     /// How the pattern is compared with record profiles, which may contain wildcards themselves.
-    pub matching: Matching,
+    pub matching: MatchMode,
 }
 
 /// The MATCH parameter of DISPLAY CHLAUTH and DISPLAY AUTHREC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Matching {
+pub enum MatchMode {
     /// A trailing `*` matches any suffix.
     #[default]
     Generic,
@@ -169,8 +169,8 @@ pub enum Matching {
 
 impl Display {
     /// Creates a DISPLAY command with no filter or selection parameters.
-    pub fn new(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
-        Self { kinds, pattern, show, filter: None, select: Vec::new(), matching: Matching::default() }
+    pub fn new(kinds: Kinds, pattern: Pattern, show: AttributeSelection) -> Self {
+        Self { kinds, pattern, show, filter: None, select: Vec::new(), matching: MatchMode::default() }
     }
 
     /// Builds the displayed form of an object, reading its attributes through `value`. Returns `None` if the
@@ -201,14 +201,16 @@ impl Display {
     pub fn attributes(&self, kind: ObjectKind) -> impl Iterator<Item = Attribute> {
         let filtered = self.filter.as_ref().and_then(Filter::attribute);
         rows(kind).filter(|row| row.allows(Verb::Display)).map(Row::attribute).filter(move |attribute| {
-            Some(*attribute) == filtered || self.show.has(*attribute) || is_always_shown(kind, *attribute)
+            Some(*attribute) == filtered
+                || self.show.includes(*attribute)
+                || is_always_shown(kind, *attribute)
         })
     }
 }
 
 /// The target of a START or STOP command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Runnable {
+pub enum ComponentKind {
     /// A channel.
     Channel,
     /// The channel initiator, which is named after its initiation queue.
@@ -225,7 +227,7 @@ pub enum Runnable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
     /// The kind of component to start.
-    pub what: Runnable,
+    pub what: ComponentKind,
     /// The component's name.
     pub name: Name,
     /// Whether the command succeeds if the component is already running (IGNSTATE).
@@ -240,7 +242,7 @@ pub enum Stop {
     /// STOP CHINIT, CMDSERV, LISTENER, SERVICE
     Other {
         /// The kind of component to stop.
-        what: Runnable,
+        what: ComponentKind,
         /// The component's name.
         name: Name,
         /// Whether the command succeeds if the component is not running (IGNSTATE).
@@ -439,7 +441,7 @@ impl fmt::Display for Pattern {
 
 /// The attributes that a DISPLAY command shows. Name and type are always shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Show {
+pub enum AttributeSelection {
     /// Only name and type. This is the default for a generic name.
     Identity,
     /// Every attribute. Selected by ALL, and the default for a specific name.
@@ -448,8 +450,8 @@ pub enum Show {
     Listed(Vec<Attribute>),
 }
 
-impl Show {
-    fn has(&self, attribute: Attribute) -> bool {
+impl AttributeSelection {
+    fn includes(&self, attribute: Attribute) -> bool {
         match self {
             Self::Identity => false,
             Self::All => true,
@@ -469,17 +471,19 @@ impl Command {
             Self::Clear { .. } => Amq::QUEUE_CLEARED,
             Self::Move { .. } => Amq::QUEUE_MOVED,
             Self::Start(start) => match start.what {
-                Runnable::Channel => Amq::CHANNEL_START,
-                Runnable::ChannelInitiator => Amq::CHANNEL_INITIATOR_STARTED,
-                Runnable::CommandServer => Amq::COMMAND_SERVER_STARTED,
-                Runnable::Listener => Amq::LISTENER_START,
-                Runnable::Service => Amq::SERVICE_START,
+                ComponentKind::Channel => Amq::CHANNEL_START,
+                ComponentKind::ChannelInitiator => Amq::CHANNEL_INITIATOR_STARTED,
+                ComponentKind::CommandServer => Amq::COMMAND_SERVER_STARTED,
+                ComponentKind::Listener => Amq::LISTENER_START,
+                ComponentKind::Service => Amq::SERVICE_START,
             },
             Self::Stop(Stop::Channel(_)) => Amq::CHANNEL_STOP,
             Self::Stop(Stop::Connection { .. }) => Amq::CONNECTION_STOP,
-            Self::Stop(Stop::Other { what: Runnable::CommandServer, .. }) => Amq::COMMAND_SERVER_ENDED,
-            Self::Stop(Stop::Other { what: Runnable::Service, .. }) => Amq::SERVICE_STOP,
-            Self::Stop(Stop::Other { what: Runnable::ChannelInitiator, .. }) => Amq::CHANNEL_INITIATOR_STOP,
+            Self::Stop(Stop::Other { what: ComponentKind::CommandServer, .. }) => Amq::COMMAND_SERVER_ENDED,
+            Self::Stop(Stop::Other { what: ComponentKind::Service, .. }) => Amq::SERVICE_STOP,
+            Self::Stop(Stop::Other { what: ComponentKind::ChannelInitiator, .. }) => {
+                Amq::CHANNEL_INITIATOR_STOP
+            }
             Self::Stop(Stop::Other { .. }) => Amq::LISTENER_STOP,
             Self::PingQueueManager => Amq::QUEUE_MANAGER_PING,
             Self::PingChannel { .. } => Amq::CHANNEL_PING,
@@ -521,8 +525,8 @@ impl Command {
     pub fn effect(&self) -> Effect {
         let kind = match self {
             Self::NoEffect { .. } => return Effect::Never,
-            Self::Start(Start { what: Runnable::Service, .. })
-            | Self::Stop(Stop::Other { what: Runnable::Service, .. }) => return Effect::IfAllowed,
+            Self::Start(Start { what: ComponentKind::Service, .. })
+            | Self::Stop(Stop::Other { what: ComponentKind::Service, .. }) => return Effect::IfAllowed,
             Self::Define(define) => define.kind,
             Self::Alter(alter) => alter.kind,
             _ => return Effect::Now,

@@ -4,9 +4,9 @@
 use std::fmt;
 
 use crate::attributes::Attributes;
-use crate::command::{Command, RecordAction, Runnable, Start, Stop};
+use crate::command::{Command, ComponentKind, RecordAction, Start, Stop};
 use crate::kind::ObjectKind;
-use crate::print::{quoted, settings};
+use crate::print::{format_settings, quoted};
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -20,8 +20,8 @@ impl fmt::Display for Command {
             .type_words()
             .filter(|_| !kind.is_queue())
         {
-            Some((word, value)) => format!(" {word}({value}){}", settings(kind, attributes)),
-            None => settings(kind, attributes),
+            Some((word, value)) => format!(" {word}({value}){}", format_settings(kind, attributes)),
+            None => format_settings(kind, attributes),
         };
         match self {
             Self::Define(define) => {
@@ -96,7 +96,7 @@ impl fmt::Display for Command {
             }
             Self::SetAuthority(set) => {
                 let verb = if set.delete { "DELETE" } else { "SET" };
-                let all = settings(ObjectKind::AuthorityRecord, &set.attributes);
+                let all = format_settings(ObjectKind::AuthorityRecord, &set.attributes);
                 write!(f, "{verb} AUTHREC PROFILE{}{all}", name_argument(&set.profile))
             }
             Self::NoEffect { verb, noun } => write!(f, "{verb} {noun}"),
@@ -105,13 +105,13 @@ impl fmt::Display for Command {
     }
 }
 
-fn noun(target: Runnable) -> &'static str {
+fn noun(target: ComponentKind) -> &'static str {
     match target {
-        Runnable::Channel => "CHANNEL",
-        Runnable::ChannelInitiator => "CHINIT",
-        Runnable::CommandServer => "CMDSERV",
-        Runnable::Listener => "LISTENER",
-        Runnable::Service => "SERVICE",
+        ComponentKind::Channel => "CHANNEL",
+        ComponentKind::ChannelInitiator => "CHINIT",
+        ComponentKind::CommandServer => "CMDSERV",
+        ComponentKind::Listener => "LISTENER",
+        ComponentKind::Service => "SERVICE",
     }
 }
 

@@ -40,8 +40,8 @@ pub use address::AddressPattern;
 pub use amq::{Amq, Severity};
 pub use attributes::Attributes;
 pub use command::{
-    Alter, Command, Define, Delete, Display, Matching, Name, Pattern, RecordAction, Runnable, SetAuthority,
-    SetChannelAuth, Show, Start, Stop, StopChannel, StopMode,
+    Alter, AttributeSelection, Command, ComponentKind, Define, Delete, Display, MatchMode, Name, Pattern,
+    RecordAction, SetAuthority, SetChannelAuth, Start, Stop, StopChannel, StopMode,
 };
 pub use error::{SyntaxError, SyntaxErrorKind};
 pub use filter::{Filter, Operand, Operator, Subject};
@@ -50,7 +50,7 @@ pub use outcome::{DisplayedObject, Outcome, Refusal};
 pub use print::{definition, displayed_items, print_object, print_outcome};
 #[doc(hidden)]
 pub use released::*;
-pub use rule::Unmatchable;
+pub use rule::UnmatchableValue;
 pub use script::{
     LocatedCommand, Script, decode as text, is_utf_16, read_command, read_commands, read_script,
 };

@@ -37,7 +37,7 @@ pub(crate) type OffsetError = (usize, SyntaxErrorKind);
 
 /// Splits a command into parameters. The first two are the verb and the noun.
 pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, OffsetError> {
-    let mut scanner = Scanner { text: command, at: 0 };
+    let mut scanner = Scanner { text: command, position: 0 };
     let mut parameters = Vec::new();
     loop {
         let blanks = scanner.skip_separators();
@@ -56,7 +56,7 @@ pub(crate) fn parse(command: &str) -> Result<Vec<Parameter>, OffsetError> {
 
 struct Scanner<'a> {
     text: &'a str,
-    at: usize,
+    position: usize,
 }
 
 fn is_separator(character: char) -> bool {
@@ -65,7 +65,7 @@ fn is_separator(character: char) -> bool {
 
 impl<'a> Scanner<'a> {
     fn rest(&self) -> &'a str {
-        &self.text[self.at..]
+        &self.text[self.position..]
     }
 
     fn peek(&self) -> Option<char> {
@@ -80,12 +80,12 @@ impl<'a> Scanner<'a> {
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
         let taken = &rest[..rest.find(|c| !belongs(c)).unwrap_or(rest.len())];
-        self.at += taken.len();
+        self.position += taken.len();
         taken
     }
 
     fn parameter(&mut self) -> Result<Parameter, OffsetError> {
-        let offset = self.at;
+        let offset = self.position;
         let text = self.take_while(|c| !is_separator(c) && !matches!(c, '(' | ')' | '\''));
         if text.is_empty() || matches!(self.peek(), Some(')' | '\'')) {
             let stray = if text.is_empty() {
@@ -96,23 +96,23 @@ impl<'a> Scanner<'a> {
             return Err((offset, SyntaxErrorKind::Stray { word: stray }));
         }
         let keyword = Word { text: text.to_owned(), quoted: false, offset };
-        let keyword_end = self.at;
+        let keyword_end = self.position;
         self.take_while(char::is_whitespace);
         if self.peek() != Some('(') {
             // No values follow. Leave the blanks as the separator before the next parameter.
-            self.at = keyword_end;
+            self.position = keyword_end;
             return Ok(Parameter { keyword, values: None, raw: String::new() });
         }
-        self.at += 1;
-        let begin = self.at;
+        self.position += 1;
+        let begin = self.position;
         let values = self.values(&keyword)?;
-        let raw = self.text[begin..self.at].trim_end_matches(')').trim().to_owned();
+        let raw = self.text[begin..self.position].trim_end_matches(')').trim().to_owned();
         Ok(Parameter { keyword, values: Some(values), raw })
     }
 
     /// Parses values up to and including the closing parenthesis.
     fn values(&mut self, keyword: &Word) -> Result<Vec<Word>, OffsetError> {
-        let begin = self.at;
+        let begin = self.position;
         let mut values: Vec<Word> = Vec::new();
         loop {
             let blanks = self.skip_separators();
@@ -122,7 +122,7 @@ impl<'a> Scanner<'a> {
                     if values.is_empty() && blanks > 0 {
                         values.push(Word { text: " ".to_owned(), quoted: false, offset: begin });
                     }
-                    self.at += 1;
+                    self.position += 1;
                     return Ok(values);
                 }
                 Some('\'') => values.push(self.quoted(keyword)?),
@@ -134,15 +134,15 @@ impl<'a> Scanner<'a> {
     /// Parses a quoted string. A doubled quotation mark represents a literal one.
     fn quoted(&mut self, keyword: &Word) -> Result<Word, OffsetError> {
         let unbalanced = || (keyword.offset, SyntaxErrorKind::Quotes { word: keyword.text.clone() });
-        let offset = self.at;
+        let offset = self.position;
         let mut text = String::new();
         loop {
-            self.at += 1;
+            self.position += 1;
             text.push_str(self.take_while(|c| c != '\''));
             if self.peek().is_none() {
                 return Err(unbalanced());
             }
-            self.at += 1;
+            self.position += 1;
             match self.peek() {
                 Some('\'') => text.push('\''),
                 Some(c) if !is_separator(c) && c != ')' => return Err(unbalanced()),
@@ -154,7 +154,7 @@ impl<'a> Scanner<'a> {
     /// Parses an unquoted word. It may contain balanced parentheses, as in `CONNAME(host(1414))`. IBM MQ
     /// rejects this, but many scripts use it.
     fn unquoted(&mut self, keyword: &Word) -> Result<Word, OffsetError> {
-        let offset = self.at;
+        let offset = self.position;
         let mut depth = 0_u32;
         for (at, character) in self.rest().char_indices() {
             match character {
@@ -171,8 +171,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn word(&mut self, offset: usize, length: usize) -> Word {
-        self.at = offset + length;
-        Word { text: self.text[offset..self.at].to_owned(), quoted: false, offset }
+        self.position = offset + length;
+        Word { text: self.text[offset..self.position].to_owned(), quoted: false, offset }
     }
 }
 

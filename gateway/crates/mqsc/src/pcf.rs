@@ -33,7 +33,7 @@ use mq_wire::{ByteOrder, Reason};
 use self::arguments::Arguments;
 pub use self::dump::{definition_from_response, inquiry};
 pub use self::family::command_id;
-use self::family::{Family, Operation};
+use self::family::{CommandFamily, Operation};
 use self::response::ResponseFormat;
 pub use self::response::{Responses, parameters};
 use crate::attributes::Attributes;
@@ -95,7 +95,7 @@ fn parse_command(message: &Message) -> Result<(Command, Responses), CommandError
     let id = message.header.command;
     let mut arguments = Arguments::new(&message.parameters)?;
     let mut response_format = ResponseFormat::Objects;
-    let command = match Family::for_command(id) {
+    let command = match CommandFamily::for_command(id) {
         Some((family, Operation::Inquire)) => Command::Display(inquire::objects(family, &mut arguments)?),
         Some((family, Operation::Names(list))) => {
             response_format = ResponseFormat::names(family, list);
@@ -111,7 +111,11 @@ fn parse_command(message: &Message) -> Result<(Command, Responses), CommandError
     Ok((command, Responses::new(id, response_format)))
 }
 
-fn define(family: &Family, is_copy: bool, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn define(
+    family: &CommandFamily,
+    is_copy: bool,
+    arguments: &mut Arguments<'_>,
+) -> Result<Command, CommandError> {
     let (like, name) = if is_copy {
         let from = arguments.name(family.from, family.max_name_length())?;
         (Some(from), arguments.name(family.to, family.max_name_length())?)
@@ -124,7 +128,7 @@ fn define(family: &Family, is_copy: bool, arguments: &mut Arguments<'_>) -> Resu
     Ok(Command::Define(Define { kind, name, like, replace, attributes }))
 }
 
-fn change(family: &Family, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn change(family: &CommandFamily, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let (mut kind, mut name) = (ObjectKind::QueueManager, Name::BLANK);
     if family.kinds != Kinds::QUEUE_MANAGER {
         name = arguments.name(family.name, family.max_name_length())?;
@@ -135,7 +139,7 @@ fn change(family: &Family, arguments: &mut Arguments<'_>) -> Result<Command, Com
     Ok(Command::Alter(Alter { kind, name, force, attributes }))
 }
 
-fn delete(family: &Family, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn delete(family: &CommandFamily, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let name = arguments.name(family.name, family.max_name_length())?;
     let mut kinds = family.kinds;
     let clients = Kinds::of(&[ObjectKind::ClientConnection]);

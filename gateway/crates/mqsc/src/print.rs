@@ -25,7 +25,7 @@ pub fn print_outcome(outcome: &Outcome) -> String {
 /// Formats one displayed object with its heading.
 pub fn print_object(object: &DisplayedObject) -> String {
     let message = Amq::displayed(object.kind);
-    format!("{}: {}\n{}", message.with_letter(), message.text(), columns(&displayed_items(object)))
+    format!("{}: {}\n{}", message.with_letter(), message.text(), format_columns(&displayed_items(object)))
 }
 
 /// Returns the name, type and attributes of an object as DISPLAY shows them, each as KEYWORD(value) or a bare
@@ -109,7 +109,7 @@ fn record_definition(kind: ObjectKind, name: Name, attributes: &Attributes) -> S
 }
 
 /// Formats the attributes that a command sets, each preceded by a blank. Sensitive values are masked.
-pub(crate) fn settings(kind: ObjectKind, attributes: &Attributes) -> String {
+pub(crate) fn format_settings(kind: ObjectKind, attributes: &Attributes) -> String {
     let given = attributes.iter().filter_map(|(attribute, value)| {
         let row = row(kind, attribute)?;
         Some(if is_sensitive(attribute) {
@@ -180,7 +180,7 @@ pub(crate) fn quoted(text: &str) -> String {
 
 /// Lays out items in two columns. The first is 40 wide and takes items of fewer than 38 characters. The
 /// second takes items of at most 36.
-fn columns(items: &[String]) -> String {
+fn format_columns(items: &[String]) -> String {
     let (mut lines, blanks) = (String::with_capacity(44 * items.len()), " ".repeat(40));
     let mut first: Option<&str> = None;
     for item in items {

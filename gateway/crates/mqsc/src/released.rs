@@ -4,11 +4,11 @@ use mq_wire::pcf::Message;
 
 use crate::pcf::{CommandError, Responses};
 use crate::{Amq, Command, DisplayedObject, Namespace, ObjectKind, Outcome, Session};
-use crate::{Display, Keyword, Kinds, Pattern, Row, Show};
+use crate::{AttributeSelection, Display, Keyword, Kinds, Pattern, Row};
 
 pub use crate::{
-    LocatedCommand as Located, Namespace as Space, Runnable as Runs, SourcePosition as Place,
-    SyntaxErrorKind as Mistake,
+    AttributeSelection as Show, ComponentKind as Runs, LocatedCommand as Located, MatchMode as Matching,
+    Namespace as Space, SourcePosition as Place, SyntaxErrorKind as Mistake, UnmatchableValue as Unmatchable,
 };
 
 pub(crate) mod pcf {
@@ -63,7 +63,7 @@ impl Session {
 
 impl Display {
     #[doc(hidden)]
-    pub fn of(kinds: Kinds, pattern: Pattern, show: Show) -> Self {
+    pub fn of(kinds: Kinds, pattern: Pattern, show: AttributeSelection) -> Self {
         Self::new(kinds, pattern, show)
     }
 }

@@ -107,7 +107,7 @@ impl Resolver {
             Verb::Display => self.display(noun, object, rest),
             Verb::Set if noun.word == "AUTHREC" => self.authority(false, object, rest),
             Verb::Set if noun.word == "CHLAUTH" => self.channel_auth(noun, object, rest),
-            _ => self.operate(verb, noun, object, rest),
+            _ => self.operational_command(verb, noun, object, rest),
         }
     }
 
@@ -172,8 +172,8 @@ impl Resolver {
             match word.value().as_str() {
                 "PURGE" if local => purge = self.option(parameter, "PURGE"),
                 "NOPURGE" if local => _ = self.option(parameter, "PURGE"),
-                "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
-                "AUTHREC" => keep_authority = !self.yes_or_no(parameter)?,
+                "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
+                "AUTHREC" => keep_authority = !self.parse_yes_no(parameter)?,
                 "CHLTABLE" if noun.kinds == Kinds::CHANNELS => {
                     self.check_duplicate(word, "CHLTABLE");
                     client_table = self.choice(parameter, &["QMGRTBL", "CLNTTBL"])? == 1;
@@ -262,7 +262,7 @@ impl Resolver {
         Err(ErrorReported)
     }
 
-    fn yes_or_no(&mut self, parameter: &Parameter) -> Result<bool, ErrorReported> {
+    fn parse_yes_no(&mut self, parameter: &Parameter) -> Result<bool, ErrorReported> {
         let word = parameter.keyword.value();
         self.check_duplicate(&parameter.keyword, &word);
         Ok(self.choice(parameter, &["NO", "YES"])? == 1)

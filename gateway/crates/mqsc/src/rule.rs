@@ -23,7 +23,7 @@ const QUOTES: [char; 7] = ['"', '\'', '`', '‘', '’', '“', '”'];
 /// A value in a record that can never match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Unmatchable {
+pub struct UnmatchableValue {
     /// The offending attribute, or `None` if the profile is at fault.
     pub attribute: Option<Attribute>,
     /// The offending value.
@@ -35,9 +35,9 @@ pub struct Unmatchable {
 }
 
 /// The reason that a value cannot match, and whether it is also invalid in IBM MQ.
-type Flaw = (&'static str, bool);
+type MatchProblem = (&'static str, bool);
 
-impl Unmatchable {
+impl UnmatchableValue {
     /// Checks a channel authentication record.
     pub fn in_channel_rule(kind: ObjectKind, profile: Name, attributes: &Attributes) -> Option<Self> {
         use Attribute::{ADDRESS, ADDRLIST, CLNTUSER, MCAUSER, QMNAME, SSLCERTI, SSLPEER, USERLIST, USERSRC};
@@ -119,7 +119,12 @@ impl Unmatchable {
         }
     }
 
-    fn new(attribute: Option<Attribute>, value: &str, flaw: Option<Flaw>, blocks: bool) -> Option<Self> {
+    fn new(
+        attribute: Option<Attribute>,
+        value: &str,
+        flaw: Option<MatchProblem>,
+        blocks: bool,
+    ) -> Option<Self> {
         flaw.map(|(why, is_mistyped)| Self {
             attribute,
             value: value.to_owned(),
@@ -138,18 +143,18 @@ impl Unmatchable {
     }
 }
 
-impl fmt::Display for Unmatchable {
+impl fmt::Display for UnmatchableValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.subject(), self.why)
     }
 }
 
-fn check_quotes(text: &str) -> Option<Flaw> {
+fn check_quotes(text: &str) -> Option<MatchProblem> {
     let is_quoted = text.starts_with(QUOTES) || text.ends_with(QUOTES);
     is_quoted.then_some(("MQSC quotes with plain single quotation marks, as in 'app'", true))
 }
 
-fn check_entity(text: &str, length_max: usize) -> Option<Flaw> {
+fn check_entity(text: &str, length_max: usize) -> Option<MatchProblem> {
     let is_directory_name = text.contains('=');
     check_quotes(text).or(if text.is_empty() || text.starts_with(char::is_whitespace) {
         Some(("it is blank or starts with a blank", true))
@@ -165,7 +170,7 @@ fn check_entity(text: &str, length_max: usize) -> Option<Flaw> {
     })
 }
 
-fn check_address(text: &str) -> Option<Flaw> {
+fn check_address(text: &str) -> Option<MatchProblem> {
     AddressPattern::read(text).err()?;
     let is_host_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_*".contains(&byte))
         && text.bytes().any(|byte| byte.is_ascii_alphabetic())
@@ -176,13 +181,13 @@ fn check_address(text: &str) -> Option<Flaw> {
     }))
 }
 
-fn check_queue_manager(text: &str) -> Option<Flaw> {
+fn check_queue_manager(text: &str) -> Option<MatchProblem> {
     let is_pattern = text.bytes().all(|byte| is_name_byte(byte) || matches!(byte, b'*' | b'?'));
     check_quotes(text)
         .or((!is_pattern).then_some(("give one name of A-Z a-z 0-9 . / _ %, with * as a wildcard", true)))
 }
 
-fn check_certificate(text: &str) -> Option<Flaw> {
+fn check_certificate(text: &str) -> Option<MatchProblem> {
     let has_inner_wildcard = |part: &str| {
         part.split_once('=')
             .is_some_and(|(_, value)| value.trim_matches([' ', '"', '*']).replace("\\*", "").contains('*'))
@@ -241,7 +246,7 @@ mod tests {
             ("DELETE AUTHREC PROFILE(Q) OBJTYPE(QUEUE) GROUP(\"staff\")", false),
         ] {
             assert_eq!(
-                Unmatchable::in_command(&read_command(command).unwrap()).is_some(),
+                UnmatchableValue::in_command(&read_command(command).unwrap()).is_some(),
                 is_reported,
                 "{command}"
             );

@@ -9,7 +9,7 @@ use crate::kind::ObjectKind;
 use crate::parse::parse;
 use crate::resolve::resolve;
 use crate::secret;
-use crate::source::{COMMAND_CHARACTERS_MAX, Source, SourcePosition, commands};
+use crate::source::{COMMAND_CHARACTERS_MAX, CommandSource, SourcePosition, commands};
 
 /// A parsed script.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub fn read_command(text: &str) -> Result<Command, Vec<SyntaxError>> {
     }
 }
 
-pub(crate) fn read_source(file: &Arc<str>, source: &Source) -> Result<Command, Vec<SyntaxError>> {
+pub(crate) fn read_source(file: &Arc<str>, source: &CommandSource) -> Result<Command, Vec<SyntaxError>> {
     if source.unfinished {
         return Err(vec![error(file, source.start_position(), SyntaxErrorKind::EndOfInput)]);
     }
@@ -135,10 +135,10 @@ pub(crate) fn read_source(file: &Arc<str>, source: &Source) -> Result<Command, V
     let resolved = parse(&source.text).map_err(|kind| vec![kind]).and_then(|words| resolve(&words));
     resolved.map_err(|mut errors| {
         errors.sort_by_key(|(offset, _)| *offset);
-        let secrets = secret::ranges(&source.text);
+        let secrets = secret::secret_ranges(&source.text);
         let to_syntax_error = |(offset, kind): (usize, SyntaxErrorKind)| {
             let is_secret = secrets.iter().any(|range| range.contains(&offset))
-                || !secret::ranges(kind.word()).is_empty();
+                || !secret::secret_ranges(kind.word()).is_empty();
             let kind =
                 if is_secret { SyntaxErrorKind::Stray { word: secret::HIDDEN.to_owned() } } else { kind };
             error(file, source.position(offset), kind)

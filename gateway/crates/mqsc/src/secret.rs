@@ -24,7 +24,7 @@ pub(crate) const HIDDEN: &str = "********";
 
 /// Returns the byte ranges of the sensitive values in a command. An unterminated value extends to the end of
 /// the text.
-pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
+pub(crate) fn secret_ranges(command: &str) -> Vec<Range<usize>> {
     let upper = command.to_ascii_uppercase();
     let mut found = Vec::new();
     for word in SECRET_KEYWORDS.into_iter().chain(EXIT_DATA) {
@@ -54,7 +54,7 @@ pub(crate) fn ranges(command: &str) -> Vec<Range<usize>> {
 /// stay valid.
 pub(crate) fn mask(command: &str) -> String {
     let mut is_secret = vec![false; command.len()];
-    ranges(command).into_iter().for_each(|range| is_secret[range].fill(true));
+    secret_ranges(command).into_iter().for_each(|range| is_secret[range].fill(true));
     command.char_indices().map(|(at, character)| if is_secret[at] { '*' } else { character }).collect()
 }
 

@@ -9,7 +9,7 @@ use crate::command::Command;
 use crate::error::{SyntaxError, SyntaxErrorKind};
 use crate::script::read_source;
 use crate::secret;
-use crate::source::{LineReader, Source, is_comment_or_blank};
+use crate::source::{CommandSource, LineReader, is_comment_or_blank};
 use crate::verb::Verb;
 
 /// The state of a runmqsc session.
@@ -22,7 +22,7 @@ pub struct Session {
     number: u32,
     commands_read: u32,
     syntax_errors: u32,
-    not_processed: u32,
+    failed_commands: u32,
     ended: bool,
 }
 
@@ -51,7 +51,7 @@ impl Session {
             number: 0,
             commands_read: 0,
             syntax_errors: 0,
-            not_processed: 0,
+            failed_commands: 0,
             ended: false,
         }
     }
@@ -113,10 +113,10 @@ impl Session {
 
     /// Records whether the command of a [`Step::Do`] failed.
     pub fn record_result(&mut self, failed: bool) {
-        self.not_processed += u32::from(failed);
+        self.failed_commands += u32::from(failed);
     }
 
-    fn command(&mut self, source: &Source, steps: &mut Vec<Step>) {
+    fn command(&mut self, source: &CommandSource, steps: &mut Vec<Step>) {
         self.number += 1;
         match read_source(&self.name, source) {
             Ok(Command::End) => self.ended = true,
@@ -152,7 +152,7 @@ impl Session {
             "commands have a syntax error.",
         );
         text + &count(
-            self.not_processed,
+            self.failed_commands,
             "All valid MQSC commands were processed.",
             "One valid MQSC command could not be processed.",
             "valid MQSC commands could not be processed.",
@@ -161,7 +161,7 @@ impl Session {
 
     /// Returns the exit status: 0, or 10 if any command was invalid or failed.
     pub fn exit_status(&self) -> u8 {
-        if self.syntax_errors + self.not_processed == 0 { 0 } else { 10 }
+        if self.syntax_errors + self.failed_commands == 0 { 0 } else { 10 }
     }
 }
 
@@ -169,7 +169,7 @@ impl Session {
 const SEGMENT_BYTES_MAX: usize = 2_048;
 
 /// Formats a syntax error as runmqsc does, and adds its position, the offending word and what was expected.
-fn format_error(source: &Source, error: &SyntaxError) -> String {
+fn format_error(source: &CommandSource, error: &SyntaxError) -> String {
     let (amq, problem, position) = (error.mistake.amq(), &error.mistake, error.place);
     let mut text = format!("{}: {}\n", amq.with_letter(), amq.text());
     let segment = source.text.trim();

@@ -38,20 +38,20 @@ const KEPT_BYTES_MAX: usize = 256 * 1024;
 
 /// A command with its continuation lines joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct CommandSource {
     /// The text, joined according to the continuation characters.
     pub(crate) text: String,
     /// For each line fragment, its byte offset in `text` and its position in the script.
-    pieces: Vec<(usize, SourcePosition)>,
+    fragments: Vec<(usize, SourcePosition)>,
     /// Whether the input ended while a continuation line was expected.
     pub(crate) unfinished: bool,
 }
 
-impl Source {
+impl CommandSource {
     /// Converts a byte offset in the joined text to a position in the script.
     pub(crate) fn position(&self, offset: usize) -> SourcePosition {
-        let at = self.pieces.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
-        let Some((start, position)) = self.pieces.get(at) else {
+        let at = self.fragments.partition_point(|(start, _)| *start <= offset).saturating_sub(1);
+        let Some((start, position)) = self.fragments.get(at) else {
             return SourcePosition { line: 1, column: 1 };
         };
         let before = self.text.get(*start..offset).map_or(0, |text| text.chars().count());
@@ -70,7 +70,7 @@ impl Source {
         if self.text.len() > KEPT_BYTES_MAX {
             return;
         }
-        self.pieces.push((self.text.len(), position));
+        self.fragments.push((self.text.len(), position));
         self.text.push_str(piece);
     }
 }
@@ -87,13 +87,13 @@ enum Continuation {
 /// A command that is waiting for a continuation line.
 #[derive(Debug)]
 struct PendingCommand {
-    source: Source,
+    source: CommandSource,
     continuation: Continuation,
     in_quotes: bool,
 }
 
 /// Splits a script into commands, including any after END.
-pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
+pub(crate) fn commands(script: &str) -> impl Iterator<Item = CommandSource> {
     let mut reader = LineReader::default();
     script.lines().map(Some).chain([None]).flat_map(move |line| match line {
         Some(line) => reader.line(line),
@@ -104,13 +104,13 @@ pub(crate) fn commands(script: &str) -> impl Iterator<Item = Source> {
 /// Assembles commands from lines incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct LineReader {
-    open: Option<PendingCommand>,
+    pending_command: Option<PendingCommand>,
     lines: u32,
 }
 
 impl LineReader {
     /// Processes the next line and returns the commands that it completes.
-    pub(crate) fn line(&mut self, line: &str) -> Vec<Source> {
+    pub(crate) fn line(&mut self, line: &str) -> Vec<CommandSource> {
         self.lines += 1;
         let mut complete = Vec::new();
         if is_comment_or_blank(line) {
@@ -119,17 +119,17 @@ impl LineReader {
         let (mut rest, mut column) = (line, 1);
         loop {
             let position = SourcePosition { line: self.lines, column };
-            let (command, used) = read_piece(self.open.take(), rest, position);
+            let (command, used) = read_fragment(self.pending_command.take(), rest, position);
             match command {
-                Piece::Complete(source) if source.text.trim().is_empty() => {}
+                FragmentResult::Complete(source) if source.text.trim().is_empty() => {}
                 // Without a limit, a line with many semicolons could use unbounded memory.
-                Piece::Complete(mut source) if complete.len() == LINE_COMMANDS_MAX => {
+                FragmentResult::Complete(mut source) if complete.len() == LINE_COMMANDS_MAX => {
                     source.text = " ".repeat(COMMAND_CHARACTERS_MAX) + ";";
                     complete.push(source);
                     break;
                 }
-                Piece::Complete(source) => complete.push(source),
-                Piece::PendingCommand(pending) => self.open = Some(pending),
+                FragmentResult::Complete(source) => complete.push(source),
+                FragmentResult::PendingCommand(pending) => self.pending_command = Some(pending),
             }
             column += rest[..used].chars().count() as u32;
             rest = &rest[used..];
@@ -144,22 +144,22 @@ impl LineReader {
     /// completed.
     ///
     /// Masking uses the whole command, because a secret's keyword may be on an earlier line.
-    pub(crate) fn masked_line(&self, line: &str, complete: &[Source]) -> String {
+    pub(crate) fn masked_line(&self, line: &str, complete: &[CommandSource]) -> String {
         // Mask secrets in commented-out commands too.
         if is_comment_or_blank(line) {
             return secret::mask(line);
         }
         let mut shown: Vec<char> = line.chars().collect();
-        for source in complete.iter().chain(self.open.as_ref().map(|open| &open.source)) {
+        for source in complete.iter().chain(self.pending_command.as_ref().map(|open| &open.source)) {
             if source.text.len() > ECHO_BYTES_MAX {
                 return secret::HIDDEN.to_owned();
             }
-            let secrets = secret::ranges(&source.text);
-            for (index, (start, position)) in source.pieces.iter().enumerate() {
+            let secrets = secret::secret_ranges(&source.text);
+            for (index, (start, position)) in source.fragments.iter().enumerate() {
                 if position.line != self.lines {
                     continue;
                 }
-                let end = source.pieces.get(index + 1).map_or(source.text.len(), |(next, _)| *next);
+                let end = source.fragments.get(index + 1).map_or(source.text.len(), |(next, _)| *next);
                 let is_secret = |at: usize| secrets.iter().any(|range| range.contains(&at));
                 let piece = source.text[*start..end].char_indices();
                 let line_characters = shown.iter_mut().skip(position.column as usize - 1);
@@ -175,12 +175,12 @@ impl LineReader {
 
     /// Returns `true` if a command is waiting for a continuation line.
     pub(crate) fn is_open(&self) -> bool {
-        self.open.is_some()
+        self.pending_command.is_some()
     }
 
     /// Handles the end of the input, and returns the unfinished command if there is one.
-    pub(crate) fn finish(&mut self) -> Option<Source> {
-        self.open.take().map(|open| Source { unfinished: true, ..open.source })
+    pub(crate) fn finish(&mut self) -> Option<CommandSource> {
+        self.pending_command.take().map(|open| CommandSource { unfinished: true, ..open.source })
     }
 }
 
@@ -189,16 +189,20 @@ pub(crate) fn is_comment_or_blank(line: &str) -> bool {
     line.starts_with('*') || line.trim().is_empty()
 }
 
-enum Piece {
-    Complete(Source),
+enum FragmentResult {
+    Complete(CommandSource),
     PendingCommand(PendingCommand),
 }
 
 /// Appends a line, or the rest of one, to the pending command. Also returns the number of bytes consumed,
 /// which is up to and including a semicolon, or else all of them.
-fn read_piece(open: Option<PendingCommand>, line: &str, position: SourcePosition) -> (Piece, usize) {
+fn read_fragment(
+    open: Option<PendingCommand>,
+    line: &str,
+    position: SourcePosition,
+) -> (FragmentResult, usize) {
     let (mut source, start, mut in_quotes) = match open {
-        None => (Source { text: String::new(), pieces: Vec::new(), unfinished: false }, 0, false),
+        None => (CommandSource { text: String::new(), fragments: Vec::new(), unfinished: false }, 0, false),
         Some(open) => {
             let blanks = line.len() - line.trim_start().len();
             let start = if open.continuation == Continuation::Nonblank { blanks } else { 0 };
@@ -212,7 +216,7 @@ fn read_piece(open: Option<PendingCommand>, line: &str, position: SourcePosition
             '\'' => in_quotes = !in_quotes,
             ';' if !in_quotes => {
                 source.push(&line[start..at], position);
-                return (Piece::Complete(source), at + 1);
+                return (FragmentResult::Complete(source), at + 1);
             }
             _ => {}
         }
@@ -221,11 +225,14 @@ fn read_piece(open: Option<PendingCommand>, line: &str, position: SourcePosition
     for (sign, continuation) in [('+', Continuation::Nonblank), ('-', Continuation::Column1)] {
         if let Some(body) = body.trim_end().strip_suffix(sign) {
             source.push(body, position);
-            return (Piece::PendingCommand(PendingCommand { source, continuation, in_quotes }), line.len());
+            return (
+                FragmentResult::PendingCommand(PendingCommand { source, continuation, in_quotes }),
+                line.len(),
+            );
         }
     }
     source.push(body, position);
-    (Piece::Complete(source), line.len())
+    (FragmentResult::Complete(source), line.len())
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::kind::{Kinds, ObjectKind};
 use crate::parse::Word;
 use crate::value::{Value, ValueError};
 use crate::verb::Verb;
-use crate::words::{AddedAttribute, Attribute, Keyword, is_added};
+use crate::words::{Attribute, ExtraAttribute, Keyword, is_extra_attribute};
 
 /// The description of one attribute for a set of object kinds.
 #[derive(Debug)]
@@ -82,14 +82,14 @@ pub enum Effect {
 #[derive(Debug, Clone, Copy)]
 enum DefaultValue {
     /// No default. The queue manager supplies the value, or it is absent until it is set.
-    Supplied,
+    Unset,
     /// A blank name, an empty string or an empty list.
     Blank,
     Int(i32),
     Word(Keyword),
     Flag(bool),
     /// A list with one keyword.
-    Words(Keyword),
+    KeywordList(Keyword),
     Name(&'static str),
     Text(&'static str),
 }
@@ -128,33 +128,38 @@ const fn set(
 }
 
 const fn read_only(kinds: Kinds, attribute: Attribute, selector: i32, values: ValueType) -> Row {
-    Row { verbs: READ_ONLY, ..set(kinds, attribute, selector, values, DefaultValue::Supplied) }
+    Row { verbs: READ_ONLY, ..set(kinds, attribute, selector, values, DefaultValue::Unset) }
 }
 
 /// Builds the row for an attribute that has no effect and exists only on some MQ platforms or versions. An
 /// object has it only if it was specified, so that a dump still loads where the attribute is unknown.
-const fn added(kinds: Kinds, (word, attribute): AddedAttribute, selector: i32, values: ValueType) -> Row {
-    Row { word, ..set(kinds, attribute, selector, values, DefaultValue::Supplied).never() }
+const fn optional_row(
+    kinds: Kinds,
+    (word, attribute): ExtraAttribute,
+    selector: i32,
+    values: ValueType,
+) -> Row {
+    Row { word, ..set(kinds, attribute, selector, values, DefaultValue::Unset).unsupported() }
 }
 
 /// Builds the row for the size of a queue file or of a part of the log. Monitoring tools request these sizes,
 /// although the gateway has no such files.
-const fn file_size(kinds: Kinds, added: AddedAttribute, selector: i32) -> Row {
+const fn file_size(kinds: Kinds, added: ExtraAttribute, selector: i32) -> Row {
     Row { word: added.0, ..read_only(kinds, added.1, selector, int(0, i32::MAX)) }
 }
 
 impl Row {
-    const fn if_allowed(mut self) -> Self {
+    const fn config_dependent(mut self) -> Self {
         self.effect = Effect::IfAllowed;
         self
     }
 
-    const fn later(mut self) -> Self {
+    const fn not_implemented(mut self) -> Self {
         self.effect = Effect::Later;
         self
     }
 
-    const fn never(mut self) -> Self {
+    const fn unsupported(mut self) -> Self {
         self.effect = Effect::Never;
         self
     }
@@ -258,7 +263,7 @@ impl Row {
     /// Returns `true` if `word` names this row, given that it maps to the row's `Attribute` variant.
     /// Attributes added later reuse the variant of another keyword.
     pub(crate) fn matches_word(&self, word: &str) -> bool {
-        if is_added(self.word) || is_added(word) { self.word == word } else { true }
+        if is_extra_attribute(self.word) || is_extra_attribute(word) { self.word == word } else { true }
     }
 
     /// Returns the attribute's selector in MQINQ, MQSET and PCF.
@@ -290,7 +295,7 @@ impl Row {
     /// attributes and others without a default.
     pub fn default_value(&self) -> Option<Value> {
         Some(match self.default {
-            DefaultValue::Supplied => return None,
+            DefaultValue::Unset => return None,
             DefaultValue::Blank => match self.values {
                 ValueType::Name => Value::Name(ObjectName::BLANK),
                 ValueType::List { .. } => Value::List(Vec::new()),
@@ -299,7 +304,7 @@ impl Row {
             DefaultValue::Int(number) => Value::Int(number),
             DefaultValue::Word(keyword) => Value::Keyword(keyword),
             DefaultValue::Flag(on) => Value::Flag(on),
-            DefaultValue::Words(keyword) => Value::List(vec![Value::Keyword(keyword)]),
+            DefaultValue::KeywordList(keyword) => Value::List(vec![Value::Keyword(keyword)]),
             DefaultValue::Name(name) => Value::Name(ObjectName(Chars::truncated(name))),
             DefaultValue::Text(text) => Value::Text(text.to_owned()),
         })
@@ -365,7 +370,7 @@ impl Row {
     pub(crate) fn read(&self, words: &[Word]) -> Result<Value, ValueError> {
         if let ValueType::List { of: item_type, max } = self.values {
             if words.len() > max {
-                return Err(too_many(words, max));
+                return Err(too_many_values_error(words, max));
             }
             if let [only] = words
                 && only.text.trim().is_empty()
@@ -386,7 +391,7 @@ impl Row {
                 let value = self.values.read_one(&word.value(), word.quoted)?;
                 self.check(&value).map(|()| value)
             }
-            several => Err(too_many(several, 1)),
+            several => Err(too_many_values_error(several, 1)),
         }
     }
 }
@@ -394,7 +399,7 @@ impl Row {
 impl ValueType {
     /// Returns the choices that have no [`Keyword`] variant, because that enum is exhaustive and part of the
     /// released API. They are stored as text.
-    pub(crate) fn added_words(&self) -> &'static [(&'static str, i32)] {
+    pub(crate) fn extra_keywords(&self) -> &'static [(&'static str, i32)] {
         match *self {
             channel::COMPRESSION => &[("LZ4FAST", 16), ("LZ4HIGH", 32)],
             queue_manager::SUITE_B => &[("128_BIT", 2), ("192_BIT", 4)],
@@ -403,18 +408,18 @@ impl ValueType {
         }
     }
 
-    fn added_number(&self, text: &str) -> Option<i32> {
-        self.added_words().iter().find(|(word, _)| *word == text).map(|(_, number)| *number)
+    fn extra_keyword_number(&self, text: &str) -> Option<i32> {
+        self.extra_keywords().iter().find(|(word, _)| *word == text).map(|(_, number)| *number)
     }
 
     fn invalid_choice(&self, value: &str, words: &[(Keyword, i32)]) -> ValueError {
-        let added = self.added_words().iter().map(|(word, _)| *word);
+        let added = self.extra_keywords().iter().map(|(word, _)| *word);
         let allowed: Vec<_> = words.iter().map(|(keyword, _)| keyword.word()).chain(added).collect();
         ValueError::NotChoice { value: value.to_owned(), allowed: allowed.join(", ") }
     }
 
     pub(crate) fn value_from_number(&self, number: i32) -> Result<Value, ValueError> {
-        if let Some((word, _)) = self.added_words().iter().find(|(_, known)| *known == number) {
+        if let Some((word, _)) = self.extra_keywords().iter().find(|(_, known)| *known == number) {
             return Ok(Value::Text((*word).to_owned()));
         }
         let value = match *self {
@@ -445,7 +450,7 @@ impl ValueType {
             Self::Text { .. } => Value::Text(text.trim_end_matches(' ').to_owned()),
             Self::Name if text.trim().is_empty() => Value::Name(ObjectName::BLANK),
             Self::Name => Value::Name(ObjectName::new(text.trim_end())?),
-            Self::Choice(_) if self.added_number(text).is_some() => Value::Text(text.to_owned()),
+            Self::Choice(_) if self.extra_keyword_number(text).is_some() => Value::Text(text.to_owned()),
             Self::Choice(words) => {
                 let found = words.iter().find(|(keyword, _)| keyword.word() == text);
                 Value::Keyword(found.ok_or_else(|| self.invalid_choice(text, words))?.0)
@@ -492,7 +497,7 @@ impl ValueType {
                 let known = words.iter().any(|(known, _)| known == keyword);
                 if known { Ok(()) } else { Err(self.invalid_choice(keyword.word(), words)) }
             }
-            (Self::Choice(_), Value::Text(text)) if self.added_number(text).is_some() => Ok(()),
+            (Self::Choice(_), Value::Text(text)) if self.extra_keyword_number(text).is_some() => Ok(()),
             (Self::Flag, Value::Flag(_)) => Ok(()),
             (Self::List { of: item_type, max }, Value::List(values)) => {
                 if values.len() > max {
@@ -508,7 +513,7 @@ impl ValueType {
         match (*self, value) {
             (_, Value::Int(number)) => Some(*number),
             (_, Value::Flag(on)) => Some(i32::from(*on)),
-            (Self::Choice(_), Value::Text(text)) => self.added_number(text),
+            (Self::Choice(_), Value::Text(text)) => self.extra_keyword_number(text),
             (Self::Choice(words), Value::Keyword(keyword)) => {
                 words.iter().find(|(known, _)| known == keyword).map(|(_, number)| *number)
             }
@@ -536,7 +541,7 @@ fn check_fixed_field(text: &str, max: usize) -> Result<(), ValueError> {
     Ok(())
 }
 
-fn too_many(words: &[Word], max: usize) -> ValueError {
+fn too_many_values_error(words: &[Word], max: usize) -> ValueError {
     let all: Vec<_> = words.iter().map(Word::value).collect();
     ValueError::TooMany { value: all.join(","), found: words.len(), max }
 }
@@ -559,7 +564,8 @@ mod tests {
                     selectors.push(selector);
                     assert_eq!(row_by_selector(*kind, selector).map(Row::attribute), Some(row.attribute));
                 }
-                let is_optional = is_added(row.word) || (*kind, row.word) == (ObjectKind::Listener, "TPNAME");
+                let is_optional =
+                    is_extra_attribute(row.word) || (*kind, row.word) == (ObjectKind::Listener, "TPNAME");
                 assert_eq!(row.default_value().is_some(), row.allows(Verb::Alter) && !is_optional, "{name}");
                 if let Some(value) = row.default_value() {
                     assert_eq!(row.check(&value), Ok(()), "{name}");

@@ -103,12 +103,12 @@ words! {
 ///
 /// It is stored under a variant that its object kinds do not otherwise use. Stored definitions contain that
 /// variant, so the mapping must never change.
-pub(crate) type AddedAttribute = (&'static str, Attribute);
+pub(crate) type ExtraAttribute = (&'static str, Attribute);
 
 macro_rules! added {
     ($($word:ident = $variant:ident;)+) => {
-        $(pub(crate) const $word: AddedAttribute = (stringify!($word), Attribute::$variant);)+
-        const ADDED: &[AddedAttribute] = &[$($word),+];
+        $(pub(crate) const $word: ExtraAttribute = (stringify!($word), Attribute::$variant);)+
+        const EXTRA_ATTRIBUTES: &[ExtraAttribute] = &[$($word),+];
     };
 }
 
@@ -130,9 +130,9 @@ added! {
     SOCKET = SUBLEVEL;
 }
 
-/// Returns `true` if `word` is the keyword of an [`AddedAttribute`].
-pub(crate) fn is_added(word: &str) -> bool {
-    ADDED.iter().any(|(added, _)| *added == word)
+/// Returns `true` if `word` is the keyword of an [`ExtraAttribute`].
+pub(crate) fn is_extra_attribute(word: &str) -> bool {
+    EXTRA_ATTRIBUTES.iter().any(|(added, _)| *added == word)
 }
 
 /// Alternative spellings of attributes.
@@ -145,7 +145,11 @@ impl Attribute {
     /// The attribute's row determines whether negation is allowed.
     pub(crate) fn lookup(word: &str) -> Option<(Self, bool)> {
         let other = || {
-            SYNONYMS.iter().chain(ADDED).find(|(other, _)| *other == word).map(|(_, attribute)| *attribute)
+            SYNONYMS
+                .iter()
+                .chain(EXTRA_ATTRIBUTES)
+                .find(|(other, _)| *other == word)
+                .map(|(_, attribute)| *attribute)
         };
         if let Some(attribute) = Self::from_word(word).or_else(other) {
             return Some((attribute, true));

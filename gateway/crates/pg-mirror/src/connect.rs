@@ -22,19 +22,19 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 /// The failure to reach a primary, with the outcome for each server.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot connect to a PostgreSQL primary ({}){}", self.list(), self.hint())]
+#[error("cannot connect to a PostgreSQL primary ({}){}", self.describe_failures(), self.hint())]
 pub(crate) struct ConnectError {
     failures: Vec<AttemptError>,
 }
 
 impl ConnectError {
-    fn list(&self) -> String {
+    fn describe_failures(&self) -> String {
         self.failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
     /// Returns a remedy. The client library reports a missing password and a lack of TLS only as text.
     fn hint(&self) -> &'static str {
-        let list = self.list();
+        let list = self.describe_failures();
         let is_untrusted = |failure: &AttemptError| match failure {
             AttemptError::Failed { error, .. } => {
                 mqe_tls::TlsError::is_caused_by_untrusted_ca(error.as_ref())

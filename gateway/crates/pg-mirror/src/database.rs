@@ -65,7 +65,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn is(&self, state: &SqlState) -> bool {
+    pub(crate) fn has_sql_state(&self, state: &SqlState) -> bool {
         matches!(self, Self::Postgres(error) if error.code() == Some(state))
     }
 }
@@ -89,7 +89,7 @@ impl From<Failure> for MirrorError {
                 "; the role must own the schema, or have CREATE on the database",
             ),
         ];
-        let hint = hints.iter().find(|(state, _)| failure.is(state)).map_or("", |(_, hint)| hint);
+        let hint = hints.iter().find(|(state, _)| failure.has_sql_state(state)).map_or("", |(_, hint)| hint);
         match failure {
             Failure::Postgres(error) => {
                 Self::Unavailable(format!("PostgreSQL: {}{hint}", connect::describe(&error)))
@@ -189,7 +189,9 @@ impl Database {
             match tokio::time::timeout(timeout, work(&mut session)).await {
                 // Drop the session after any error except a lock timeout, because the server may have stopped
                 // being the primary.
-                Ok(Err(failure)) if !failure.is(&SqlState::LOCK_NOT_AVAILABLE) => (None, Err(failure)),
+                Ok(Err(failure)) if !failure.has_sql_state(&SqlState::LOCK_NOT_AVAILABLE) => {
+                    (None, Err(failure))
+                }
                 Ok(outcome) => (Some(session), outcome),
                 Err(_) => {
                     drop(session);

@@ -112,7 +112,7 @@ impl Database {
         change: impl Fn() -> Result<Vec<Row>, Failure>,
     ) -> Result<Vec<Row>, Failure> {
         match change() {
-            Err(failure) if failure.is(&SqlState::LOCK_NOT_AVAILABLE) => {
+            Err(failure) if failure.has_sql_state(&SqlState::LOCK_NOT_AVAILABLE) => {
                 self.query(TERMINATE_BLOCKERS, &[])?;
                 change()
             }

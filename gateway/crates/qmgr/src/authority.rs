@@ -39,14 +39,14 @@ use std::fmt;
 
 use mq_wire::pcf::ParameterId;
 use mq_wire::{Reason, UserId};
-use mqsc::{Attribute, Keyword, Unmatchable};
+use mqsc::{Attribute, Keyword, UnmatchableValue};
 use store::Commit;
 
 pub(crate) use self::authority_set::ObjectType;
 pub(crate) use self::channels::{ChannelRules, PREFIX as CHANNELS};
 pub(crate) use self::connect::queue_manager_profile;
 pub use self::connect::{ConnectionOrigin, Login};
-pub(crate) use self::open::{AccessRequest, is_system};
+pub(crate) use self::open::{AccessRequest, is_system_name};
 pub(crate) use self::records::{Authorities, PREFIX as RECORDS};
 pub use self::refusal::{AccessRefusal, RefusedCall};
 pub(crate) use self::set::recover as recover_rule;
@@ -150,7 +150,7 @@ impl QueueManager {
         let authorities = self.rules.authorities.iter().filter_map(|(key, _)| {
             let entity_attribute =
                 if key.entity.keyword() == Keyword::GROUP { Attribute::GROUP } else { Attribute::PRINCIPAL };
-            let found = Unmatchable::in_authority(
+            let found = UnmatchableValue::in_authority(
                 key.profile,
                 key.object_type.0,
                 entity_attribute,

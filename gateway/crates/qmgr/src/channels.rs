@@ -47,11 +47,11 @@ pub use auto_definition::AutoDefinition;
 pub use client::ClientSocket;
 pub use display::ChannelSummary;
 pub use exit_names::ExitNames;
-pub use inbound::{CallOutcome, CallRefusal, CalledChannel, PartnerCall};
-pub use operate::{InDoubtReport, PingPlan};
+pub use inbound::{PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequest, RequestedChannel};
+pub use operate::{InDoubtReport, PingTarget};
 pub use progress::ChannelProgress;
 pub use receiving::{ChannelMessage, ConfirmedBatch};
-pub use run::{ChannelEnding, NegotiatedParameters, ResyncInfo, StartedBy, Traffic};
+pub use run::{ChannelEndReason, ChannelStartSource, NegotiatedParameters, ResyncInfo, Traffic};
 pub use sending::ChannelBatch;
 pub use undelivered::{Disposal, DisposalError, UndeliverableMessage, UndeliveredCounts};
 
@@ -64,7 +64,7 @@ const MCA_APPL_NAME: &str = "mqe-gateway";
 /// Identifies a running channel instance. A receiver has one instance for each partner. Ids are never reused
 /// during the queue manager's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ChannelRun(pub u64);
+pub struct ChannelInstanceId(pub u64);
 
 /// A channel action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub enum ChannelRequest {
     /// Connect to the partner, as the channel's definition specifies.
     Start {
         /// The channel instance.
-        run: ChannelRun,
+        run: ChannelInstanceId,
         /// The channel type.
         kind: ObjectKind,
         /// The channel name.
@@ -83,7 +83,7 @@ pub enum ChannelRequest {
     /// Stop a channel instance.
     Stop {
         /// The channel instance.
-        run: ChannelRun,
+        run: ChannelInstanceId,
         /// Whether to stop without waiting for the current batch.
         at_once: bool,
     },
@@ -139,31 +139,31 @@ impl ChannelState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ChannelEnd {
     pub(crate) channel: Name,
-    pub(crate) sends: bool,
+    pub(crate) is_sender: bool,
     pub(crate) partner: QMgrName,
 }
 
 /// The state of all active channels, and the saved state of inactive ones.
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
-    pub(crate) syncs: BTreeMap<ChannelEnd, SyncState>,
+    pub(crate) sync_by_end: BTreeMap<ChannelEnd, SyncState>,
     /// The channels that are stopped, retrying or requesting.
     pub(crate) idle: BTreeMap<Name, IdleState>,
-    pub(crate) instances: BTreeMap<ChannelRun, ChannelInstance>,
+    pub(crate) instances: BTreeMap<ChannelInstanceId, ChannelInstance>,
     /// Whether the caller starts channels. False when it only opens the data directory of a stopped queue
     /// manager.
     pub(crate) can_start: bool,
     /// Whether startup has reached the point at which the channel initiator starts. Channels restored from
     /// the store may run earlier.
-    pub(crate) is_initiator_due: bool,
-    last_run: u64,
+    pub(crate) reached_initiator_startup: bool,
+    last_instance_id: u64,
     last_lock_owner: u64,
     /// The last LUWID issued. LUWIDs are derived from the time, and are never reused.
     last_luwid: u64,
     /// The instance that drains each transmission queue.
-    pub(crate) queue_readers: BTreeMap<u64, ChannelRun>,
+    pub(crate) queue_readers: BTreeMap<u64, ChannelInstanceId>,
     /// The instances whose transmission queue has received messages.
-    pub(crate) ready: BTreeSet<ChannelRun>,
+    pub(crate) ready: BTreeSet<ChannelInstanceId>,
     /// The number of pauses before retrying a put. See [`UndeliveredCounts::retries`].
     retries: u64,
     /// The number of undeliverable messages that caused a batch to be backed out. See
@@ -177,13 +177,13 @@ pub(crate) struct ChannelInstance {
     pub(crate) name: Name,
     pub(crate) kind: ObjectKind,
     pub(crate) attributes: Box<Attributes>,
-    pub(crate) sends: bool,
+    pub(crate) is_sender: bool,
     /// Whether this end initiated the connection, and so is the one to reconnect.
     pub(crate) is_outbound: bool,
     pub(crate) state: ChannelState,
     /// Set once a stop is requested: `true` if the channel then becomes STOPPED, `false` if it becomes
     /// inactive.
-    pub(crate) stop: Option<bool>,
+    pub(crate) stop_request: Option<bool>,
     /// The connection through which the instance accesses queues.
     pub(crate) conn: ConnId,
     /// The object number of the transmission queue.
@@ -233,7 +233,7 @@ impl ChannelInstance {
     fn event(&self, reason: Reason) -> Event {
         let event = Event::of_channel(reason, self.name.channel());
         let event = event.text(ParameterId::CACH_CONNECTION_NAME, &self.connection);
-        match self.attributes.name(Attribute::XMITQ).filter(|_| self.sends) {
+        match self.attributes.name(Attribute::XMITQ).filter(|_| self.is_sender) {
             Some(queue) => event.chars(ParameterId::CACH_XMIT_Q_NAME, queue.0),
             None => event,
         }
@@ -247,20 +247,20 @@ impl ChannelInstance {
 
     /// Returns the key of the instance's durable state.
     pub(crate) fn channel_end(&self) -> ChannelEnd {
-        ChannelEnd { channel: self.name, sends: self.sends, partner: self.partner }
+        ChannelEnd { channel: self.name, is_sender: self.is_sender, partner: self.partner }
     }
 }
 
 impl Channels {
     /// Seeds the channel instance ids from the store's restart counter. Channel tasks may outlive this queue
     /// manager, so the next one must not issue the same ids.
-    pub(crate) fn seed_run_ids(&mut self, start: u32) {
-        self.last_run = u64::from(start) << 32;
+    pub(crate) fn seed_instance_ids(&mut self, start: u32) {
+        self.last_instance_id = u64::from(start) << 32;
     }
 
-    fn new_run_id(&mut self) -> ChannelRun {
-        self.last_run += 1;
-        ChannelRun(self.last_run)
+    fn new_instance_id(&mut self) -> ChannelInstanceId {
+        self.last_instance_id += 1;
+        ChannelInstanceId(self.last_instance_id)
     }
 
     /// Returns a new lock owner id for a channel. Channels use higher numbers than the ids that the caller
@@ -282,24 +282,29 @@ impl Channels {
     /// sequence number that an operator set before it connected.
     pub(crate) fn sync_state(&mut self, end: ChannelEnd) -> &mut SyncState {
         let blank_end = ChannelEnd { partner: QMgrName::BLANK, ..end };
-        let known = self.syncs.contains_key(&end);
-        let inherited = if known { None } else { self.syncs.remove(&blank_end) };
+        let known = self.sync_by_end.contains_key(&end);
+        let inherited = if known { None } else { self.sync_by_end.remove(&blank_end) };
         let lock_owner = self.new_lock_owner();
-        self.syncs.entry(end).or_insert_with(|| inherited.unwrap_or_else(|| SyncState::new(lock_owner)))
+        self.sync_by_end.entry(end).or_insert_with(|| inherited.unwrap_or_else(|| SyncState::new(lock_owner)))
     }
 
     /// Returns the durable state for each partner at one end of a channel.
     pub(crate) fn sync_states(
         &self,
         channel: Name,
-        sends: bool,
+        is_sender: bool,
     ) -> impl Iterator<Item = (&ChannelEnd, &SyncState)> {
-        let blank_end = ChannelEnd { channel, sends, partner: QMgrName::BLANK };
-        self.syncs.range(blank_end..).take_while(move |(end, _)| (end.channel, end.sends) == (channel, sends))
+        let blank_end = ChannelEnd { channel, is_sender, partner: QMgrName::BLANK };
+        self.sync_by_end
+            .range(blank_end..)
+            .take_while(move |(end, _)| (end.channel, end.is_sender) == (channel, is_sender))
     }
 
     /// Returns the running instances of a channel.
-    pub(crate) fn instances_of(&self, name: Name) -> impl Iterator<Item = (ChannelRun, &ChannelInstance)> {
+    pub(crate) fn channel_instances(
+        &self,
+        name: Name,
+    ) -> impl Iterator<Item = (ChannelInstanceId, &ChannelInstance)> {
         self.instances.iter().filter(move |(_, run)| run.name == name).map(|(id, run)| (*id, run))
     }
 
@@ -308,7 +313,7 @@ impl Channels {
         if !self.can_start {
             return None;
         }
-        self.idle.values().filter_map(IdleState::due).min()
+        self.idle.values().filter_map(IdleState::retry_deadline).min()
     }
 
     /// Marks the instance that drains `queue` as ready, because a message is available.
@@ -320,7 +325,7 @@ impl Channels {
 }
 
 /// Returns whether a channel of this kind takes messages from a transmission queue.
-pub(crate) fn sends(kind: ObjectKind) -> bool {
+pub(crate) fn is_sending_kind(kind: ObjectKind) -> bool {
     matches!(kind, ObjectKind::Sender | ObjectKind::Server)
 }
 

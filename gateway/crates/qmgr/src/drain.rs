@@ -55,16 +55,17 @@ impl QueueManager {
     /// [`Self::lock_next_of_drained`] retrieves them.
     pub fn drain(&mut self, queue: QName, names: &[Pattern]) {
         self.watch(&queue);
-        if self.drained.queue == queue && self.drained.names == names {
+        if self.drain_set.queue == queue && self.drain_set.names == names {
             return;
         }
-        self.drained = DrainSet { queue, names: names.to_owned(), ..DrainSet::default() };
-        let found = self.directory.iter_from(Bound::Unbounded).filter(|object| self.drained.contains(object));
+        self.drain_set = DrainSet { queue, names: names.to_owned(), ..DrainSet::default() };
+        let found =
+            self.directory.iter_from(Bound::Unbounded).filter(|object| self.drain_set.contains(object));
         let non_empty: Vec<u64> = found
             .filter(|object| object.local.as_ref().is_some_and(|local| local.index.len() > 0))
             .map(QueueObject::number)
             .collect();
-        non_empty.into_iter().for_each(|number| self.drained.mark_ready(number));
+        non_empty.into_iter().for_each(|number| self.drain_set.mark_ready(number));
     }
 
     /// Locks the next messages of the drained queues, round-robin across queues and in order within each.
@@ -77,7 +78,7 @@ impl QueueManager {
         messages_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<LockedMessage>, Reason> {
-        let main_queue = self.directory.by_name(self.drained.queue).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
+        let main_queue = self.directory.by_name(self.drain_set.queue).ok_or(Reason::UNKNOWN_OBJECT_NAME)?;
         if main_queue.local.is_none() {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
@@ -88,23 +89,23 @@ impl QueueManager {
             return Err(Reason::OBJECT_IN_USE);
         }
         let (mut all, mut bytes) = (Vec::new(), 0);
-        for _ in 0..self.drained.ready_order.len() {
+        for _ in 0..self.drain_set.ready_order.len() {
             if all.len() >= messages_max || bytes >= bytes_max && !all.is_empty() {
                 break;
             }
-            let Some(number) = self.drained.pop_ready() else { break };
+            let Some(number) = self.drain_set.pop_ready() else { break };
             // The queue may have been altered or deleted. It is scheduled again when it becomes readable.
             let is_readable =
                 |object: &QueueObject| object.attrs.get_enabled && !object.is_held_exclusively();
             if !self
                 .directory
                 .get(number)
-                .is_some_and(|object| is_readable(object) && self.drained.contains(object))
+                .is_some_and(|object| is_readable(object) && self.drain_set.contains(object))
             {
                 continue;
             }
             let before = all.len();
-            self.lock_more(
+            self.lock_and_append(
                 now,
                 number,
                 lock_owner,
@@ -113,14 +114,14 @@ impl QueueManager {
                 &mut bytes,
             );
             if self.directory.local(number).is_some_and(|local| local.index.len() > 0) {
-                self.drained.mark_ready(number);
+                self.drain_set.mark_ready(number);
                 if all.len() == before {
                     // The queue's next message exceeds the remaining byte limit.
                     break;
                 }
             }
         }
-        self.sweep_soon(now);
+        self.schedule_immediate_sweep(now);
         Ok(all)
     }
 }

@@ -76,23 +76,26 @@ pub use authority::{
     TlsSession, check_tls, tls_of_channel,
 };
 pub use channels::{
-    AutoDefinition, CallOutcome, CallRefusal, CalledChannel, ChannelBatch, ChannelEnding, ChannelMessage,
-    ChannelProgress, ChannelRequest, ChannelRun, ChannelState, ChannelSummary, ClientSocket, ConfirmedBatch,
-    Disposal, DisposalError, ExitNames, InDoubtReport, NegotiatedParameters, PartnerCall, PingPlan,
-    ResyncInfo, StartedBy, Traffic, UndeliverableMessage, UndeliveredCounts,
+    AutoDefinition, ChannelBatch, ChannelEndReason, ChannelInstanceId, ChannelMessage, ChannelProgress,
+    ChannelRequest, ChannelStartSource, ChannelState, ChannelSummary, ClientSocket, ConfirmedBatch, Disposal,
+    DisposalError, ExitNames, InDoubtReport, NegotiatedParameters, PartnerConnectError,
+    PartnerConnectOutcome, PartnerConnectRequest, PingTarget, RequestedChannel, ResyncInfo, Traffic,
+    UndeliverableMessage, UndeliveredCounts,
 };
 pub use clock::put_date_time;
 pub use error::{RecordError, StartError};
-pub use local::{ChannelView, LockOwner, LockedMessage, PutContext, PutOutcome, Putter, QueueView, UnitPut};
+pub use local::{
+    ChannelView, LockOwner, LockedMessage, PutContext, PutIdentity, PutOutcome, QueueView, TransactionalPut,
+};
 pub use manager::QueueManager;
 pub use message::report::{DroppedReport, ReportKind, ReportMessage, UndeliveredAction, report_message};
 pub use monitoring::events::{Event, Qualifier};
-pub use mqi::mismatch::Mismatch;
-pub use mqi::scan::{Scan, ScannedMessage};
+pub use mqi::mismatch::IdMismatch;
+pub use mqi::scan::{ScannedMessage, SelectorScan};
 pub use mqi::verb::{
-    CallExtras, CallId, ConnId, Connect, Connected, ConnectionKind, Context, Effect, GetRequest, GetResult,
-    IdCheck, InquireResult, NoMessage, Now, OpenRequest, Opened, Part, Properties, Put1Request, PutDone,
-    PutRequest, QueueDefaults, ReadFirst, Reply, SetRequest, Verb,
+    CallExtras, CallId, ConnId, Connect, ConnectResponse, ConnectionKind, Context, Effect, GetRequest,
+    GetResult, IdCheck, InquireResult, NoMessage, Now, OpenRequest, OpenResponse, Properties, Put1Request,
+    PutRequest, PutResponse, QueueDefaults, RecordReadRequest, Reply, SegmentLocation, SetRequest, Verb,
 };
 pub use object::defaults::DEVICES;
 pub use object::route::{RouteExplanation, RouteOutcome};
@@ -100,7 +103,7 @@ pub use object::route::{RouteExplanation, RouteOutcome};
 pub use released::*;
 pub use selector::{MessageSelector, SelectorError};
 pub use settings::{Limits, Settings};
-pub use trigger::initiator::NotTriggered;
+pub use trigger::initiator::TriggerStartError;
 pub use trigger::{
     Condition, ConditionStatus, TriggerCause, TriggerEvent, TriggerExplanation, TriggerOutcome, TriggerRecord,
 };

@@ -45,7 +45,7 @@ pub struct LockedMessage {
 
 /// The identity and rights for a put with [`crate::QueueManager::put_in_unit`].
 #[derive(Debug, Clone)]
-pub struct Putter {
+pub struct PutIdentity {
     /// The UserIdentifier for the message context.
     pub user: UserId,
     /// The PutApplName for the message context.
@@ -61,9 +61,9 @@ pub struct Putter {
 /// The source of a message's context fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PutContext {
-    /// All context is taken from the [`Putter`] and the clock.
+    /// All context is taken from the [`PutIdentity`] and the clock.
     Default,
-    /// The identity context is taken from the descriptor, and the origin context from the [`Putter`] and the
+    /// The identity context is taken from the descriptor, and the origin context from the [`PutIdentity`] and the
     /// clock.
     SetIdentity,
     /// All context is taken from the descriptor, so dead letters keep their originator's. As for an MCA, the
@@ -136,7 +136,7 @@ pub struct QueueView {
 
 /// A message to put with [`QueueManager::put_in_unit`].
 #[derive(Debug, Clone)]
-pub struct UnitPut {
+pub struct TransactionalPut {
     /// The destination queue.
     pub queue: QName,
     /// The destination queue manager, or blank for this one.
@@ -149,9 +149,9 @@ pub struct UnitPut {
 
 /// A unit of work of the caller: the messages that it puts, and the locked messages that it deletes.
 #[derive(Debug, Default)]
-pub(crate) struct CallerUnit {
+pub(crate) struct LocalUnitOfWork {
     puts: Vec<Id>,
-    taken: Vec<(LockOwner, Id)>,
+    pending_deletes: Vec<(LockOwner, Id)>,
 }
 
 /// The number of header bytes by which a put from the gateway itself may exceed the queue manager's MAXMSGL.
@@ -178,11 +178,11 @@ impl QueueManager {
         if self.directory.by_name(*queue).is_some_and(QueueObject::is_held_exclusively) {
             return Err(Reason::OBJECT_IN_USE);
         }
-        self.lock_next_as_opener(now, queue, lock_owner, messages_max, bytes_max)
+        self.lock_next_exclusive(now, queue, lock_owner, messages_max, bytes_max)
     }
 
     /// Like [`Self::lock_next`], for a channel that has itself opened the queue exclusively.
-    pub(crate) fn lock_next_as_opener(
+    pub(crate) fn lock_next_exclusive(
         &mut self,
         now: Now,
         queue: &QName,
@@ -199,7 +199,7 @@ impl QueueManager {
             return Err(Reason::OPTION_NOT_VALID_FOR_TYPE);
         }
         let (mut locked, mut bytes) = (Vec::new(), 0);
-        self.lock_more(
+        self.lock_and_append(
             now,
             number,
             lock_owner,
@@ -207,13 +207,13 @@ impl QueueManager {
             &mut locked,
             &mut bytes,
         );
-        self.sweep_soon(now);
+        self.schedule_immediate_sweep(now);
         Ok(locked)
     }
 
     /// Locks the next messages of a queue and appends them to `locked`. The limits apply to the totals in
     /// `locked` and `bytes`.
-    pub(crate) fn lock_more(
+    pub(crate) fn lock_and_append(
         &mut self,
         now: Now,
         number: u64,
@@ -241,7 +241,7 @@ impl QueueManager {
             self.locks.insert((lock_owner, id));
             locked.push(LockedMessage {
                 id: entry.id,
-                place: entry.place,
+                place: entry.location,
                 order: key.order,
                 priority: entry.priority,
                 persistent: entry.persistent(),
@@ -294,10 +294,10 @@ impl QueueManager {
             let Some(held) = held.copied() else { continue };
             delete_message(&held.entry, commit);
             if let Some(unit) = commit.unit {
-                self.units.entry(unit).or_default().taken.push((lock_owner, *id));
+                self.units.entry(unit).or_default().pending_deletes.push((lock_owner, *id));
                 continue;
             }
-            self.specials.remove(&held.entry);
+            self.extra_attributes.remove(&held.entry);
             self.held.take(*id);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
@@ -311,8 +311,8 @@ impl QueueManager {
     pub fn put_in_unit(
         &mut self,
         now: Now,
-        putter: &Putter,
-        put: UnitPut,
+        putter: &PutIdentity,
+        put: TransactionalPut,
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<PutOutcome, Reason> {
@@ -325,8 +325,8 @@ impl QueueManager {
     pub fn put_in_unit_with_file(
         &mut self,
         now: Now,
-        putter: &Putter,
-        put: UnitPut,
+        putter: &PutIdentity,
+        put: TransactionalPut,
         file: Option<BodyFile>,
         commit: &mut Commit,
         batch: &mut Batch,
@@ -355,7 +355,7 @@ impl QueueManager {
             body: put.body,
             file,
             options: PutOptions::SYNCPOINT,
-            put_order: None,
+            put_group_state: None,
             header_allowance: HEADER_ALLOWANCE,
             skip_descriptor_checks: putter.context == PutContext::SetAll,
             check_headers: false,
@@ -372,7 +372,7 @@ impl QueueManager {
     /// Hides messages that were written in the caller's unit until that unit commits.
     pub(crate) fn hold_until_commit(&mut self, unit: UnitId, held: Vec<HeldMessage>, commit: &mut Commit) {
         for held in held {
-            self.specials.write(&held.entry, commit);
+            self.extra_attributes.write(&held.entry, commit);
             let id = self.held.add(held);
             self.units.entry(unit).or_default().puts.push(id);
         }
@@ -381,8 +381,8 @@ impl QueueManager {
     /// Completes a unit after the caller has added its commit record to the batch. The unit's puts become
     /// visible, and the messages that it took are deleted.
     pub fn on_commit(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.tallies.commit(unit);
-        let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
+        self.undelivered_counters.commit(unit);
+        let Some(LocalUnitOfWork { puts, pending_deletes: taken }) = self.units.remove(&unit) else { return };
         let taken = taken.into_iter().map(|(_, id)| id).collect();
         let (puts, gets) = (self.held.take_all(puts), self.held.take_all(taken));
         let mut deletions = Commit::default();
@@ -398,11 +398,11 @@ impl QueueManager {
     /// the deletions only for puts made through the queue manager. Other writers in the unit must clean up
     /// their own records.
     pub fn unit_dropped(&mut self, unit: UnitId, batch: &mut Batch) {
-        self.tallies.back_out(unit);
-        let Some(CallerUnit { puts, taken }) = self.units.remove(&unit) else { return };
+        self.undelivered_counters.back_out(unit);
+        let Some(LocalUnitOfWork { puts, pending_deletes }) = self.units.remove(&unit) else { return };
         let puts = self.held.take_all(puts);
         self.discard_puts(&UnitMessages { id: Some(unit), puts, gets: Vec::new() }, batch);
         // The messages are still in the table of held messages, so only their locks need restoring.
-        self.locks.extend(taken);
+        self.locks.extend(pending_deletes);
     }
 }

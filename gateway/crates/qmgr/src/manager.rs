@@ -11,7 +11,7 @@ use crate::admin::running::RunningObjects;
 use crate::authority::{AccessRefusal, Rules};
 use crate::channels::Channels;
 use crate::drain::DrainSet;
-use crate::local::{CallerUnit, ChannelView, LockOwner, QueueView};
+use crate::local::{ChannelView, LocalUnitOfWork, LockOwner, QueueView};
 use crate::monitoring::events::{CallTarget, Event, PendingEvent, Qualifier};
 use crate::monitoring::settings::MonitoringSettings;
 use crate::monitoring::statistics::{DisconnectType, Statistics};
@@ -19,20 +19,20 @@ use crate::mqi::connection::Connection;
 use crate::mqi::get::GetCall;
 use crate::mqi::put::PutExtras;
 use crate::mqi::read_first::PendingRead;
-use crate::mqi::scan::Scans;
+use crate::mqi::scan::ScanScheduler;
 use crate::mqi::verb::{
-    CallExtras, CallId, ConnId, Connect, Connected, ConnectionKind, Effect, Now, Reply, Verb,
+    CallExtras, CallId, ConnId, Connect, ConnectResponse, ConnectionKind, Effect, Now, Reply, Verb,
 };
 use crate::mqi::waiting::{Turn, Waiter};
 use crate::object::resolve::Resolver;
 use crate::object::{Definition, key};
-use crate::queue::ages::Ages;
+use crate::queue::ages::MessageAgeTracker;
 use crate::queue::clearing::ClearedMessages;
 use crate::queue::delayed::DelayedMessages;
+use crate::queue::extra_attributes::ExtraAttributeTable;
 use crate::queue::hash::hash;
-use crate::queue::held::HeldTable;
-use crate::queue::extra_attributes::SpecialsTable;
-use crate::queue::sweep::Sweep;
+use crate::queue::held::HeldMessageTable;
+use crate::queue::sweep::ExpirySweep;
 use crate::queue::{Directory, ExpiredMessages, LocalQueue, position_to_await};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
@@ -43,8 +43,8 @@ pub struct QueueManager {
     pub(crate) settings: Settings,
     /// The key for the hashes in the index and in the store.
     pub(crate) hash_key: [u64; 2],
-    pub(crate) own_definition: Definition,
-    pub(crate) own_definition_position: Position,
+    pub(crate) qmgr_definition: Definition,
+    pub(crate) qmgr_definition_position: Position,
     pub(crate) directory: Directory,
     /// The definitions of all objects other than queues.
     pub(crate) other_definitions: BTreeMap<(Namespace, Name), Definition>,
@@ -56,14 +56,14 @@ pub struct QueueManager {
     /// The sockets of client connections.
     pub(crate) client_sockets: BTreeMap<ConnId, std::sync::Arc<crate::ClientSocket>>,
     /// The caller's open units of work ([`crate::local`]).
-    pub(crate) units: BTreeMap<UnitId, CallerUnit>,
+    pub(crate) units: BTreeMap<UnitId, LocalUnitOfWork>,
     /// All messages that are temporarily held off their queues.
-    pub(crate) held: HeldTable,
+    pub(crate) held: HeldMessageTable,
     /// The messages that are locked through [`crate::local`].
     pub(crate) locks: BTreeSet<(LockOwner, Id)>,
     /// The deadlines of waiting gets.
     pub(crate) deadlines: BTreeSet<(Instant, u64, Turn)>,
-    pub(crate) next_turn: Turn,
+    pub(crate) next_waiter_seq: Turn,
     /// The next object number. `numbers_reserved` is the limit up to which numbers are durably reserved.
     pub(crate) next_number: u64,
     pub(crate) numbers_reserved: u64,
@@ -73,13 +73,13 @@ pub struct QueueManager {
     pub(crate) id_base_counter: u32,
     pub(crate) expired: ExpiredMessages,
     pub(crate) delayed: DelayedMessages,
-    pub(crate) scans: Scans,
+    pub(crate) scans: ScanScheduler,
     /// The gets that have taken a message and are waiting for its record to be read.
     pub(crate) pending_reads: BTreeMap<(ConnId, CallId), PendingRead>,
     /// The time at which the first co-operative browse mark expires, for each queue.
     pub(crate) mark_deadlines: BTreeSet<(Instant, u64)>,
     /// The rarely used message attributes that are stored apart from the index entries.
-    pub(crate) specials: SpecialsTable,
+    pub(crate) extra_attributes: ExtraAttributeTable,
     /// The running listeners, services and channel initiators.
     pub(crate) running: RunningObjects,
     /// The pending trigger messages and trigger checks.
@@ -90,11 +90,11 @@ pub struct QueueManager {
     /// The names of the queues that the caller watches, whether or not they exist.
     pub(crate) watched: BTreeSet<QName>,
     /// The queues that the caller drains by generic name.
-    pub(crate) drained: DrainSet,
+    pub(crate) drain_set: DrainSet,
     /// The transmission queue that overrides name resolution for the current call. See [`Self::divert`].
-    pub(crate) diverted: Option<QName>,
+    pub(crate) xmitq_override: Option<QName>,
     /// The watched queues on which a message has become available since the last notification.
-    pub(crate) arrived: BTreeSet<u64>,
+    pub(crate) queues_with_arrivals: BTreeSet<u64>,
     /// The queues from which messages were deleted while no write batch was available. The next call records
     /// the journal position of that change.
     pub(crate) dirty: BTreeSet<u64>,
@@ -104,7 +104,7 @@ pub struct QueueManager {
     pub(crate) stopping: bool,
     /// Whether the store has enough disk space for new messages.
     pub(crate) disk_space: DiskSpace,
-    pub(crate) sweep: Sweep,
+    pub(crate) sweep: ExpirySweep,
     /// The cleared messages that still have to be deleted. `clear_at` is the time of the next step.
     pub(crate) clearing: ClearedMessages,
     pub(crate) clear_at: Option<Instant>,
@@ -114,12 +114,12 @@ pub struct QueueManager {
     pub(crate) orphans: u64,
     /// Whether the command server is running.
     pub(crate) command_server_running: bool,
-    pub(crate) tallies: crate::monitoring::tally::Tallies,
+    pub(crate) undelivered_counters: crate::monitoring::tally::UndeliveredCounters,
     /// The event, statistics and accounting messages to put at the end of this step.
     pub(crate) pending_events: Vec<PendingEvent>,
     pub(crate) monitoring: MonitoringSettings,
     pub(crate) statistics: Statistics,
-    pub(crate) ages: Ages,
+    pub(crate) ages: MessageAgeTracker,
     /// The user who issued the next command, if it arrived in a message.
     pub(crate) command_user: Option<UserId>,
     /// The time at which the queue manager last handled a call or timeout.
@@ -208,7 +208,7 @@ impl QueueManager {
     /// Handles a closed socket. Backs out the connection's unit of work, closes its handles and drops its
     /// waiting gets.
     pub fn closed(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.drop_waits(conn);
+        self.drop_waiting_gets(conn);
         self.cancel_reads(now, conn, batch, out);
         self.back_out(now, conn, batch, out);
         self.close_all(now, conn, batch, out);
@@ -268,8 +268,8 @@ impl QueueManager {
     pub fn quiesce(&mut self, out: &mut Vec<Effect>) {
         self.raise_stop_event(Qualifier::QueueManagerQuiescing);
         self.quiescing = true;
-        let fails_if_quiescing = |waiter: &Waiter| waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
-        self.end_waits_where(|waiter, _| fails_if_quiescing(waiter), Reason::Q_MGR_QUIESCING, out);
+        let fails_if_quiescing = |waiter: &Waiter| waiter.plan.has_option(GetOptions::FAIL_IF_QUIESCING);
+        self.fail_waiting_gets_if(|waiter, _| fails_if_quiescing(waiter), Reason::Q_MGR_QUIESCING, out);
     }
 
     /// Like [`Self::quiesce`], for one connection. Its calls fail with 2202.
@@ -277,8 +277,8 @@ impl QueueManager {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         connection.quiescing = true;
         let fails_if_quiescing =
-            |waiter: &Waiter| waiter.conn == conn && waiter.plan.has(GetOptions::FAIL_IF_QUIESCING);
-        self.end_waits_where(|waiter, _| fails_if_quiescing(waiter), Reason::CONNECTION_QUIESCING, out);
+            |waiter: &Waiter| waiter.conn == conn && waiter.plan.has_option(GetOptions::FAIL_IF_QUIESCING);
+        self.fail_waiting_gets_if(|waiter, _| fails_if_quiescing(waiter), Reason::CONNECTION_QUIESCING, out);
     }
 
     /// Stops the queue manager immediately. All waiting gets fail with 2162, as does every later call but
@@ -286,7 +286,7 @@ impl QueueManager {
     pub fn stopping(&mut self, out: &mut Vec<Effect>) {
         self.raise_stop_event(Qualifier::QueueManagerStopping);
         (self.quiescing, self.stopping) = (true, true);
-        self.end_waits_by_route(|_| true, Reason::Q_MGR_STOPPING, out);
+        self.fail_waiting_gets_by_route(|_| true, Reason::Q_MGR_STOPPING, out);
     }
 
     /// Raises the queue manager's stop event, once.
@@ -325,7 +325,7 @@ impl QueueManager {
         let Some(number) = self.directory.number(*queue) else { return false };
         let Some(local) = self.directory.local(number) else { return false };
         if local.index.len() > 0 {
-            self.arrived.insert(number);
+            self.queues_with_arrivals.insert(number);
         }
         true
     }
@@ -337,7 +337,7 @@ impl QueueManager {
 
     /// Returns the DEADQ, if it is set and names a local queue.
     pub fn dead_letter_queue(&self) -> Option<QName> {
-        let name = QName::from(self.own_definition.attributes.name(Attribute::DEADQ)?);
+        let name = QName::from(self.qmgr_definition.attributes.name(Attribute::DEADQ)?);
         self.directory.by_name(name).filter(|object| object.local.is_some()).map(|_| name)
     }
 
@@ -348,7 +348,7 @@ impl QueueManager {
 
     /// Returns the queue manager's character set.
     pub fn ccsid(&self) -> Ccsid {
-        Ccsid(self.own_definition.attributes.int(Attribute::CCSID).unwrap_or(Ccsid::LATIN_1.0))
+        Ccsid(self.qmgr_definition.attributes.int(Attribute::CCSID).unwrap_or(Ccsid::LATIN_1.0))
     }
 
     /// Returns the attributes of a channel that the listener needs.
@@ -426,7 +426,8 @@ impl QueueManager {
             }
         };
         self.connections.insert(conn, Connection::new(connect, rights, now.wall_ms));
-        let connected = Connected { q_mgr: self.settings.name, id: self.settings.id, ccsid: self.ccsid() };
+        let connected =
+            ConnectResponse { q_mgr: self.settings.name, id: self.settings.id, ccsid: self.ccsid() };
         Ok(Response::immediate(Reply::Connected(Box::new(connected))))
     }
 
@@ -439,7 +440,7 @@ impl QueueManager {
     }
 
     fn disconnect(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) -> Response {
-        self.drop_waits(conn);
+        self.drop_waiting_gets(conn);
         self.cancel_reads(now, conn, batch, out);
         let response = self.commit(now, conn, batch, out);
         self.close_all(now, conn, batch, out);
@@ -464,12 +465,12 @@ impl QueueManager {
             batch.commit(commit);
         }
         self.update_dirty_positions(batch);
-        self.expired.write_deletions(&mut self.directory, &mut self.specials, batch);
+        self.expired.write_deletions(&mut self.directory, &mut self.extra_attributes, batch);
         let read_requests = self.expired.take_read_requests();
         out.extend(
             read_requests.into_iter().map(|(id, location)| Effect::ReadExpired { id, place: location }),
         );
-        self.sweep_soon(now);
+        self.schedule_immediate_sweep(now);
         self.notify_arrivals(out);
         let refusal = self.rules.refusals.drain(..);
         out.extend(refusal.map(|refusal: AccessRefusal| Effect::Refused(Box::new(refusal))));
@@ -484,16 +485,16 @@ impl QueueManager {
         }
         for number in std::mem::take(&mut self.dirty) {
             if let Some(local) = self.directory.local_mut(number) {
-                local.changed = local.changed.max(position);
+                local.last_change_position = local.last_change_position.max(position);
             }
         }
     }
 
     pub(crate) fn notify_arrivals(&mut self, out: &mut Vec<Effect>) {
-        for number in std::mem::take(&mut self.arrived) {
+        for number in std::mem::take(&mut self.queues_with_arrivals) {
             if let Some(object) = self.directory.get(number) {
-                if self.drained.contains(object) {
-                    self.drained.mark_ready(number);
+                if self.drain_set.contains(object) {
+                    self.drain_set.mark_ready(number);
                 }
                 self.channels.mark_ready(number);
                 out.push(Effect::Arrived { queue: object.definition.queue_name() });
@@ -502,7 +503,7 @@ impl QueueManager {
     }
 
     pub(crate) fn resolver(&self) -> Resolver<'_> {
-        let default_xmitq = self.own_definition.attributes.name(Attribute::DEFXMITQ).unwrap_or_default();
+        let default_xmitq = self.qmgr_definition.attributes.name(Attribute::DEFXMITQ).unwrap_or_default();
         Resolver {
             directory: &self.directory,
             local_q_mgr: self.settings.name,
@@ -520,7 +521,7 @@ impl QueueManager {
 
     /// Returns an integer attribute of the queue manager.
     pub(crate) fn int_attribute(&self, attribute: Attribute) -> i32 {
-        self.own_definition.attributes.int(attribute).unwrap_or_default()
+        self.qmgr_definition.attributes.int(attribute).unwrap_or_default()
     }
 
     /// Returns MAXUMSGS.
@@ -575,7 +576,7 @@ impl QueueManager {
     /// messages.
     pub(crate) fn required_position(&self, number: u64) -> Option<Position> {
         let object = self.directory.get(number)?;
-        let changed = object.local.as_ref().map_or(Position::default(), |local| local.changed);
+        let changed = object.local.as_ref().map_or(Position::default(), |local| local.last_change_position);
         position_to_await(object.position.max(changed))
     }
 
@@ -598,7 +599,7 @@ impl Response {
         Self { after_durable: None, reply }
     }
 
-    pub(crate) fn after(after_durable: Option<Position>, reply: Reply) -> Self {
+    pub(crate) fn deferred(after_durable: Option<Position>, reply: Reply) -> Self {
         Self { after_durable, reply }
     }
 }

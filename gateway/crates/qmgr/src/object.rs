@@ -16,7 +16,7 @@
 //! | `q` `c` object number (u64, big-endian) | the id up to which the queue is being cleared: version (u8, 1), u64 |
 //! | `q` `H` number (u64, big-endian) | a channel authentication record, see `authority::channels` |
 //! | `q` `R` | an authority record, see `authority::records` |
-//! | `q` `s` id (u64, big-endian) | the extra attributes of a message, see `special` |
+//! | `q` `s` id (u64, big-endian) | the extra attributes of a message, see `extra_attributes` |
 //! | `q` `t` | the arrival times of messages, see `ages` |
 //! | `q` and `y` or `z`, a channel | the persistent state of a message channel, see `channels` |
 //! | `q` `x` object number (u64, big-endian) | the total number of messages that have expired on the queue: u64 |
@@ -84,7 +84,7 @@ pub(crate) struct CachedAttributes {
     pub(crate) def_exclusive: bool,
     pub(crate) fifo: bool,
     pub(crate) transmission: bool,
-    pub(crate) harden: bool,
+    pub(crate) harden_backout: bool,
     /// NPMCLASS(HIGH): non-persistent messages survive a restart if they reached the store.
     pub(crate) npm_class_high: bool,
     pub(crate) target: QName,
@@ -116,7 +116,7 @@ impl CachedAttributes {
             fifo: attributes.is(Attribute::MSGDLVSQ, Keyword::FIFO),
             transmission: attributes.is(Attribute::USAGE, Keyword::XMITQ),
             npm_class_high: attributes.is(Attribute::NPMCLASS, Keyword::HIGH),
-            harden: attributes.flag(Attribute::HARDENBO).unwrap_or(true),
+            harden_backout: attributes.flag(Attribute::HARDENBO).unwrap_or(true),
             target: name(Attribute::TARGET),
             rname: name(Attribute::RNAME),
             rqmname: name(Attribute::RQMNAME),
@@ -207,14 +207,14 @@ pub(crate) mod key {
     const BACKOUTS: &[u8] = b"qb";
     const EXPIRED: &[u8] = b"qx";
     const CLEARING: &[u8] = b"qc";
-    const SPECIAL: &[u8] = b"qs";
+    const EXTRA_ATTRIBUTES: &[u8] = b"qs";
 
     pub(crate) fn backouts(id: store::Id) -> Vec<u8> {
         [BACKOUTS, &id.as_u64().to_be_bytes()].concat()
     }
 
-    pub(crate) fn special(id: store::Id) -> Vec<u8> {
-        [SPECIAL, &id.as_u64().to_be_bytes()].concat()
+    pub(crate) fn extra_attributes(id: store::Id) -> Vec<u8> {
+        [EXTRA_ATTRIBUTES, &id.as_u64().to_be_bytes()].concat()
     }
 
     pub(crate) fn expired(number: u64) -> Vec<u8> {
@@ -263,7 +263,7 @@ impl Definition {
 
     /// Decodes a definition from a record.
     pub(crate) fn decode(key: &[u8], record: &[u8]) -> Result<Self, RecordError> {
-        Self::decode_next(key, record, &mut LastDecoded::default())
+        Self::decode_next(key, record, &mut AttributeDecodeCache::default())
     }
 
     /// Like `decode`, for a sequence of records. An attribute whose bytes equal those in the previous record
@@ -271,7 +271,7 @@ impl Definition {
     pub(crate) fn decode_next<'a>(
         key: &'a [u8],
         record: &'a [u8],
-        LastDecoded(last): &mut LastDecoded<'a>,
+        AttributeDecodeCache(last): &mut AttributeDecodeCache<'a>,
     ) -> Result<Self, RecordError> {
         let mut reader = RecordReader { key, rest: record };
         let version = reader.byte()?;
@@ -280,7 +280,7 @@ impl Definition {
         }
         let code = reader.byte()?;
         let kind = KINDS.iter().find(|(known, _)| *known == code).map(|(_, kind)| *kind);
-        let kind = kind.ok_or_else(|| reader.damaged("its kind is not known"))?;
+        let kind = kind.ok_or_else(|| reader.corruption_error("its kind is not known"))?;
         let name =
             Name::from(QName(Chars::truncated(&String::from_utf8_lossy(key.get(2..).unwrap_or_default()))));
         let (number, created_ms, altered_ms) = (reader.number()?, reader.number()?, reader.number()?);
@@ -350,9 +350,9 @@ fn put_value(out: &mut BytesMut, value: &Value) {
 
 /// The most recently decoded attribute at each index of a record.
 #[derive(Default)]
-pub(crate) struct LastDecoded<'a>(Vec<Decoded<'a>>);
+pub(crate) struct AttributeDecodeCache<'a>(Vec<DecodedAttribute<'a>>);
 
-struct Decoded<'a> {
+struct DecodedAttribute<'a> {
     bytes: &'a [u8],
     attribute: Attribute,
     value: Arc<Value>,
@@ -365,13 +365,13 @@ struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    fn damaged(&self, what: &'static str) -> RecordError {
+    fn corruption_error(&self, what: &'static str) -> RecordError {
         RecordError::Damaged { key: key_to_string(self.key), what }
     }
 
     fn slice(&mut self, length: usize) -> Result<&'a [u8], RecordError> {
         let (taken, rest) =
-            self.rest.split_at_checked(length).ok_or_else(|| self.damaged("it is too short"))?;
+            self.rest.split_at_checked(length).ok_or_else(|| self.corruption_error("it is too short"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -391,7 +391,7 @@ impl<'a> RecordReader<'a> {
     }
 
     fn text(&mut self, length: usize) -> Result<&'a str, RecordError> {
-        std::str::from_utf8(self.slice(length)?).map_err(|_| self.damaged("a text is not UTF-8"))
+        std::str::from_utf8(self.slice(length)?).map_err(|_| self.corruption_error("a text is not UTF-8"))
     }
 
     fn short_string(&mut self) -> Result<&'a str, RecordError> {
@@ -399,12 +399,12 @@ impl<'a> RecordReader<'a> {
         self.text(length.into())
     }
 
-    fn attribute(&mut self) -> Result<Decoded<'a>, RecordError> {
+    fn attribute(&mut self) -> Result<DecodedAttribute<'a>, RecordError> {
         let before = self.rest;
         let attribute = Attribute::from_word(self.short_string()?)
-            .ok_or_else(|| self.damaged("an attribute is not known"))?;
+            .ok_or_else(|| self.corruption_error("an attribute is not known"))?;
         let value = Arc::new(self.value(0)?);
-        Ok(Decoded { bytes: &before[..before.len() - self.rest.len()], attribute, value })
+        Ok(DecodedAttribute { bytes: &before[..before.len() - self.rest.len()], attribute, value })
     }
 
     fn value(&mut self, depth: u8) -> Result<Value, RecordError> {
@@ -416,7 +416,7 @@ impl<'a> RecordReader<'a> {
             }
             2 => {
                 let keyword = Keyword::from_word(self.short_string()?);
-                Value::Keyword(keyword.ok_or_else(|| self.damaged("a keyword is not known"))?)
+                Value::Keyword(keyword.ok_or_else(|| self.corruption_error("a keyword is not known"))?)
             }
             3 => Value::Flag(self.byte()? != 0),
             4 => Value::Name(ObjectName(Chars::truncated(self.short_string()?))),
@@ -428,7 +428,7 @@ impl<'a> RecordReader<'a> {
                 let count = u16::from_le_bytes(self.take()?);
                 Value::List((0..count).map(|_| self.value(1)).collect::<Result<_, _>>()?)
             }
-            _ => return Err(self.damaged("a value has an unknown type")),
+            _ => return Err(self.corruption_error("a value has an unknown type")),
         })
     }
 }
@@ -464,7 +464,7 @@ mod tests {
             for before in [*kind, ObjectKind::AliasQueue] {
                 let before =
                     Definition { attributes: Attributes::defaults(before), ..definition.clone() }.encode();
-                let mut last = LastDecoded::default();
+                let mut last = AttributeDecodeCache::default();
                 Definition::decode_next(&key, &before, &mut last).unwrap();
                 assert_eq!(Definition::decode_next(&key, &record, &mut last).unwrap(), definition);
             }

@@ -4,11 +4,11 @@ pub(super) mod ages;
 pub(super) mod clearing;
 pub(super) mod compaction;
 pub(super) mod delayed;
+pub(super) mod extra_attributes;
 pub(super) mod hash;
 pub(super) mod held;
 pub(super) mod index;
 pub(super) mod selection;
-pub(super) mod extra_attributes;
 pub(super) mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +25,9 @@ use crate::mqi::marks::{HandleId, MarkScope, Marks};
 use crate::mqi::verb::Now;
 use crate::mqi::waiting::WaitList;
 use crate::object::{CachedAttributes, Definition, key};
+use crate::queue::extra_attributes::ExtraAttributeTable;
 use crate::queue::index::{Entry, Flags, Index, Key, MatchCriteria};
-use crate::queue::selection::Selection;
-use crate::queue::extra_attributes::SpecialsTable;
+use crate::queue::selection::SelectorCache;
 use crate::trigger::TriggerHistory;
 
 /// A queue of any type.
@@ -83,7 +83,7 @@ pub(crate) struct LocalQueue {
     /// in the index.
     pub(crate) delayed: u64,
     /// The selector state of each handle that has a selector.
-    pub(crate) selections: BTreeMap<HandleId, Selection>,
+    pub(crate) selector_caches: BTreeMap<HandleId, SelectorCache>,
     /// The browse marks.
     pub(crate) marks: Marks,
     /// The earliest expiry time of a browse mark, as registered with the queue manager's timers.
@@ -96,7 +96,7 @@ pub(crate) struct LocalQueue {
     pub(crate) exclusive: bool,
     /// The journal position of the last batch that changed the queue's durable contents. A "no message" reply
     /// must wait until it is durable.
-    pub(crate) changed: Position,
+    pub(crate) last_change_position: Position,
     /// The total number of messages that have expired on this queue.
     pub(crate) expired: u64,
     /// The earliest expiry time of a message, as registered with the expiry sweep.
@@ -150,9 +150,9 @@ impl LocalQueue {
     }
 
     /// Inserts a message into the index, and updates the selections and browse marks.
-    pub(crate) fn insert(&mut self, key: Key, entry: Entry, specials: &SpecialsTable) {
+    pub(crate) fn insert(&mut self, key: Key, entry: Entry, specials: &ExtraAttributeTable) {
         self.index.insert(key, entry, specials.for_entry(&entry));
-        self.selections.values_mut().for_each(|selection| selection.on_insert(key));
+        self.selector_caches.values_mut().for_each(|selection| selection.on_insert(key));
         if !self.marks.is_empty() {
             self.marks.on_insert(key);
         }
@@ -163,7 +163,7 @@ impl LocalQueue {
         if !self.marks.is_empty() {
             self.marks.on_remove(key);
         }
-        self.selections.values_mut().for_each(|selection| selection.on_remove(key));
+        self.selector_caches.values_mut().for_each(|selection| selection.on_remove(key));
         self.index.remove(key)
     }
 
@@ -199,7 +199,7 @@ impl LocalQueue {
     pub(crate) fn required_position(&self, entry: &Entry, start: u32) -> Option<Position> {
         match entry.batch {
             0 => None,
-            Entry::BATCH_OVERFLOW => position_to_await(self.changed),
+            Entry::BATCH_OVERFLOW => position_to_await(self.last_change_position),
             batch => Some(Position { start, batch: batch.into() }),
         }
     }
@@ -212,12 +212,12 @@ pub(crate) fn position_to_await(position: Position) -> Option<Position> {
 
 /// Adds the deletion of a message and of its keyed state to `commit`.
 pub(crate) fn delete_message(entry: &Entry, commit: &mut Commit) {
-    commit.delete(entry.id, entry.place);
+    commit.delete(entry.id, entry.location);
     if entry.persistent() && entry.backouts > 0 {
         commit.remove(key::backouts(entry.id));
     }
-    if entry.flags.contains(Flags::SPECIAL) && entry.survives_restart() {
-        commit.remove(key::special(entry.id));
+    if entry.flags.contains(Flags::EXTRA_ATTRIBUTES) && entry.survives_restart() {
+        commit.remove(key::extra_attributes(entry.id));
     }
 }
 
@@ -307,7 +307,7 @@ pub(crate) struct ExpiredMessages {
     /// Messages that request an expiry report, so their records must be read before deletion.
     unread: BTreeMap<Id, (u64, Entry)>,
     /// The messages in `unread` that the caller has not yet been asked to read.
-    to_request: BTreeSet<Id>,
+    unrequested_reads: BTreeSet<Id>,
 }
 
 impl ExpiredMessages {
@@ -321,7 +321,7 @@ impl ExpiredMessages {
         for key in keys {
             let Some(entry) = local.remove(*key) else { continue };
             if entry.flags.contains(Flags::EXPIRATION) {
-                self.to_request.insert(entry.id);
+                self.unrequested_reads.insert(entry.id);
                 self.unread.insert(entry.id, (number, entry));
             } else {
                 self.to_delete.insert(entry.id, (number, entry));
@@ -333,7 +333,7 @@ impl ExpiredMessages {
     pub(crate) fn set_location(&mut self, id: Id, location: Location) -> bool {
         let entry = self.to_delete.get_mut(&id).or_else(|| self.unread.get_mut(&id));
         let Some((_, entry)) = entry else { return false };
-        entry.place = location;
+        entry.location = location;
         true
     }
 
@@ -344,8 +344,8 @@ impl ExpiredMessages {
 
     /// Returns the messages that the caller must read. Each is returned once.
     pub(crate) fn take_read_requests(&mut self) -> Vec<(Id, Location)> {
-        let to_request = std::mem::take(&mut self.to_request);
-        to_request.into_iter().filter_map(|id| Some((id, self.unread.get(&id)?.1.place))).collect()
+        let to_request = std::mem::take(&mut self.unrequested_reads);
+        to_request.into_iter().filter_map(|id| Some((id, self.unread.get(&id)?.1.location))).collect()
     }
 
     /// Returns the commit that deletes a message whose record has been read.
@@ -353,7 +353,7 @@ impl ExpiredMessages {
         &mut self,
         id: Id,
         directory: &mut Directory,
-        specials: &mut SpecialsTable,
+        specials: &mut ExtraAttributeTable,
         batch: &Batch,
     ) -> Option<Commit> {
         let deleted = self.unread.remove(&id)?;
@@ -367,7 +367,7 @@ impl ExpiredMessages {
     pub(crate) fn write_deletions(
         &mut self,
         directory: &mut Directory,
-        specials: &mut SpecialsTable,
+        specials: &mut ExtraAttributeTable,
         batch: &mut Batch,
     ) {
         if self.to_delete.is_empty() {
@@ -386,7 +386,7 @@ impl ExpiredMessages {
 fn delete_expired(
     deleted: impl IntoIterator<Item = (u64, Entry)>,
     directory: &mut Directory,
-    specials: &mut SpecialsTable,
+    specials: &mut ExtraAttributeTable,
     batch: &Batch,
     commit: &mut Commit,
 ) {
@@ -398,7 +398,7 @@ fn delete_expired(
             local.expired += 1;
             counters.insert(number, local.expired);
             if entry.survives_restart() {
-                local.changed = batch.position();
+                local.last_change_position = batch.position();
             }
         }
     }

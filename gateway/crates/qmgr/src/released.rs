@@ -8,18 +8,24 @@ use mqsc::{Display, DisplayedObject, Name, ObjectKind};
 use store::{Batch, DiskSpace, Id, Location, UnitId};
 
 use crate::{
-    CallId, CallOutcome, CallRefusal, CalledChannel, ChannelMessage, ChannelRun, ConfirmedBatch, ConnId,
-    Disposal, DisposalError, Effect, Event, InDoubtReport, Mismatch, Now, PartnerCall, QueueManager,
-    TlsSession, UndeliverableMessage,
+    CallId, ChannelInstanceId, ChannelMessage, ConfirmedBatch, ConnId, Disposal, DisposalError, Effect,
+    Event, IdMismatch, InDoubtReport, Now, PartnerConnectError, PartnerConnectOutcome, PartnerConnectRequest,
+    QueueManager, RequestedChannel, TlsSession, UndeliverableMessage,
 };
 use crate::{Context, IdCheck};
 
 pub use crate::{
-    AccessRefusal as Refused, ConditionStatus as ConditionFound, ConnectionKind as Entrance,
-    ConnectionOrigin as Arrival, DisposalError as NowhereToGo, GetResult as Got,
-    InDoubtReport as DoubtReport, InquireResult as Inquired, LockOwner as Holder, LockedMessage as Locked,
-    NegotiatedParameters as ChannelBound, NoMessage as NotGot, ResyncInfo as Standing,
-    UndeliverableMessage as ChannelLetter, UndeliveredAction as Undelivered,
+    AccessRefusal as Refused, ChannelEndReason as ChannelEnding, ChannelInstanceId as ChannelRun,
+    ChannelStartSource as StartedBy, ConditionStatus as ConditionFound, ConnectResponse as Connected,
+    ConnectionKind as Entrance, ConnectionOrigin as Arrival, DisposalError as NowhereToGo, GetResult as Got,
+    IdMismatch as Mismatch, InDoubtReport as DoubtReport, InquireResult as Inquired, LockOwner as Holder,
+    LockedMessage as Locked, NegotiatedParameters as ChannelBound, NoMessage as NotGot,
+    OpenResponse as Opened, PartnerConnectError as CallRefusal, PartnerConnectOutcome as CallOutcome,
+    PartnerConnectRequest as PartnerCall, PingTarget as PingPlan, PutIdentity as Putter,
+    PutResponse as PutDone, RecordReadRequest as ReadFirst, RequestedChannel as CalledChannel,
+    ResyncInfo as Standing, SegmentLocation as Part, SelectorScan as Scan, TransactionalPut as UnitPut,
+    TriggerStartError as NotTriggered, UndeliverableMessage as ChannelLetter,
+    UndeliveredAction as Undelivered,
 };
 
 impl QueueManager {
@@ -37,11 +43,11 @@ impl QueueManager {
     pub fn called_channel_over(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<&TlsSession>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<CalledChannel, CallRefusal> {
+    ) -> Result<RequestedChannel, PartnerConnectError> {
         self.called_channel_with_tls(now, call, tls, batch, out)
     }
 
@@ -49,11 +55,11 @@ impl QueueManager {
     pub fn channel_called_over(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<Arc<TlsSession>>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> CallOutcome {
+    ) -> PartnerConnectOutcome {
         self.channel_called_with_tls(now, call, tls, batch, out)
     }
 
@@ -63,7 +69,7 @@ impl QueueManager {
     }
 
     #[doc(hidden)]
-    pub fn channel_pauses(&mut self, run: ChannelRun) {
+    pub fn channel_pauses(&mut self, run: ChannelInstanceId) {
         self.pause_channel(run);
     }
 
@@ -71,7 +77,7 @@ impl QueueManager {
     pub fn channel_gives_up(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         message: ChannelMessage,
         reason: Reason,
         batch: &mut Batch,
@@ -84,7 +90,7 @@ impl QueueManager {
     pub fn channel_confirms(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         last: LastBatch,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -93,7 +99,7 @@ impl QueueManager {
     }
 
     #[doc(hidden)]
-    pub fn channel_binds(&mut self, run: ChannelRun, connection: String) {
+    pub fn channel_binds(&mut self, run: ChannelInstanceId, connection: String) {
         self.channel_connected(run, connection);
     }
 
@@ -101,7 +107,7 @@ impl QueueManager {
     pub fn channel_sets_aside(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         id: Id,
         letter: UndeliverableMessage,
         batch: &mut Batch,
@@ -111,12 +117,12 @@ impl QueueManager {
     }
 
     #[doc(hidden)]
-    pub fn channel_skips(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
+    pub fn channel_skips(&mut self, run: ChannelInstanceId, id: Id, batch: &mut Batch) {
         self.channel_skip_message(run, id, batch);
     }
 
     #[doc(hidden)]
-    pub fn channel_asks(&mut self, run: ChannelRun) {
+    pub fn channel_asks(&mut self, run: ChannelInstanceId) {
         self.channel_confirm_requested(run);
     }
 
@@ -146,7 +152,7 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         call: CallId,
-        mismatch: Mismatch,
+        mismatch: IdMismatch,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {

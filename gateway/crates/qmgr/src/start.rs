@@ -17,18 +17,18 @@ use crate::local::LockOwner;
 use crate::manager::QueueManager;
 use crate::monitoring::settings::MonitoringSettings;
 use crate::monitoring::statistics::Statistics;
-use crate::mqi::scan::Scans;
+use crate::mqi::scan::ScanScheduler;
 use crate::mqi::verb::Now;
 use crate::object::defaults;
-use crate::object::{Definition, DefinitionType, LastDecoded, is_other_object_key, key};
-use crate::queue::ages::Ages;
+use crate::object::{AttributeDecodeCache, Definition, DefinitionType, is_other_object_key, key};
+use crate::queue::ages::MessageAgeTracker;
 use crate::queue::clearing;
 use crate::queue::clearing::ClearedMessages;
 use crate::queue::delayed::DelayedMessages;
-use crate::queue::held::{HeldMessage, HeldTable};
+use crate::queue::extra_attributes::{ExtraAttributeTable, ExtraAttributes};
+use crate::queue::held::{HeldMessage, HeldMessageTable};
 use crate::queue::index::{Entry, Flags};
-use crate::queue::extra_attributes::{SpecialAttributes, SpecialsTable};
-use crate::queue::sweep::Sweep;
+use crate::queue::sweep::ExpirySweep;
 use crate::queue::{Directory, ExpiredMessages, QueueObject};
 use crate::settings::Settings;
 use crate::trigger::Triggers;
@@ -36,7 +36,7 @@ use crate::trigger::Triggers;
 /// The recovered state of messages that is stored apart from their records.
 struct MessageState<'a> {
     backouts: &'a BTreeMap<u64, u16>,
-    specials: &'a BTreeMap<u64, SpecialAttributes>,
+    extra_attributes: &'a BTreeMap<u64, ExtraAttributes>,
     clearing: &'a BTreeMap<u64, Id>,
     in_doubt: &'a BTreeMap<Id, LockOwner>,
 }
@@ -73,8 +73,8 @@ impl QueueManager {
         let mut manager = Self {
             hash_key,
             command_server_running: command_server::starts_automatically(&own_definition.attributes),
-            own_definition,
-            own_definition_position: if is_first_start { batch.position() } else { Position::default() },
+            qmgr_definition: own_definition,
+            qmgr_definition_position: if is_first_start { batch.position() } else { Position::default() },
             directory: stored.directory,
             other_definitions: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -82,10 +82,10 @@ impl QueueManager {
             tls_sessions: BTreeMap::new(),
             client_sockets: BTreeMap::new(),
             units: BTreeMap::new(),
-            held: HeldTable::default(),
+            held: HeldMessageTable::default(),
             locks: BTreeSet::new(),
             deadlines: BTreeSet::new(),
-            next_turn: 0,
+            next_waiter_seq: 0,
             // Start above every number in use, even if the reservation is lower. Reusing a number would merge
             // the messages of two queues.
             next_number: stored.numbers_reserved.max(stored.highest_number.saturating_add(1)),
@@ -94,51 +94,51 @@ impl QueueManager {
             id_base_counter: 0,
             expired: ExpiredMessages::default(),
             delayed: DelayedMessages::default(),
-            scans: Scans::default(),
+            scans: ScanScheduler::default(),
             pending_reads: BTreeMap::new(),
             mark_deadlines: BTreeSet::new(),
-            specials: SpecialsTable::default(),
+            extra_attributes: ExtraAttributeTable::default(),
             running: RunningObjects::default(),
             triggers: Triggers::new(now.instant),
             channels: stored.channels,
             rules: stored.rules,
             watched: BTreeSet::new(),
-            drained: DrainSet::default(),
-            diverted: None,
-            arrived: BTreeSet::new(),
+            drain_set: DrainSet::default(),
+            xmitq_override: None,
+            queues_with_arrivals: BTreeSet::new(),
             dirty: BTreeSet::new(),
             started_ms: now.wall_ms,
             quiescing: false,
             stopping: false,
             disk_space: DiskSpace::Enough,
-            sweep: Sweep::default(),
+            sweep: ExpirySweep::default(),
             clearing: ClearedMessages::default(),
             clear_at: None,
             highest_id: Id::new(batch.start(), 0),
             orphans: 0,
-            tallies: crate::monitoring::tally::Tallies::default(),
+            undelivered_counters: crate::monitoring::tally::UndeliveredCounters::default(),
             pending_events: Vec::new(),
             monitoring,
             statistics: Statistics::default(),
-            ages: Ages::new(now),
+            ages: MessageAgeTracker::new(now),
             command_user: None,
             last_step: now.instant,
             settings,
         };
-        for definition in stored.others {
+        for definition in stored.other_definitions {
             manager.other_definitions.insert((definition.kind.namespace(), definition.name), definition);
         }
         if let Some(record) = &stored.ages {
             manager.ages.recover(key::AGES, record)?;
         }
-        manager.channels.seed_run_ids(batch.start());
-        let in_doubt = manager.channels.in_doubt();
+        manager.channels.seed_instance_ids(batch.start());
+        let in_doubt = manager.channels.in_doubt_messages();
         manager.recover_messages(
             now,
             recovered,
             MessageState {
                 backouts: &stored.backouts,
-                specials: &stored.specials,
+                extra_attributes: &stored.extra_attributes,
                 clearing: &stored.clearing,
                 in_doubt: &in_doubt,
             },
@@ -166,10 +166,10 @@ impl QueueManager {
         if !is_first_start
             && stored.defaults < 3
             && manager.settings.dev_objects
-            && has_default_conn_auth(&manager.own_definition.attributes)
+            && has_default_conn_auth(&manager.qmgr_definition.attributes)
         {
-            manager.own_definition.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
-            commit.set(manager.own_definition.key(), manager.own_definition.encode());
+            manager.qmgr_definition.attributes.set(Attribute::CONNAUTH, defaults::dev_conn_auth());
+            commit.set(manager.qmgr_definition.key(), manager.qmgr_definition.encode());
         }
         // The gateway needs its transmission queue, so recreate it if it was deleted.
         let gateway = defaults::gateway_queue(&manager.settings);
@@ -192,7 +192,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         recovered: &Recovered,
-        MessageState { backouts, specials, clearing, in_doubt }: MessageState<'_>,
+        MessageState { backouts, extra_attributes, clearing, in_doubt }: MessageState<'_>,
         commit: &mut Commit,
     ) {
         for message in recovered.messages.iter().filter(|message| message.owner.0 >> 63 == 0) {
@@ -205,12 +205,12 @@ impl QueueManager {
             }
             let backouts = backouts.get(&message.id.as_u64()).copied().unwrap_or_default();
             let (number, mut entry) = (message.owner.0, recovered_entry(message, backouts));
-            if let Some(special) = specials.get(&message.id.as_u64()) {
+            if let Some(special) = extra_attributes.get(&message.id.as_u64()) {
                 entry.flags = special
                     .flags()
                     .with(Flags::PERSISTENT, message.persistent)
                     .with(Flags::NPM_HIGH, !message.persistent);
-                self.specials.add(message.id, *special);
+                self.extra_attributes.add(message.id, *special);
             }
             if clearing.get(&number).is_some_and(|up_to| message.id <= *up_to) {
                 self.clearing.recover(number, message.priority, message.order, entry);
@@ -233,18 +233,22 @@ impl QueueManager {
                 self.locks.insert((*lock_owner, id));
                 continue;
             }
-            if let Some(due_ms) = self.specials.pending_due_time(&entry, now) {
+            if let Some(due_ms) = self.extra_attributes.pending_due_time(&entry, now) {
                 self.delay(now, HeldMessage { queue: number, key, entry }, due_ms);
                 continue;
             }
-            local.insert(key, entry, &self.specials);
+            local.insert(key, entry, &self.extra_attributes);
             if entry.expiry_ms != 0 {
                 self.sweep.schedule(number, local, entry.expiry_ms);
             }
         }
         // Remove the extra attributes of messages that no longer exist.
-        for id in specials.keys().map(|id| Id::from_u64(*id)).filter(|id| self.specials.get(*id).is_none()) {
-            commit.remove(key::special(id));
+        for id in extra_attributes
+            .keys()
+            .map(|id| Id::from_u64(*id))
+            .filter(|id| self.extra_attributes.get(*id).is_none())
+        {
+            commit.remove(key::extra_attributes(id));
         }
         // Remove clearing records whose remaining messages were non-persistent and did not survive the
         // restart.
@@ -259,7 +263,7 @@ fn recovered_entry(message: &RecoveredMessage, backouts: u16) -> Entry {
         id: message.id,
         expiry_ms: message.expiry_ms,
         tags: message.tags,
-        place: message.place,
+        location: message.place,
         body_length: message.body_length,
         batch: 0,
         backouts,
@@ -289,7 +293,7 @@ fn initial_definition(settings: &Settings, now: Now) -> Definition {
 struct StoredState {
     q_mgr: Option<Definition>,
     directory: Directory,
-    others: Vec<Definition>,
+    other_definitions: Vec<Definition>,
     hash_key: Option<[u64; 2]>,
     numbers_reserved: u64,
     /// The highest object number in use.
@@ -302,7 +306,7 @@ struct StoredState {
     /// The backout counts, by message id.
     backouts: BTreeMap<u64, u16>,
     /// The extra attributes, by message id.
-    specials: BTreeMap<u64, SpecialAttributes>,
+    extra_attributes: BTreeMap<u64, ExtraAttributes>,
     /// For each queue number, the message id up to which the queue was cleared.
     clearing: BTreeMap<u64, Id>,
     channels: Channels,
@@ -311,7 +315,7 @@ struct StoredState {
 impl StoredState {
     fn decode(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
         let mut stored = Self { numbers_reserved: 1, ..Self::default() };
-        let (mut expired, mut last) = (BTreeMap::new(), LastDecoded::default());
+        let (mut expired, mut last) = (BTreeMap::new(), AttributeDecodeCache::default());
         for (key, value) in &recovered.keyed {
             let damaged =
                 |what| RecordError::Damaged { key: String::from_utf8_lossy(key).into_owned(), what };
@@ -325,7 +329,7 @@ impl StoredState {
                 _ if is_other_object_key(key) => {
                     let definition = Definition::decode_next(key, value, &mut last)?;
                     stored.highest_number = stored.highest_number.max(definition.number);
-                    stored.others.push(definition);
+                    stored.other_definitions.push(definition);
                 }
                 Some(b"qM") => stored.q_mgr = Some(Definition::decode(key, value)?),
                 Some(key::HASH) => {
@@ -357,7 +361,7 @@ impl StoredState {
                 }
                 Some(b"qs") => {
                     let id = key::parse_number(key).ok_or_else(|| damaged("its key has no id"))?;
-                    stored.specials.insert(id, SpecialAttributes::decode(key, value)?);
+                    stored.extra_attributes.insert(id, ExtraAttributes::decode(key, value)?);
                 }
                 Some(b"qc") => {
                     let queue = key::parse_number(key).ok_or_else(|| damaged("its key has no number"))?;

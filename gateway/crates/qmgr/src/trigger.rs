@@ -75,7 +75,7 @@ pub(crate) struct Triggers {
     ready: VecDeque<Trigger>,
     /// Events other than puts that await evaluation, by queue.
     pending_events: BTreeMap<u64, TriggerEvent>,
-    putting: Option<PutInProgress>,
+    put_in_progress: Option<PutInProgress>,
     /// Warnings to log for the administrator.
     warnings: Vec<String>,
     /// The number of trigger messages that neither their initiation queue nor the dead-letter queue accepted.
@@ -85,7 +85,15 @@ pub(crate) struct Triggers {
 impl Triggers {
     pub(crate) fn new(started: Instant) -> Self {
         let (waiting, ready, pending_events) = (BTreeMap::new(), VecDeque::new(), BTreeMap::new());
-        Self { started, waiting, ready, pending_events, putting: None, warnings: Vec::new(), dropped: 0 }
+        Self {
+            started,
+            waiting,
+            ready,
+            pending_events,
+            put_in_progress: None,
+            warnings: Vec::new(),
+            dropped: 0,
+        }
     }
 
     /// Returns `true` if there is nothing to do.
@@ -154,7 +162,7 @@ impl QueueManager {
         messages: u64,
         batch: &mut Batch,
     ) {
-        if self.triggers.putting == Some(PutInProgress::TriggerMessage) {
+        if self.triggers.put_in_progress == Some(PutInProgress::TriggerMessage) {
             return;
         }
         let event = TriggerEvent::Put { priority: first.entry.priority, before, messages };
@@ -164,7 +172,7 @@ impl QueueManager {
     }
 
     /// Handles the backout of a put. With TRIGTYPE(EVERY), its trigger message is cancelled too.
-    pub(crate) fn trigger_backed_out(&mut self, message: Id) {
+    pub(crate) fn on_put_backed_out(&mut self, message: Id) {
         if let Some(Trigger { queue, cause, .. }) = self.triggers.resolve(message, false)
             && let Some(local) = self.directory.local_mut(queue)
         {
@@ -200,15 +208,16 @@ impl QueueManager {
     ) -> Option<Trigger> {
         let object = self.directory.get(number)?;
         let context = TriggerContext { manager: self, object, event, now: now.instant };
-        if let Some(unmet) = context.first_unmet() {
+        if let Some(unmet) = context.first_unmet_condition() {
             self.record_unmet_condition(now, number, event, unmet);
             return None;
         }
         let body = message::body(&context, self.ccsid());
         let TriggerAttributes { init_q, kind, .. } = object.attrs.trigger;
-        let from_dead_letter = self.triggers.putting == Some(PutInProgress::DeadLetter);
+        let from_dead_letter = self.triggers.put_in_progress == Some(PutInProgress::DeadLetter);
         if let Some(local) = self.directory.local_mut(number) {
-            (local.trigger_history.triggered, local.trigger_history.last_warning) = (Some(now.instant), None);
+            (local.trigger_history.last_triggered, local.trigger_history.last_warning) =
+                (Some(now.instant), None);
             local.trigger_history.record(now.wall_ms, event.into(), TriggerOutcome::Triggered);
         }
         if kind == TriggerType::Depth {
@@ -281,10 +290,10 @@ impl QueueManager {
         let message =
             GeneratedMessage { queue: init_q, q_mgr: QMgrName::BLANK, md: md.clone(), body: body.clone() };
         let mut held = Vec::new();
-        self.triggers.putting = Some(PutInProgress::TriggerMessage);
+        self.triggers.put_in_progress = Some(PutInProgress::TriggerMessage);
         let put = self.put_generated(now, message, Rights::Admin, None, batch, &mut held);
         if let Err(reason) = put {
-            self.triggers.putting = Some(PutInProgress::DeadLetter);
+            self.triggers.put_in_progress = Some(PutInProgress::DeadLetter);
             let letter = UndeliverableMessage { reason, queue: init_q, q_mgr: self.settings.name, md, body };
             let dead_letter_result = match from_dead_letter {
                 true => Err(reason),
@@ -303,7 +312,7 @@ impl QueueManager {
                 }
             }
         }
-        self.triggers.putting = None;
+        self.triggers.put_in_progress = None;
         self.make_visible(now, held, None, batch, out);
     }
 }

@@ -71,7 +71,7 @@ fn run_case(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usi
                     for number in messages..messages + batch_messages {
                         builder.message(number as u64 % OWNERS, &body);
                     }
-                    builder.batch.keyed(None, mark_change(messages as u64));
+                    builder.batch.keyed(None, device_state_change(messages as u64));
                 });
                 messages += batch_messages;
                 core.wait(last, in_flight);
@@ -98,7 +98,7 @@ fn run_case(args: &Args, slice: Duration, body_bytes: usize, batch_messages: usi
 }
 
 /// Returns the key change that accompanies a device's put.
-fn mark_change(number: u64) -> KeyedChange {
+fn device_state_change(number: u64) -> KeyedChange {
     let key = [b"mark/".as_slice(), &(number % OWNERS).to_be_bytes()].concat();
     KeyedChange { key, value: Some(number.to_le_bytes().repeat(2).into()) }
 }

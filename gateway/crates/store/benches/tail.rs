@@ -63,8 +63,8 @@ struct Latencies {
     p50: Vec<f64>,
     p99: Vec<f64>,
     max: Vec<f64>,
-    touched_p99: Vec<f64>,
-    touched_percent: Vec<f64>,
+    contended_p99: Vec<f64>,
+    contended_percent: Vec<f64>,
 }
 
 impl Latencies {
@@ -74,8 +74,8 @@ impl Latencies {
         self.p50.push(rig::percentile(&all, 50));
         self.p99.push(rig::percentile(&all, 99));
         self.max.push(rig::percentile(&all, 100));
-        self.touched_p99.push(rig::percentile(&touched, 99));
-        self.touched_percent.push(touched.len() as f64 * 100.0 / puts.len() as f64);
+        self.contended_p99.push(rig::percentile(&touched, 99));
+        self.contended_percent.push(touched.len() as f64 * 100.0 / puts.len() as f64);
     }
 }
 
@@ -120,7 +120,7 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
         bench.prepare(load, args.pick(256 << 20, 192 << 20), preload_count);
         // Alternate the order, so that neither measurement is favoured.
         for quiet_now in [run % 2 == 0, run % 2 == 1] {
-            bench.core.settle();
+            bench.core.wait_for_background_work();
             if quiet_now {
                 quiet.add(&bench.measure_quiet());
             } else {
@@ -146,8 +146,8 @@ fn measure(args: &Args, load: Load, batch_messages: usize) {
         load.name(),
         rig::ratio(&busy.p50, &quiet.p50),
         rig::ratio(&busy.p99, &quiet.p99),
-        rig::median(&busy.touched_percent),
-        rig::median(&busy.touched_p99),
+        rig::median(&busy.contended_percent),
+        rig::median(&busy.contended_p99),
         rig::median(&work_done)
     );
     bench.core.close();
@@ -186,7 +186,7 @@ impl Bench {
         let (started, mut puts) = (Instant::now(), Vec::new());
         while started.elapsed() < self.slice {
             let put = Instant::now();
-            let last = self.core.bare_turn(|builder| {
+            let last = self.core.turn_without_maintenance(|builder| {
                 (0..self.batch_messages).for_each(|owner| _ = builder.message(owner as u64, &self.body));
             });
             self.core.wait(last, 1);

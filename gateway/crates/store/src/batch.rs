@@ -44,7 +44,7 @@ pub struct NewMessage {
 
 impl NewMessage {
     /// Returns the index entry that a restart would find for this message once it is committed.
-    pub fn recovered(&self, stored: &Stored) -> RecoveredMessage {
+    pub fn recovered(&self, stored: &MessagePlacement) -> RecoveredMessage {
         RecoveredMessage {
             id: stored.id,
             owner: self.owner,
@@ -62,7 +62,7 @@ impl NewMessage {
 
 /// The id, order key and location assigned to a [`NewMessage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stored {
+pub struct MessagePlacement {
     /// The message id.
     pub id: Id,
     /// The order key.
@@ -137,7 +137,7 @@ pub struct Prepare {
 #[derive(Debug, Clone)]
 pub enum Op {
     /// A message.
-    Message(Stored, NewMessage),
+    Message(MessagePlacement, NewMessage),
     /// A change of keyed state. It takes effect when its unit commits, or immediately if it has no unit.
     Keyed(Option<UnitId>, KeyedChange),
     /// A commit record.
@@ -157,7 +157,7 @@ pub struct MovedRecord {
     pub(crate) from: Location,
     pub(crate) bytes: Bytes,
     /// Whether the record's unit is still open or prepared.
-    pub(crate) undecided: bool,
+    pub(crate) is_unit_pending: bool,
     pub(crate) kind: MovedKind,
 }
 
@@ -244,12 +244,12 @@ impl Batch {
     }
 
     /// Adds a message, and returns its assigned id and location. Envelope and body may total up to 1 GiB.
-    pub fn message(&mut self, message: NewMessage) -> Stored {
+    pub fn message(&mut self, message: NewMessage) -> MessagePlacement {
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
         let order = message.order.unwrap_or(id.as_u64());
-        let location = self.allocate(record::message_length(&message), 1, record::MESSAGE_LINE);
-        let stored = Stored { id, order, place: location };
+        let location = self.allocate(record::message_length(&message), 1, record::MESSAGE_FOOTER_ENTRY);
+        let stored = MessagePlacement { id, order, place: location };
         self.messages.push(self.ops.len() as u32);
         if let Some(file) = &message.file {
             self.file_bytes = self.file_bytes.saturating_add(file.reference.length as usize);
@@ -260,7 +260,7 @@ impl Batch {
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
-        let location = self.allocate(record::keyed_length(&change), 1, record::SHORT_LINE);
+        let location = self.allocate(record::keyed_length(&change), 1, record::SHORT_FOOTER_ENTRY);
         self.push(Op::Keyed(unit, change), location);
     }
 
@@ -268,7 +268,7 @@ impl Batch {
     pub fn commit(&mut self, commit: Commit) {
         if !commit.is_empty() {
             let records = 1 + commit.changes.len() as u32;
-            let lines = u64::from(records) * record::SHORT_LINE;
+            let lines = u64::from(records) * record::SHORT_FOOTER_ENTRY;
             let location = self.allocate(record::commit_length(&commit), records, lines);
             self.push(Op::Commit(commit), location);
         }
@@ -276,19 +276,19 @@ impl Batch {
 
     /// Rolls back a unit. `written` lists the messages that were written in it.
     pub fn back_out(&mut self, unit: UnitId, written: Vec<Deletion>) {
-        let location = self.allocate(record::SHORT_HEAD, 1, record::SHORT_LINE);
+        let location = self.allocate(record::SHORT_HEAD, 1, record::SHORT_FOOTER_ENTRY);
         self.push(Op::BackOut(unit, written), location);
     }
 
     /// Adds a prepare record, which makes the unit survive a restart.
     pub fn prepare(&mut self, prepare: Prepare) {
-        let location = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_LINE);
+        let location = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_FOOTER_ENTRY);
         self.push(Op::Prepare(prepare), location);
     }
 
     /// Adds copies of records for compaction, and returns their new locations.
     pub(crate) fn add_moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Location> {
-        let lines = record::moved_lines_length(&moved);
+        let lines = record::moved_footer_length(&moved);
         let location = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines);
         let locations = record::moved_locations(&moved, location).collect();
         self.push(Op::Moved(moved), location);
@@ -319,7 +319,7 @@ impl Batch {
     }
 
     /// Returns the message with this id, if it is in this batch.
-    pub(crate) fn find(&self, id: Id) -> Option<(&Stored, &NewMessage)> {
+    pub(crate) fn find(&self, id: Id) -> Option<(&MessagePlacement, &NewMessage)> {
         let first = self.next_id.checked_sub(self.messages.len() as u64)?;
         let index = usize::try_from(id.counter().checked_sub(first)?).ok()?;
         match self.ops.get(*self.messages.get(index)? as usize)? {

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::files::{Files, failed};
-use crate::planted::{Bug, is_planted};
+use crate::files::{Files, map_io_error};
+use crate::planted::{Bug, is_injected};
 use crate::{Id, StoreError};
 
 /// The size above which a body should be stored in its own file (store.md#files).
@@ -19,7 +19,7 @@ pub const BODY_FILE_BYTES: usize = 1 << 20;
 pub(crate) const DIRECTORY: &str = "bodies";
 
 /// Returns the relative path of the body file with this number.
-pub(crate) fn path_of(number: u64) -> String {
+pub(crate) fn body_file_path(number: u64) -> String {
     format!("{DIRECTORY}/{number}")
 }
 
@@ -60,7 +60,7 @@ impl BodyFile {
 
     /// Removes the file. The deletion of the last record that referred to it must be durable.
     pub(crate) fn remove(&self) {
-        let (files, path) = (self.guard.files.as_ref(), path_of(self.reference.number));
+        let (files, path) = (self.guard.files.as_ref(), body_file_path(self.reference.number));
         if let Err(error) = files.remove(&path) {
             tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
         }
@@ -69,19 +69,19 @@ impl BodyFile {
     /// Reads the file, and verifies its length and checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>, StoreError> {
         let BodyFileRef { number, length, checksum } = self.reference;
-        let (files, path) = (self.guard.files.as_ref(), path_of(number));
+        let (files, path) = (self.guard.files.as_ref(), body_file_path(number));
         let damaged = |problem: &str| StoreError::Damaged {
             path: files.display_path(&path),
             offset: 0,
             what: problem.to_owned(),
         };
-        let file = files.open(&path).map_err(failed(files, "open", &path))?;
+        let file = files.open(&path).map_err(map_io_error(files, "open", &path))?;
         let file = file.ok_or_else(|| damaged("a body file is missing"))?;
-        if file.length().map_err(failed(files, "read", &path))? != length {
+        if file.length().map_err(map_io_error(files, "read", &path))? != length {
             return Err(damaged("a body file has the wrong length"));
         }
         let mut bytes = vec![0; usize::try_from(length).map_err(|_| damaged("it is too long"))?];
-        let read = file.read_at(&mut bytes, 0).map_err(failed(files, "read", &path))?;
+        let read = file.read_at(&mut bytes, 0).map_err(map_io_error(files, "read", &path))?;
         if read != bytes.len() || crc32fast::hash(&bytes) != checksum {
             return Err(damaged("a body file does not match its checksum"));
         }
@@ -108,7 +108,7 @@ impl RemovalGuard {
 impl Drop for RemovalGuard {
     fn drop(&mut self) {
         if !self.is_referenced.load(Ordering::Acquire) {
-            let (files, path) = (Arc::clone(&self.files), path_of(self.number));
+            let (files, path) = (Arc::clone(&self.files), body_file_path(self.number));
             let remove = move || {
                 if let Err(error) = files.remove(&path) {
                     tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
@@ -144,17 +144,17 @@ impl BodyFiles {
     /// not call it.
     pub fn write(&self, bytes: &[u8]) -> Result<BodyFile, StoreError> {
         let number = Id::new(self.start, self.next.fetch_add(1, Ordering::Relaxed)).as_u64();
-        let (files, path) = (self.files.as_ref(), path_of(number));
+        let (files, path) = (self.files.as_ref(), body_file_path(number));
         let reference = BodyFileRef { number, length: bytes.len() as u64, checksum: crc32fast::hash(bytes) };
-        let file = files.create(&path, reference.length).map_err(failed(files, "create", &path))?;
+        let file = files.create(&path, reference.length).map_err(map_io_error(files, "create", &path))?;
         // Create the handle first, so that any failure below removes the file.
         let body = self.handle(reference);
-        file.write_at(bytes, 0).map_err(failed(files, "write", &path))?;
-        if is_planted(Bug::BodyNotSynced) {
+        file.write_at(bytes, 0).map_err(map_io_error(files, "write", &path))?;
+        if is_injected(Bug::BodyNotSynced) {
             return Ok(body);
         }
-        file.sync().map_err(failed(files, "sync", &path))?;
-        files.sync_directory(DIRECTORY).map_err(failed(files, "sync", DIRECTORY))?;
+        file.sync().map_err(map_io_error(files, "sync", &path))?;
+        files.sync_directory(DIRECTORY).map_err(map_io_error(files, "sync", DIRECTORY))?;
         Ok(body)
     }
 

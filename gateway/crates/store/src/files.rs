@@ -83,7 +83,7 @@ pub(crate) trait File: Send + Sync + Debug {
 }
 
 /// Returns a function that converts an I/O error into a [`StoreError`] naming the action and the file.
-pub(crate) fn failed(
+pub(crate) fn map_io_error(
     files: &dyn Files,
     action: &'static str,
     path: &str,

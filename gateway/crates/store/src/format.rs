@@ -50,12 +50,12 @@ impl<'a> Cursor<'a> {
 }
 
 /// Appends little-endian integers to a buffer.
-pub(crate) trait Append {
+pub(crate) trait WriteLittleEndian {
     fn put_u32(&mut self, value: u32);
     fn put_u64(&mut self, value: u64);
 }
 
-impl Append for Vec<u8> {
+impl WriteLittleEndian for Vec<u8> {
     fn put_u32(&mut self, value: u32) {
         self.extend_from_slice(&value.to_le_bytes());
     }

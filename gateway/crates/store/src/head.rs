@@ -47,12 +47,12 @@ impl JournalHead {
 
     /// Allocates a block for a sync marker, if the journal is written up to `written` and that offset is not
     /// reserved.
-    pub(crate) fn take_mark(&self, written: JournalOffset) -> Option<JournalOffset> {
+    pub(crate) fn allocate_sync_marker(&self, written: JournalOffset) -> Option<JournalOffset> {
         let mut state = self.lock();
         if state.has_open_batch || state.pending_checkpoints > 0 || state.layout.next_offset() != written {
             return None;
         }
-        state.layout.take_mark()
+        state.layout.allocate_sync_marker()
     }
 
     /// Switches to the next segment, whose first block is for a sync marker, and returns the end of the old

@@ -20,7 +20,7 @@ const PACK_EVENTS: usize = 256;
 const EXTENT: &[u8] = b"extent1";
 /// The name of a sidecar file (see [`Folder`]) that is non-empty while sled is being opened. If damage
 /// crashes the process at that point, the next startup deletes the history.
-const OPENING_NOTE: &str = "opening";
+const OPENING_MARKER: &str = "opening";
 
 /// An event. The first number is its wall-clock time in milliseconds; the caller defines the others.
 pub type Event = [u64; 4];
@@ -71,11 +71,11 @@ impl History {
         let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
         let mut history = Self { folder, age_ms_max, bytes_max, extents: VecDeque::new(), newest: None };
         let (numbers, is_suspect) =
-            (history.folder.tables(), !history.folder.read_note(OPENING_NOTE).is_empty());
+            (history.folder.tables(), !history.folder.read_sidecar(OPENING_MARKER).is_empty());
         if numbers.is_empty() {
             return history;
         }
-        history.folder.write_note(OPENING_NOTE, b"1");
+        history.folder.write_sidecar(OPENING_MARKER, b"1");
         for number in numbers {
             history.newest = (!is_suspect).then(|| history.reopen(number)).flatten();
             if history.newest.is_none() {
@@ -83,7 +83,7 @@ impl History {
                 history.folder.delete(number);
             }
         }
-        history.folder.write_note(OPENING_NOTE, b"");
+        history.folder.write_sidecar(OPENING_MARKER, b"");
         history
     }
 

@@ -27,16 +27,16 @@ use indexer::{Flush, Indexer, Shared, Worker};
 use lookup::Query;
 pub use lookup::{Candidates, Lookup};
 pub use manifest::IndexStat;
-pub(crate) use manifest::{IndexedSegment, stopped_stat};
+pub(crate) use manifest::{IndexedSegment, read_offline_stats};
 pub(crate) use row::Row;
 pub(crate) use saved::SavedIndex;
-pub use scratch::ColdIndex;
+pub use scratch::ScratchIndex;
 
 use crate::format::checkpoint::Checkpoint;
 use crate::journal::Segments;
 use crate::layout::JournalOffset;
 use crate::ledger::Ledger;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::table::Folder;
 use crate::{Batch, DiskSpace, Id, Op, OwnerId, RecoveredMessage, StoreError};
 
@@ -102,13 +102,13 @@ pub(crate) struct Index {
     buffer: Buffer,
     epoch: u64,
     /// Earlier buffers that the indexer has not published yet, with their epochs.
-    frozen: VecDeque<(u64, Arc<Buffer>)>,
+    frozen_buffers: VecDeque<(u64, Arc<Buffer>)>,
     /// The flush of the checkpoint that is being written.
     staged: Option<Flush>,
     /// The ids of the queues whose messages may be loaded in memory.
-    open: HashSet<u64>,
+    loaded_owners: HashSet<u64>,
     /// Summaries that changed since the last checkpoint.
-    changed: HashMap<u64, Summary>,
+    changed_summaries: HashMap<u64, Summary>,
     /// The summaries found at startup, until the caller takes them.
     recovered: Vec<(OwnerId, Summary)>,
     last_retry: Option<Instant>,
@@ -123,7 +123,7 @@ pub(crate) struct RecoveredIndex {
     /// The rows for records that the saved index does not cover.
     pub(crate) buffer: Buffer,
     /// The ids of the queues whose messages recovery returns to the caller.
-    pub(crate) open: HashSet<u64>,
+    pub(crate) loaded_owners: HashSet<u64>,
 }
 
 impl Index {
@@ -132,21 +132,24 @@ impl Index {
         recovered_index: RecoveredIndex,
         has_thread: bool,
     ) -> Result<Self, StoreError> {
-        let RecoveredIndex { mut saved, buffer, open } = recovered_index;
+        let RecoveredIndex { mut saved, buffer, loaded_owners } = recovered_index;
         let summaries = saved.iter_mut().flat_map(|saved| std::mem::take(&mut saved.summaries));
         let recovered = summaries.map(|(owner, summary)| (OwnerId(owner), summary)).collect();
-        let changed =
-            saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, Summary::EMPTY)).collect();
+        let changed_summaries = saved
+            .iter()
+            .flat_map(|saved| &saved.recent_loads)
+            .map(|owner| (*owner, Summary::EMPTY))
+            .collect();
         let indexer = Indexer::new(config, saved);
         Ok(Self {
             shared: indexer.shared(),
             worker: Worker::start(indexer, has_thread)?,
             buffer,
             epoch: 1,
-            frozen: VecDeque::new(),
+            frozen_buffers: VecDeque::new(),
             staged: None,
-            open,
-            changed,
+            loaded_owners,
+            changed_summaries,
             recovered,
             last_retry: None,
             lookups: 0,
@@ -160,7 +163,7 @@ impl Index {
             if let Op::Message(_, message) = op
                 && self.buffer.is_indexed(message.owner)
             {
-                self.open.insert(message.owner.0);
+                self.loaded_owners.insert(message.owner.0);
             }
         }
     }
@@ -168,40 +171,40 @@ impl Index {
     /// Drops the buffers that the indexer has published.
     pub(crate) fn release_buffers(&mut self) {
         let published = self.shared.published().epoch;
-        self.frozen.retain(|(epoch, _)| *epoch > published);
+        self.frozen_buffers.retain(|(epoch, _)| *epoch > published);
     }
 
     /// Returns whether the index needs a checkpoint, to flush its buffer or to retry after a failure.
     pub(crate) fn needs_checkpoint(&mut self, is_idle: bool) -> bool {
         let is_outdated =
-            self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().is_unsaved;
+            self.shared.is_damaged.load(Ordering::Relaxed) || self.shared.published().has_unsaved_rows;
         if is_outdated
-            && self.frozen.is_empty()
+            && self.frozen_buffers.is_empty()
             && self.last_retry.is_none_or(|at| at.elapsed() >= RETRY_AFTER)
         {
             self.last_retry = Some(Instant::now());
             return true;
         }
-        is_idle && (self.buffer.has_messages() || !self.changed.is_empty())
+        is_idle && (self.buffer.has_messages() || !self.changed_summaries.is_empty())
     }
 
     /// Prepares the flush for a new checkpoint, and merges in the flush of an abandoned checkpoint.
     pub(crate) fn stage(&mut self, ledger: &Ledger, position: JournalOffset) {
         self.release_buffers();
         let buffer = Arc::new(self.buffer.take());
-        self.frozen.push_back((self.epoch, Arc::clone(&buffer)));
+        self.frozen_buffers.push_back((self.epoch, Arc::clone(&buffer)));
         let flush = Flush {
             epoch: self.epoch,
             checkpoint: Checkpoint { position, ..Checkpoint::default() },
             segments: ledger.indexed_segments(),
             buffers: vec![buffer],
-            summaries: self.changed.drain().collect(),
-            open: self.open.iter().copied().collect(),
+            summaries: self.changed_summaries.drain().collect(),
+            loaded_owners: self.loaded_owners.iter().copied().collect(),
             rebuild_from: None,
             has_disk_space: true,
         };
-        self.changed.shrink_to_fit();
-        self.open.shrink_to(2 * self.open.len());
+        self.changed_summaries.shrink_to_fit();
+        self.loaded_owners.shrink_to(2 * self.loaded_owners.len());
         self.epoch += 1;
         self.staged = Some(flush.merge_earlier(self.staged.take()));
     }
@@ -234,7 +237,7 @@ impl Index {
 
     pub(crate) fn stat(&self) -> IndexStat {
         let published = self.shared.published();
-        let frozen = self.frozen.iter().filter(|(epoch, _)| *epoch > published.epoch);
+        let frozen = self.frozen_buffers.iter().filter(|(epoch, _)| *epoch > published.epoch);
         let buffered = self.buffer.len() + frozen.map(|(_, buffer)| buffer.len()).sum::<usize>();
         let mut stat = published.stat;
         stat.buffered_entries += buffered as u64;
@@ -245,7 +248,7 @@ impl Index {
     fn look_up(&mut self, query: Query) -> Option<Lookup> {
         let published = self.shared.published();
         let view = published.view?;
-        let frozen = self.frozen.iter().filter(|(epoch, _)| *epoch > published.epoch);
+        let frozen = self.frozen_buffers.iter().filter(|(epoch, _)| *epoch > published.epoch);
         let buffers = frozen.map(|(_, buffer)| &**buffer).chain([&self.buffer]);
         let buffered = buffers.flat_map(|buffer| buffer.find(query)).collect();
         Some(Lookup { query, view, buffered, shared: Arc::clone(&self.shared), epoch: self.epoch })
@@ -277,8 +280,8 @@ impl QueueIndex<'_> {
     /// Records that none of a queue's messages are in memory, and that `summary` describes all of them. The
     /// caller must [load](Self::load) them before it deletes one.
     pub fn offloaded(&mut self, owner: OwnerId, summary: Summary) {
-        self.index.open.remove(&owner.0);
-        self.index.changed.insert(owner.0, summary);
+        self.index.loaded_owners.remove(&owner.0);
+        self.index.changed_summaries.insert(owner.0, summary);
     }
 
     /// Starts to load an owner's messages. If this returns `None`, or the lookup fails, use
@@ -287,9 +290,9 @@ impl QueueIndex<'_> {
     /// Until the candidates are [resolved](Self::resolve), the callback of [`crate::Store::compact`] must
     /// return `false` for this owner's messages, so that their old locations stay valid.
     pub fn load(&mut self, owner: OwnerId) -> Option<Lookup> {
-        self.index.open.insert(owner.0);
-        if !is_planted(Bug::SummaryKeptOnLoad) {
-            self.index.changed.insert(owner.0, Summary::EMPTY);
+        self.index.loaded_owners.insert(owner.0);
+        if !is_injected(Bug::SummaryKeptOnLoad) {
+            self.index.changed_summaries.insert(owner.0, Summary::EMPTY);
         }
         self.index.lookups += 1;
         self.index.look_up(Query::Owner(owner.0))

@@ -36,7 +36,7 @@ use committer::Committer;
 use compaction::Compactor;
 use reader::{CachedSource, MissingSource, SegmentSource, Slot};
 use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
-use upkeep::Upkeep;
+use upkeep::MaintenanceState;
 
 pub(crate) use compaction::visit_records;
 pub use entries::EntriesTicket;
@@ -46,16 +46,16 @@ pub use snapshot::SnapshotTicket;
 
 use crate::batch::Batch;
 use crate::files::real::RealFiles;
-use crate::files::{Files, Lock, check_not_replaced, failed};
+use crate::files::{Files, Lock, check_not_replaced, map_io_error};
 use crate::format::record::{self, change_locations};
 use crate::head::JournalHead;
-use crate::index::{self, ColdIndex, Index, IndexConfig, IndexStat, QueueIndex};
+use crate::index::{self, Index, IndexConfig, IndexStat, QueueIndex, ScratchIndex};
 use crate::layout::{JournalOffset, Layout};
 use crate::ledger::Ledger;
 use crate::table::SledFolder;
 use crate::{
-    BodyFiles, BodyRef, DiskSpace, Id, Location, Moved, Op, OwnerId, Position, Recovered, SegmentStat, Stat,
-    Store, StoreError, Watch,
+    BodyFiles, BodyRef, DiskSpace, Id, Location, MovedMessage, Op, OwnerId, Position, Recovered, SegmentStat,
+    Stat, Store, StoreError, Watch,
 };
 
 const LOCK: &str = "lock";
@@ -65,7 +65,7 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const CACHE_BYTES: usize = 8 << 20;
 /// The idle time after which the committer appends a sync marker (store.md#records-units-and-groups).
-const MARK_AFTER: Duration = Duration::from_millis(100);
+const SYNC_MARKER_DELAY: Duration = Duration::from_millis(100);
 /// Options for opening a [`Journal`].
 #[derive(Debug, Clone)]
 pub struct OpenOptions {
@@ -101,8 +101,8 @@ pub struct Journal {
     shared: Arc<Shared>,
     segments: Arc<Segments>,
     worker: Option<Worker>,
-    upkeep: Upkeep,
-    scratch: Option<ColdIndex>,
+    maintenance: MaintenanceState,
+    scratch: Option<ScratchIndex>,
     index: Option<Index>,
     index_config: Option<IndexConfig>,
     ledger: Ledger,
@@ -113,7 +113,7 @@ pub struct Journal {
     next_id: u64,
     next_unit: u64,
     /// The most recent batches, oldest first, which serve as a read cache.
-    recent: VecDeque<Arc<Batch>>,
+    recent_batches: VecDeque<Arc<Batch>>,
     recent_bytes: usize,
     /// The old locations of the messages moved by each batch. They are read from there until the batch is
     /// durable.
@@ -123,10 +123,10 @@ pub struct Journal {
     index_rebuilds: u64,
     /// Whether the committer has a checkpoint that it has not finished yet.
     checkpoint_in_progress: bool,
-    /// The journal offset of the latest durable checkpoint. `uncovered_since_ms` is the time at which records
+    /// The journal offset of the latest durable checkpoint. `dirty_since_ms` is the time at which records
     /// after the last checkpoint were first noticed.
     last_checkpoint: JournalOffset,
-    uncovered_since_ms: Option<u64>,
+    dirty_since_ms: Option<u64>,
     /// Snapshot requests that wait for a checkpoint.
     snapshots: VecDeque<snapshot::Request>,
     /// Whether the marker file of a restore still exists.
@@ -202,12 +202,12 @@ impl Journal {
     ) -> Result<(Self, Recovered), StoreError> {
         options.segment_bytes = options.segment_bytes.clamp(SEGMENT_BYTES_MIN, u64::from(u32::MAX / 2));
         let lock = lock_directory(files.as_ref())?;
-        Self::begin_start(files, lock, options, index_config, threads, None)
+        Self::initialize(files, lock, options, index_config, threads, None)
     }
 
     /// Recovers the journal in a locked directory, and opens it under a new start number. For a recovery in a
     /// running process, `truncate_at` is the last synced offset.
-    fn begin_start(
+    fn initialize(
         files: Arc<dyn Files>,
         lock: Arc<dyn Lock>,
         options: OpenOptions,
@@ -220,11 +220,11 @@ impl Journal {
             recover::open(&files, lock.as_ref(), segment_bytes, index_config.as_ref(), truncate_at)?;
         let recover::OpenedJournal { writer, segments, ledger, recovered, index } = opened;
         let (start, written) = (writer.start, writer.written);
-        let layout = Layout::new(segment_bytes, written, writer.records(), writer.lines_length());
+        let layout = Layout::new(segment_bytes, written, writer.records(), writer.footer_length());
         let shared = Shared::new(Arc::new(JournalHead::new(layout)), Arc::clone(&options.watch), start);
         let shared = Arc::new(shared);
         shared.publish_stats(&writer, std::iter::empty());
-        let scratch = options.index.then(|| ColdIndex::new(&options.directory));
+        let scratch = options.index.then(|| ScratchIndex::new(&options.directory));
         let index = index_config.as_ref().zip(index);
         let index = index
             .map(|(config, recovered_index)| {
@@ -249,7 +249,7 @@ impl Journal {
             shared,
             segments,
             worker: Some(worker),
-            upkeep: Upkeep::new(compactor),
+            maintenance: MaintenanceState::new(compactor),
             scratch,
             index,
             index_config,
@@ -259,7 +259,7 @@ impl Journal {
             batch: 0,
             next_id: 1,
             next_unit: 1,
-            recent: VecDeque::new(),
+            recent_batches: VecDeque::new(),
             recent_bytes: 0,
             pending_moves: VecDeque::new(),
             checkpoints: 1,
@@ -267,7 +267,7 @@ impl Journal {
             index_rebuilds: 0,
             checkpoint_in_progress: false,
             last_checkpoint: written,
-            uncovered_since_ms: None,
+            dirty_since_ms: None,
             snapshots: VecDeque::new(),
             restored: recovered.restored,
             body_files: BodyFiles::new(Arc::clone(&files), start),
@@ -319,14 +319,14 @@ impl Journal {
     }
 
     /// Evicts the oldest batches from the cache. Batches that are not yet durable are never evicted.
-    fn trim_recent(&mut self) {
-        self.trim_recent_to(self.options.cache_bytes);
+    fn trim_batch_cache(&mut self) {
+        self.trim_batch_cache_to(self.options.cache_bytes);
     }
 
-    fn trim_recent_to(&mut self, bytes: usize) {
+    fn trim_batch_cache_to(&mut self, bytes: usize) {
         let durable = self.shared.durable_position();
         while self.recent_bytes > bytes
-            && let Some(oldest) = self.recent.pop_front_if(|batch| batch.position <= durable)
+            && let Some(oldest) = self.recent_batches.pop_front_if(|batch| batch.position <= durable)
         {
             self.recent_bytes -= batch_memory(&oldest);
         }
@@ -340,7 +340,7 @@ impl Journal {
     fn take_checkpoint(&mut self) -> PendingCheckpoint {
         let position = self.shared.head.pin_for_checkpoint();
         self.ledger.set_end(position.segment, position.offset);
-        self.uncovered_since_ms = None;
+        self.dirty_since_ms = None;
         self.checkpoint_in_progress = true;
         let (next_id, next_unit) = (self.next_id, self.next_unit);
         let (start, nonce) = (self.start, self.nonce);
@@ -353,7 +353,7 @@ impl Journal {
         }
         PendingCheckpoint {
             checkpoint: recover::build_checkpoint(&self.ledger, start, nonce, position, next_id, next_unit),
-            droppable: self.ledger.dead_segments(position.segment),
+            removable_segments: self.ledger.dead_segments(position.segment),
             dead_bodies: self.ledger.take_dead_bodies(),
             snapshot,
         }
@@ -363,10 +363,10 @@ impl Journal {
     fn finish_checkpoint(&mut self) {
         let Some(outcome) = self.shared.take_checkpoint_result() else { return };
         self.checkpoint_in_progress = false;
-        if let Some(PendingCheckpoint { checkpoint, droppable, .. }) = outcome {
+        if let Some(PendingCheckpoint { checkpoint, removable_segments, .. }) = outcome {
             self.checkpoints += 1;
             self.last_checkpoint = checkpoint.position;
-            self.ledger.remove_segments(&droppable);
+            self.ledger.remove_segments(&removable_segments);
             self.remove_restore_marker();
             if let Some(index) = &mut self.index {
                 index.flush(checkpoint, &self.segments, self.shared.disk_space());
@@ -406,7 +406,7 @@ impl Journal {
 
     fn close_indexes(&mut self) {
         self.index.iter_mut().for_each(Index::stop);
-        self.scratch.iter().for_each(ColdIndex::close);
+        self.scratch.iter().for_each(ScratchIndex::close);
     }
 
     /// Stops the committer after it has finished the queued jobs.
@@ -446,16 +446,16 @@ impl Store for Journal {
         batch.seal();
         self.batch = batch.position.batch;
         self.next_id = batch.next_id;
-        if self.upkeep.batch_submitted() {
-            self.shared.request_turn();
+        if self.maintenance.batch_submitted() {
+            self.shared.wake_core();
         }
         self.apply_batch(&batch);
         let position = batch.position;
         let batch = Arc::new(batch);
         self.recent_bytes += batch_memory(&batch);
-        self.recent.push_back(Arc::clone(&batch));
+        self.recent_batches.push_back(Arc::clone(&batch));
         self.shared.push(Job::Batch(SubmittedBatch { batch, submitted_at: Instant::now() }));
-        self.trim_recent();
+        self.trim_batch_cache();
         position
     }
 
@@ -463,8 +463,8 @@ impl Store for Journal {
         let location = self.ledger.resolve(id, location);
         let file = self.ledger.body_at(location);
         if id.start() == self.start {
-            let index = self.recent.partition_point(|batch| batch.next_id <= id.counter());
-            if let Some(batch) = self.recent.get(index)
+            let index = self.recent_batches.partition_point(|batch| batch.next_id <= id.counter());
+            if let Some(batch) = self.recent_batches.get(index)
                 && let Some((stored, _)) = batch.find(id)
             {
                 let (batch, location) = (Arc::clone(batch), stored.place);
@@ -507,16 +507,16 @@ impl Store for Journal {
         {
             self.shared.fail(error);
         }
-        self.trim_recent();
+        self.trim_batch_cache();
         self.finish_checkpoint();
-        self.run_upkeep(monotonic_ms);
+        self.run_maintenance(monotonic_ms);
         if !self.checkpoint_in_progress && self.is_checkpoint_due(monotonic_ms) {
             let pending = self.take_checkpoint();
             self.shared.push(Job::Checkpoint(pending));
         }
     }
 
-    fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
+    fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&MovedMessage) -> bool) {
         if batch.position.start == self.start {
             self.compact_chunk(batch, moved);
         }
@@ -538,12 +538,17 @@ impl Store for Journal {
             owner: owner.0,
             segments: entries.filter_map(|e| self.segments.slot(e.number).map(|slot| (e, slot))).collect(),
             undecided: open.into_iter().chain(prepared).collect(),
-            batches: self.recent.iter().filter(|batch| batch.position > durable).map(Arc::clone).collect(),
+            batches: self
+                .recent_batches
+                .iter()
+                .filter(|batch| batch.position > durable)
+                .map(Arc::clone)
+                .collect(),
             known: Vec::new(),
         }
     }
 
-    fn cold_index(&self) -> Option<ColdIndex> {
+    fn cold_index(&self) -> Option<ScratchIndex> {
         self.scratch.clone()
     }
 
@@ -579,7 +584,7 @@ impl Store for Journal {
         self.close_indexes();
         let truncate_at = self.shared.synced();
         let (files, lock) = (Arc::clone(&self.files), Arc::clone(&self.lock));
-        let (mut next, recovered) = Self::begin_start(
+        let (mut next, recovered) = Self::initialize(
             files,
             lock,
             self.options.clone(),
@@ -614,7 +619,7 @@ impl Store for Journal {
             bytes_by_kind: written.by_kind,
             written_bytes: written.bytes,
             moved_bytes: moved,
-            compacted: self.upkeep.compacted,
+            compacted: self.maintenance.compacted,
             recycled: stats.recycled,
             group_bytes: written.group_bytes,
             sync_us: written.sync_us,
@@ -624,7 +629,7 @@ impl Store for Journal {
             index_rebuilds: self.total_index_rebuilds(),
             memory_bytes: self.ledger.memory() + self.recent_bytes as u64,
             room: self.room(),
-            damaged: self.upkeep.damaged.clone(),
+            damaged: self.maintenance.damaged.clone(),
             start: self.start,
             by_segment: self.segment_stats(),
         }
@@ -634,7 +639,7 @@ impl Store for Journal {
         let pending = self.take_checkpoint();
         self.shared.push(Job::Close(pending));
         #[cfg(test)]
-        self.turn_inline();
+        self.process_jobs_inline();
         self.stop();
         self.finish_checkpoint();
         match self.shared.failure() {
@@ -653,8 +658,8 @@ impl Drop for Journal {
 
 /// Creates a data directory if it is missing, and locks it.
 pub(crate) fn lock_directory(files: &dyn Files) -> Result<Arc<dyn Lock>, StoreError> {
-    files.make_directory("").map_err(failed(files, "create", ""))?;
-    let lock = files.lock(LOCK).map_err(failed(files, "lock", LOCK))?;
+    files.make_directory("").map_err(map_io_error(files, "create", ""))?;
+    let lock = files.lock(LOCK).map_err(map_io_error(files, "lock", LOCK))?;
     lock.map(Arc::from).ok_or_else(|| StoreError::InUse { directory: files.display_path("") })
 }
 

@@ -40,27 +40,27 @@ pub(crate) struct Layout {
     offset: u64,
     open: bool,
     record: u32,
-    lines: u64,
+    footer_bytes: u64,
     /// Whether the block reserved for a sync marker after the last group is still unused.
-    mark_free: bool,
+    has_sync_marker_block: bool,
 }
 
 /// The number of blocks that must stay free after a group: one for the sync marker written when idle, and one
 /// for the sync marker that seals the segment.
-const MARK_BLOCKS: u64 = 2;
+const SYNC_MARKER_BLOCKS: u64 = 2;
 
 impl Layout {
     /// Creates a layout that continues at `position`, in a segment that already has `record` records and
-    /// `lines` bytes of footer entries.
-    pub(crate) fn new(segment_bytes: u64, position: JournalOffset, record: u32, lines: u64) -> Self {
+    /// `footer_bytes` bytes of footer entries.
+    pub(crate) fn new(segment_bytes: u64, position: JournalOffset, record: u32, footer_bytes: u64) -> Self {
         Self {
             segment_bytes,
             segment: position.segment,
             offset: u64::from(position.offset),
             open: false,
             record,
-            lines,
-            mark_free: false,
+            footer_bytes,
+            has_sync_marker_block: false,
         }
     }
 
@@ -73,10 +73,17 @@ impl Layout {
         lines: u64,
     ) -> (Location, Option<JournalOffset>) {
         let begin = if self.open { self.offset } else { self.offset + group::HEADER };
-        let required = required_segment_size(begin + bytes, self.lines + lines);
+        let required = required_segment_size(begin + bytes, self.footer_bytes + lines);
         let is_segment_empty = self.offset == 0 && !self.open;
         if required > self.segment_bytes && !is_segment_empty {
-            *self = Self { open: false, offset: 0, record: 0, lines: 0, segment: self.segment + 1, ..*self };
+            *self = Self {
+                open: false,
+                offset: 0,
+                record: 0,
+                footer_bytes: 0,
+                segment: self.segment + 1,
+                ..*self
+            };
         }
         let opened = (!self.open).then(|| {
             let position = self.next_offset();
@@ -87,7 +94,7 @@ impl Layout {
         let location = Location { segment: self.segment, offset: self.offset as u32, record: self.record };
         self.offset += bytes;
         self.record += records;
-        self.lines += lines;
+        self.footer_bytes += lines;
         (location, opened)
     }
 
@@ -100,8 +107,8 @@ impl Layout {
             offset: BLOCK,
             open: false,
             record: 0,
-            lines: 0,
-            mark_free: false,
+            footer_bytes: 0,
+            has_sync_marker_block: false,
             ..*self
         };
         segment_end
@@ -112,17 +119,17 @@ impl Layout {
         if self.open {
             self.offset = align(self.offset);
             self.open = false;
-            self.mark_free = true;
+            self.has_sync_marker_block = true;
         }
     }
 
     /// Allocates the block for a sync marker, if it is available.
-    pub(crate) fn take_mark(&mut self) -> Option<JournalOffset> {
-        if self.open || !self.mark_free {
+    pub(crate) fn allocate_sync_marker(&mut self) -> Option<JournalOffset> {
+        if self.open || !self.has_sync_marker_block {
             return None;
         }
         let position = self.next_offset();
-        self.mark_free = false;
+        self.has_sync_marker_block = false;
         self.offset += BLOCK;
         Some(position)
     }
@@ -146,7 +153,7 @@ pub(crate) fn align(offset: u64) -> u64 {
 /// Returns the size that a segment needs if its last group ends at `end` and its footer entries take `lines`
 /// bytes.
 pub(crate) fn required_segment_size(end: u64, lines: u64) -> u64 {
-    align(end) + MARK_BLOCKS * BLOCK + footer::TRAILER + lines
+    align(end) + SYNC_MARKER_BLOCKS * BLOCK + footer::TRAILER + lines
 }
 
 #[cfg(test)]
@@ -189,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn one_mark_block_per_closed_group() {
+    fn closed_group_allows_one_sync_marker() {
         let mut layout = layout();
-        assert_eq!(layout.take_mark(), None);
+        assert_eq!(layout.allocate_sync_marker(), None);
         layout.allocate(10, 1, 10);
-        assert_eq!(layout.take_mark(), None, "a group is open");
+        assert_eq!(layout.allocate_sync_marker(), None, "a group is open");
         layout.close();
-        assert_eq!(layout.take_mark(), Some(JournalOffset { segment: 3, offset: 4096 }));
-        assert_eq!(layout.take_mark(), None);
+        assert_eq!(layout.allocate_sync_marker(), Some(JournalOffset { segment: 3, offset: 4096 }));
+        assert_eq!(layout.allocate_sync_marker(), None);
         assert_eq!(layout.allocate(10, 1, 10).1, Some(JournalOffset { segment: 3, offset: 8192 }));
     }
 }

@@ -15,7 +15,7 @@ use crate::bodies::BodyFile;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::{ParsedCopy, ParsedRecord};
 use crate::index::IndexedSegment;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::{Deletion, Id, KeyedChange, Location, UnitId};
 
 use bodies::Bodies;
@@ -58,7 +58,7 @@ impl Ledger {
     }
 
     /// Sets the nonce for the segments that are added from now on.
-    pub(crate) fn begin_start(&mut self, nonce: u64) {
+    pub(crate) fn set_nonce(&mut self, nonce: u64) {
         self.nonce = nonce;
     }
 
@@ -152,7 +152,7 @@ impl Ledger {
         }
         for (change, location) in changes {
             self.add(location);
-            if is_planted(Bug::CommitKeysUncounted) {
+            if is_injected(Bug::CommitKeysUncounted) {
                 self.mark_dead(location);
             }
             self.set(change, location, committed);
@@ -190,7 +190,7 @@ impl Ledger {
     /// because the previous record's dead bit is enough to represent it.
     fn set(&mut self, change: KeyedChange, location: Location, committed: &mut Vec<CommittedChange>) {
         let KeyedChange { key, value } = change;
-        if is_planted(Bug::KeyOrderOfRecords) && self.keys.get(&key).is_some_and(|current| current > location)
+        if is_injected(Bug::KeysInWriteOrder) && self.keys.get(&key).is_some_and(|current| current > location)
         {
             self.mark_dead(location);
             return;
@@ -257,7 +257,7 @@ impl Ledger {
     fn move_message(&mut self, unit: Option<UnitId>, from: Location, to: Location, bytes: u64) -> bool {
         self.segment(to.segment).add_message(to.record, bytes);
         let was_live = self.segments.get_mut(&from.segment).is_some_and(|s| s.mark_message_dead(from.record))
-            || is_planted(Bug::MoveWithoutRecheck);
+            || is_injected(Bug::MoveWithoutRecheck);
         if !was_live {
             self.segment(to.segment).mark_message_dead(to.record);
             return false;
@@ -342,7 +342,7 @@ impl Ledger {
 
     /// Returns the number of live records in a segment.
     #[cfg(test)]
-    pub(crate) fn live(&self, segment: u32) -> u32 {
+    pub(crate) fn live_count(&self, segment: u32) -> u32 {
         self.segments.get(&segment).map_or(0, Segment::live)
     }
 
@@ -469,7 +469,7 @@ impl Ledger {
 
     /// Returns the body file of the message at `location`, if it has one.
     pub(crate) fn body_at(&self, location: Location) -> Option<BodyFile> {
-        self.bodies.at(location)
+        self.bodies.by_location(location)
     }
 
     /// Returns the body file with this number, if a live message uses it.
@@ -514,7 +514,7 @@ mod tests {
         ledger.add_keyed(Some(unit), set("k", "of the unit"), at(1, 0), &mut committed);
         ledger.add_keyed(None, set("k", "written later"), at(2, 0), &mut committed);
         ledger.commit(Some(unit), at(2, 1), [], [], &mut committed);
-        assert_eq!((ledger.live(1), ledger.live(2)), (1, 0));
+        assert_eq!((ledger.live_count(1), ledger.live_count(2)), (1, 0));
         assert_eq!(committed.len(), 2);
     }
 
@@ -523,7 +523,7 @@ mod tests {
         let (mut ledger, mut committed) = (Ledger::default(), Vec::new());
         ledger.add_keyed(None, set("k", "v"), at(1, 0), &mut committed);
         ledger.add_keyed(None, KeyedChange { key: "k".into(), value: None }, at(1, 1), &mut committed);
-        assert_eq!(ledger.live(1), 0);
+        assert_eq!(ledger.live_count(1), 0);
         assert_eq!(ledger.dead_segments(2), [1]);
     }
 
@@ -536,7 +536,7 @@ mod tests {
         ledger.prepare(unit, at(1, 2));
         assert_eq!(ledger.units(), (vec![], vec![unit]));
         ledger.back_out(unit, Some(at(1, 3)), &[Deletion { id: Id::new(1, 1), place: at(1, 0) }]);
-        assert_eq!((ledger.live(1), ledger.messages()), (0, 0));
+        assert_eq!((ledger.live_count(1), ledger.messages()), (0, 0));
         assert!(committed.is_empty());
     }
 

@@ -41,9 +41,9 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-pub use batch::{Batch, Commit, Deletion, KeyedChange, NewMessage, Op, Prepare, Stored};
+pub use batch::{Batch, Commit, Deletion, KeyedChange, MessagePlacement, NewMessage, Op, Prepare};
 pub use bodies::{BODY_FILE_BYTES, BodyFile, BodyFiles};
-pub use index::{Candidates, ColdIndex, IndexStat, Lookup, QueueIndex, Summary};
+pub use index::{Candidates, IndexStat, Lookup, QueueIndex, ScratchIndex, Summary};
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 #[doc(hidden)]
 pub use released::*;
@@ -84,7 +84,7 @@ pub trait Store: Send + Debug {
     /// `moved` is called for each message, and returns `true` if the caller has replaced all references to
     /// the old location. Otherwise the store continues to accept the old location. The call is cheap when
     /// there is nothing to move. When there is, the store signals that with [`Watch::turn_wanted`].
-    fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool);
+    fn compact(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&MovedMessage) -> bool);
 
     /// Returns whether there is disk space for new messages. Operations that drain the store may continue in
     /// either case, because space is reserved for them.
@@ -98,7 +98,7 @@ pub trait Store: Send + Debug {
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket;
 
     /// Returns scratch space for the caller's own index entries, unless the store was opened without it.
-    fn cold_index(&self) -> Option<ColdIndex>;
+    fn cold_index(&self) -> Option<ScratchIndex>;
 
     /// Returns the queue index, if the store was opened with one.
     fn queue_index(&mut self) -> Option<QueueIndex<'_>> {
@@ -155,7 +155,7 @@ pub enum DiskSpace {
 
 /// A message that compaction has rewritten at a new location, under the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moved {
+pub struct MovedMessage {
     /// The message id.
     pub id: Id,
     /// The id of the queue that holds the message.

@@ -12,9 +12,9 @@ use crate::files::mem::MemFiles;
 use crate::head::JournalHead;
 use crate::layout::{JournalOffset, Layout};
 use crate::{
-    Batch, BodyFiles, BodyRef, ColdIndex, Commit, DiskSpace, EntriesTicket, Id, KeyedChange, Location, Moved,
+    Batch, BodyFiles, BodyRef, Commit, DiskSpace, EntriesTicket, Id, KeyedChange, Location, MovedMessage,
     NewMessage, Op, OwnerId, Position, Prepare, PreparedUnit, ReadRecord, Record, Recovered,
-    RecoveredMessage, SnapshotTicket, Stat, Store, StoreError, UnitId, Watch,
+    RecoveredMessage, ScratchIndex, SnapshotTicket, Stat, Store, StoreError, UnitId, Watch,
 };
 
 /// The nominal segment size, used only to compute record locations.
@@ -118,7 +118,7 @@ impl MemStore {
 
     /// Simulates a restart, which discards open units and increments the start number.
     pub fn restart(mut self) -> (Self, Recovered) {
-        let recovered = self.begin_start();
+        let recovered = self.apply_restart();
         (self, recovered)
     }
 
@@ -135,7 +135,7 @@ impl MemStore {
     /// Simulates a restart with this store as the disk, and returns an independent store with the recovered
     /// state. Open units are discarded, and the start number is incremented.
     pub fn start_from(&mut self) -> (Self, Recovered) {
-        let recovered = self.begin_start();
+        let recovered = self.apply_restart();
         let layout = Layout::new(SEGMENT_BYTES, JournalOffset { segment: self.start, offset: 0 }, 0, 0);
         let records = self.shared.lock().clone();
         let store = Self {
@@ -151,7 +151,7 @@ impl MemStore {
         (store, recovered)
     }
 
-    fn begin_start(&mut self) -> Recovered {
+    fn apply_restart(&mut self) -> Recovered {
         self.units.retain(|_, unit| unit.prepared.is_some());
         self.start += 1;
         self.batches = 0;
@@ -249,7 +249,7 @@ impl Store for MemStore {
 
     fn maintain(&mut self, _monotonic_ms: u64) {}
 
-    fn compact(&mut self, _batch: &mut Batch, _moved: &mut dyn FnMut(&Moved) -> bool) {}
+    fn compact(&mut self, _batch: &mut Batch, _moved: &mut dyn FnMut(&MovedMessage) -> bool) {}
 
     fn room(&self) -> DiskSpace {
         self.disk_space
@@ -264,7 +264,7 @@ impl Store for MemStore {
         EntriesTicket { owner: owner.0, known, ..EntriesTicket::default() }
     }
 
-    fn cold_index(&self) -> Option<ColdIndex> {
+    fn cold_index(&self) -> Option<ScratchIndex> {
         None
     }
 
@@ -275,7 +275,7 @@ impl Store for MemStore {
 
     fn recover(&mut self) -> Result<Recovered, StoreError> {
         self.recoveries += 1;
-        Ok(self.begin_start())
+        Ok(self.apply_restart())
     }
 
     fn stat(&self) -> Stat {

@@ -19,14 +19,16 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
+#[doc(hidden)]
+pub use crate::released::mirror::*;
 pub(crate) use files::MirroredFiles;
 #[cfg(test)]
 pub(crate) use follower::Follower;
-pub use lease::{Lease, LeaseEnd, LeaseOptions};
+pub use lease::{Lease, LeaseEndReason, LeaseOptions};
 pub(crate) use marker::NAME as MARKER;
 pub use marker::{is_replica, step_seen_in};
-pub use migrate::{Copied, export, import, predict_export, predict_import};
-pub use replica::{Active, Replica};
+pub use migrate::{CopySummary, export, import, predict_export, predict_import};
+pub use replica::{ActiveReplica, Replica};
 
 use crate::StoreError;
 
@@ -198,7 +200,7 @@ pub enum ReplicaError {
     Store(#[from] StoreError),
     /// The lease was lost.
     #[error(transparent)]
-    Lease(#[from] LeaseEnd),
+    Lease(#[from] LeaseEndReason),
     /// The database has lost acknowledged steps.
     #[error(
         "the database has lost acknowledged writes, because a lagging replica was promoted or a backup was restored \

@@ -15,11 +15,11 @@ pub(crate) enum Bug {
     /// The directory is not synced after the checkpoint is renamed.
     CheckpointRenameNotSynced,
     /// A checkpoint is written before the journal is synced up to its position.
-    CheckpointAhead,
+    CheckpointBeforeJournalSync,
     /// Compaction's copy of a message becomes live even if the original was deleted.
     MoveWithoutRecheck,
     /// A group header reports data as synced before it is.
-    MarkBeforeSync,
+    SyncMarkerBeforeSync,
     /// A failed segment sync is treated as successful.
     IgnoredSyncError,
     /// A failed segment sync is retried, and the second result is trusted.
@@ -31,7 +31,7 @@ pub(crate) enum Bug {
     /// A body file is not synced.
     BodyNotSynced,
     /// Recovery removes unreferenced body files before its own writes are durable.
-    OrphansEarly,
+    OrphansRemovedEarly,
     /// Recovery does not back out open units.
     NoBackout,
     /// The first group written at startup is not synced.
@@ -39,23 +39,23 @@ pub(crate) enum Bug {
     /// The checkpoint is not synced again when it is read at startup.
     CheckpointNotResynced,
     /// A key takes the value that was written last, instead of the one that was committed last.
-    KeyOrderOfRecords,
+    KeysInWriteOrder,
     /// The keyed changes within a commit record are not counted as live.
     CommitKeysUncounted,
     /// A footer is accepted even if it belongs to another segment.
     FooterSegmentUnchecked,
     /// The synced offsets in group headers are ignored, so an invalid group is always treated as a torn tail.
-    ClaimsIgnored,
+    SyncedOffsetsIgnored,
     /// The index is used without checking that its manifest matches the checkpoint.
     IndexUnchecked,
     /// Recovery does not compare the index's summaries with the journal.
-    SummariesUncounted,
+    SummariesUnchecked,
     /// A summary remains valid after its queue's messages were loaded.
     SummaryKeptOnLoad,
     /// A node that takes over does not update the files that it already has.
     LocalFilesTrusted,
     /// The unknown outcome of a step is resolved by reading the mirror's head.
-    SettledByReading,
+    OutcomeResolvedByRead,
     /// A commit whose wait for a replica was cancelled counts as durable.
     WarningIgnored,
 }
@@ -63,7 +63,7 @@ pub(crate) enum Bug {
 #[cfg(test)]
 impl Bug {
     pub(crate) const MIRROR_BUGS: [Self; 3] =
-        [Self::LocalFilesTrusted, Self::SettledByReading, Self::WarningIgnored];
+        [Self::LocalFilesTrusted, Self::OutcomeResolvedByRead, Self::WarningIgnored];
 
     pub(crate) const ALL: [Self; 24] = [
         Self::AckBeforeSync,
@@ -71,24 +71,24 @@ impl Bug {
         Self::NoDirSync,
         Self::CheckpointNotSynced,
         Self::CheckpointRenameNotSynced,
-        Self::CheckpointAhead,
+        Self::CheckpointBeforeJournalSync,
         Self::MoveWithoutRecheck,
-        Self::MarkBeforeSync,
+        Self::SyncMarkerBeforeSync,
         Self::IgnoredSyncError,
         Self::RetriedSync,
         Self::UnsyncedTailTrusted,
         Self::BodyUnlinkedEarly,
         Self::BodyNotSynced,
-        Self::OrphansEarly,
+        Self::OrphansRemovedEarly,
         Self::NoBackout,
         Self::StartNotDurable,
         Self::CheckpointNotResynced,
-        Self::KeyOrderOfRecords,
+        Self::KeysInWriteOrder,
         Self::CommitKeysUncounted,
         Self::FooterSegmentUnchecked,
-        Self::ClaimsIgnored,
+        Self::SyncedOffsetsIgnored,
         Self::IndexUnchecked,
-        Self::SummariesUncounted,
+        Self::SummariesUnchecked,
         Self::SummaryKeptOnLoad,
     ];
 }
@@ -100,18 +100,18 @@ thread_local! {
 
 /// Returns whether `bug` is enabled on this thread.
 #[cfg(test)]
-pub(crate) fn is_planted(bug: Bug) -> bool {
+pub(crate) fn is_injected(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
 /// Returns `false`, because bugs are enabled only in tests.
 #[cfg(not(test))]
-pub(crate) const fn is_planted(_bug: Bug) -> bool {
+pub(crate) const fn is_injected(_bug: Bug) -> bool {
     false
 }
 
 /// Enables one bug on this thread, or disables all with `None`.
 #[cfg(test)]
-pub(crate) fn plant(bug: Option<Bug>) {
+pub(crate) fn inject(bug: Option<Bug>) {
     PLANTED.set(bug);
 }

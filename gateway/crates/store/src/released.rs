@@ -6,12 +6,19 @@ use crate::mirror::{Head, Lease, Replica};
 use crate::tools::Snapshot;
 use crate::{Commit, Id, Location, SnapshotTicket, StoreError};
 
-pub use crate::{Deletion as Kill, DiskSpace as Room, Location as Place};
+pub use crate::{
+    Deletion as Kill, DiskSpace as Room, Location as Place, MessagePlacement as Stored,
+    MovedMessage as Moved, ScratchIndex as ColdIndex,
+};
+
+pub(crate) mod mirror {
+    pub use crate::mirror::{ActiveReplica as Active, CopySummary as Copied, LeaseEndReason as LeaseEnd};
+}
 
 pub(crate) mod tools {
     pub use crate::tools::{
-        AffectedMessages as Affected, DoubtfulMessage as Doubt, SavedMessage as Saved,
-        excluded_files as left_out, read_key as value_of,
+        AffectedMessages as Affected, DoubtfulMessage as Doubt, LostData as LostPart,
+        OfflineStats as StoppedStat, SavedMessage as Saved, excluded_files as left_out, read_key as value_of,
     };
 }
 

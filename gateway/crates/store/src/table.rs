@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const CACHE_BYTES: u64 = 2 << 20;
-/// The number of extra accesses in [`Sled::hasten_eviction`]. It leaves at most four surplus nodes in a cache
+/// The number of extra accesses in [`Sled::force_cache_eviction`]. It leaves at most four surplus nodes in a cache
 /// shard.
 const ACCESS_REPEATS: usize = 15;
 /// The interval of sled's background flusher, which must stay enabled because only it reclaims space.
@@ -43,9 +43,9 @@ pub(crate) trait Folder: Send + Sync + Debug {
     fn open(&self, number: u32) -> Result<Arc<dyn Table>, TableError>;
     fn delete(&self, number: u32);
     /// Returns the content of a sidecar file, which is empty if the file does not exist.
-    fn read_note(&self, name: &str) -> Vec<u8>;
-    fn write_note(&self, name: &str, bytes: &[u8]);
-    fn append_note(&self, name: &str, bytes: &[u8]);
+    fn read_sidecar(&self, name: &str) -> Vec<u8>;
+    fn write_sidecar(&self, name: &str, bytes: &[u8]);
+    fn append_sidecar(&self, name: &str, bytes: &[u8]);
 }
 
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Folder for SledFolder {
         self.create().map_err(|error| TableError::Write(error.to_string()))?;
         let path = self.0.join(number.to_string());
         let config = sled::Config::new().path(&path).cache_capacity(CACHE_BYTES);
-        let db = guarded(TableError::Write, || config.flush_every_ms(Some(FLUSH_EVERY_MS)).open())?;
+        let db = catch_sled_panic(TableError::Write, || config.flush_every_ms(Some(FLUSH_EVERY_MS)).open())?;
         Ok(Arc::new(Sled { db, folder: RemoveOnDrop { path, is_armed: AtomicBool::new(false) } }))
     }
 
@@ -83,11 +83,11 @@ impl Folder for SledFolder {
         remove(&self.0.join(number.to_string()));
     }
 
-    fn read_note(&self, name: &str) -> Vec<u8> {
+    fn read_sidecar(&self, name: &str) -> Vec<u8> {
         std::fs::read(self.0.join(name)).unwrap_or_default()
     }
 
-    fn write_note(&self, name: &str, bytes: &[u8]) {
+    fn write_sidecar(&self, name: &str, bytes: &[u8]) {
         let new = self.0.join(format!("{name}.new"));
         let written = self.create().and_then(|()| std::fs::write(&new, bytes));
         if let Err(error) = written.and_then(|()| std::fs::rename(&new, self.0.join(name))) {
@@ -95,7 +95,7 @@ impl Folder for SledFolder {
         }
     }
 
-    fn append_note(&self, name: &str, bytes: &[u8]) {
+    fn append_sidecar(&self, name: &str, bytes: &[u8]) {
         let file = std::fs::File::options().create(true).append(true).open(self.0.join(name));
         if let Err(error) = file.and_then(|mut file| file.write_all(bytes)) {
             tracing::debug!(%error, name, "cannot append to a note of the index");
@@ -134,9 +134,9 @@ impl Sled {
     /// sled evicts from each of its 256 cache shards only after 64 accesses to that shard. Its cache can
     /// therefore hold 64 nodes per shard, or hundreds of megabytes, regardless of its configured capacity.
     /// Repeating an access costs less than reading a node.
-    fn hasten_eviction(&self, key: &[u8]) {
+    fn force_cache_eviction(&self, key: &[u8]) {
         // Ignore errors here, because the real access reports them.
-        let _ = guarded(TableError::Read, || {
+        let _ = catch_sled_panic(TableError::Read, || {
             (0..ACCESS_REPEATS).try_for_each(|_| self.db.contains_key(key).map(drop))
         });
     }
@@ -144,29 +144,29 @@ impl Sled {
 
 impl Table for Sled {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        let value = guarded(TableError::Read, || self.db.get(key))?;
-        self.hasten_eviction(key);
+        let value = catch_sled_panic(TableError::Read, || self.db.get(key))?;
+        self.force_cache_eviction(key);
         Ok(value.map(|value| value.to_vec()))
     }
 
     fn put(&self, key: &[u8], value: Vec<u8>) -> Result<(), TableError> {
-        guarded(TableError::Write, || self.db.insert(key, value))?;
-        self.hasten_eviction(key);
+        catch_sled_panic(TableError::Write, || self.db.insert(key, value))?;
+        self.force_cache_eviction(key);
         Ok(())
     }
 
     fn remove(&self, key: &[u8]) -> Result<(), TableError> {
-        guarded(TableError::Write, || self.db.remove(key))?;
-        self.hasten_eviction(key);
+        catch_sled_panic(TableError::Write, || self.db.remove(key))?;
+        self.force_cache_eviction(key);
         Ok(())
     }
 
     fn sync(&self) -> Result<(), TableError> {
-        guarded(TableError::Write, || self.db.flush()).map(drop)
+        catch_sled_panic(TableError::Write, || self.db.flush()).map(drop)
     }
 
     fn disk_bytes(&self) -> u64 {
-        guarded(TableError::Read, || self.db.size_on_disk()).unwrap_or(0)
+        catch_sled_panic(TableError::Read, || self.db.size_on_disk()).unwrap_or(0)
     }
 
     fn discard(&self) {
@@ -175,7 +175,7 @@ impl Table for Sled {
 }
 
 /// Runs a sled operation, and converts a panic into an error. sled panics on some kinds of damage.
-fn guarded<T>(
+fn catch_sled_panic<T>(
     failed: fn(String) -> TableError,
     work: impl FnOnce() -> sled::Result<T>,
 ) -> Result<T, TableError> {

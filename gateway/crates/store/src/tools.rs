@@ -40,6 +40,6 @@ pub use inventory::{
 pub use probe::{check_format, is_data_directory, is_in_use, read_key};
 pub use progress::{Progress, progress};
 pub use restore::{RestoreReport, predict_restore, restore};
-pub use salvage::{DoubtfulMessage, LostPart, SalvageReport, SavedMessage, predict_salvage, salvage};
+pub use salvage::{DoubtfulMessage, LostData, SalvageReport, SavedMessage, predict_salvage, salvage};
 pub use snapshot::Snapshot;
-pub use stat::{StoppedStat, index_stat, stat};
+pub use stat::{OfflineStats, index_stat, stat};

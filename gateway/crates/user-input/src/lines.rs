@@ -86,19 +86,19 @@ impl<R: Read> Lines<R> {
                 return Err(self.kind.too_large());
             }
             if is_complete {
-                self.end_line(true);
+                self.finish_line(true);
             }
         }
         if self.has_ended {
             self.partial.pop_if(|last| *last == CTRL_Z as u8);
             if !self.partial.is_empty() && self.partial != BYTE_ORDER_MARK.to_string().as_bytes() {
-                self.end_line(false);
+                self.finish_line(false);
             }
         }
         Ok(())
     }
 
-    fn end_line(&mut self, at_line_feed: bool) {
+    fn finish_line(&mut self, at_line_feed: bool) {
         let mut line = std::mem::take(&mut self.partial);
         if !self.has_line_feed && line.starts_with(BYTE_ORDER_MARK.to_string().as_bytes()) {
             line.drain(..BYTE_ORDER_MARK.len_utf8());

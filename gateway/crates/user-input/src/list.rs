@@ -103,8 +103,8 @@ pub fn parse<D: Hash + Eq>(
                     None => ListError::InvalidNameOrTitle { reason },
                 });
             };
-            if header.is_none() && token.is_some_and(|token| follow_same_scheme(name, token)) {
-                return Err(ListError::DeviceAsToken);
+            if header.is_none() && token.is_some_and(|token| have_same_pattern(name, token)) {
+                return Err(ListError::TokenLooksLikeDevice);
             }
             token.map(&check_token).transpose().map_err(|problem| match header {
                 Some(_) => ListError::InvalidToken { problem },
@@ -126,7 +126,7 @@ pub fn parse<D: Hash + Eq>(
     if !has_ended {
         problems.push(at(last_line.max(1), "a quotation mark is not closed"));
     }
-    if let Some((line, problem)) = find_stray_label(&entries, header.is_some()) {
+    if let Some((line, problem)) = find_heading_or_total_row(&entries, header.is_some()) {
         problems.push(at(line, &problem));
     }
     if problems.count() == 0 && entries.is_empty() {
@@ -149,22 +149,22 @@ enum ListError {
     #[error("the row has no device name")]
     NoName,
     #[error("the second column looks like a place or description, not a token; {ADD_HEADER}")]
-    PhraseAsToken,
+    TokenLooksLikePhrase,
     #[error("the second column looks like an address, a SIM number or a date, not a token; {ADD_HEADER}")]
-    IdentifierAsToken,
+    TokenLooksLikeIdentifier,
     #[error(
         "the second column looks like another device, not a token; put each name on its own \
          line, or {ADD_HEADER}"
     )]
-    DeviceAsToken,
+    TokenLooksLikeDevice,
     #[error("expected NAME or NAME TOKEN; to read a file with titles or other columns, {ADD_HEADER}")]
     NotNameAndToken,
     #[error("the line is longer than {LINE_BYTES_MAX} bytes")]
     LineTooLong,
     #[error("a list can have at most {DEVICES_MAX} devices")]
     TooManyDevices,
-    #[error("columns {one} and {other} could both be the {what}; rename one")]
-    AmbiguousColumns { one: usize, other: usize, what: &'static str },
+    #[error("columns {one} and {other} could both be the {column_kind}; rename one")]
+    AmbiguousColumns { one: usize, other: usize, column_kind: &'static str },
     #[error("not a valid device name{reason}")]
     InvalidName { reason: String },
     #[error("not a valid device name{reason}; if this is a title or heading, {ADD_HEADER}")]
@@ -279,7 +279,7 @@ fn invalid_name_reason(name: &str) -> String {
 
 /// Returns `true` if two cells follow the same naming scheme, with a similar length and the same short
 /// sequence of character classes.
-fn follow_same_scheme(name: &str, token: &str) -> bool {
+fn have_same_pattern(name: &str, token: &str) -> bool {
     const RUNS_MAX: usize = 8;
     let runs = |cell: &str| {
         let class = |c: char| match c {
@@ -357,7 +357,7 @@ fn find_header(
     for (columns, label) in [(&names, "device name"), (&tokens, "token")] {
         if let [one, other, ..] = columns[..] {
             let (one, other) = (one + 1, other + 1);
-            return Err((row.line, ListError::AmbiguousColumns { one, other, what: label }));
+            return Err((row.line, ListError::AmbiguousColumns { one, other, column_kind: label }));
         }
     }
     let is_data = |title: &Row| {
@@ -394,8 +394,10 @@ fn cells_without_header(row: &Row, separator: char) -> Result<(&str, Option<&str
     };
     match cells[..] {
         [name] => Ok((name, None)),
-        [_, token] if row.cells.len() > 1 && is_phrase(token) => Err(ListError::PhraseAsToken),
-        [_, token] if row.cells.len() > 1 && is_public_identifier(token) => Err(ListError::IdentifierAsToken),
+        [_, token] if row.cells.len() > 1 && is_phrase(token) => Err(ListError::TokenLooksLikePhrase),
+        [_, token] if row.cells.len() > 1 && is_public_identifier(token) => {
+            Err(ListError::TokenLooksLikeIdentifier)
+        }
         [name, token] => Ok((name, Some(token))),
         _ => Err(ListError::NotNameAndToken),
     }
@@ -434,7 +436,7 @@ fn is_public_identifier(cell: &str) -> bool {
 
 /// Finds an unknown heading in the first row or a total in the last row, either of which would be mistaken
 /// for a device.
-fn find_stray_label(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
+fn find_heading_or_total_row(entries: &[Entry], has_header: bool) -> Option<(usize, String)> {
     let [first, .., last] = entries else { return None };
     let is_label = |entry: &Entry| entry.token.is_none() && !has_digit(&entry.name);
     if is_label(last) && is_one_of(TOTALS, &last.name) {

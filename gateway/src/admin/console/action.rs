@@ -56,27 +56,27 @@ enum QueueChange {
 }
 
 /// The result of submitting a form.
-pub(super) enum Step {
+pub(super) enum ActionOutcome {
     /// The action needs confirmation. Holds the template context of the confirmation page.
     Confirm(Value),
     /// The action was performed. Holds the outcome, and the page that shows it.
-    Done { notice: Value, next: String },
+    Done { notice: Value, next_page: String },
 }
 
 /// The API request for an action, with its confirmation prompt and the page to show afterwards.
-struct Plan {
+struct ActionPlan {
     path: &'static str,
     body: Value,
-    next: String,
+    next_page: String,
     /// The title and consequence that the operator must confirm.
     confirmation: Option<(String, &'static str)>,
     /// A new device token, which is shown once.
     token: Option<String>,
 }
 
-impl Plan {
+impl ActionPlan {
     fn new(path: &'static str, body: Value, next: &str) -> Self {
-        Self { path, body, next: next.to_owned(), confirmation: None, token: None }
+        Self { path, body, next_page: next.to_owned(), confirmation: None, token: None }
     }
 
     fn with_confirmation(self, title: String, consequence: &'static str) -> Self {
@@ -85,16 +85,16 @@ impl Plan {
 }
 
 /// Performs the form's action, or returns the confirmation page if it has not been confirmed yet.
-pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<Step, Problem> {
+pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<ActionOutcome, Problem> {
     let action = Action::deserialize(json!(form)).map_err(|error| Problem::malformed(error.to_string()))?;
-    let Plan { path, body, next, confirmation, token } = plan(&action, &form["do"])?;
+    let ActionPlan { path, body, next_page, confirmation, token } = plan(&action, &form["do"])?;
     // A read-only operator goes straight to the API, which refuses and audits the attempt.
     if let Some((title, consequence)) =
         confirmation.filter(|_| api.is_admin() && !form.contains_key("confirmed"))
     {
         let preview = preview(&action, body, api).await?;
-        let page = json!({ "title": title, "consequence": consequence, "preview": preview, "form": form, "back": next });
-        return Ok(Step::Confirm(page));
+        let page = json!({ "title": title, "consequence": consequence, "preview": preview, "form": form, "back": next_page });
+        return Ok(ActionOutcome::Confirm(page));
     }
     let outcome = api.post(path, &body).await?;
     let notice = match outcome["text"].as_str() {
@@ -102,22 +102,27 @@ pub(super) async fn perform(form: &Fields, api: &ApiClient) -> Result<Step, Prob
         Some(text) => json!({ "lines": [text.trim()] }),
         None => json!({ "lines": outcome["done"], "token": token }),
     };
-    Ok(Step::Done { notice, next })
+    Ok(ActionOutcome::Done { notice, next_page })
 }
 
-fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
-    let operate =
-        |device: &str, body| Plan::new("/operate", body, &format!("device?name={}", encode(device.trim())));
+fn plan(action: &Action, operation: &str) -> Result<ActionPlan, Problem> {
+    let operate = |device: &str, body| {
+        ActionPlan::new("/operate", body, &format!("device?name={}", encode(device.trim())))
+    };
     let for_device = |device: &str| operate(device, json!({ "do": operation, "device": device }));
-    let with_token = |device: &str| -> Result<Plan, Problem> {
+    let with_token = |device: &str| -> Result<ActionPlan, Problem> {
         let token = new_token().map_err(|error| Problem::unavailable(error.to_string()))?;
         let digest =
             json!({ "device": device.trim(), "token_sha256": TokenDigest::of(token.as_bytes()).to_hex() });
-        Ok(Plan { token: Some(token), ..operate(device, json!({ "do": operation, "devices": [digest] })) })
+        Ok(ActionPlan {
+            token: Some(token),
+            ..operate(device, json!({ "do": operation, "devices": [digest] }))
+        })
     };
-    let park =
-        |device, act| Plan::new("/operate", json!({ "do": "park", "act": act, "device": device }), "parked");
-    let mqsc = |command: String, next| Plan::new("/mqsc", json!({ "command": command }), next);
+    let park = |device, act| {
+        ActionPlan::new("/operate", json!({ "do": "park", "act": act, "device": device }), "parked")
+    };
+    let mqsc = |command: String, next| ActionPlan::new("/mqsc", json!({ "command": command }), next);
     Ok(match action {
         Action::PauseDevice { device }
         | Action::ResumeDevice { device }
@@ -138,7 +143,7 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
             format!("Purge the messages of {device}"),
             "Every waiting message is deleted, except those in doubt. This cannot be undone.",
         ),
-        Action::EnrolDevices { device } => Plan { next: "devices".to_owned(), ..with_token(device)? }.with_confirmation(
+        Action::EnrolDevices { device } => ActionPlan { next_page: "devices".to_owned(), ..with_token(device)? }.with_confirmation(
             format!("Enrol {device}"),
             "The device is added if it is new. From then on it needs its token to connect.",
         ),
@@ -161,13 +166,13 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
         Action::ReDrive { id, patterns } => {
             let body = json!({ "id": id, "where": patterns.as_deref().unwrap_or_default() });
             let title = if id.is_some() { "Re-drive the dead letter" } else { "Re-drive dead letters" };
-            Plan::new("/re-drive", body, "dead-letters").with_confirmation(
+            ActionPlan::new("/re-drive", body, "dead-letters").with_confirmation(
                 title.to_owned(),
                 "Each letter is put to its original destination. One that is refused stays a dead letter.",
             )
         }
         Action::Source { name, act } => {
-            let plan = Plan::new("/operate", json!({ "do": operation, "name": name, "act": act }), "sources");
+            let plan = ActionPlan::new("/operate", json!({ "do": operation, "name": name, "act": act }), "sources");
             match act {
                 SourceAct::Stop => plan.with_confirmation(
                     format!("Stop source {name}"),
@@ -176,7 +181,7 @@ fn plan(action: &Action, operation: &str) -> Result<Plan, Problem> {
                 _ => plan,
             }
         }
-        Action::ReloadExits => Plan::new("/operate", json!({ "do": operation }), "sources").with_confirmation(
+        Action::ReloadExits => ActionPlan::new("/operate", json!({ "do": operation }), "sources").with_confirmation(
             "Restart the exits".to_owned(),
             "The exits are read from the configuration file again. If one fails to start, the old ones stay.",
         ),

@@ -10,18 +10,18 @@ use hyper_util::service::TowerToHyperService;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::admin::access::Bearer;
+use crate::admin::access::AuthenticatedOperator;
 use crate::admin::{API, Role};
 use crate::schema::Problem;
 
 pub(super) struct ApiClient {
     service: TowerToHyperService<Router>,
-    pub(super) bearer: Bearer,
+    pub(super) bearer: AuthenticatedOperator,
     peer: SocketAddr,
 }
 
 impl ApiClient {
-    pub(super) fn new(api: Router, bearer: Bearer, peer: SocketAddr) -> Self {
+    pub(super) fn new(api: Router, bearer: AuthenticatedOperator, peer: SocketAddr) -> Self {
         Self { service: TowerToHyperService::new(api), bearer, peer }
     }
 

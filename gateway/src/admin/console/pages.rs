@@ -56,16 +56,18 @@ pub(super) async fn page_data(
             let name = required("name")?;
             json!({
                 "device": api.get(&["devices", name], &[]).await?,
-                "identity": section(api.get(&["devices", name, "identity"], &[]).await),
-                "messages": section(api.get(&["devices", name, "messages"], &[("limit", DEVICE_ROWS), paging[1]]).await),
-                "trace": section(api.get(&["trace", name], &[]).await),
+                "identity": page_section(api.get(&["devices", name, "identity"], &[]).await),
+                "messages": page_section(api.get(&["devices", name, "messages"], &[("limit", DEVICE_ROWS), paging[1]]).await),
+                "trace": page_section(api.get(&["trace", name], &[]).await),
             })
         }
         "message" => {
             let collection = if field("parked").is_empty() { "devices" } else { "park" };
-            message(api.get(&[collection, required("device")?, "messages", required("id")?], &[]).await?)?
+            message_page_data(
+                api.get(&[collection, required("device")?, "messages", required("id")?], &[]).await?,
+            )?
         }
-        "dead-letters" => json!({ "letters": section(api.get(&["dead-letters"], &paging).await) }),
+        "dead-letters" => json!({ "letters": page_section(api.get(&["dead-letters"], &paging).await) }),
         "dead-letter" => json!({ "letter": api.get(&["dead-letters", required("id")?], &[]).await? }),
         "parked" => json!({ "devices": api.get(&["park"], &[]).await? }),
         "parked-device" => {
@@ -90,17 +92,17 @@ pub(super) async fn page_data(
             json!({ "sources": api.get(&["sources"], &[]).await?, "exits": api.get(&["exits"], &[]).await? })
         }
         "trace" | "route" if query.is_empty() => json!({}),
-        "trace" => json!({ "trace": section(api.get(&["trace", required("id")?], &[]).await) }),
+        "trace" => json!({ "trace": page_section(api.get(&["trace", required("id")?], &[]).await) }),
         "route" => {
             let address = [("queue", required("queue")?), ("q_mgr", field("q_mgr"))];
-            json!({ "route": section(api.get(&["route"], &address).await) })
+            json!({ "route": page_section(api.get(&["route"], &address).await) })
         }
         _ => return Err(Problem::not_found("the console has no such page")),
     })
 }
 
 /// Converts a result into a page section that shows its own error, so that the rest of the page stays usable.
-fn section(result: Result<Value, Problem>) -> Value {
+fn page_section(result: Result<Value, Problem>) -> Value {
     result.unwrap_or_else(|problem| json!({ "error": problem.detail }))
 }
 
@@ -120,7 +122,7 @@ fn name_prefix(input: &str) -> Result<String, Problem> {
     Err(Problem::malformed("enter the beginning of a name, which can have A-Z a-z 0-9 . / _ and %"))
 }
 
-fn message(content: Value) -> Result<Value, Problem> {
+fn message_page_data(content: Value) -> Result<Value, Problem> {
     let mut message: MessageContent =
         serde_json::from_value(content).map_err(|error| Problem::unavailable(error.to_string()))?;
     let data = BASE64_STANDARD.decode(std::mem::take(&mut message.payload_base64)).unwrap_or_default();

@@ -48,7 +48,7 @@ impl Sessions {
     }
 
     /// Starts a session, and returns its `Set-Cookie` value.
-    pub(super) fn begin(&self, token: &str) -> io::Result<String> {
+    pub(super) fn create(&self, token: &str) -> io::Result<String> {
         let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
         let mut sessions = lock(&self.by_id);
         sessions.retain(|_, session| session.expires_at > now);
@@ -71,7 +71,7 @@ impl Sessions {
     }
 
     /// Ends the request's session, and returns the `Set-Cookie` value that deletes the cookie.
-    pub(super) fn end(&self, headers: &HeaderMap) -> String {
+    pub(super) fn remove(&self, headers: &HeaderMap) -> String {
         lock(&self.by_id).remove(self.id(headers).unwrap_or_default());
         self.cookie("") + "; Max-Age=0"
     }

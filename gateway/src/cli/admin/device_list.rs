@@ -20,7 +20,7 @@ pub(super) type ListedDevice = (String, Option<String>);
 
 /// The purpose for which a command reads a device list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ListPurpose {
     /// Selects existing devices.
     Select,
     /// Sets the devices' tokens, and may create the devices.
@@ -28,8 +28,12 @@ pub(super) enum Purpose {
 }
 
 /// Parses a device list. On failure, the error lists every problem found.
-pub(super) fn parse(file: impl Display, text: &str, purpose: Purpose) -> anyhow::Result<Vec<ListedDevice>> {
-    let sets_tokens = purpose == Purpose::SetTokens;
+pub(super) fn parse(
+    file: impl Display,
+    text: &str,
+    purpose: ListPurpose,
+) -> anyhow::Result<Vec<ListedDevice>> {
+    let sets_tokens = purpose == ListPurpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
     let entries = if is_json {
         parse_json(&file, text)?
@@ -178,7 +182,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> anyhow::Result<String> {
-        let lines = parse("f", text, Purpose::SetTokens)?;
+        let lines = parse("f", text, ListPurpose::SetTokens)?;
         Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
     }
 
@@ -187,8 +191,8 @@ mod tests {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
         assert!(read(shared).unwrap_err().to_string().starts_with("f:2: the same token"));
-        assert!(parse("f", shared, Purpose::Select).is_ok());
-        assert!(parse("f", "SPARE\nPUMP2", Purpose::Select).is_ok());
+        assert!(parse("f", shared, ListPurpose::Select).is_ok());
+        assert!(parse("f", "SPARE\nPUMP2", ListPurpose::Select).is_ok());
         let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
         assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!errors.contains("secret"), "{errors}");

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use mqe::DeviceId;
 use user_input::CappedErrors;
 
-use super::device_list::{self, ListedDevice, Purpose};
+use super::device_list::{self, ListPurpose, ListedDevice};
 use crate::cli::destructive;
 use crate::cli::http::OperationError;
 use crate::cli::response::ResultArgs;
@@ -150,7 +150,7 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 impl Selection {
     /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
     /// service cannot predict the outcome.
-    fn read_devices(&self, purpose: Purpose) -> anyhow::Result<Option<Vec<ListedDevice>>> {
+    fn read_devices(&self, purpose: ListPurpose) -> anyhow::Result<Option<Vec<ListedDevice>>> {
         let lines = match &self.file {
             Some(file) => {
                 let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
@@ -191,7 +191,7 @@ impl Selection {
 
     /// Applies `operation` to each selected device. A failure for one device does not stop the others.
     pub(super) fn apply_to_each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.read_devices(Purpose::Select)? else { return Ok(()) };
+        let Some(lines) = self.read_devices(ListPurpose::Select)? else { return Ok(()) };
         let (count, mut report, mut failed) =
             (lines.len(), OperationReport::default(), CappedErrors::default());
         for (device, _) in lines {
@@ -239,7 +239,7 @@ impl TokenArgs {
         outcome_text: &str,
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
-        let Some(lines) = self.devices.read_devices(Purpose::SetTokens)? else { return Ok(()) };
+        let Some(lines) = self.devices.read_devices(ListPurpose::SetTokens)? else { return Ok(()) };
         let prints_tokens =
             !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(

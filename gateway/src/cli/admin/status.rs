@@ -27,8 +27,9 @@ fn format_status(r: &StatusReport) -> String {
     let StatusReport { listening, last_backup, incoming, ha, .. } = r;
     let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
     // An older service that does not list its listeners does not record backups either.
-    let backup =
-        Vec::from_iter((!listening.is_empty()).then(|| ("last backup", backup(last_backup.as_ref()))));
+    let backup = Vec::from_iter(
+        (!listening.is_empty()).then(|| ("last backup", format_last_backup(last_backup.as_ref()))),
+    );
     let lines = [
         service_lines(r, listening),
         roles,
@@ -48,13 +49,13 @@ fn format_status(r: &StatusReport) -> String {
     out
 }
 
-fn backup(last: Option<&LastBackup>) -> String {
+fn format_last_backup(last: Option<&LastBackup>) -> String {
     let Some(LastBackup { time_ms, to, node }) = last else { return "none recorded".to_owned() };
     let node = node.as_ref().map(|node| format!(" on node {node}")).unwrap_or_default();
     format!("{} in {to}{node}", human::time_and_age(*time_ms, crate::clock::now().wall_ms))
 }
 
-fn listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[ListenerReport]) -> String {
+fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[ListenerReport]) -> String {
     if listening.is_empty() {
         return format!("mq {mq}, devices {devices}, admin {admin}");
     }
@@ -75,8 +76,8 @@ fn service_lines(r: &StatusReport, listening: &[ListenerReport]) -> Lines {
     vec![
         ("queue manager", r.queue_manager.clone()),
         ("gateway", r.gateway.clone()),
-        ("version", format!("{}, up {}", r.version, duration(r.uptime_s))),
-        ("listeners", listeners(&r.listeners, listening)),
+        ("version", format!("{}, up {}", r.version, format_duration(r.uptime_s))),
+        ("listeners", format_listeners(&r.listeners, listening)),
         ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
         ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),
     ]
@@ -94,7 +95,7 @@ fn area_lines(a: &AreaReport) -> Lines {
     let stored = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
     let mut lines = vec![("for devices", stored)];
     if a.devices_with_messages > 0 {
-        let (devices, oldest) = (a.devices_with_messages, duration(a.oldest_age_s));
+        let (devices, oldest) = (a.devices_with_messages, format_duration(a.oldest_age_s));
         let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
         lines.push(("backlog", text));
     }
@@ -134,7 +135,11 @@ fn store_lines(s: &StoreReport) -> Lines {
     let disk = format!("{} on disk in {} segments", bytes(s.disk_bytes), s.segments);
     let written =
         format!("{} written ({:.0} % by compaction)", bytes(s.written_bytes), s.moved_share * 100.0);
-    let sync = format!("sync time p50 {}, p99 {}", microseconds(s.sync_us.p50), microseconds(s.sync_us.p99));
+    let sync = format!(
+        "sync time p50 {}, p99 {}",
+        format_microseconds(s.sync_us.p50),
+        format_microseconds(s.sync_us.p99)
+    );
     let (average, lowest) = (s.live_share_average * 100.0, s.live_share_lowest * 100.0);
     let reuse = format!("{} compacted, {} reused", s.compacted, s.recycled);
     let bodies = format!("{} body files, {}", s.body_files, bytes(s.body_bytes));
@@ -181,7 +186,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
     tables
 }
 
-fn microseconds(us: u64) -> String {
+fn format_microseconds(us: u64) -> String {
     match us {
         0..10_000 => format!("{us} us"),
         10_000..10_000_000 => format!("{} ms", us / 1_000),
@@ -189,7 +194,7 @@ fn microseconds(us: u64) -> String {
     }
 }
 
-fn duration(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds} s"),

@@ -93,7 +93,7 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         offline_device::NAME,
         offline_device::MESSAGES
     ));
-    let entries = offline_device::fill(&service).await?;
+    let entries = offline_device::put_messages(&service).await?;
     narrate(format!("  Its queue has left memory, and sled holds {entries} entries."));
 
     narrate(format!(

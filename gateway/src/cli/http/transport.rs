@@ -12,7 +12,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
 };
 
-use super::{CONNECT_TIMEOUT, first_reachable};
+use super::{CONNECT_TIMEOUT, try_each_address};
 
 /// The placeholder host for requests over the admin socket. No connection is made to this address.
 const SOCKET_HOST: &str = "127.0.0.1:0";
@@ -43,7 +43,7 @@ impl Link {
 
     /// Opens a stream to the service at `address`.
     pub(super) async fn open(&self, address: &str) -> anyhow::Result<Stream> {
-        let socket = first_reachable(self.host(address), |address| Ok(self.dial(&address)?))?;
+        let socket = try_each_address(self.host(address), |address| Ok(self.dial(&address)?))?;
         Ok(self.start(socket).await?)
     }
 

@@ -26,7 +26,8 @@ pub(super) fn commands(config: &Config) -> anyhow::Result<String> {
     let script = |source| {
         let (script, endpoints) = (Script::new(config, source), Endpoint::for_source(source)?);
         let (channels, configuration) = (script.channels(&endpoints), script.configuration());
-        Ok([script.preface(), script.queues(), channels, script.authorities(), configuration].join("\n"))
+        Ok([script.header_comment(), script.queues(), channels, script.authorities(), configuration]
+            .join("\n"))
     };
     Ok(sources.iter().map(script).collect::<anyhow::Result<Vec<_>>>()?.join("\n"))
 }
@@ -51,7 +52,7 @@ impl<'a> Script<'a> {
         Self { config, source, queue, aliases, user: source_user(source).replace('\'', "''") }
     }
 
-    fn preface(&self) -> String {
+    fn header_comment(&self) -> String {
         let name = self.source.queue_manager.map_or_else(String::new, |name| format!(" {name}"));
         let user = source_user(self.source);
         format!(

@@ -23,7 +23,7 @@ pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> 
         let data = data.to_str().context("the path of the data directory is not UTF-8")?;
         config = config.replace(&format!("{DATA:?}"), &toml::Value::from(data).to_string());
     }
-    crate::cli::owner::adopt(directory, &[data.unwrap_or(DATA.as_ref())]);
+    crate::cli::owner::adopt_file_owner(directory, &[data.unwrap_or(DATA.as_ref())]);
     write_new(directory, [(DEFAULT_FILE, &config), ("objects.mqsc", SCRIPT)])?;
     let (tls, mut out) = (directory.join("tls"), io::stdout());
     if tls.symlink_metadata().is_ok() {

@@ -113,7 +113,7 @@ fn browse_options(args: &BrowseArgs) -> Mqgmo {
 }
 
 fn print(args: &BrowseArgs, number: u64, received: &GetResult, out: &mut impl Write) -> io::Result<()> {
-    let message = Message::browsed(number, received, args.max_bytes);
+    let message = Message::from_get_result(number, received, args.max_bytes);
     if args.json { json::print(&message, out) } else { text::print(&message, out) }
 }
 

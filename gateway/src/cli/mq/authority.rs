@@ -15,7 +15,7 @@ use crate::service::Offline;
 
 /// The character that replaces the leading `-` of an authority to revoke, so that clap does not parse it as
 /// options.
-const REMOVAL: char = '!';
+const REVOKE_PREFIX: char = '!';
 /// The pseudo-authority that deletes a record.
 const REMOVE: &str = "REMOVE";
 
@@ -121,7 +121,7 @@ pub(super) fn object_type(text: &str) -> anyhow::Result<Keyword> {
 
 /// Parses `+authority` or its revocation. Returns `true` for a grant, and the authority's MQSC keyword.
 fn parse_change(text: &str) -> anyhow::Result<(bool, String)> {
-    let word = text.strip_prefix(['+', REMOVAL]).context("write +put to grant, or -put to revoke")?;
+    let word = text.strip_prefix(['+', REVOKE_PREFIX]).context("write +put to grant, or -put to revoke")?;
     let word = if word.eq_ignore_ascii_case(REMOVE) {
         REMOVE
     } else {
@@ -135,7 +135,7 @@ pub(in crate::cli) fn escape_revocations(args: Vec<OsString>) -> impl Iterator<I
     let is_setmqaut = args.iter().take(2).any(|arg| Path::new(arg).ends_with("setmqaut"));
     args.into_iter().map(move |arg| {
         let removal =
-            arg.to_str().and_then(|arg| arg.strip_prefix('-')).map(|word| format!("{REMOVAL}{word}"));
+            arg.to_str().and_then(|arg| arg.strip_prefix('-')).map(|word| format!("{REVOKE_PREFIX}{word}"));
         removal.filter(|removal| is_setmqaut && parse_change(removal).is_ok()).map_or(arg, OsString::from)
     })
 }

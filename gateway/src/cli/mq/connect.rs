@@ -14,7 +14,7 @@ use mqe_tls::{Connector, TlsArgs};
 use mqsc::Attribute;
 
 use crate::cli::http::{AccessDenied, ServiceArgs};
-use crate::cli::password::{password_or_first_line, read_password};
+use crate::cli::password::{read_password, read_password_or_stdin};
 
 /// The transport and address used, with a default channel, when none is specified.
 const DEFAULT_ADDRESS: &str = "TCP/127.0.0.1(1414)";
@@ -57,7 +57,7 @@ pub(in crate::cli) struct ConnectArgs {
 impl ConnectArgs {
     /// Returns `true` if a destination, user or TLS option was given on the command line. MQSERVER alone does
     /// not count, because it is meant for applications.
-    pub(in crate::cli) fn is_given(&self) -> bool {
+    pub(in crate::cli) fn has_explicit_options(&self) -> bool {
         let has_tls_option = self.cipher.is_some() || self.peer_name.is_some() || self.sni.is_some();
         self.user.is_some()
             || self.user_of_stdin.is_some()
@@ -129,7 +129,7 @@ impl ConnectArgs {
         let (user, file) =
             (self.user.as_deref().or(self.user_of_stdin.as_deref()), self.password_file.as_deref());
         let password = match &self.user_of_stdin {
-            Some(user) => Some(password_or_first_line(user, file)?),
+            Some(user) => Some(read_password_or_stdin(user, file)?),
             None => user.map(|user| read_password(user, file, false)).transpose()?,
         };
         let q_mgr = self.ccdt_qmgr.and_then(expected_qmgr).filter(|_| q_mgr.is_blank()).unwrap_or(q_mgr);
@@ -148,7 +148,7 @@ impl ConnectArgs {
             routes.push((options, tls_options));
         }
         let first = routes.remove(0);
-        Ok(Destination { first, others: routes, is_from_ccdt: self.ccdt.is_some() })
+        Ok(Destination { first, fallbacks: routes, is_from_ccdt: self.ccdt.is_some() })
     }
 }
 
@@ -156,7 +156,7 @@ impl ConnectArgs {
 #[derive(Debug)]
 pub(in crate::cli) struct Destination {
     first: (ConnectOptions, Option<TlsOptions>),
-    others: Vec<(ConnectOptions, Option<TlsOptions>)>,
+    fallbacks: Vec<(ConnectOptions, Option<TlsOptions>)>,
     is_from_ccdt: bool,
 }
 
@@ -181,15 +181,15 @@ impl Destination {
                     self.first.0.qmgr_name
                 )
             }
-            _ => match error.status().and_then(|status| self.tls_remedy(status)) {
+            _ => match error.status().and_then(|status| self.tls_hint(status)) {
                 Some(remedy) => anyhow::anyhow!("{error}; {remedy}"),
                 None => error.into(),
             },
         }
     }
 
-    fn tls_remedy(&self, status: StatusCode) -> Option<String> {
-        let mut routes = [&self.first].into_iter().chain(&self.others);
+    fn tls_hint(&self, status: StatusCode) -> Option<String> {
+        let mut routes = [&self.first].into_iter().chain(&self.fallbacks);
         Some(match (status, routes.find_map(|(_, tls)| tls.as_ref()?.negotiated())) {
             (StatusCode::CIPHER_SPEC, Some(cipher)) => {
                 format!("this connection negotiated {cipher}, so pass the channel's SSLCIPH as --cipher")
@@ -208,7 +208,7 @@ impl Destination {
     /// error.
     pub(in crate::cli) async fn connect(&self) -> Result<Connection, ClientError> {
         let mut outcome = Connection::connect_with(&self.first.0, self.first.1.as_ref()).await;
-        for (options, tls) in &self.others {
+        for (options, tls) in &self.fallbacks {
             let Err(failure) = &outcome else { break };
             let next = Connection::connect_with(options, tls.as_ref()).await;
             if next.as_ref().err().is_none_or(|error| error.supersedes(failure)) {
@@ -271,7 +271,7 @@ impl AdminConnectArgs {
         let destination = self.destination(appl_name, default_channel, q_mgr)?;
         let is_service_specified =
             self.service.has_explicit_address() || self.service.location.is_on_command_line();
-        if !self.channel.is_given() && (is_service_specified || self.channel.server().is_none()) {
+        if !self.channel.has_explicit_options() && (is_service_specified || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
                 Ok(stream) => return Ok(Connection::from_transport(stream, &destination.first.0).await?),
                 Err(error) if is_service_specified || error.is::<AccessDenied>() => return Err(error),

@@ -79,8 +79,8 @@ fn find(text: &str) -> anyhow::Result<Reason> {
         });
     }
     let name = text.to_ascii_uppercase();
-    let name = unprefixed(&name).unwrap_or(&name);
-    let short = |reason: &Reason| reason.name().and_then(unprefixed);
+    let name = strip_reason_prefix(&name).unwrap_or(&name);
+    let short = |reason: &Reason| reason.name().and_then(strip_reason_prefix);
     Reason::from_name(text).ok_or_else(|| {
         let hint = suggestion(name, Reason::ALL.iter().filter_map(short));
         anyhow::anyhow!("unknown reason code name {text:?}{hint}")
@@ -88,7 +88,7 @@ fn find(text: &str) -> anyhow::Result<Reason> {
 }
 
 /// Strips the prefix from the name of an MQI (`MQRC_`) or command (`MQRCCF_`) reason code.
-fn unprefixed(name: &str) -> Option<&str> {
+fn strip_reason_prefix(name: &str) -> Option<&str> {
     name.strip_prefix("MQRC_").or_else(|| name.strip_prefix("MQRCCF_"))
 }
 

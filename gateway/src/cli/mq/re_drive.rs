@@ -45,8 +45,13 @@ pub(in crate::cli) struct ReDriveArgs {
 pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {
     let table = Table::for_re_drive(&args.patterns)
         .map_err(|error| anyhow::anyhow!("--where {:?}: {error}", args.patterns))?;
-    let settings =
-        Settings { table, dry_run: args.dry_run, is_re_drive: true, only: args.id, rate_max: args.rate };
+    let settings = Settings {
+        table,
+        dry_run: args.dry_run,
+        is_re_drive: true,
+        msg_id_filter: args.id,
+        rate_max: args.rate,
+    };
     block_on(async {
         let connection =
             args.connect.connect("re-drive", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK)).await?;

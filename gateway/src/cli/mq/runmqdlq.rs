@@ -78,7 +78,7 @@ fn q_mgr(text: &str) -> Result<QMgrName, NameError> {
 pub(in crate::cli) fn run(args: &RunmqdlqArgs) -> ExitCode {
     let result = read_table(args).and_then(|table| block_on(handle(args, table)));
     match result {
-        Ok(Totals { left: 0, .. }) => ExitCode::SUCCESS,
+        Ok(Totals { remaining: 0, .. }) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::from(EXIT_LETTERS_REMAIN),
         Err(error) => {
             crate::cli::report(&error);
@@ -105,7 +105,8 @@ async fn handle(args: &RunmqdlqArgs, table: Table) -> anyhow::Result<Totals> {
         false => args.connect.connect("runmqdlq", ADMIN_CHANNEL, q_mgr).await?,
     };
     let queue = args.queue.or(table.control.queue);
-    let settings = Settings { table, dry_run: args.dry_run, is_re_drive: false, only: None, rate_max: None };
+    let settings =
+        Settings { table, dry_run: args.dry_run, is_re_drive: false, msg_id_filter: None, rate_max: None };
     if args.dry_run {
         return run_handler(connection, queue, settings, io::stdout()).await;
     }

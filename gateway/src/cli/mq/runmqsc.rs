@@ -96,7 +96,8 @@ pub(in crate::cli) fn run(args: RunmqscArgs) -> ExitCode {
 
 fn run_session(args: RunmqscArgs) -> anyhow::Result<u8> {
     let mut input = Input::open(args.file.as_deref())?;
-    let is_client = args.client || args.wait.is_some() || args.via.is_some() || args.connect.is_given();
+    let is_client =
+        args.client || args.wait.is_some() || args.via.is_some() || args.connect.has_explicit_options();
     let mut target = match args.verify {
         true => Target::Verify,
         false if is_client => Target::CommandServer(Box::new(args.command_server()?)),
@@ -112,7 +113,7 @@ fn run_session(args: RunmqscArgs) -> anyhow::Result<u8> {
     let mut is_yaml = matches!(input, Input::Terminal(_)).then_some(false);
     while !session.has_ended() {
         let Some(line) = input.read_line(session.is_open())? else { break };
-        is_yaml = is_yaml.or_else(|| crate::service::objects::scripts::starts_yaml(&line));
+        is_yaml = is_yaml.or_else(|| crate::service::objects::scripts::is_yaml_start(&line));
         if is_yaml == Some(true) {
             target.close()?;
             anyhow::bail!("{} is YAML, not MQSC; move the script to its own file", input.name());
@@ -223,18 +224,20 @@ impl TargetArgs {
         tool: &str,
         offline: fn(Config) -> anyhow::Result<Offline>,
     ) -> anyhow::Result<(Target, String)> {
-        let mut target = if self.client.is_some() || self.remote.is_some() || self.connect.is_given() {
-            let definition = self.client.as_deref().filter(|client| !client.eq_ignore_ascii_case("default"));
-            let connect = definition
-                .map_or_else(|| Ok(self.connect.clone()), |text| self.connect.with_channel(text))?;
-            let via = self.remote.and(self.qmgr).unwrap_or(QMgrName::BLANK);
-            let destination = connect.destination(&self.service.tls, tool, ADMIN_CHANNEL, via)?;
-            let (remote, wait) =
-                (self.remote.unwrap_or(QMgrName::BLANK), Duration::from_secs(self.wait.into()));
-            Target::CommandServer(Box::new(CommandServer::connect(&destination, remote, wait)?))
-        } else {
-            Target::open(&self.service, offline)?
-        };
+        let mut target =
+            if self.client.is_some() || self.remote.is_some() || self.connect.has_explicit_options() {
+                let definition =
+                    self.client.as_deref().filter(|client| !client.eq_ignore_ascii_case("default"));
+                let connect = definition
+                    .map_or_else(|| Ok(self.connect.clone()), |text| self.connect.with_channel(text))?;
+                let via = self.remote.and(self.qmgr).unwrap_or(QMgrName::BLANK);
+                let destination = connect.destination(&self.service.tls, tool, ADMIN_CHANNEL, via)?;
+                let (remote, wait) =
+                    (self.remote.unwrap_or(QMgrName::BLANK), Duration::from_secs(self.wait.into()));
+                Target::CommandServer(Box::new(CommandServer::connect(&destination, remote, wait)?))
+            } else {
+                Target::open(&self.service, offline)?
+            };
         let name = target.queue_manager(self.remote.or(self.qmgr))?;
         Ok((target, name))
     }
@@ -260,7 +263,7 @@ impl Target {
              directory with --data",
             directory.display()
         );
-        crate::cli::owner::adopt(&directory, &[]);
+        crate::cli::owner::adopt_file_owner(&directory, &[]);
         let offline = offline(config).with_context(|| format!("cannot open {}", directory.display()))?;
         Ok(Self::Stopped(Box::new(offline)))
     }

@@ -214,7 +214,7 @@ impl Preflight<'_> {
         }
         let [is_shared] = inquire(link, queue_descriptor(queue), [Selector::IA_SHAREABILITY]).await?;
         let handle = link.connection.open(queue_descriptor(queue), options).await?.handle;
-        let probed = split_refusal(self.probe(link, handle).await)?;
+        let probed = split_call_error(self.probe(link, handle).await)?;
         if !link.connection.is_usable() {
             // The pipelined gets broke the channel. That was already reported, and it backs out the test
             // messages.
@@ -258,7 +258,7 @@ impl Preflight<'_> {
             let put =
                 connection.put(handle, md.clone(), pmo(PutOptions::ASYNC_RESPONSE), "test".into()).await?;
             let works = !put.answered
-                && split_refusal(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
+                && split_call_error(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
             let detail = if works { "MQSTAT counted the test put" } else { "not confirmed by MQSTAT" };
             let fix = "* Set asynchronous_puts = false in the source.";
             self.report_check(works, Outcome::Warning, "asynchronous puts", detail, fix);
@@ -321,7 +321,7 @@ fn queue_descriptor(queue: QName) -> Mqod {
 }
 
 /// Splits an error into a refused call (the inner error) and a broken connection (the outer error).
-fn split_refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
+fn split_call_error<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
     match outcome {
         Err(error) if error.is_broken() => Err(error),
         outcome => Ok(outcome),
@@ -330,7 +330,7 @@ fn split_refusal<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientE
 
 /// Opens an object and closes it again. The inner error means that the queue manager refused the open.
 async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<CheckResult, ClientError> {
-    match split_refusal(link.connection.open(od, options).await)? {
+    match split_call_error(link.connection.open(od, options).await)? {
         Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
         Err(error) => Ok(Err(error)),
     }

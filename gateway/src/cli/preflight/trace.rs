@@ -20,7 +20,8 @@ const SEGMENT_BYTES_MAX: usize = 32_766;
 /// The number of bytes shown of a response that is not MQ, enough to recognize HTTP or TLS.
 const NON_MQ_BYTES_MAX: usize = 16;
 const LINE_BYTES: usize = 32;
-const WITHHELD: [SegmentType; 3] = [SegmentType::USERID, SegmentType::CONAUTH_INFO, SegmentType::SECURITY];
+const REDACTED_SEGMENTS: [SegmentType; 3] =
+    [SegmentType::USERID, SegmentType::CONAUTH_INFO, SegmentType::SECURITY];
 
 /// A shared handle to the trace file, or to the error that stopped it from being written.
 #[derive(Debug, Clone)]
@@ -91,7 +92,7 @@ impl DirectionRecorder {
                 }
             };
             let name = header.segment_type.name().unwrap_or("an unknown segment");
-            if WITHHELD.contains(&header.segment_type) {
+            if REDACTED_SEGMENTS.contains(&header.segment_type) {
                 // Withhold the length too, because it would reveal the length of the password.
                 self.write_entry(&format!("{name} (withheld)"), &[]);
             } else {

@@ -11,7 +11,7 @@ use store::{StoreError, tools};
 
 use super::generations::{self, Retention};
 use super::progress::with_progress;
-use super::{CopyReport, StoreOrService, show};
+use super::{CopyReport, StoreAccessArgs, show};
 use crate::admin::last_backup;
 use crate::audit::{Actor, Audit, Entry};
 use crate::cli::http::ServiceArgs;
@@ -36,16 +36,16 @@ pub(super) struct BackupArgs {
     #[arg(long, requires = "Retention")]
     dry_run: bool,
     #[command(flatten)]
-    source: StoreOrService,
+    source: StoreAccessArgs,
 }
 
 pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
-    let StoreOrService { data, admin, tls } = &args.source;
+    let StoreAccessArgs { data, admin, tls } = &args.source;
     let service = ServiceArgs::new(admin.as_deref(), &data.location, tls);
     let directory = service.data_directory()?;
     // Use an absolute path, because the service has a different working directory.
     let to = std::path::absolute(&args.to).context("TO is not a valid path")?;
-    let request = BackupRequest { to, incremental: args.incremental || args.retention.is_given() };
+    let request = BackupRequest { to, incremental: args.incremental || args.retention.is_enabled() };
     anyhow::ensure!(
         !generations::is_generation(&request.to),
         "{} is a generation, which must not change; specify the backup directory that contains it",
@@ -65,11 +65,11 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
         ));
     }
     // Create files as the service's user, so that its next incremental backup can update this one.
-    owner::adopt(&directory, &[]);
+    owner::adopt_file_owner(&directory, &[]);
     let back_up_offline = || {
         // Check the target only if the service is stopped, because a running service checks it itself.
         if tools::is_in_use(&directory).is_ok_and(|is_in_use| !is_in_use) {
-            backup_target::refuse_foreign_target(&directory, &request, || Identity::read_origin(&directory))?;
+            backup_target::ensure_same_store(&directory, &request, || Identity::read_origin(&directory))?;
         }
         tools::backup(&directory, &args.to, request.incremental, clock::now().wall_ms)
     };
@@ -91,7 +91,7 @@ pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
         }
     };
     let (mut json, mut text) = (json!(report), show::backup(&report));
-    if args.retention.is_given() {
+    if args.retention.is_enabled() {
         let outcome = args.retention.apply(&request.to, report.time_ms);
         let (kept, deleted) =
             outcome.context("the backup is complete, but its generations were not updated")?;
@@ -111,7 +111,7 @@ fn record(directory: &Path, request: &BackupRequest, report: &BackupReport) -> a
     owner::ensure_service_user(directory)?;
     let (time_ms, to) = (report.time_ms, request.to.display().to_string());
     let record = LastBackup { time_ms, to, node: None };
-    let entry = Entry::new(Actor::this_process(), "backup", json!(request)).with_result(json!(record));
+    let entry = Entry::new(Actor::current_process(), "backup", json!(request)).with_result(json!(record));
     Audit::new(directory, u64::MAX).record_blocking(&entry)?;
     last_backup::write(directory, &record)
 }

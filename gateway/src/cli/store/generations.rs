@@ -30,7 +30,7 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub(super) fn is_given(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.keep.or(self.keep_days).is_some()
     }
 

@@ -92,7 +92,7 @@ fn change_users(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
     for (user, groups) in &plan.users {
         let action = if groups.is_some() { "set-groups" } else { "remove-user" };
         let details = json!({ "user": user, "groups": groups });
-        audit.record_blocking(&Entry::new(Actor::this_process(), action, details))?;
+        audit.record_blocking(&Entry::new(Actor::current_process(), action, details))?;
     }
     Ok(())
 }

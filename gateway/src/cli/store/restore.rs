@@ -39,7 +39,7 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     let history = old.map(History::read).transpose()?;
     let directory = location.directory()?;
     let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
-    let owner = owner::adopt(&directory, &related);
+    let owner = owner::adopt_file_owner(&directory, &related);
     let restore = if *dry_run { tools::predict_restore } else { tools::restore };
     let mut report = with_progress("restore", || restore(from, &directory))?;
     let since = Timestamp::from_millisecond(report.time_ms.cast_signed())?;
@@ -85,7 +85,7 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
 fn record(directory: &Path, from: &Path, time_ms: u64, history: Option<&History>) -> anyhow::Result<()> {
     let from = std::path::absolute(from)?.display().to_string();
     history.map_or(Ok(()), |history| history.copy_into(directory))?;
-    let entry = Entry::new(Actor::this_process(), RESTORE, json!({ "from": from, "time_ms": time_ms }));
+    let entry = Entry::new(Actor::current_process(), RESTORE, json!({ "from": from, "time_ms": time_ms }));
     Audit::new(directory, u64::MAX).record_blocking(&entry)?;
     last_backup::write(directory, &LastBackup { time_ms, to: from, node: None })
 }

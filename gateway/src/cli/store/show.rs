@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use serde_json::{Value, json};
-use store::tools::{CheckReport, Finding, RestoreReport, SalvageReport, Severity, StoppedStat};
+use store::tools::{CheckReport, Finding, OfflineStats, RestoreReport, SalvageReport, Severity};
 use store::{Id, OwnerId, SegmentStat};
 
 use crate::cli::table::{bytes, table, time};
@@ -94,7 +94,7 @@ fn owners(owners: &[OwnerId]) -> Vec<u64> {
     owners.iter().map(|owner| owner.0).collect()
 }
 
-pub(super) fn stopped_stats(stat: &StoppedStat, index: Option<&IndexReport>) -> String {
+pub(super) fn stopped_stats(stat: &OfflineStats, index: Option<&IndexReport>) -> String {
     let mut out = String::new();
     let kind = if stat.backup_ms.is_some() { "backup" } else { "stopped" };
     line!(out, "store        {} ({kind})", stat.directory);
@@ -186,7 +186,7 @@ fn append_segments(out: &mut String, segments: impl Iterator<Item = (u32, u64, u
     }
 }
 
-pub(super) fn stopped_stats_json(stat: &StoppedStat) -> Value {
+pub(super) fn stopped_stats_json(stat: &OfflineStats) -> Value {
     let segment = |s: &SegmentStat| json!({ "number": s.number, "bytes": s.bytes, "records": s.records, "live": s.live });
     let kinds: serde_json::Map<String, Value> =
         RECORD_KINDS.iter().map(ToString::to_string).zip(stat.bytes_by_kind.map(Value::from)).collect();
@@ -323,7 +323,7 @@ pub(super) fn salvage_json(report: &SalvageReport) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use store::tools::{AffectedMessages, DoubtfulMessage, LostPart};
+    use store::tools::{AffectedMessages, DoubtfulMessage, LostData};
 
     use super::*;
 
@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn formats_store_stats() {
         let by_segment = vec![SegmentStat { number: 3, bytes: 4096, records: 8, live: 2 }];
-        let stat = StoppedStat { by_segment, starts: vec![1, 2], faults: 1, ..Default::default() };
+        let stat = OfflineStats { by_segment, starts: vec![1, 2], faults: 1, ..Default::default() };
         check_parts(
             &stopped_stats(&stat, None),
             &[
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn formats_salvage_and_restore_reports() {
-        let lost = LostPart {
+        let lost = LostData {
             path: "p".to_owned(),
             offset: 1,
             what: "gone".to_owned(),

@@ -98,12 +98,12 @@ pub(super) fn trail_warnings(old: &Path, history: &History, since: Timestamp) ->
 }
 
 fn trail_end_time(old: &Path, history: &History) -> Timestamp {
-    last_use(old).map_or(history.span.1, |used| used.max(history.span.1))
+    last_used_at(old).map_or(history.span.1, |used| used.max(history.span.1))
 }
 
 /// Returns the time at which a service last used a data directory. The audit trail cannot show this, because
 /// it has no entries for periods without operations.
-fn last_use(directory: &Path) -> Option<Timestamp> {
+fn last_used_at(directory: &Path) -> Option<Timestamp> {
     if tools::is_in_use(directory).ok()? {
         return Some(now());
     }

@@ -15,7 +15,7 @@ pub(crate) struct DroppedReports {
     pub(crate) since_start: u64,
     pub(crate) last: Option<DroppedReport>,
     /// The part of the embedded queue manager's count that is already included in `total`.
-    queue_manager_counted: u64,
+    counted_from_queue_manager: u64,
 }
 
 impl DroppedReports {
@@ -27,9 +27,9 @@ impl DroppedReports {
 
     /// Counts the reports that the embedded queue manager has dropped in this batch.
     pub(in crate::core) fn collect(&mut self, queue_manager: &mut QueueManager, batch: &mut Batch) {
-        let count = queue_manager.reports_dropped() - self.queue_manager_counted;
+        let count = queue_manager.reports_dropped() - self.counted_from_queue_manager;
         if count > 0 {
-            self.queue_manager_counted += count;
+            self.counted_from_queue_manager += count;
             self.add(count, queue_manager.take_dropped_reports(), batch);
         }
     }

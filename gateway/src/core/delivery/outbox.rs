@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mq_wire::{Chars, QMgrName, Reason};
-use mqe::outbox::{Depth, EntryKind, OutboxEntry, OutboxError, TargetState};
+use mqe::outbox::{EntryKind, OutboxDepth, OutboxEntry, OutboxError, TargetState};
 use mqe::{DeviceMessage, DeviceName};
 use store::{BodyRef, Commit, Id, Position, Recovered, UnitId};
 use tokio::sync::{Notify, oneshot};
@@ -41,9 +41,9 @@ pub(crate) struct OutboxShared {
 /// The queue manager name of each source. The last reported name is stored, so it survives restarts. Sources
 /// that were removed from the configuration are left out.
 #[derive(Debug, Default)]
-pub(crate) struct Targets(BTreeMap<String, QMgrName>);
+pub(crate) struct OutboxTargets(BTreeMap<String, QMgrName>);
 
-impl Targets {
+impl OutboxTargets {
     pub(in crate::core) fn recover(recovered: &Recovered) -> Self {
         let entries = recovered.keyed.iter().filter_map(|(key, value)| {
             let source = key.strip_prefix(NAME)?;
@@ -128,7 +128,7 @@ pub(crate) enum OutboxCommand {
     /// Counts reports that a source or outbox drops in its open unit of work.
     ReportsDropped { reports: Vec<qmgr::DroppedReport>, responder: oneshot::Sender<Position> },
     /// Requests the depth of every outbox.
-    Depths { responder: oneshot::Sender<Vec<(String, Depth)>> },
+    Depths { responder: oneshot::Sender<Vec<(String, OutboxDepth)>> },
 }
 
 /// A batch of outbox entries to put.
@@ -138,7 +138,7 @@ pub(crate) struct NextBatch {
     pub(crate) entries: Vec<NextEntry>,
     pub(crate) after_durable: Position,
     /// The time at which held entries may be retried.
-    pub(crate) due: Option<std::time::Instant>,
+    pub(crate) retry_at: Option<std::time::Instant>,
 }
 
 /// An outbox entry in a batch.
@@ -147,13 +147,13 @@ pub(crate) struct NextEntry {
     pub(crate) id: Id,
     pub(crate) body: BodyRef,
     /// The ordering key. Entries with the same key are forwarded in order.
-    pub(crate) lane: u64,
+    pub(crate) ordering_key: u64,
     /// Whether the entry's device is waiting for the outcome.
-    pub(crate) awaited: bool,
+    pub(crate) is_device_waiting: bool,
 }
 
 impl Core {
-    pub(in crate::core) fn outbox_command(&mut self, command: OutboxCommand, turn: &mut Turn) {
+    pub(in crate::core) fn handle_outbox_command(&mut self, command: OutboxCommand, turn: &mut Turn) {
         let mut commit = Commit::default();
         let after_durable = turn.batch.position();
         match command {
@@ -162,7 +162,7 @@ impl Core {
                 if let Some(other) = self.conflicting_source(&source, q_mgr, &q_mgr_id) {
                     return reply(responder, Err(NameClash::Source { other: other.to_string(), q_mgr }));
                 }
-                let clashes = self.wiring.drains_local_queue && q_mgr == self.queue_manager.name();
+                let clashes = self.context.drains_local_queue && q_mgr == self.queue_manager.name();
                 reply(responder, if clashes { Err(NameClash::Embedded(q_mgr)) } else { Ok(()) });
                 if self.targets.0.get(&source) != Some(&q_mgr) {
                     commit.set([NAME, source.as_bytes()].concat(), q_mgr.0.trimmed().to_vec());
@@ -209,7 +209,7 @@ impl Core {
             OutboxCommand::Replaced { source, responder } => {
                 let TargetState { committed, .. } = self.outbox.state(&source);
                 self.outbox.begin(&source, "", committed, &mut commit);
-                self.remote_replaced(&source, turn);
+                self.reset_remote_source(&source, turn);
                 reply(responder, after_durable);
             }
             OutboxCommand::ReportsDropped { reports, responder } => {
@@ -260,7 +260,7 @@ impl Core {
         turn: &mut Turn,
     ) {
         if self.outbox.complete_batch(source, number, ids, commit) {
-            self.area.entries_ended(ids, None, commit, &turn.batch, &mut turn.area);
+            self.area.on_outbox_entries_completed(ids, None, commit, &turn.batch, &mut turn.area_effects);
         }
     }
 
@@ -270,18 +270,18 @@ impl Core {
         batches: Vec<crate::core::event_loop::PendingOutboxReply>,
         after_durable: Position,
     ) {
-        for (responder, number, entries, due) in batches {
-            let entries = entries.into_iter().map(|(id, location, lane, awaited)| {
+        for (responder, number, entries, retry_at) in batches {
+            let entries = entries.into_iter().map(|(id, location, ordering_key, is_device_waiting)| {
                 let body = self.store().body(id, location);
-                NextEntry { id, body, lane, awaited }
+                NextEntry { id, body, ordering_key, is_device_waiting }
             });
-            reply(responder, NextBatch { number, entries: entries.collect(), after_durable, due });
+            reply(responder, NextBatch { number, entries: entries.collect(), after_durable, retry_at });
         }
     }
 
     /// Wakes the outbox task of each source in `targets`.
     pub(in crate::core) fn wake_outboxes(&self, targets: BTreeSet<String>) {
-        for shared in targets.iter().filter_map(|target| self.wiring.outboxes.get(target)) {
+        for shared in targets.iter().filter_map(|target| self.context.outboxes.get(target)) {
             shared.wakeup.notify_one();
         }
     }
@@ -300,10 +300,10 @@ impl Core {
     /// that would get the message.
     pub(in crate::core) fn is_ambiguous(&self, q_mgr: &QMgrName, default: Option<&str>) -> bool {
         if self.targets.source_for(q_mgr).is_some() {
-            return self.wiring.drains_local_queue && *q_mgr == self.queue_manager.name();
+            return self.context.drains_local_queue && *q_mgr == self.queue_manager.name();
         }
-        self.wiring.outboxes.iter().any(|(source, shared)| {
-            let is_expected = shared.auto_start || !self.wiring.drains_local_queue;
+        self.context.outboxes.iter().any(|(source, shared)| {
+            let is_expected = shared.auto_start || !self.context.drains_local_queue;
             is_expected && !self.targets.0.contains_key(source) && Some(source.as_str()) != default
         })
     }
@@ -311,7 +311,7 @@ impl Core {
     /// Returns the source whose outbox takes messages for this queue manager. If the embedded queue manager
     /// has the same name, the source wins unless the embedded one is a source itself.
     pub(in crate::core) fn source_for(&self, q_mgr: &QMgrName) -> Option<String> {
-        if q_mgr.is_blank() || self.wiring.drains_local_queue && *q_mgr == self.queue_manager.name() {
+        if q_mgr.is_blank() || self.context.drains_local_queue && *q_mgr == self.queue_manager.name() {
             return None;
         }
         self.targets.source_for(q_mgr).map(str::to_owned)
@@ -328,7 +328,7 @@ impl Core {
         unit: UnitId,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
-        let shared = self.wiring.outboxes.get(source);
+        let shared = self.context.outboxes.get(source);
         let put_wait = shared.is_some_and(|shared| shared.put_wait);
         if shared.is_some_and(|shared| shared.closed.load(Ordering::Acquire)) {
             // The device keeps the message and retries.
@@ -363,9 +363,9 @@ impl Core {
 mod tests {
     use super::*;
 
-    fn targets(sources: &[(&str, &str)]) -> Targets {
+    fn targets(sources: &[(&str, &str)]) -> OutboxTargets {
         let q_mgr = |name: &str| QMgrName(Chars::truncated(name));
-        Targets(sources.iter().map(|(source, name)| ((*source).to_owned(), q_mgr(name))).collect())
+        OutboxTargets(sources.iter().map(|(source, name)| ((*source).to_owned(), q_mgr(name))).collect())
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(crate) fn redrive_queue() -> QName {
 
 impl Core {
     /// Applies an MQI call from a client.
-    pub(in crate::core) fn mq_call(
+    pub(in crate::core) fn handle_mq_call(
         &mut self,
         conn: ConnId,
         call: CallId,
@@ -48,7 +48,7 @@ impl Core {
         });
         let (now, manager) = (turn.qmgr_now(), &mut self.queue_manager);
         if !diverted {
-            return manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq);
+            return manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
         }
         if manager.explain_route(redrive_queue(), QMgrName::BLANK).outcome
             == RouteOutcome::Refused(Reason::UNKNOWN_OBJECT_NAME)
@@ -59,22 +59,22 @@ impl Core {
             );
             if let Ok(define) = mqsc::read_command(&define) {
                 // If the definition fails, the put fails with a reason code.
-                manager.run(now, &define, &mut turn.batch, &mut turn.mq);
+                manager.run(now, &define, &mut turn.batch, &mut turn.mq_effects);
             }
         }
         manager.divert(Some(redrive_queue()));
-        manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq);
+        manager.apply_with(now, conn, call, verb, extras, &mut turn.batch, &mut turn.mq_effects);
         manager.divert(None);
     }
 
     fn should_divert(&self, queue: QName, q_mgr: QMgrName) -> bool {
-        let is_gateway = self.wiring.names.contains(&q_mgr);
-        if self.source_for(&q_mgr).is_some() || is_gateway && !self.wiring.drains_local_queue {
+        let is_gateway = self.context.names.contains(&q_mgr);
+        if self.source_for(&q_mgr).is_some() || is_gateway && !self.context.drains_local_queue {
             return true;
         }
         let outcome = self.queue_manager.explain_route(queue, q_mgr).outcome;
         outcome == RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR)
-            && (is_gateway || self.is_device(q_mgr) || self.wiring.default_source.is_some())
+            && (is_gateway || self.is_device(q_mgr) || self.context.default_source.is_some())
     }
 
     fn is_device(&self, q_mgr: QMgrName) -> bool {
@@ -85,8 +85,8 @@ impl Core {
     /// Returns the source whose outbox takes a retried dead letter for this queue manager, or `None` if it is
     /// for a device.
     pub(in crate::core) fn redrive_source(&self, q_mgr: QMgrName) -> Option<String> {
-        let is_local = self.wiring.names.contains(&q_mgr) || self.is_device(q_mgr);
-        self.source_for(&q_mgr).or_else(|| self.wiring.default_source.clone().filter(|_| !is_local))
+        let is_local = self.context.names.contains(&q_mgr) || self.is_device(q_mgr);
+        self.source_for(&q_mgr).or_else(|| self.context.default_source.clone().filter(|_| !is_local))
     }
 
     /// Adds a retried dead letter to an outbox.

@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mq_wire::{MsgId, Reason};
 use mqe::DeviceMessage;
-use mqe::area::{Accepted, Area, DeferredRefusals};
+use mqe::area::{Area, DeferredRefusals, EnqueueOutcome};
 use qmgr::{ReportMessage, report_message};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
-use super::transfer::{Disposition, Refusal, intake_report};
-use crate::core::command::{Delivery, MessageKey, RefusedBy, Transfer, TransferResult};
+use super::transfer::{Disposition, Refusal, report_on_arrival};
+use crate::core::command::{Delivery, MessageKey, RefusalSource, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
 
 const PREFIX: &[u8] = b"gS";
 const VERSION: u8 = 1;
-const NOTE: u8 = b'R';
+const PREPARE_METADATA_TAG: u8 = b'R';
 
 /// The stored state of a remote source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -74,9 +74,9 @@ pub(crate) struct PreparedOutcome {
 
 /// The stored state of all remote sources.
 #[derive(Debug, Default)]
-pub(crate) struct Remotes(BTreeMap<String, RemoteState>);
+pub(crate) struct RemoteStates(BTreeMap<String, RemoteState>);
 
-impl Remotes {
+impl RemoteStates {
     /// Rebuilds the state from the store, and passes the prepared batches' expired messages to the device
     /// store.
     pub(in crate::core) fn recover(recovered: &Recovered, area: &mut Area) -> anyhow::Result<Self> {
@@ -89,7 +89,9 @@ impl Remotes {
             remotes.0.insert(name, state);
         }
         for prepared in &recovered.prepared {
-            let Some((source, number, expired, msg_ids)) = decode_note(&prepared.note) else { continue };
+            let Some((source, number, expired, msg_ids)) = decode_prepare_metadata(&prepared.note) else {
+                continue;
+            };
             area.adopt_expired(prepared.unit, expired);
             let state = remotes.0.entry(source).or_default();
             state.highest_used = state.highest_used.max(number);
@@ -118,9 +120,9 @@ fn decode_state(mut value: &[u8]) -> Option<RemoteState> {
     Some(RemoteState { q_mgr_id, committed, highest_used, ..RemoteState::default() })
 }
 
-fn encode_note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
+fn encode_prepare_metadata(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) -> Bytes {
     let mut note = BytesMut::with_capacity(16 + source.len() + 4 * expired.len() + 24 * msg_ids.len());
-    note.put_u8(NOTE);
+    note.put_u8(PREPARE_METADATA_TAG);
     note.put_u8(VERSION);
     note.put_u64(number);
     note.put_u16(source.len() as u16);
@@ -131,8 +133,8 @@ fn encode_note(source: &str, number: u64, expired: &[u32], msg_ids: &[MsgId]) ->
     note.freeze()
 }
 
-fn decode_note(note: &[u8]) -> Option<(String, u64, Vec<u32>, Vec<MsgId>)> {
-    let mut rest = note.strip_prefix(&[NOTE, VERSION])?;
+fn decode_prepare_metadata(note: &[u8]) -> Option<(String, u64, Vec<u32>, Vec<MsgId>)> {
+    let mut rest = note.strip_prefix(&[PREPARE_METADATA_TAG, VERSION])?;
     let number = rest.try_get_u64().ok()?;
     let length = usize::from(rest.try_get_u16().ok()?);
     let (source, mut rest) = rest.split_at_checked(length)?;
@@ -152,7 +154,7 @@ impl Core {
     }
 
     /// Sets a source's queue manager, and the batch number found in its sync message.
-    pub(in crate::core) fn remote_begin(
+    pub(in crate::core) fn init_remote_source(
         &mut self,
         source: String,
         q_mgr_id: String,
@@ -169,7 +171,11 @@ impl Core {
     }
 
     /// Writes a batch as a prepared transaction. If any message is refused, nothing is written.
-    pub(in crate::core) fn remote_prepare(&mut self, batch: RemoteBatch, turn: &mut Turn) -> PreparedOutcome {
+    pub(in crate::core) fn prepare_remote_batch(
+        &mut self,
+        batch: RemoteBatch,
+        turn: &mut Turn,
+    ) -> PreparedOutcome {
         let RemoteBatch { source, deliveries, msg_ids } = batch;
         let RemoteState { highest_used, refusals: mut earlier, .. } = self.remote_state(&source);
         let (number, mut refusals, mut reports) = (highest_used + 1, BTreeMap::new(), Vec::new());
@@ -189,13 +195,13 @@ impl Core {
         }
         self.remotes.0.entry(source.clone()).or_default().refusals = refusals;
         if !result.refused.is_empty() {
-            self.drop_unit(unit, turn);
+            self.back_out_unit(unit, turn);
             let TransferResult { refused, after_durable, .. } = result;
             let result =
                 TransferResult { refused, remaining: deliveries, after_durable, ..TransferResult::default() };
             return PreparedOutcome { number, result, reports: Vec::new() };
         }
-        let note = encode_note(&source, number, &self.area.unit_expired(unit), &msg_ids);
+        let note = encode_prepare_metadata(&source, number, &self.area.unit_expired(unit), &msg_ids);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
         (state.highest_used, state.after_durable) = (number, Some(turn.batch.position()));
@@ -210,8 +216,8 @@ impl Core {
         reports: &mut Vec<ReportMessage>,
         turn: &mut Turn,
     ) -> Result<Disposition, Refusal> {
-        let mut report = |accepted: &Accepted, message: &DeviceMessage, turn: &Turn| {
-            reports.extend(intake_report(accepted, message, turn).and_then(|(kind, md, data)| {
+        let mut report = |accepted: &EnqueueOutcome, message: &DeviceMessage, turn: &Turn| {
+            reports.extend(report_on_arrival(accepted, message, turn).and_then(|(kind, md, data)| {
                 report_message(turn.qmgr_now(), message.origin_qmgr, kind, &md, &data, md.expiry)
             }));
         };
@@ -241,7 +247,7 @@ impl Core {
                     return Err(Refusal::from_reason(
                         Reason::UNKNOWN_OBJECT_NAME,
                         context,
-                        RefusedBy::Destination,
+                        RefusalSource::Destination,
                     ));
                 };
                 let addressed = DeviceMessage { queue, ..(**message).clone() };
@@ -260,24 +266,24 @@ impl Core {
                 return Err(Refusal::undeliverable(*reason, detail));
             }
         };
-        let accepted =
-            outcome.map_err(|undelivered| Refusal::from_undelivered(&undelivered, RefusedBy::Destination))?;
+        let accepted = outcome
+            .map_err(|undelivered| Refusal::from_undelivered(&undelivered, RefusalSource::Destination))?;
         report(&accepted, message, turn);
         Ok(Disposition::Moved)
     }
 
     /// Resets a source whose queue manager was replaced. A prepared batch is committed, because the old queue
     /// manager will not deliver it again.
-    pub(in crate::core) fn remote_replaced(&mut self, source: &str, turn: &mut Turn) {
+    pub(in crate::core) fn reset_remote_source(&mut self, source: &str, turn: &mut Turn) {
         if let Some(PreparedBatch { number, .. }) = self.remote_state(source).prepared {
-            self.remote_decide(source, number, true, turn);
+            self.resolve_remote_batch(source, number, true, turn);
         }
         let number = self.remote_state(source).committed;
-        self.remote_begin(source.to_owned(), String::new(), number, turn);
+        self.init_remote_source(source.to_owned(), String::new(), number, turn);
     }
 
     /// Commits or backs out the prepared batch with this number. Does nothing if it is already decided.
-    pub(in crate::core) fn remote_decide(
+    pub(in crate::core) fn resolve_remote_batch(
         &mut self,
         source: &str,
         number: u64,
@@ -312,19 +318,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_and_states_round_trip() {
+    fn prepare_metadata_and_state_round_trip() {
         let ids = [MsgId([1; 24]), MsgId([2; 24])];
-        let written = encode_note("hq", 7, &[3, 4], &ids);
-        assert_eq!(decode_note(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
-        assert_eq!(decode_note(&written[..written.len() - 1]), None);
-        assert_eq!(decode_note(b"another kind of note"), None);
+        let written = encode_prepare_metadata("hq", 7, &[3, 4], &ids);
+        assert_eq!(decode_prepare_metadata(&written), Some(("hq".to_owned(), 7, vec![3, 4], ids.to_vec())));
+        assert_eq!(decode_prepare_metadata(&written[..written.len() - 1]), None);
+        assert_eq!(decode_prepare_metadata(b"another kind of note"), None);
         let state = RemoteState {
             q_mgr_id: "HQ_2026".to_owned(),
             committed: 5,
             highest_used: 9,
             ..RemoteState::default()
         };
-        let mut remotes = Remotes::default();
+        let mut remotes = RemoteStates::default();
         remotes.0.insert("hq".to_owned(), state.clone());
         let mut commit = Commit::default();
         remotes.save("hq", &mut commit);

@@ -8,10 +8,10 @@ use mq_wire::{Feedback, Mqmd, QMgrName, Reason};
 use mqe::area::PendingReport;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{ReportKind, ReportMessage, Rights, UnitPut, report_message};
+use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
 use store::{BodyRef, Commit, Id, Record, StoreError};
 
-use super::transfer::gateway_putter;
+use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
 use crate::core::command::{Command, DeadLetter};
 use crate::core::devices::is_temporary;
@@ -55,15 +55,16 @@ impl Core {
         pending: PendingReport,
         body: BodyRef,
     ) {
-        let (sender, bodies) = (self.sender(), self.wiring.bodies.clone());
-        self.wiring.tasks.spawn_job("reader for a pending report", async move {
+        let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+        self.context.tasks.spawn_job("reader for a pending report", async move {
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
             let record = crate::core::read(body).await;
             let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
             // Ignore a failed send: if the service is stopping, the report is still pending at the next
             // start.
-            let _ =
-                sender.send(Lane::Complete, Command::Device(DeviceCommand::PendingReport { pending })).await;
+            let _ = sender
+                .send(Lane::Completion, Command::Device(DeviceCommand::PendingReport { pending }))
+                .await;
         });
     }
 
@@ -92,14 +93,14 @@ impl Core {
                 (id, device),
                 &message,
                 &mut turn.batch,
-                &mut turn.area,
+                &mut turn.area_effects,
             );
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         if let Err(reason) = self.put_pending_report(&device, message, pending, &mut commit, turn) {
             tracing::warn!(%device, %id, owed = ?pending, %reason, "cannot put a pending report or dead letter yet");
-            self.drop_unit(unit, turn);
+            self.back_out_unit(unit, turn);
             self.last_report_refusal = Some((id, reason));
             return self.area.report_failed(id, turn.now.instant);
         }
@@ -107,7 +108,7 @@ impl Core {
         if self.area.report_sent(id, &mut commit) {
             self.commit_unit(commit, turn);
         } else {
-            self.drop_unit(unit, turn);
+            self.back_out_unit(unit, turn);
         }
     }
 
@@ -175,8 +176,9 @@ impl Core {
             let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
             return self.add_outbox_entry(&source, None, &entry, unit, turn).map(drop);
         }
-        let put = UnitPut { queue, q_mgr, md: md.clone(), body: body.clone() };
-        let (now, putter, file) = (turn.qmgr_now(), gateway_putter(Rights::Admin), message.file.clone());
+        let put = TransactionalPut { queue, q_mgr, md: md.clone(), body: body.clone() };
+        let (now, putter, file) =
+            (turn.qmgr_now(), gateway_put_identity(Rights::Admin), message.file.clone());
         match self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch) {
             Ok(_) => Ok(()),
             Err(reason) if is_temporary(reason) => Err(reason),

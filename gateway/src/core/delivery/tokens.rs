@@ -39,9 +39,9 @@ pub(crate) fn reply_token(device: &DeviceName, queue: &QName) -> QName {
 
 /// Maps each reply token to its device and queue.
 #[derive(Debug, Default)]
-pub(crate) struct Tokens(HashMap<QName, (DeviceName, QName)>);
+pub(crate) struct ReplyTokens(HashMap<QName, (DeviceName, QName)>);
 
-impl Tokens {
+impl ReplyTokens {
     /// Loads the tokens from the key-value state. Unreadable ones are logged and skipped.
     pub(crate) fn recover(recovered: &Recovered) -> Self {
         let entries = recovered.keyed.iter().filter_map(|(key, value)| {
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn tokens_survive_restart() {
         let (mut store, recovered) = MemStore::new(None);
-        let mut tokens = Tokens::recover(&recovered);
+        let mut tokens = ReplyTokens::recover(&recovered);
         let (device, queue) = names(1);
         let token = reply_token(&device, &queue);
         let mut commit = Commit::default();
@@ -132,7 +132,7 @@ mod tests {
         batch.commit(commit);
         store.submit(batch);
         let (_, recovered) = store.restart();
-        let tokens = Tokens::recover(&recovered);
+        let tokens = ReplyTokens::recover(&recovered);
         assert_eq!(tokens.find(&token), Some((device, queue)));
         assert_eq!(tokens.find(&queue), None);
     }

@@ -7,13 +7,15 @@ use bytes::{Bytes, BytesMut};
 use mq_wire::{
     Coding, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions, UserId, Writer,
 };
-use mqe::area::{Accepted, Counter, TraceEventKind, Undelivered};
+use mqe::area::{Counter, EnqueueError, EnqueueOutcome, TraceEventKind};
 use mqe::{DeviceMessage, DeviceName};
-use qmgr::{LockOwner, PutContext, Putter, ReportKind, Rights, RouteOutcome, UnitPut};
+use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome, TransactionalPut};
 use store::{Commit, Id, UnitId};
 
 use super::reports::FALLBACK_EXPIRY;
-use crate::core::command::{DeadLetter, Delivery, MessageKey, Refused, RefusedBy, Transfer, TransferResult};
+use crate::core::command::{
+    DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
+};
 use crate::core::event_loop::{Core, Turn};
 
 /// The outcome for a transferred message.
@@ -42,28 +44,28 @@ pub(in crate::core) struct Refusal {
     pub(in crate::core) reason: Reason,
     detail: String,
     temporary: bool,
-    refused_by: RefusedBy,
+    refused_by: RefusalSource,
 }
 
 impl Refusal {
-    pub(in crate::core) fn from_undelivered(undelivered: &Undelivered, refused_by: RefusedBy) -> Self {
+    pub(in crate::core) fn from_undelivered(undelivered: &EnqueueError, refused_by: RefusalSource) -> Self {
         let (reason, temporary) = (undelivered.reason(), undelivered.is_temporary());
         Self { reason, detail: undelivered.to_string(), temporary, refused_by }
     }
 
-    pub(in crate::core) fn from_reason(reason: Reason, context: &str, refused_by: RefusedBy) -> Self {
+    pub(in crate::core) fn from_reason(reason: Reason, context: &str, refused_by: RefusalSource) -> Self {
         let detail = format!("{context}: {reason}: {}", reason.meaning().unwrap_or("see the reason code"));
         Self { reason, detail, temporary: crate::core::devices::is_temporary(reason), refused_by }
     }
 
     /// Returns the permanent refusal for a message that has no valid destination.
     pub(in crate::core) fn undeliverable(reason: Reason, detail: &str) -> Self {
-        Self { reason, detail: detail.to_owned(), temporary: false, refused_by: RefusedBy::Destination }
+        Self { reason, detail: detail.to_owned(), temporary: false, refused_by: RefusalSource::Destination }
     }
 
-    pub(in crate::core) fn for_message(self, key: MessageKey) -> Refused {
+    pub(in crate::core) fn for_message(self, key: MessageKey) -> RefusedMessage {
         let Self { reason, detail, temporary, refused_by } = self;
-        Refused { key, reason, detail, temporary, refused_by }
+        RefusedMessage { key, reason, detail, temporary, refused_by }
     }
 }
 
@@ -148,8 +150,8 @@ impl Core {
             Delivery::Outbox { source, message } => self
                 .redrive_to_outbox(source, message, unit, turn)
                 .map(|()| Disposition::Moved)
-                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusedBy::Destination)),
-            Delivery::Queue { message } => self.deliver_to_own_queue(message, unit, commit, turn),
+                .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination)),
+            Delivery::Queue { message } => self.deliver_to_gateway_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
                 let letter = crate::core::dead_letter(original, file.clone(), *reason);
@@ -157,7 +159,7 @@ impl Core {
                     || Disposition::for_dead_letter(&letter) == Disposition::Discarded
                 {
                     let refused = |reason| {
-                        Refusal::from_reason(reason, "its exception report", RefusedBy::ReportQueues)
+                        Refusal::from_reason(reason, "its exception report", RefusalSource::ReportQueues)
                     };
                     return self
                         .report_before_discard(&letter, commit, turn)
@@ -165,7 +167,7 @@ impl Core {
                         .map_err(refused);
                 }
                 let refused = |reason| {
-                    Refusal::from_reason(reason, "the dead-letter queue", RefusedBy::DeadLetterQueue)
+                    Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue)
                 };
                 self.put_dead_letter(letter, commit, turn)
                     .map(|()| Disposition::DeadLettered)
@@ -182,16 +184,16 @@ impl Core {
         detail: &str,
         unit: UnitId,
         turn: &mut Turn,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<EnqueueOutcome, Refusal> {
         let parked = self.area.park(turn.mqe_now(), device, message, unit, &mut turn.batch);
-        if parked.is_ok() && self.is_own_name(device) {
+        if parked.is_ok() && self.is_gateway_name(device) {
             self.process.last_park_reason = Some(detail.to_owned());
         }
         parked.map_err(|undelivered| {
-            let refusal = Refusal::from_undelivered(&undelivered, RefusedBy::Park);
+            let refusal = Refusal::from_undelivered(&undelivered, RefusalSource::Park);
             // A name that may enrol itself is unknown only until the enrolment rate limit admits it.
             let enrols_later = self.area.device(device).is_none() && self.area.may_enrol(device);
-            let is_full = matches!(undelivered, Undelivered::ParkFull { .. });
+            let is_full = matches!(undelivered, EnqueueError::ParkFull { .. });
             Refusal { temporary: refusal.temporary || is_full && enrols_later, ..refusal }
         })
     }
@@ -209,7 +211,7 @@ impl Core {
                 self.report_accepted(&accepted, message, commit, turn);
                 Ok(Disposition::Moved)
             }
-            Err(undelivered) => Err(Refusal::from_undelivered(&undelivered, RefusedBy::Destination)),
+            Err(undelivered) => Err(Refusal::from_undelivered(&undelivered, RefusalSource::Destination)),
         }
     }
 
@@ -218,19 +220,19 @@ impl Core {
     pub(in crate::core) fn parking_causes_report(
         &self,
         parked_for: &DeviceName,
-        accepted: &Accepted,
+        accepted: &EnqueueOutcome,
     ) -> bool {
-        *accepted == Accepted::Expired || !self.is_own_name(parked_for)
+        *accepted == EnqueueOutcome::Expired || !self.is_gateway_name(parked_for)
     }
 
     fn report_accepted(
         &mut self,
-        accepted: &Accepted,
+        accepted: &EnqueueOutcome,
         message: &DeviceMessage,
         commit: &mut Commit,
         turn: &mut Turn,
     ) {
-        if let Some((kind, md, data)) = intake_report(accepted, message, turn) {
+        if let Some((kind, md, data)) = report_on_arrival(accepted, message, turn) {
             let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
             self.queue_manager.report_in_unit(now, kind, &md, &data, md.expiry, commit, batch);
         }
@@ -239,14 +241,15 @@ impl Core {
     /// Delivers a message addressed to the gateway itself: to a device if the queue is a reply token, and
     /// otherwise to a local queue of the embedded queue manager. Remote queues are refused, because the
     /// message could loop back here forever.
-    fn deliver_to_own_queue(
+    fn deliver_to_gateway_queue(
         &mut self,
         message: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Disposition, Refusal> {
-        let refused = |reason| Refusal::from_reason(reason, "a queue of the gateway", RefusedBy::Destination);
+        let refused =
+            |reason| Refusal::from_reason(reason, "a queue of the gateway", RefusalSource::Destination);
         if let Some((device, queue)) = self.tokens.find(&message.queue) {
             let message = DeviceMessage { queue, ..message.clone() };
             return self.deliver_to_device(&device, &message, unit, commit, turn);
@@ -258,14 +261,14 @@ impl Core {
             _ => return Err(refused(Reason::UNKNOWN_OBJECT_NAME)),
         }
         let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else {
-            self.report_accepted(&Accepted::Expired, message, commit, turn);
+            self.report_accepted(&EnqueueOutcome::Expired, message, commit, turn);
             return Ok(Disposition::Discarded);
         };
         self.queue_manager
             .may_put_for(md.user_identifier, message.queue, QMgrName::BLANK)
             .map_err(refused)?;
-        let put = UnitPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body };
-        let putter = gateway_putter(Rights::Device);
+        let put = TransactionalPut { queue: message.queue, q_mgr: QMgrName::BLANK, md, body };
+        let putter = gateway_put_identity(Rights::Device);
         let (now, file) = (turn.qmgr_now(), message.file.clone());
         self.queue_manager
             .put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch)
@@ -282,8 +285,8 @@ impl Core {
             return;
         }
         turn.batch.commit(commit);
-        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq);
-        self.area.on_commit(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area);
+        self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq_effects);
+        self.area.on_commit(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area_effects);
         let touched = self.outbox.on_commit(unit);
         self.wake_outboxes(touched);
     }
@@ -350,8 +353,8 @@ impl Core {
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
         let (md, body) = dead_letter_message(&letter, turn.now.wall_ms);
-        let (put, file) = (UnitPut { queue, q_mgr: QMgrName::BLANK, md, body }, letter.file);
-        let (now, putter) = (turn.qmgr_now(), gateway_putter(Rights::Admin));
+        let (put, file) = (TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body }, letter.file);
+        let (now, putter) = (turn.qmgr_now(), gateway_put_identity(Rights::Admin));
         let put = self.queue_manager.put_in_unit_with_file(now, &putter, put, file, commit, &mut turn.batch);
         put.map(|_| ())
     }
@@ -359,14 +362,14 @@ impl Core {
 
 /// Returns the kind of report that a message requests on being stored, or on expiring before that. Also
 /// returns the message's descriptor, with the remaining expiry, and its data.
-pub(super) fn intake_report(
-    accepted: &Accepted,
+pub(super) fn report_on_arrival(
+    accepted: &EnqueueOutcome,
     message: &DeviceMessage,
     turn: &Turn,
 ) -> Option<(ReportKind, Mqmd, Bytes)> {
     let kind = match accepted {
-        Accepted::Stored(_) => ReportKind::Arrival,
-        Accepted::Expired => ReportKind::Expiration,
+        EnqueueOutcome::Stored(_) => ReportKind::Arrival,
+        EnqueueOutcome::Expired => ReportKind::Expiration,
     };
     kind.is_wanted(&message.descriptor).then(|| {
         let expiry = message.to_mq(turn.now.wall_ms).map_or(FALLBACK_EXPIRY, |md| md.expiry);
@@ -376,8 +379,8 @@ pub(super) fn intake_report(
 }
 
 /// Returns the identity for the gateway's own puts, which keep the originator's context.
-pub(in crate::core) fn gateway_putter(rights: Rights) -> Putter {
-    Putter {
+pub(in crate::core) fn gateway_put_identity(rights: Rights) -> PutIdentity {
+    PutIdentity {
         user: UserId::BLANK,
         appl_name: mq_wire::ApplName::truncated(APPL_NAME),
         appl_type: mq_wire::ApplType::UNIX,
@@ -389,11 +392,15 @@ pub(in crate::core) fn gateway_putter(rights: Rights) -> Putter {
 /// Returns the descriptor and data of a dead letter: the original message with an MQDLH prepended, and the
 /// format and coding set to match.
 pub(crate) fn dead_letter_message(letter: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
-    dead_letter_message_as(APPL_NAME, letter, wall_ms)
+    dead_letter_message_with_appl_name(APPL_NAME, letter, wall_ms)
 }
 
 /// Like [`dead_letter_message`], with `appl_name` as the putting application.
-pub(crate) fn dead_letter_message_as(appl_name: &str, letter: &DeadLetter, wall_ms: u64) -> (Mqmd, Bytes) {
+pub(crate) fn dead_letter_message_with_appl_name(
+    appl_name: &str,
+    letter: &DeadLetter,
+    wall_ms: u64,
+) -> (Mqmd, Bytes) {
     let DeadLetter { reason, queue, q_mgr, md, body, .. } = letter;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
     let header = Mqdlh {

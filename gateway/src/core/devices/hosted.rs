@@ -1,7 +1,7 @@
 //! Handles commands for MQTT and HTTP devices, whose session state the core stores.
 
 use mq_wire::Reason;
-use mqe::area::{Counter, Step, WillId};
+use mqe::area::{Counter, SessionAction, WillId};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
 use store::{Commit, DiskSpace, Position};
@@ -13,14 +13,14 @@ use crate::core::event_loop::{Core, Turn, reply};
 
 /// A command for the session of an MQTT or HTTP device. If there is no session, the reply channel is dropped.
 #[derive(Debug)]
-pub(crate) enum HostedCommand {
-    /// Applies updates to the session's state. See [`mqe::area::Area::steps`].
-    Steps { conn: ConnId, request: RequestId, steps: Vec<Step> },
+pub(crate) enum SessionCommand {
+    /// Applies updates to the session's state. See [`mqe::area::Area::apply_session_actions`].
+    UpdateState { conn: ConnId, request: RequestId, steps: Vec<SessionAction> },
     /// Reserves an incarnation number for a device that chooses its own put sequence numbers.
     Reserve { conn: ConnId, responder: oneshot::Sender<(Incarnation, Position)> },
     /// Selects the incarnation, and so the sequence numbering, for the next put. See
-    /// [`mqe::area::Area::number_puts`].
-    NumberPuts { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
+    /// [`mqe::area::Area::select_put_incarnation`].
+    SetPutNumbering { conn: ConnId, reserved: Option<Incarnation>, responder: oneshot::Sender<bool> },
     /// Records a refusal that happened outside the core, for `devices show`.
     Refused { device: DeviceName, action: &'static str, detail: String },
     /// Requests the wills that are due.
@@ -36,42 +36,48 @@ pub(crate) enum HostedCommand {
     /// Counts a failed delivery, in any device protocol. See [`mqe::area::Area::count_failed_delivery`].
     FailedDelivery { device: DeviceName, uid: Uid },
     /// Flags messages as suspected poison messages. See [`mqe::area::Area::suspect`].
-    Suspect { device: DeviceName, uids: Vec<Uid> },
+    SuspectedPoison { device: DeviceName, uids: Vec<Uid> },
     /// Responds once the connection's earlier commands have been applied.
     Barrier { responder: oneshot::Sender<()> },
 }
 
 impl Core {
-    pub(in crate::core) fn hosted_command(&mut self, command: HostedCommand, turn: &mut Turn) {
+    pub(in crate::core) fn handle_session_command(&mut self, command: SessionCommand, turn: &mut Turn) {
         match command {
-            HostedCommand::Steps { conn, request, steps } => {
-                self.area.steps(turn.mqe_now(), (conn, request), &steps, &mut turn.batch, &mut turn.area);
+            SessionCommand::UpdateState { conn, request, steps } => {
+                self.area.apply_session_actions(
+                    turn.mqe_now(),
+                    (conn, request),
+                    &steps,
+                    &mut turn.batch,
+                    &mut turn.area_effects,
+                );
             }
-            HostedCommand::Reserve { conn, responder } => {
+            SessionCommand::Reserve { conn, responder } => {
                 if let Some(incarnation) = self.area.reserve_incarnation(conn, &mut turn.batch) {
                     reply(responder, (incarnation, self.position(turn)));
                 }
             }
-            HostedCommand::NumberPuts { conn, reserved, responder } => {
-                if let Some(is_valid) = self.area.number_puts(conn, reserved, &mut turn.batch) {
+            SessionCommand::SetPutNumbering { conn, reserved, responder } => {
+                if let Some(is_valid) = self.area.select_put_incarnation(conn, reserved, &mut turn.batch) {
                     reply(responder, is_valid);
                 }
             }
-            HostedCommand::Refused { device, action, detail } => {
+            SessionCommand::Refused { device, action, detail } => {
                 self.inspector.refusals.record(device, action, &detail);
             }
-            HostedCommand::DueWills { responder } => {
+            SessionCommand::DueWills { responder } => {
                 reply(responder, self.area.take_due_wills(turn.now.wall_ms));
             }
-            HostedCommand::PendingWills { device, responder } => {
+            SessionCommand::PendingWills { device, responder } => {
                 reply(responder, self.area.pending_wills(&device));
             }
-            HostedCommand::Will { will, put, can_wait } => {
+            SessionCommand::Will { will, put, can_wait } => {
                 if self.area.has_will(will) {
                     self.put_unacknowledged(*put, Some(will), can_wait, turn);
                 }
             }
-            HostedCommand::Diverted { conn, puts } => {
+            SessionCommand::Diverted { conn, puts } => {
                 for put in puts {
                     match self.area.withdraw_put(conn, put.sequence) {
                         Some(true) => self.put_unacknowledged(put, None, false, turn),
@@ -81,13 +87,13 @@ impl Core {
                     }
                 }
             }
-            HostedCommand::Dropped { device, count } => self.drop_puts(device, count, None, turn),
-            HostedCommand::FailedDelivery { device, uid } => {
+            SessionCommand::Dropped { device, count } => self.drop_puts(device, count, None, turn),
+            SessionCommand::FailedDelivery { device, uid } => {
                 let limit = self.rules(&device).deliveries_max;
                 self.area.count_failed_delivery(&device, uid, limit, &mut turn.batch);
             }
-            HostedCommand::Suspect { device, uids } => self.area.suspect(&device, &uids),
-            HostedCommand::Barrier { responder } => reply(responder, ()),
+            SessionCommand::SuspectedPoison { device, uids } => self.area.suspect(&device, &uids),
+            SessionCommand::Barrier { responder } => reply(responder, ()),
         }
     }
 
@@ -101,7 +107,7 @@ impl Core {
         }
         let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
         let Err(reason) = written.outcome else {
-            will.into_iter().for_each(|will| self.area.end_will(will, &mut written.commit));
+            will.into_iter().for_each(|will| self.area.remove_will(will, &mut written.commit));
             self.area.count_puts(&device, Counter::PutTaken, 1, &mut written.commit);
             return self.commit_put(device, written, turn);
         };
@@ -122,7 +128,7 @@ impl Core {
     fn drop_puts(&mut self, device: DeviceName, count: u64, will: Option<WillId>, turn: &mut Turn) {
         let mut commit = Commit::default();
         self.area.count_puts(&device, Counter::PutRefused, count, &mut commit);
-        will.into_iter().for_each(|will| self.area.end_will(will, &mut commit));
+        will.into_iter().for_each(|will| self.area.remove_will(will, &mut commit));
         turn.batch.commit(commit);
     }
 }

@@ -18,7 +18,7 @@ use crate::core::{OperationError, OperationResult};
 const PROBLEMS_MAX: usize = 10;
 
 /// One batch of requests to or from a peer gateway.
-type Round<B> = Vec<(DeviceName, Request<B>)>;
+type RequestBatch<B> = Vec<(DeviceName, Request<B>)>;
 /// A reply channel for a value that may be sent once the accompanying position is durable.
 type DurableReply<T> = oneshot::Sender<(T, Position)>;
 
@@ -28,7 +28,7 @@ pub(crate) enum PeerCommand {
     /// Responds when there are requests to send to the peer.
     Wait { peer: QMgrName, responder: oneshot::Sender<()> },
     /// Fetches the next batch of requests to send to the peer.
-    Next { peer: QMgrName, responder: DurableReply<Round<BodyRef>> },
+    Next { peer: QMgrName, responder: DurableReply<RequestBatch<BodyRef>> },
     /// The peer's responses to a batch of requests.
     Responses { peer: QMgrName, responses: Vec<(DeviceName, Response)> },
     /// The link to the peer has closed.
@@ -44,20 +44,20 @@ pub(crate) enum PeerCommand {
 
 /// The links that are waiting for work, or for the batch to be submitted.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Links {
+pub(in crate::core) struct PeerLinks {
     idle: BTreeMap<QMgrName, oneshot::Sender<()>>,
     ready: Vec<PendingReply>,
 }
 
 #[derive(Debug)]
 enum PendingReply {
-    Round(DurableReply<Round<BodyRef>>, Round<(Id, Location)>),
+    RequestBatch(DurableReply<RequestBatch<BodyRef>>, RequestBatch<(Id, Location)>),
     Responses(DurableReply<Vec<Response>>, Vec<Response>),
 }
 
 impl Core {
-    pub(in crate::core) fn peer_command(&mut self, command: PeerCommand, turn: &mut Turn) {
-        let (now, batch, out) = (turn.mqe_now(), &mut turn.batch, &mut turn.area);
+    pub(in crate::core) fn handle_peer_command(&mut self, command: PeerCommand, turn: &mut Turn) {
+        let (now, batch, out) = (turn.mqe_now(), &mut turn.batch, &mut turn.area_effects);
         match command {
             PeerCommand::Wait { peer, responder: answer } => drop(self.links.idle.insert(peer, answer)),
             PeerCommand::Next { peer, responder: answer } => {
@@ -68,7 +68,7 @@ impl Core {
                     batch,
                     out,
                 );
-                self.links.ready.push(PendingReply::Round(answer, round));
+                self.links.ready.push(PendingReply::RequestBatch(answer, round));
             }
             PeerCommand::Responses { peer, responses } => {
                 for (device, answer) in responses {
@@ -78,7 +78,9 @@ impl Core {
                     self.area.peer_answered(now, peer, &device, answer, batch);
                 }
             }
-            PeerCommand::Closed { peer, error } => self.area.link_ended(now, peer, error.as_deref()),
+            PeerCommand::Closed { peer, error } => {
+                self.area.on_peer_disconnected(now, peer, error.as_deref());
+            }
             PeerCommand::Requests { peer, link, requests, responder: answer } => {
                 let responses = self.area.peer_requests(now, (peer, link), requests, batch, out);
                 self.links
@@ -96,7 +98,7 @@ impl Core {
         for ready in self.links.ready.drain(..) {
             match ready {
                 PendingReply::Responses(answer, responses) => reply(answer, (responses, position)),
-                PendingReply::Round(answer, round) => {
+                PendingReply::RequestBatch(answer, round) => {
                     let round = round.into_iter().map(|(device, request)| {
                         let Ok(request) = request
                             .try_map(|(id, location)| Ok::<_, Infallible>(self.store.body(id, location)));
@@ -134,7 +136,7 @@ impl Core {
     }
 
     /// Returns the stalled moves as problems for `status`.
-    pub(in crate::core) fn move_problems(&self) -> impl Iterator<Item = String> {
+    pub(in crate::core) fn describe_stalled_moves(&self) -> impl Iterator<Item = String> {
         self.area.stalled_moves().take(PROBLEMS_MAX).map(|(device, view)| {
             let (state, detail) = (view.role.name(), view.trouble.unwrap_or_default());
             format!("device {device} ({state}) is waiting for gateway {}: {detail}", view.peer)

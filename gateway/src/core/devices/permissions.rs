@@ -14,13 +14,13 @@ use crate::settings::{Config, Destinations, Devices, Route, TopicStyle};
 #[derive(Debug)]
 pub(crate) struct DeviceRights {
     /// The rules of each class, in configuration order.
-    classes: Vec<Rules>,
-    default: Rules,
+    classes: Vec<ClassRights>,
+    default: ClassRights,
 }
 
 /// The rights of the devices in one class.
 #[derive(Debug)]
-pub(crate) struct Rules {
+pub(crate) struct ClassRights {
     /// The user that the devices act as in the embedded queue manager.
     pub(crate) user: UserId,
     may_put: Vec<Destinations>,
@@ -59,7 +59,7 @@ impl TopicRules {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum QueueLocation {
     /// The embedded queue manager, or that of a source. The name may be blank.
-    Home(QMgrName),
+    Direct(QMgrName),
     /// The gateway, where a queue name can include a device name.
     Gateway(QMgrName),
     /// A device, or any other queue manager.
@@ -68,7 +68,7 @@ pub(crate) enum QueueLocation {
 
 impl DeviceRights {
     pub(crate) fn from_config(config: &Config) -> Self {
-        let rules = |devices: &Devices| Rules {
+        let rules = |devices: &Devices| ClassRights {
             user: devices.user,
             may_put: devices.may_put.clone(),
             may_reply_to: devices.may_reply_to.clone(),
@@ -83,7 +83,7 @@ impl DeviceRights {
         }
     }
 
-    pub(crate) fn for_class(&self, class: Option<usize>) -> &Rules {
+    pub(crate) fn for_class(&self, class: Option<usize>) -> &ClassRights {
         class.and_then(|class| self.classes.get(class)).unwrap_or(&self.default)
     }
 }
@@ -91,7 +91,7 @@ impl DeviceRights {
 /// A destination that a device may not use.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{destination}: {restriction}")]
-pub(crate) struct Forbidden {
+pub(crate) struct ForbiddenDestination {
     destination: String,
     restriction: Restriction,
 }
@@ -106,9 +106,9 @@ enum Restriction {
     NoPattern(&'static str),
 }
 
-impl Rules {
+impl ClassRights {
     /// Checks that a device may put to this queue.
-    pub(crate) fn may_put(&self, queue: &QName, location: QueueLocation) -> Result<(), Forbidden> {
+    pub(crate) fn may_put(&self, queue: &QName, location: QueueLocation) -> Result<(), ForbiddenDestination> {
         self.allows(&self.may_put, "may_put", &queue.to_string(), location)
     }
 
@@ -118,7 +118,7 @@ impl Rules {
         device: &DeviceName,
         queue: &QName,
         location: QueueLocation,
-    ) -> Result<(), Forbidden> {
+    ) -> Result<(), ForbiddenDestination> {
         if queue.is_blank() {
             return Ok(());
         }
@@ -141,8 +141,8 @@ impl Rules {
         key: &'static str,
         queue: &str,
         location: QueueLocation,
-    ) -> Result<(), Forbidden> {
-        let (QueueLocation::Home(q_mgr) | QueueLocation::Gateway(q_mgr) | QueueLocation::Other(q_mgr)) =
+    ) -> Result<(), ForbiddenDestination> {
+        let (QueueLocation::Direct(q_mgr) | QueueLocation::Gateway(q_mgr) | QueueLocation::Other(q_mgr)) =
             location;
         let (q_mgr, parts) = (q_mgr.to_string(), self.split(queue));
         let (queue, q_mgr) =
@@ -150,7 +150,7 @@ impl Rules {
         let is_match = |pattern: &Destinations| {
             let q_mgr_matches = |q_mgr_pattern: &String| matches(q_mgr_pattern.as_bytes(), q_mgr.as_bytes());
             matches(pattern.queue.as_bytes(), queue.as_bytes())
-                && pattern.q_mgr.as_ref().map_or(matches!(location, QueueLocation::Home(_)), q_mgr_matches)
+                && pattern.q_mgr.as_ref().map_or(matches!(location, QueueLocation::Direct(_)), q_mgr_matches)
         };
         let is_class = |name: &str| name.starts_with(['/', '@']);
         let restriction = if queue.starts_with("SYSTEM.") {
@@ -166,7 +166,7 @@ impl Rules {
         };
         let separator = if q_mgr.is_empty() { "" } else { "@" };
         let destination = format!("{}{separator}{}", queue.escape_debug(), q_mgr.escape_debug());
-        Err(Forbidden { destination, restriction })
+        Err(ForbiddenDestination { destination, restriction })
     }
 }
 
@@ -178,13 +178,13 @@ mod tests {
     fn patterns_restrict_destinations() {
         let name = |text: &str| QMgrName::new(text).unwrap();
         let (home, gateway, peer) = (
-            QueueLocation::Home(QMgrName::BLANK),
+            QueueLocation::Direct(QMgrName::BLANK),
             QueueLocation::Gateway(name("GATE1")),
             QueueLocation::Other(name("DEV2")),
         );
         for (pattern, queue, location, expected) in [
             ("METER.*", "METER.1", home, true),
-            ("METER.*", "METER.1", QueueLocation::Home(name("QM1")), true),
+            ("METER.*", "METER.1", QueueLocation::Direct(name("QM1")), true),
             ("METER.*", "PAYROLL", home, false),
             ("METER.*", "METER.1", peer, false),
             ("METER.*", "METER.1%DEV2", gateway, false),
@@ -192,12 +192,12 @@ mod tests {
             ("CHAT@DEV*", "CHAT%DEV2", gateway, true),
             ("CHAT@DEV*", "CHAT", home, false),
             ("*@*", "ANY", home, true),
-            ("*@*", "SYSTEM.ADMIN.COMMAND.QUEUE", QueueLocation::Home(name("HQ")), false),
+            ("*@*", "SYSTEM.ADMIN.COMMAND.QUEUE", QueueLocation::Direct(name("HQ")), false),
             ("*@*", "ORDERS", QueueLocation::Other(name("/pumps")), false),
             ("*@*", "ORDERS%/pumps", QueueLocation::Other(name("GATE2")), false),
         ] {
             let patterns = vec![pattern.parse().unwrap()];
-            let rules = Rules {
+            let rules = ClassRights {
                 user: UserId::BLANK,
                 may_put: patterns.clone(),
                 may_reply_to: patterns,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use mq_wire::{QMgrName, Reason, UserId};
 use mqe::area::{
-    Access, AreaEffect, Caller, Credential, Notice, NoticeKind, OnboardError, Protocol, Removal, TokenDigest,
+    Access, AreaEffect, Credential, LoginClientInfo, Notice, NoticeKind, OnboardError, Protocol, RemovalMode,
+    TokenDigest,
 };
 use mqe::frame::{ErrorCode, Frame, Hello, Put};
 use mqe::{ConnId, DeviceId, DeviceName};
 use serde_json::{Value, json};
 
-use super::permissions::{Forbidden, QueueLocation, Rules, TopicRules};
+use super::permissions::{ClassRights, ForbiddenDestination, QueueLocation, TopicRules};
 use crate::audit::{Actor, Entry};
 use crate::core::command::{DeviceLogin, DevicePutBody};
 use crate::core::event_loop::{Core, Turn};
@@ -23,11 +24,18 @@ use crate::schema::{
 type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
-    pub(in crate::core) fn device_hello(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
+    pub(in crate::core) fn handle_device_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
         let DeviceLogin { request, id, hello, caller, join } = login;
-        let (before, device) = (turn.area.len(), hello.device);
+        let (before, device) = (turn.area_effects.len(), hello.device);
         self.area.set_time(turn.mqe_now());
-        if self.area.login(turn.mqe_now(), (conn, request), &hello, caller, &mut turn.batch, &mut turn.area) {
+        if self.area.login(
+            turn.mqe_now(),
+            (conn, request),
+            &hello,
+            caller,
+            &mut turn.batch,
+            &mut turn.area_effects,
+        ) {
             let will = join.as_ref().and_then(|join| join.will.as_ref());
             let may_put = |(will, _): &(Put, u32)| {
                 self.rules(&device).may_put(&will.queue, self.classify_queue_manager(will.queue_manager))
@@ -39,22 +47,22 @@ impl Core {
             if let Some(Err(detail)) = will.map(may_put) {
                 let frame =
                     Frame::error(ErrorCode::DISABLED, 0, format!("the will may not be put to {detail}"));
-                turn.area.push(AreaEffect::Frame { conn, needs: None, request, frame });
+                turn.area_effects.push(AreaEffect::Frame { conn, needs: None, request, frame });
             } else {
-                self.area.introduce(conn, id, join);
-                self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area);
+                self.area.set_login_params(conn, id, join);
+                self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
             }
         }
-        self.inspector.refusals.record_login_outcome(device, conn, &turn.area[before..]);
+        self.inspector.refusals.record_login_outcome(device, conn, &turn.area_effects[before..]);
         self.send_welcome_early(turn, before);
     }
 
-    pub(crate) fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
+    pub(crate) fn accepts_credentials(&self, hello: &Hello, caller: LoginClientInfo) -> bool {
         self.area.accepts_credentials(hello, caller)
     }
 
-    pub(super) fn rules(&self, device: &DeviceName) -> &Rules {
-        self.wiring.device_rights.for_class(self.area.classes().index_of(device))
+    pub(super) fn rules(&self, device: &DeviceName) -> &ClassRights {
+        self.context.device_rights.for_class(self.area.classes().index_of(device))
     }
 
     pub(crate) fn topic_rules(&self, device: &DeviceName) -> Arc<TopicRules> {
@@ -90,7 +98,7 @@ impl Core {
 
     /// Returns the address to which an MQ application puts messages for a device.
     fn mq_address(&self, device: &DeviceName) -> String {
-        let gateway = self.wiring.names.first().copied().unwrap_or(QMgrName::BLANK);
+        let gateway = self.context.names.first().copied().unwrap_or(QMgrName::BLANK);
         let separator = self.rules(device).separator;
         let address = format!("QUEUE{separator}{device}");
         match mqe_exits::jms_safe_address("QUEUE", separator, &device.to_string()) {
@@ -100,7 +108,7 @@ impl Core {
     }
 
     /// Binds a device to an id, and returns notes on its MQ address for the operator.
-    fn bind(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, OperationError> {
+    fn bind_device_id(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, OperationError> {
         self.area.bind_id(id, &mut turn.batch)?;
         let name = id.name();
         let address = (id != name.into()).then(|| format!("; its MQ address is {}", self.mq_address(&name)));
@@ -117,8 +125,9 @@ impl Core {
     ) -> Result<UserId, Reason> {
         let rules = self.rules(&device);
         let md = &body.message.descriptor;
-        let refuse =
-            |action: &str, detail: Forbidden| self.not_authorized(device, format!("{action} {detail}"));
+        let refuse = |action: &str, detail: ForbiddenDestination| {
+            self.not_authorized(device, format!("{action} {detail}"))
+        };
         rules
             .may_put(&body.queue, self.classify_queue_manager(body.q_mgr))
             .map_err(|detail| refuse("put to", detail))?;
@@ -161,7 +170,7 @@ impl Core {
     }
 
     pub(in crate::core) fn check_device_name(&self, device: &DeviceName) -> Result<(), OperationError> {
-        if self.is_own_name(device) {
+        if self.is_gateway_name(device) {
             return Err(OperationError::GatewayName(*device));
         }
         Ok(())
@@ -180,7 +189,7 @@ impl Core {
     pub(crate) fn add_device(&mut self, text: &str, turn: &mut Turn) -> OperationResult {
         let device = self.check_addition(text)?;
         self.area.add_device(device, &mut turn.batch)?;
-        let added = format!("device {text} is registered{}", self.bind(parse_id(text)?, turn)?);
+        let added = format!("device {text} is registered{}", self.bind_device_id(parse_id(text)?, turn)?);
         Ok([added].into_iter().chain(self.missing_token_warning(&device)).collect())
     }
 
@@ -251,12 +260,12 @@ impl Core {
     }
 
     /// Returns the number of a device's messages that are waiting, in doubt or arriving.
-    pub(in crate::core) fn held_count(&self, device: &DeviceName) -> usize {
+    pub(in crate::core) fn stored_message_count(&self, device: &DeviceName) -> usize {
         self.area.device(device).map_or(0, |view| view.waiting + view.in_doubt + view.arriving)
     }
 
     pub(crate) fn revoke_device(&mut self, device: &str, turn: &mut Turn) -> OperationResult {
-        self.area.revoke(&self.resolve_device(device)?, &mut turn.batch, &mut turn.area)?;
+        self.area.revoke(&self.resolve_device(device)?, &mut turn.batch, &mut turn.area_effects)?;
         Ok(vec![format!("device {device} is revoked")])
     }
 
@@ -272,7 +281,12 @@ impl Core {
             Some(Intake::Keep) => (Access::DisabledKeeping, "disabled; new messages are kept for it"),
             Some(Intake::Refuse) => (Access::DisabledRefusing, "disabled; new messages for it are refused"),
         };
-        self.area.set_access(&self.resolve_device(device)?, access, &mut turn.batch, &mut turn.area)?;
+        self.area.set_access(
+            &self.resolve_device(device)?,
+            access,
+            &mut turn.batch,
+            &mut turn.area_effects,
+        )?;
         Ok(vec![format!("device {device} is {action}")])
     }
 
@@ -282,7 +296,7 @@ impl Core {
             &self.resolve_device(device)?,
             paused,
             &mut turn.batch,
-            &mut turn.area,
+            &mut turn.area_effects,
         )?;
         let action = if paused { "paused; its messages are kept and not delivered" } else { "resumed" };
         Ok(vec![format!("device {device} is {action}")])
@@ -296,9 +310,15 @@ impl Core {
         turn: &mut Turn,
     ) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let (messages, outcome) = (self.held_count(&device), mode.describe_outcome());
-        let is_removed =
-            self.area.retire(turn.mqe_now(), &device, mode.into(), force, &mut turn.batch, &mut turn.area)?;
+        let (messages, outcome) = (self.stored_message_count(&device), mode.describe_outcome());
+        let is_removed = self.area.retire(
+            turn.mqe_now(),
+            &device,
+            mode.into(),
+            force,
+            &mut turn.batch,
+            &mut turn.area_effects,
+        )?;
         self.inspector.refusals.clear_reset_needed(&device);
         Ok(vec![match (is_removed, messages) {
             (true, 0) => format!("device {device} is removed"),
@@ -318,8 +338,8 @@ impl Core {
     ) -> OperationResult {
         let mut lines = Vec::new();
         for (id, token) in tokens {
-            let (device, address) = (&id.name(), self.bind(*id, turn)?);
-            self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area)?;
+            let (device, address) = (&id.name(), self.bind_device_id(*id, turn)?);
+            self.area.set_token(device, *token, overlap, &mut turn.batch, &mut turn.area_effects)?;
             let rotating = self.area.device(device).is_some_and(|view| view.rotating);
             let old_token_note =
                 if rotating { "; the old token is valid until the new one is used" } else { "" };
@@ -341,20 +361,20 @@ impl Core {
     }
 
     fn classify_queue_manager(&self, q_mgr: QMgrName) -> QueueLocation {
-        if self.wiring.names.contains(&q_mgr) {
+        if self.context.names.contains(&q_mgr) {
             QueueLocation::Gateway(q_mgr)
         } else if q_mgr.is_blank() || q_mgr == self.queue_manager.name() || self.source_for(&q_mgr).is_some()
         {
-            QueueLocation::Home(q_mgr)
+            QueueLocation::Direct(q_mgr)
         } else {
             QueueLocation::Other(q_mgr)
         }
     }
 
     fn log_notice(&self, Notice { device, kind, text }: &Notice) {
-        let entry = |details| Entry::new(Actor::named("device", device), kind.name(), details);
-        self.wiring.audit.record_access(&match kind {
-            NoticeKind::LoginRefused | NoticeKind::NotAuthorized => entry(Value::Null).refused(text),
+        let entry = |details| Entry::new(Actor::with_name("device", device), kind.name(), details);
+        self.context.audit.record_access(&match kind {
+            NoticeKind::LoginRefused | NoticeKind::NotAuthorized => entry(Value::Null).mark_refused(text),
             _ => entry(json!({ "what": text })),
         });
         if kind.is_warning() {
@@ -365,7 +385,7 @@ impl Core {
     }
 }
 
-impl From<RemoveMode> for Removal {
+impl From<RemoveMode> for RemovalMode {
     fn from(mode: RemoveMode) -> Self {
         match mode {
             RemoveMode::Refuse => Self::Refuse,

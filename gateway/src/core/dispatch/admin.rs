@@ -3,8 +3,8 @@
 use store::{Position, SnapshotTicket};
 use tokio::sync::oneshot;
 
-use crate::core::command::{Change, Query};
-use crate::core::event_loop::{Core, MAINTAIN_EVERY, Turn, reply};
+use crate::core::command::{StateMutation, StateQuery};
+use crate::core::event_loop::{Core, MAINTENANCE_INTERVAL, Turn, reply};
 use crate::core::operator::scan::DeviceScan;
 use crate::core::{OperationResult, Reconfiguration, Uptime};
 use crate::schema::StatusReport;
@@ -16,17 +16,17 @@ pub(crate) enum AdminCommand {
     /// Requests the core's part of the status report.
     Status { responder: oneshot::Sender<StatusReport> },
     /// Runs a read-only function on the core's state: see [`CoreHandle::query`].
-    Query(Query),
+    Query(StateQuery),
     /// Takes a snapshot of the store. The ticket provides its files outside the core.
     Snapshot { responder: oneshot::Sender<SnapshotTicket> },
     /// Records that the service has run since this time, and returns all such periods.
     RecordUptime { started_ms: u64, responder: oneshot::Sender<Uptime> },
     /// Runs an operator's operation on devices. It is complete once the returned position is durable.
-    Operate { change: Change, responder: oneshot::Sender<(OperationResult, Position)> },
+    Operate { change: StateMutation, responder: oneshot::Sender<(OperationResult, Position)> },
 }
 
 impl Core {
-    pub(super) fn admin_command(&mut self, command: AdminCommand, turn: &mut Turn) {
+    pub(super) fn handle_admin_command(&mut self, command: AdminCommand, turn: &mut Turn) {
         match command {
             AdminCommand::Status { responder } => {
                 self.begin_device_scan(DeviceScan::status(responder));
@@ -35,7 +35,7 @@ impl Core {
             AdminCommand::Snapshot { responder } => {
                 // The snapshot's checkpoint is taken during maintenance, so make maintenance due now.
                 self.last_maintenance =
-                    self.last_maintenance.checked_sub(MAINTAIN_EVERY).unwrap_or(self.last_maintenance);
+                    self.last_maintenance.checked_sub(MAINTENANCE_INTERVAL).unwrap_or(self.last_maintenance);
                 reply(responder, self.store.snapshot());
             }
             AdminCommand::RecordUptime { started_ms, responder } => {
@@ -45,7 +45,7 @@ impl Core {
                 reply(responder, self.uptime.clone());
             }
             AdminCommand::Operate { change, responder } => {
-                reply(responder, (self.operate(change, turn), self.position(turn)));
+                reply(responder, (self.run_operation(change, turn), self.position(turn)));
             }
             AdminCommand::Reconfigure { new, responder } => {
                 reply(responder, (self.reconfigure(*new, turn), self.position(turn)));

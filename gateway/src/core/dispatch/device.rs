@@ -5,7 +5,7 @@ use mqe::frame::Frame;
 use mqe::{DeviceName, RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::command::{DeviceLogin, DevicePut, RejectedMessage, ToDevice};
+use crate::core::command::{DeviceLogin, DeviceOutput, DevicePut, RejectedMessage};
 use crate::core::delivery::reports::PendingReportRecord;
 use crate::core::event_loop::{Core, Turn, reply};
 
@@ -13,7 +13,7 @@ use crate::core::event_loop::{Core, Turn, reply};
 pub(crate) enum DeviceCommand {
     /// Registers a device connection, whose output is sent to `out`. The items are boxed because an mpsc
     /// channel allocates space for dozens of them, even while its connection is idle.
-    Opened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<ToDevice>> },
+    Opened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<DeviceOutput>> },
     /// A login, in any protocol.
     Hello { conn: mqe::ConnId, login: Box<DeviceLogin> },
     /// Any device request other than a put.
@@ -36,19 +36,19 @@ pub(crate) enum DeviceCommand {
 }
 
 impl Core {
-    pub(super) fn device_command(&mut self, command: DeviceCommand, turn: &mut Turn) {
+    pub(super) fn handle_device_command(&mut self, command: DeviceCommand, turn: &mut Turn) {
         match command {
             DeviceCommand::Opened { conn, out } => {
                 self.devices.insert(conn, out);
             }
             DeviceCommand::Request { conn, request, frame } => {
-                self.device_request(conn, request, frame, turn);
+                self.handle_device_request(conn, request, frame, turn);
             }
-            DeviceCommand::Hello { conn, login } => self.device_hello(conn, *login, turn),
+            DeviceCommand::Hello { conn, login } => self.handle_device_login(conn, *login, turn),
             DeviceCommand::PutsArrived { conn, puts, responder } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence)| {
-                    match self.area.put_arrived(conn, request, sequence, &mut turn.area) {
+                    match self.area.put_arrived(conn, request, sequence, &mut turn.area_effects) {
                         PutCheck::New(device) => return Some(device),
                         PutCheck::Waits => self.area.put_waits(now, conn, request, sequence),
                         PutCheck::Done => {}
@@ -61,7 +61,7 @@ impl Core {
                 self.devices.remove(&conn);
                 self.area.closed(conn);
             }
-            DeviceCommand::Puts { conn, puts } => self.device_puts(conn, puts, turn),
+            DeviceCommand::Puts { conn, puts } => self.apply_device_puts(conn, puts, turn),
             DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),
             DeviceCommand::PendingReport { pending } => self.send_pending_report(*pending, turn),
         }

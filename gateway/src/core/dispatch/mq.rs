@@ -7,7 +7,7 @@ use qmgr::{CallExtras, CallId, ConnId, Verb};
 use store::Id;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::command::{ChannelSettings, ToMq};
+use crate::core::command::{ChannelSettings, MqResponse};
 use crate::core::event_loop::{Core, MAX_MSG_LENGTH, Turn, reply};
 use crate::core::storage::read_first::ReadRecord;
 
@@ -17,13 +17,13 @@ const SVRCONN: i32 = 7;
 #[derive(Debug)]
 pub(crate) enum MqCommand {
     /// Registers an MQ client connection, whose responses are sent to `out`.
-    Opened { conn: ConnId, out: mpsc::UnboundedSender<ToMq> },
+    Opened { conn: ConnId, out: mpsc::UnboundedSender<MqResponse> },
     /// The connection that was just opened uses TLS.
-    Secured { conn: ConnId, session: Arc<qmgr::TlsSession> },
+    TlsEstablished { conn: ConnId, session: Arc<qmgr::TlsSession> },
     /// An MQI call from a client.
     Call { conn: ConnId, call: CallId, verb: Verb },
     /// A retrieved message does not have the requested id.
-    Mismatched { conn: ConnId, call: CallId, mismatch: Box<qmgr::Mismatch> },
+    Mismatched { conn: ConnId, call: CallId, mismatch: Box<qmgr::IdMismatch> },
     /// Carries the record that a get needs before it can complete.
     RecordRead { conn: ConnId, call: CallId, read: ReadRecord },
     /// Carries the record of an expired message.
@@ -37,40 +37,56 @@ pub(crate) enum MqCommand {
 }
 
 impl Core {
-    pub(super) fn mq_command(&mut self, command: MqCommand, turn: &mut Turn) {
+    pub(super) fn handle_mq_command(&mut self, command: MqCommand, turn: &mut Turn) {
         match command {
             MqCommand::Opened { conn, out } => {
                 self.mq.insert(conn, out);
             }
-            MqCommand::Secured { conn, session } => self.queue_manager.connection_secured(conn, session),
+            MqCommand::TlsEstablished { conn, session } => {
+                self.queue_manager.connection_secured(conn, session);
+            }
             MqCommand::Call { conn, call, verb } => {
-                self.mq_call(conn, call, verb, CallExtras::default(), turn);
+                self.handle_mq_call(conn, call, verb, CallExtras::default(), turn);
             }
             MqCommand::Mismatched { conn, call, mismatch } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.handle_mismatch(now, conn, call, *mismatch, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.handle_mismatch(
+                    now,
+                    conn,
+                    call,
+                    *mismatch,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
             }
             MqCommand::Unreadable { conn, ids } => {
                 let now = turn.qmgr_now();
-                self.queue_manager.handle_unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.handle_unreadable(now, conn, ids, &mut turn.batch, &mut turn.mq_effects);
             }
             // The memory permit is released here. The data of a report is then in the batch, which has its
             // own size limit.
             MqCommand::RecordRead { conn, call, read } => {
                 let now = turn.qmgr_now();
                 self.reads.get_read_done();
-                self.queue_manager.record_read(now, conn, call, read.record, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.record_read(
+                    now,
+                    conn,
+                    call,
+                    read.record,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
                 drop(read.permit);
             }
             MqCommand::ExpiredRead { id, read } => {
                 let now = turn.qmgr_now();
                 self.reads.expired_read_done();
-                self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.expired_read(now, id, read.record, &mut turn.batch, &mut turn.mq_effects);
                 drop(read.permit);
             }
             MqCommand::Closed { conn } => {
                 self.mq.remove(&conn);
-                self.queue_manager.closed(turn.qmgr_now(), conn, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.closed(turn.qmgr_now(), conn, &mut turn.batch, &mut turn.mq_effects);
             }
             MqCommand::ChannelSettings { channel, responder } => {
                 let view = self.queue_manager.channel(&channel).filter(|view| view.chltype == SVRCONN);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use mq_wire::{Mqtm, QName, Reason, UserId};
 use mqsc::{Display, Name, ObjectKind};
-use qmgr::{DisplayCursor, NotTriggered, TriggerExplanation};
+use qmgr::{DisplayCursor, TriggerExplanation, TriggerStartError};
 use store::Position;
 use tokio::sync::oneshot;
 
-use crate::core::channels::ToChannels;
+use crate::core::channels::ChannelStarterRequest;
 use crate::core::command::MqscResult;
 use crate::core::command_server::DisplayPage;
 use crate::core::event_loop::{Core, Turn, reply};
@@ -20,7 +20,7 @@ pub(crate) enum ObjectCommand {
     /// Starts the objects that are set to start with the queue manager.
     StartWithQueueManager,
     /// Starts the channel that a trigger message names.
-    StartTriggered { message: Box<Mqtm>, responder: oneshot::Sender<Result<Name, NotTriggered>> },
+    StartTriggered { message: Box<Mqtm>, responder: oneshot::Sender<Result<Name, TriggerStartError>> },
     /// Runs a script's commands, and stops after the first outcome for which `should_stop` returns `true`.
     Script {
         commands: Vec<mqsc::Command>,
@@ -35,7 +35,7 @@ pub(crate) enum ObjectCommand {
     DisplayStep {
         display: Arc<Display>,
         user: Option<UserId>,
-        after: Option<DisplayCursor>,
+        cursor: Option<DisplayCursor>,
         responder: oneshot::Sender<DisplayPage>,
     },
     /// Explains what the next message on a queue would trigger.
@@ -43,21 +43,24 @@ pub(crate) enum ObjectCommand {
 }
 
 impl Core {
-    pub(super) fn object_command(&mut self, command: ObjectCommand, turn: &mut Turn) {
+    pub(super) fn handle_object_command(&mut self, command: ObjectCommand, turn: &mut Turn) {
         match command {
             ObjectCommand::RunStateChanged { kind, name, process } => {
                 self.queue_manager.set_running_process(turn.qmgr_now(), kind, name, process);
             }
             ObjectCommand::StartWithQueueManager => {
-                self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq);
+                self.queue_manager.start_with_queue_manager(turn.qmgr_now(), &mut turn.mq_effects);
             }
             ObjectCommand::StartTriggered { message, responder } => {
                 let (now, queues) = (turn.qmgr_now(), &mut self.queue_manager);
-                reply(responder, queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq));
+                reply(
+                    responder,
+                    queues.start_triggered(now, &message, &mut turn.batch, &mut turn.mq_effects),
+                );
             }
             ObjectCommand::Mqsc { command, responder } => {
                 let outcome =
-                    self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq);
+                    self.queue_manager.run(turn.qmgr_now(), &command, &mut turn.batch, &mut turn.mq_effects);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 let result = MqscResult { outcome, after_durable };
                 if let (mqsc::Command::PingChannel { channel: name, length }, mqsc::Outcome::Done { .. }) =
@@ -66,8 +69,8 @@ impl Core {
                 {
                     // The final result depends on the partner's response.
                     let (name, bytes) = (*name, usize::try_from(*length).unwrap_or_default());
-                    let ping = ToChannels::Ping { name, plan, bytes, responder, result };
-                    drop(self.wiring.channels.send(ping));
+                    let ping = ChannelStarterRequest::Ping { name, plan, bytes, responder, result };
+                    drop(self.context.channels.send(ping));
                     return;
                 }
                 reply(responder, result);
@@ -77,12 +80,12 @@ impl Core {
             }
             ObjectCommand::MqscAs { user, command, responder } => {
                 let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-                let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq);
+                let outcome = self.queue_manager.run_as(user, now, &command, batch, &mut turn.mq_effects);
                 let after_durable = Some(turn.batch.position()).filter(|_| !turn.batch.is_empty());
                 reply(responder, MqscResult { outcome, after_durable });
             }
-            ObjectCommand::DisplayStep { display, user, after, responder } => {
-                self.display_step(&display, user, after, responder, turn);
+            ObjectCommand::DisplayStep { display, user, cursor, responder } => {
+                self.display_step(&display, user, cursor, responder, turn);
             }
             ObjectCommand::ExplainTrigger { queue, responder } => {
                 reply(responder, self.queue_manager.explain_trigger(turn.qmgr_now(), queue));

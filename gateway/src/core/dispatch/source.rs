@@ -10,7 +10,7 @@ use store::Position;
 use tokio::sync::oneshot;
 
 use crate::core::command::{BatchLimits, LockedBody, Transfer, TransferResult};
-use crate::core::command_server::Exchange;
+use crate::core::command_server::ReplaceMessages;
 use crate::core::delivery::remote::{PreparedOutcome, RemoteBatch, RemoteState};
 use crate::core::event_loop::{Core, Turn, reply};
 
@@ -51,11 +51,11 @@ pub(crate) enum SourceCommand {
         responder: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
     },
     /// Deletes locked messages and puts others, in one unit.
-    Exchange { exchange: Box<Exchange>, responder: oneshot::Sender<Result<Position, Reason>> },
+    ReplaceMessages { exchange: Box<ReplaceMessages>, responder: oneshot::Sender<Result<Position, Reason>> },
 }
 
 impl Core {
-    pub(super) fn source_command(&mut self, command: SourceCommand, turn: &mut Turn) {
+    pub(super) fn handle_source_command(&mut self, command: SourceCommand, turn: &mut Turn) {
         match command {
             SourceCommand::Lock { queue, extra_queues, lock_owner, limits, responder } => {
                 let BatchLimits { messages_max, bytes_max } = limits;
@@ -69,10 +69,15 @@ impl Core {
                     queues.drain(queue, &extra_queues);
                     queues.lock_next_of_drained(now, lock_owner, messages_max, bytes_max)
                 };
-                self.reply_with_locked(locked, responder, turn);
+                self.reply_with_locked_messages(locked, responder, turn);
             }
             SourceCommand::Unlock { lock_owner } => {
-                self.queue_manager.unlock_all(turn.qmgr_now(), lock_owner, &mut turn.batch, &mut turn.mq);
+                self.queue_manager.unlock_all(
+                    turn.qmgr_now(),
+                    lock_owner,
+                    &mut turn.batch,
+                    &mut turn.mq_effects,
+                );
             }
             SourceCommand::Transfer { lock_owner, deliveries, responder } => {
                 let result = self.transfer(lock_owner, deliveries, turn);
@@ -82,22 +87,22 @@ impl Core {
                 reply(responder, self.remote_state(&source));
             }
             SourceCommand::RemoteBegin { source, q_mgr_id, number, responder } => {
-                self.remote_begin(source, q_mgr_id, number, turn);
+                self.init_remote_source(source, q_mgr_id, number, turn);
                 reply(responder, turn.batch.position());
             }
             SourceCommand::RemotePrepare { batch, responder } => {
-                let outcome = self.remote_prepare(*batch, turn);
+                let outcome = self.prepare_remote_batch(*batch, turn);
                 reply(responder, outcome);
             }
             SourceCommand::RemoteDecide { source, number, committed, responder } => {
-                self.remote_decide(&source, number, committed, turn);
+                self.resolve_remote_batch(&source, number, committed, turn);
                 reply(responder, turn.batch.position());
             }
             SourceCommand::LockNext { queue, lock_owner, limits, responder } => {
-                self.lock_next(queue, lock_owner, limits, responder, turn);
+                self.lock_next_messages(queue, lock_owner, limits, responder, turn);
             }
-            SourceCommand::Exchange { exchange, responder } => {
-                let outcome = self.exchange(*exchange, turn);
+            SourceCommand::ReplaceMessages { exchange, responder } => {
+                let outcome = self.replace_messages(*exchange, turn);
                 reply(responder, outcome);
             }
         }

@@ -15,7 +15,7 @@ const REFUSALS_MAX: usize = 4_096;
 
 /// The most recent refusal for each device.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Refusals {
+pub(in crate::core) struct RefusalLog {
     last: BTreeMap<DeviceName, Option<(u64, &'static str, String)>>,
     order: VecDeque<DeviceName>,
     /// The devices that logged in with a store that the gateway does not accept. Only known devices reach
@@ -23,7 +23,7 @@ pub(in crate::core) struct Refusals {
     need_reset: BTreeSet<DeviceName>,
 }
 
-impl Refusals {
+impl RefusalLog {
     pub(in crate::core) fn record_login(&mut self, device: DeviceName, explanation: &str) {
         self.record(device, "a connection with this name", explanation);
     }
@@ -80,11 +80,12 @@ impl Refusals {
     }
 
     /// Returns the `status` line about devices that stay locked out until an operator acts.
-    pub(in crate::core) fn problem(&self) -> Option<String> {
-        const NAMED_MAX: usize = 20;
-        let names: Vec<String> = self.need_reset.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    pub(in crate::core) fn describe_lockouts(&self) -> Option<String> {
+        const LISTED_DEVICES_MAX: usize = 20;
+        let names: Vec<String> =
+            self.need_reset.iter().take(LISTED_DEVICES_MAX).map(ToString::to_string).collect();
         let (count, names) = (self.need_reset.len(), names.join(" "));
-        let more = if count > NAMED_MAX { " ..." } else { "" };
+        let more = if count > LISTED_DEVICES_MAX { " ..." } else { "" };
         (count > 0).then(|| {
             format!(
                 "{count} devices were refused because their stored state does not match the gateway's; \
@@ -176,7 +177,7 @@ impl Core {
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
     pub(in crate::core) fn unknown_device_error(&self, name: &DeviceName) -> Problem {
-        if self.is_own_name(name) {
+        if self.is_gateway_name(name) {
             let parked =
                 self.unroutable_parked_problem().map_or_else(String::new, |parked| format!("; {parked}"));
             return Problem::not_found(format!("{name} is the name of the gateway, not of a device{parked}"));
@@ -191,7 +192,9 @@ impl Core {
             Some(parked) => {
                 format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
             }
-            None if let Some(similar) = self.device_in_other_case(name) => format!("did you mean {similar}?"),
+            None if let Some(similar) = self.find_device_ignoring_case(name) => {
+                format!("did you mean {similar}?")
+            }
             None if self.area.may_enrol(name) => {
                 "it will be created by its first message or connection".to_owned()
             }
@@ -207,7 +210,7 @@ impl Core {
     }
 
     /// Finds a device whose name differs only in case. In a large fleet, mixed-case names may be missed.
-    fn device_in_other_case(&self, name: &DeviceName) -> Option<String> {
+    fn find_device_ignoring_case(&self, name: &DeviceName) -> Option<String> {
         const SCANNED_MAX: usize = 2_000;
         let typed = name.to_string();
         let folded = [typed.to_ascii_uppercase(), typed.to_ascii_lowercase()];

@@ -9,8 +9,8 @@ use mqe::area::{
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
 
-use super::diagnose::Refusals;
-use super::listing::Listing;
+use super::diagnose::RefusalLog;
+use super::listing::DeviceListBuilder;
 use super::scan::DeviceScan;
 use crate::core::OperationResult;
 use crate::core::event_loop::{Core, Turn, reply};
@@ -25,9 +25,9 @@ type ResultSender<T> = oneshot::Sender<Result<T, Problem>>;
 
 /// An operator's query about devices.
 #[derive(Debug)]
-pub(crate) enum Inspection {
+pub(crate) enum InspectCommand {
     /// Builds one page of the device list.
-    Devices { list: Box<Listing>, responder: oneshot::Sender<Box<Listing>> },
+    Devices { list: Box<DeviceListBuilder>, responder: oneshot::Sender<Box<DeviceListBuilder>> },
     /// Lists or removes a device's messages. Waits until its queue is loaded.
     Messages { device: MessageOwner, operation: MessageOperation },
     /// Runs a search over the stored history.
@@ -37,12 +37,12 @@ pub(crate) enum Inspection {
     /// Starts a search of the queue index for a message.
     SearchIndex { key: TraceKey, responder: oneshot::Sender<Option<Lookup>> },
     /// Returns the device of the live message among the results of an index search.
-    IndexedOwner { candidates: Candidates, responder: oneshot::Sender<Option<DeviceName>> },
+    FindDeviceInIndex { candidates: Candidates, responder: oneshot::Sender<Option<DeviceName>> },
     /// Runs one step of the search for a message. Returns the last device checked, and whether it has the
     /// message.
     FindOwner {
         key: TraceKey,
-        after: Option<DeviceName>,
+        cursor: Option<DeviceName>,
         responder: oneshot::Sender<Option<(DeviceName, bool)>>,
     },
     /// Requests the position that the responses so far depend on.
@@ -93,21 +93,21 @@ pub(in crate::core) struct Inspector {
     loading: Vec<(MessageOwner, MessageOperation, Instant)>,
     /// The results to send after the batch is submitted, when their bodies are readable.
     found: Vec<(ResultSender<Vec<InspectedMessage>>, Vec<MessageView>)>,
-    pub(in crate::core) refusals: Refusals,
+    pub(in crate::core) refusals: RefusalLog,
 }
 
 impl Core {
-    pub(in crate::core) fn inspect(&mut self, inspection: Inspection, turn: &mut Turn) {
+    pub(in crate::core) fn inspect(&mut self, inspection: InspectCommand, turn: &mut Turn) {
         match inspection {
-            Inspection::Devices { list, responder } => {
+            InspectCommand::Devices { list, responder } => {
                 self.begin_device_scan(DeviceScan::devices(list, responder));
             }
-            Inspection::Messages { device, operation } => {
+            InspectCommand::Messages { device, operation } => {
                 self.inspector.loading.push((device, operation, turn.now.instant + LOAD_TIME_MAX));
-                self.inspect_loaded(turn);
+                self.run_pending_inspections(turn);
             }
-            Inspection::History { search, responder } => self.search_history(search, responder),
-            Inspection::Trace { search, responder } => {
+            InspectCommand::History { search, responder } => self.search_history(search, responder),
+            InspectCommand::Trace { search, responder } => {
                 let (since_ms, events_max) = self.area.history_coverage();
                 let stored_since_ms =
                     self.process.history.as_ref().and_then(|history| history.stats().0.since_ms);
@@ -117,26 +117,26 @@ impl Core {
                     TraceResult { events, totals, since_ms: stored_since_ms.unwrap_or(since_ms), events_max },
                 );
             }
-            Inspection::SearchIndex { key, responder } => {
+            InspectCommand::SearchIndex { key, responder } => {
                 let id = self.area.resolve_trace_key(key);
                 reply(
                     responder,
                     self.store.queue_index().zip(id).and_then(|(mut index, id)| index.search(id)),
                 );
             }
-            Inspection::IndexedOwner { candidates, responder } => {
+            InspectCommand::FindDeviceInIndex { candidates, responder } => {
                 let message = self.store.queue_index().and_then(|index| index.resolve(candidates).pop());
                 reply(
                     responder,
                     message.and_then(|message| self.area.name_of(device_of_owner(message.owner)?)),
                 );
             }
-            Inspection::FindOwner { key, after, responder } => {
+            InspectCommand::FindOwner { key, cursor, responder } => {
                 let Some(id) = self.area.resolve_trace_key(key) else { return reply(responder, None) };
-                let step = self.area.holders(id, after.as_ref()).take(STEP_DEVICES_MAX);
+                let step = self.area.scan_devices_for_message(id, cursor.as_ref()).take(STEP_DEVICES_MAX);
                 reply(responder, step.reduce(|found, next| if found.1 { found } else { next }));
             }
-            Inspection::Position { responder } => reply(responder, self.position(turn)),
+            InspectCommand::Position { responder } => reply(responder, self.position(turn)),
         }
     }
 
@@ -151,16 +151,16 @@ impl Core {
 
     /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be
     /// offloaded again.
-    pub(in crate::core) fn inspect_loaded(&mut self, turn: &mut Turn) {
+    pub(in crate::core) fn run_pending_inspections(&mut self, turn: &mut Turn) {
         for (owner, operation, deadline) in std::mem::take(&mut self.inspector.loading) {
             let (MessageOwner::Device(device) | MessageOwner::Parked(device)) = owner;
             let loaded = match owner {
                 MessageOwner::Device(_) => {
-                    self.area.warm(&device).map_err(|_| self.unknown_device_error(&device))
+                    self.area.ensure_loaded(&device).map_err(|_| self.unknown_device_error(&device))
                 }
                 MessageOwner::Parked(_) => {
                     let not_found = || Problem::not_found(format!("no messages are parked for {device}"));
-                    self.area.warm_parked(&device).ok_or_else(not_found)
+                    self.area.ensure_parked_loaded(&device).ok_or_else(not_found)
                 }
             };
             let ready = match loaded {

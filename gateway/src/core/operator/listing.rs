@@ -17,35 +17,35 @@ type Key = (u64, DeviceName);
 
 /// A page of devices under construction.
 #[derive(Debug, Clone)]
-pub(crate) struct Listing {
+pub(crate) struct DeviceListBuilder {
     query: DeviceQuery,
     now_ms: u64,
-    after: Option<Key>,
+    cursor: Option<Key>,
     limit: usize,
-    best: BTreeMap<Key, DeviceView>,
-    more: bool,
+    candidates: BTreeMap<Key, DeviceView>,
+    has_more: bool,
 }
 
-impl Listing {
+impl DeviceListBuilder {
     pub(crate) fn new(query: DeviceQuery, now_ms: u64) -> Result<Self, Problem> {
         let key = |text: &str| {
             let (rank, name) = text.split_once(':')?;
             Some((rank.parse().ok()?, DeviceName::new(name).ok()?))
         };
         let invalid = || Problem::malformed("invalid `after`: use the `next` value of the previous page");
-        let after = query.after.as_deref().map(|text| key(text).ok_or_else(invalid)).transpose()?;
+        let cursor = query.after.as_deref().map(|text| key(text).ok_or_else(invalid)).transpose()?;
         let limit = query.limit.unwrap_or(PAGE_DEVICES).clamp(1, PAGE_DEVICES_MAX);
-        Ok(Self { query, now_ms, after, limit, best: BTreeMap::new(), more: false })
+        Ok(Self { query, now_ms, cursor, limit, candidates: BTreeMap::new(), has_more: false })
     }
 
     /// Returns the name after which the scan can start, if the list is sorted by name.
     pub(in crate::core) fn start_after(&self) -> Option<DeviceName> {
-        self.after.filter(|_| self.query.sort == DeviceOrder::Name).map(|(_, name)| name)
+        self.cursor.filter(|_| self.query.sort == DeviceOrder::Name).map(|(_, name)| name)
     }
 
     /// Returns whether the scan can stop, because no later name can be on the page.
     pub(in crate::core) fn is_complete(&self) -> bool {
-        self.more && self.query.sort == DeviceOrder::Name
+        self.has_more && self.query.sort == DeviceOrder::Name
     }
 
     /// Returns the latest creation time at which a device that has never connected passes the `unseen_for_s`
@@ -55,7 +55,7 @@ impl Listing {
         Some(self.now_ms.saturating_sub(min_s.saturating_mul(1_000)))
     }
 
-    pub(in crate::core) fn offer(&mut self, view: DeviceView) {
+    pub(in crate::core) fn add_candidate(&mut self, view: DeviceView) {
         let rank = match self.query.sort {
             DeviceOrder::Name => 0,
             DeviceOrder::Waiting => u64::MAX - (view.waiting + view.in_doubt) as u64,
@@ -66,22 +66,26 @@ impl Listing {
             DeviceOrder::LastSeen => view.last_seen_ms.unwrap_or(0),
         };
         let key = (rank, view.name);
-        if self.after >= Some(key) || !self.matches_query(&view) {
+        if self.cursor >= Some(key) || !self.matches_query(&view) {
             return;
         }
-        if self.best.len() == self.limit {
-            self.more = true;
-            let Some(last) = self.best.last_entry().filter(|last| *last.key() > key) else { return };
+        if self.candidates.len() == self.limit {
+            self.has_more = true;
+            let Some(last) = self.candidates.last_entry().filter(|last| *last.key() > key) else { return };
             last.remove();
         }
-        self.best.insert(key, view);
+        self.candidates.insert(key, view);
     }
 
     /// Converts the listing to a page. The requesting task calls this, to keep the work out of the core.
-    pub(crate) fn page(self) -> Page<DeviceReport> {
-        let next =
-            self.best.keys().next_back().filter(|_| self.more).map(|(rank, name)| format!("{rank}:{name}"));
-        Page { items: self.best.into_values().map(device_report).collect(), next }
+    pub(crate) fn into_page(self) -> Page<DeviceReport> {
+        let next = self
+            .candidates
+            .keys()
+            .next_back()
+            .filter(|_| self.has_more)
+            .map(|(rank, name)| format!("{rank}:{name}"));
+        Page { items: self.candidates.into_values().map(device_report).collect(), next }
     }
 
     fn matches_query(&self, view: &DeviceView) -> bool {

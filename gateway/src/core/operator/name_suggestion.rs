@@ -5,7 +5,7 @@ use mqsc::{Kinds, Name};
 use crate::core::event_loop::Core;
 
 impl Core {
-    pub(crate) fn object_in_other_case(&self, kinds: Kinds, name: Name) -> Option<Name> {
+    pub(crate) fn find_object_ignoring_case(&self, kinds: Kinds, name: Name) -> Option<Name> {
         self.queue_manager.name_in_other_case(kinds, name)
     }
 }

@@ -6,7 +6,7 @@ use mqe::area::{DeviceView, MoveView, Role};
 use qmgr::RouteOutcome;
 use store::Id;
 
-use crate::core::command::Change;
+use crate::core::command::StateMutation;
 use crate::core::event_loop::{Core, Turn};
 use crate::core::{OperationError, OperationResult};
 use crate::schema::{ParkAct, ParkedReport};
@@ -21,13 +21,17 @@ impl Core {
             messages: view.messages as u64,
             bytes: view.bytes,
             oldest_ms: view.oldest_ms,
-            problem: self.is_own_name(&view.device).then(|| self.unroutable_parked_problem()).flatten(),
+            problem: self.is_gateway_name(&view.device).then(|| self.unroutable_parked_problem()).flatten(),
         };
         self.area.parked().map(report).collect()
     }
 
     /// Runs an operation, and logs its effects.
-    pub(in crate::core) fn operate(&mut self, change: Change, turn: &mut Turn) -> OperationResult {
+    pub(in crate::core) fn run_operation(
+        &mut self,
+        change: StateMutation,
+        turn: &mut Turn,
+    ) -> OperationResult {
         let done = (change.0)(self, turn)?;
         for line in &done {
             tracing::info!(what = line, "operator action");
@@ -43,7 +47,7 @@ impl Core {
     }
 
     /// Releases or purges the messages parked for one device, or for all.
-    pub(crate) fn change_parked(
+    pub(crate) fn release_or_purge_parked(
         &mut self,
         action: ParkAct,
         device: Option<&str>,
@@ -78,7 +82,7 @@ impl Core {
     pub(crate) fn drop_entry(&mut self, source: &str, entry: &str, turn: &mut Turn) -> OperationResult {
         let id = self.damaged_entry(source, entry)?;
         let damage = self.process.damaged.remove(&id);
-        let device = self.area.awaiting(id);
+        let device = self.area.device_awaiting_entry(id);
         self.refuse_entry(source, id, Reason::OBJECT_DAMAGED, turn);
         self.wake_outboxes([source.to_owned()].into());
         let notified =
@@ -97,7 +101,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<String, OperationError> {
         let not_parked = |_| OperationError::NothingParked(*device);
-        let is_redrive = action == ParkAct::Release && self.is_own_name(device);
+        let is_redrive = action == ParkAct::Release && self.is_gateway_name(device);
         if action == ParkAct::Release && !is_redrive {
             let messages = self.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
             return Ok(format!("device {device} is registered and has {messages} messages waiting"));
@@ -128,12 +132,12 @@ impl Core {
 
     /// Returns whether this is one of the gateway's names. Messages that match no device are parked under the
     /// first of them.
-    pub(in crate::core) fn is_own_name(&self, device: &DeviceName) -> bool {
-        self.wiring.names.contains(&device.queue_manager())
+    pub(in crate::core) fn is_gateway_name(&self, device: &DeviceName) -> bool {
+        self.context.names.contains(&device.queue_manager())
     }
 
     /// Describes what would happen to a message for a device.
-    pub(crate) fn device_route(&self, device: &DeviceName) -> String {
+    pub(crate) fn describe_device_route(&self, device: &DeviceName) -> String {
         if device.is_class() {
             return match self
                 .area
@@ -164,7 +168,7 @@ impl Core {
     }
 
     /// Describes what would happen to a message for one of the gateway's own queues.
-    pub(crate) fn own_queue_route(&self, queue: &QName) -> String {
+    pub(crate) fn describe_gateway_queue_route(&self, queue: &QName) -> String {
         if let Some((device, queue)) = self.tokens.find(queue) {
             return format!("the address is a reply token for queue {queue} of device {device}");
         }

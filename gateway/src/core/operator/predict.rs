@@ -55,7 +55,7 @@ impl Core {
         force: bool,
     ) -> Result<String, OperationError> {
         let access = self.area.may_retire(device, mode.into(), force)?;
-        let (messages, outcome) = (self.held_count(device), mode.describe_outcome());
+        let (messages, outcome) = (self.stored_message_count(device), mode.describe_outcome());
         Ok(match access {
             None => format!("device {device} would be removed"),
             Some(Access::Draining) => {
@@ -79,7 +79,7 @@ impl Core {
 
     pub(crate) fn predict_adoption(&self, device: &str) -> OperationResult {
         let device = self.resolve_device(device)?;
-        let (messages, is_known) = (self.held_count(&device), self.area.may_adopt(&device)?);
+        let (messages, is_known) = (self.stored_message_count(&device), self.area.may_adopt(&device)?);
         let disabled =
             if is_known { "" } else { ", and disabled because its token and state did not arrive" };
         Ok(vec![format!(
@@ -89,7 +89,7 @@ impl Core {
 
     pub(crate) fn predict_move(&self, device: &str, to: &str) -> OperationResult {
         let (device, to) = (self.resolve_device(device)?, parse_peer(to)?);
-        let messages = self.held_count(&device);
+        let messages = self.stored_message_count(&device);
         Ok(vec![match self.area.may_move(&device, to)? {
             true => format!("device {device} would be moved to gateway {to} with its {messages} messages"),
             false => {
@@ -107,7 +107,7 @@ impl Core {
                 (all.min(PURGE_MAX), if all > PURGE_MAX { "; more would remain" } else { "" });
             match act {
                 ParkAct::Purge => lines.push(format!("{messages} messages for device {device} would be purged{more}")),
-                ParkAct::Release if self.is_own_name(&device) => lines.push(format!(
+                ParkAct::Release if self.is_gateway_name(&device) => lines.push(format!(
                     "{messages} messages parked under the gateway's name would be retried at their original destinations{more}"
                 )),
                 ParkAct::Release => lines.push(format!("device {device} would be registered with {all} messages waiting")),

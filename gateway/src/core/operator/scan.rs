@@ -7,7 +7,7 @@ use mqe::DeviceName;
 use mqe::area::Counter;
 use tokio::sync::oneshot;
 
-use super::listing::Listing;
+use super::listing::DeviceListBuilder;
 use crate::core::event_loop::{Core, reply};
 use crate::schema::{AreaReport, StatusReport};
 
@@ -21,30 +21,30 @@ const ATTEMPTS_MAX: u32 = 10;
 #[derive(Debug)]
 pub(in crate::core) struct DeviceScan {
     /// The last device visited.
-    after: Option<DeviceName>,
+    cursor: Option<DeviceName>,
     kind: ScanKind,
 }
 
 #[derive(Debug)]
 enum ScanKind {
-    Status { totals: Box<Totals>, responder: oneshot::Sender<StatusReport> },
-    Devices { list: Box<Listing>, responder: oneshot::Sender<Box<Listing>> },
+    Status { totals: Box<ScanTotals>, responder: oneshot::Sender<StatusReport> },
+    Devices { list: Box<DeviceListBuilder>, responder: oneshot::Sender<Box<DeviceListBuilder>> },
 }
 
 #[derive(Debug, Default)]
-struct Totals {
+struct ScanTotals {
     /// The statistics that are plain sums or maximums.
     area: AreaReport,
     backlog: store::Histogram,
     /// The sum of each counter, in the order of [`Counter::ALL`].
     counters: Vec<u64>,
     /// The value of [`mqe::area::Area::counter_moves`] when the scan began.
-    moves: u64,
+    counter_moves_at_start: u64,
     /// The number of this attempt, starting at 1.
     attempt: u32,
 }
 
-impl Totals {
+impl ScanTotals {
     fn begin(attempt: u32) -> Box<Self> {
         Box::new(Self { counters: vec![0; Counter::ALL.len()], attempt, ..Self::default() })
     }
@@ -52,14 +52,17 @@ impl Totals {
 
 impl DeviceScan {
     pub(in crate::core) fn status(responder: oneshot::Sender<StatusReport>) -> Self {
-        Self { after: None, kind: ScanKind::Status { totals: Totals::begin(1), responder } }
+        Self { cursor: None, kind: ScanKind::Status { totals: ScanTotals::begin(1), responder } }
     }
 
-    pub(in crate::core) fn devices(list: Box<Listing>, responder: oneshot::Sender<Box<Listing>>) -> Self {
-        Self { after: list.start_after(), kind: ScanKind::Devices { list, responder } }
+    pub(in crate::core) fn devices(
+        list: Box<DeviceListBuilder>,
+        responder: oneshot::Sender<Box<DeviceListBuilder>>,
+    ) -> Self {
+        Self { cursor: list.start_after(), kind: ScanKind::Devices { list, responder } }
     }
 
-    fn is_awaited(&self) -> bool {
+    fn has_receiver(&self) -> bool {
         match &self.kind {
             ScanKind::Status { responder, .. } => !responder.is_closed(),
             ScanKind::Devices { responder, .. } => !responder.is_closed(),
@@ -82,7 +85,7 @@ impl Core {
     /// Runs one step of the oldest scan.
     pub(in crate::core) fn step_device_scan(&mut self) {
         // Drop abandoned scans, because any client can request metrics and disconnect.
-        self.device_scans.retain(DeviceScan::is_awaited);
+        self.device_scans.retain(DeviceScan::has_receiver);
         let Some(scan) = self.device_scans.pop_front() else { return };
         if let Some(rest) = self.scan_devices(scan) {
             self.device_scans.push_front(rest);
@@ -91,13 +94,13 @@ impl Core {
 
     /// Visits the next devices. Returns the scan if it is not finished.
     fn scan_devices(&self, mut scan: DeviceScan) -> Option<DeviceScan> {
-        if let (None, ScanKind::Status { totals, .. }) = (scan.after, &mut scan.kind) {
-            totals.moves = self.area.counter_moves();
+        if let (None, ScanKind::Status { totals, .. }) = (scan.cursor, &mut scan.kind) {
+            totals.counter_moves_at_start = self.area.counter_moves();
         }
         let (mut visited, now_ms) = (0, crate::clock::now().wall_ms);
-        for view in self.area.devices(scan.after.as_ref()).take(STEP_DEVICES_MAX) {
+        for view in self.area.devices(scan.cursor.as_ref()).take(STEP_DEVICES_MAX) {
             visited += 1;
-            scan.after = Some(view.name);
+            scan.cursor = Some(view.name);
             match &mut scan.kind {
                 ScanKind::Status { totals, .. } => {
                     let (area, messages) = (&mut totals.area, (view.waiting + view.in_doubt) as u64);
@@ -119,7 +122,7 @@ impl Core {
                         u64::from(number) >= self.enrolment_times.device_number_at(at_ms)
                     };
                     if view.last_seen_ms.is_some() || !list.created_before_ms().is_some_and(is_newer) {
-                        list.offer(view);
+                        list.add_candidate(view);
                     }
                 }
             }
@@ -132,10 +135,11 @@ impl Core {
             // Restart, because a counter that drops or briefly counts twice permanently distorts the rates
             // derived from it.
             ScanKind::Status { totals, responder }
-                if totals.moves != self.area.counter_moves() && totals.attempt < ATTEMPTS_MAX =>
+                if totals.counter_moves_at_start != self.area.counter_moves()
+                    && totals.attempt < ATTEMPTS_MAX =>
             {
-                let kind = ScanKind::Status { totals: Totals::begin(totals.attempt + 1), responder };
-                return Some(DeviceScan { after: None, kind });
+                let kind = ScanKind::Status { totals: ScanTotals::begin(totals.attempt + 1), responder };
+                return Some(DeviceScan { cursor: None, kind });
             }
             ScanKind::Status { mut totals, responder } => {
                 // Include the outcomes of messages for unknown devices.
@@ -151,9 +155,9 @@ impl Core {
     }
 }
 
-impl From<Totals> for AreaReport {
-    fn from(totals: Totals) -> Self {
-        let Totals { area, counters, backlog, .. } = totals;
+impl From<ScanTotals> for AreaReport {
+    fn from(totals: ScanTotals) -> Self {
+        let ScanTotals { area, counters, backlog, .. } = totals;
         // With no devices and no counts for parked messages, the counters are omitted.
         let is_empty = area.devices == 0 && counters.iter().all(|sum| *sum == 0);
         let counters = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(counters);

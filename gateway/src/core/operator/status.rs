@@ -5,7 +5,7 @@ use mqe::area::{Counter, Credential, DeviceView};
 
 use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
-use crate::core::storage::history::Recorder;
+use crate::core::storage::history::HistoryRecorder;
 use crate::core::storage::offload::OffloadStats;
 use crate::schema::{
     AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
@@ -48,7 +48,8 @@ impl Core {
     }
 
     pub(crate) fn index_report(&self) -> crate::schema::IndexReport {
-        let (history, dropped) = self.process.history.as_ref().map(Recorder::stats).unwrap_or_default();
+        let (history, dropped) =
+            self.process.history.as_ref().map(HistoryRecorder::stats).unwrap_or_default();
         crate::schema::IndexReport {
             history_events: history.events,
             history_disk_bytes: history.disk_bytes,
@@ -59,7 +60,7 @@ impl Core {
 
     /// Explains the messages that are parked under the gateway's own name, if there are any.
     pub(in crate::core) fn unroutable_parked_problem(&self) -> Option<String> {
-        let parked = self.area.parked().find(|parked| self.is_own_name(&parked.device))?;
+        let parked = self.area.parked().find(|parked| self.is_gateway_name(&parked.device))?;
         let detail = self
             .process
             .last_park_reason
@@ -116,8 +117,8 @@ impl Core {
             )
         }));
         report.problems.extend(self.unroutable_parked_problem());
-        self.report_channels(&mut report);
-        let unsynced = crate::clock::now().instant.saturating_duration_since(self.synced.1);
+        self.add_channel_status(&mut report);
+        let unsynced = crate::clock::now().instant.saturating_duration_since(self.last_sync_progress.1);
         if unsynced >= STALLED_AFTER {
             let seconds = unsynced.as_secs();
             report
@@ -125,7 +126,7 @@ impl Core {
                 .push(format!("a write to the journal has not completed for {seconds} s: check the disk"));
         }
         if report.store.short_of_room {
-            let is_at_limit = self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full());
+            let is_at_limit = self.context.lease.as_ref().is_some_and(|lease| lease.is_full());
             report.problems.push(if is_at_limit { AT_LIMIT } else { DISK_FULL }.to_owned());
         }
         if let Some(recovered) = &report.store.recovered {
@@ -146,11 +147,11 @@ impl Core {
             let problem = "the queue index cannot be written, so memory grows with the backlog: see the log for the reason";
             report.problems.push(problem.to_owned());
         }
-        report.problems.extend(self.move_problems());
+        report.problems.extend(self.describe_stalled_moves());
         report
             .problems
             .extend(self.outbox.targets().filter_map(|source| self.restored_outbox_notice(source)));
-        report.problems.extend(self.inspector.refusals.problem());
+        report.problems.extend(self.inspector.refusals.describe_lockouts());
         report.problems.extend(self.developer_warning());
         report.problems.extend(self.queue_manager.unmatchable_rules());
         report

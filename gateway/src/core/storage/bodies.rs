@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use qmgr::Part;
+use qmgr::SegmentLocation;
 use store::{BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, Record, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -26,9 +26,9 @@ const SHORT_DIVISOR: u32 = 8;
 /// all, therefore delay only each other until they are disconnected.
 ///
 /// A task must not wait for a permit while it holds one, because two such tasks could deadlock. To hold
-/// several bodies, request their total size, or take further permits only with [`Bodies::try_acquire`].
+/// several bodies, request their total size, or take further permits only with [`BodyBudget::try_acquire`].
 #[derive(Debug, Clone)]
-pub(crate) struct Bodies {
+pub(crate) struct BodyBudget {
     long: MemoryBudget,
     short: MemoryBudget,
     short_bytes: usize,
@@ -46,7 +46,7 @@ pub(crate) struct MemoryPermit {
     _units: OwnedSemaphorePermit,
 }
 
-impl Bodies {
+impl BodyBudget {
     /// Creates the budget that all readers share.
     pub(crate) fn new(in_flight_bytes_max: u64) -> Self {
         let units_max = (Semaphore::MAX_PERMITS as u64).min(u64::from(u32::MAX));
@@ -96,25 +96,25 @@ pub(crate) async fn read(body: BodyRef) -> Result<Record, StoreError> {
 
 /// The records of one message. The first holds the descriptor and data, and the others hold further data.
 #[derive(Debug)]
-pub(crate) struct Records {
+pub(crate) struct MessageRecords {
     pub(crate) first: BodyRef,
     /// The further records, each with its data length in bytes.
     pub(crate) rest: Vec<(BodyRef, u32)>,
 }
 
-impl Records {
+impl MessageRecords {
     /// Looks up the records of a message with `find`.
     pub(crate) fn locate(
         id: Id,
         location: Location,
-        parts: &[Part],
+        parts: &[SegmentLocation],
         find: impl Fn(Id, Location) -> BodyRef,
     ) -> Self {
         let rest = parts.iter().map(|part| (find(part.id, part.place), part.body_length)).collect();
         Self { first: find(id, location), rest }
     }
 
-    /// Returns the number of data bytes that [`Records::read_up_to`] reads from a message of `total` bytes.
+    /// Returns the number of data bytes that [`MessageRecords::read_up_to`] reads from a message of `total` bytes.
     pub(crate) fn bytes_up_to(&self, needed: usize, total: usize) -> usize {
         let rest: usize = self.rest.iter().map(|(_, bytes)| *bytes as usize).sum();
         let first = total.saturating_sub(rest);
@@ -207,7 +207,7 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_request_takes_whole_budget() {
-        let bodies = Bodies::new(80 * 1024);
+        let bodies = BodyBudget::new(80 * 1024);
         let total = bodies.acquire(1 << 30).await.unwrap();
         assert!(bodies.try_acquire(1025).is_none());
         drop(total);
@@ -219,7 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn long_bodies_do_not_block_short_ones() {
-        let bodies = Bodies::new(256 << 20);
+        let bodies = BodyBudget::new(256 << 20);
         let long: Vec<MemoryPermit> = std::iter::from_fn(|| bodies.try_acquire(4 << 20)).collect();
         assert_eq!(long.len(), 56);
         let short: Vec<MemoryPermit> = std::iter::from_fn(|| bodies.try_acquire(64 << 10)).collect();

@@ -28,7 +28,7 @@ impl State {
     }
 }
 
-/// Receives the store's notifications and publishes them to each [`Durable`]. It lives as long as the store,
+/// Receives the store's notifications and publishes them to each [`DurabilityWatcher`]. It lives as long as the store,
 /// across recoveries.
 #[derive(Debug)]
 pub(crate) struct DurabilityNotifier {
@@ -41,16 +41,16 @@ pub(crate) struct DurabilityNotifier {
 
 impl DurabilityNotifier {
     /// Creates a notifier, and the receiver for the store's first run.
-    pub(crate) fn new() -> (Arc<Self>, Durable) {
+    pub(crate) fn new() -> (Arc<Self>, DurabilityWatcher) {
         let (sender, receiver) = watch::channel(State::default());
         let notifier =
             Self { state: Mutex::new(sender), core: Notify::new(), turn_wanted: AtomicBool::new(false) };
-        (Arc::new(notifier), Durable { state: receiver })
+        (Arc::new(notifier), DurabilityWatcher { state: receiver })
     }
 
     /// Ends the current run, and returns the receiver for the next. Tasks that are still waiting for a
     /// position of the old run get an error.
-    pub(crate) fn next_run(&self) -> Durable {
+    pub(crate) fn next_run(&self) -> DurabilityWatcher {
         let mut current = self.lock();
         let previous_run_end = current.get().durable;
         current.update(|state| {
@@ -59,7 +59,7 @@ impl DurabilityNotifier {
         let (sender, receiver) =
             watch::channel(State { previous_run_end, durable: previous_run_end, failed: None });
         *current = sender;
-        Durable { state: receiver }
+        DurabilityWatcher { state: receiver }
     }
 
     /// Waits until the store has sent a notification since the last call.
@@ -68,7 +68,7 @@ impl DurabilityNotifier {
     }
 
     /// Returns whether the store has asked to wake the core since the last call.
-    pub(crate) fn take_turn_request(&self) -> bool {
+    pub(crate) fn take_wakeup_request(&self) -> bool {
         self.turn_wanted.swap(false, Ordering::AcqRel)
     }
 
@@ -98,7 +98,7 @@ impl Watch for DurabilityNotifier {
 
 /// Waits for journal positions to become durable. It is valid until the store is reopened.
 #[derive(Debug, Clone)]
-pub(crate) struct Durable {
+pub(crate) struct DurabilityWatcher {
     state: watch::Receiver<State>,
 }
 
@@ -106,7 +106,7 @@ pub(crate) struct Durable {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NotDurable;
 
-impl Durable {
+impl DurabilityWatcher {
     /// Waits until the position is durable. Returns an error if the journal fails first.
     pub(crate) async fn wait(&self, position: Option<Position>) -> Result<(), NotDurable> {
         let Some(position) = position else { return Ok(()) };
@@ -131,37 +131,41 @@ impl Durable {
 mod tests {
     use super::*;
 
-    fn at(start: u32, batch: u64) -> Position {
+    fn position(start: u32, batch: u64) -> Position {
         Position { start, batch }
     }
 
     #[tokio::test]
     async fn unsynced_position_never_becomes_durable() {
         let (notifier, old) = DurabilityNotifier::new();
-        notifier.durable(at(3, 5));
+        notifier.durable(position(3, 5));
         let waiting = tokio::spawn({
             let old = old.clone();
-            async move { old.wait(Some(at(3, 6))).await }
+            async move { old.wait(Some(position(3, 6))).await }
         });
         let new = notifier.next_run();
-        notifier.durable(at(4, 9));
+        notifier.durable(position(4, 9));
         assert_eq!(waiting.await.unwrap(), Err(NotDurable));
         for durable in [&old, &new] {
-            assert_eq!(durable.wait(Some(at(3, 5))).await, Ok(()));
-            assert!(!durable.is_durable(at(3, 6)));
-            assert!(durable.is_durable(at(2, 99)), "recovered positions are durable");
+            assert_eq!(durable.wait(Some(position(3, 5))).await, Ok(()));
+            assert!(!durable.is_durable(position(3, 6)));
+            assert!(durable.is_durable(position(2, 99)), "recovered positions are durable");
         }
-        assert_eq!(old.wait(Some(at(4, 1))).await, Err(NotDurable), "the old receiver ignores the next run");
-        assert_eq!(new.wait(Some(at(4, 9))).await, Ok(()));
+        assert_eq!(
+            old.wait(Some(position(4, 1))).await,
+            Err(NotDurable),
+            "the old receiver ignores the next run"
+        );
+        assert_eq!(new.wait(Some(position(4, 9))).await, Ok(()));
         assert!(old.failure().is_some() && new.failure().is_none());
     }
 
     #[tokio::test]
-    async fn failure_affects_only_its_own_run() {
+    async fn failure_does_not_outlive_recovery() {
         let (notifier, old) = DurabilityNotifier::new();
         notifier.failed(StoreError::Stopped);
         let new = notifier.next_run();
-        notifier.durable(at(2, 1));
+        notifier.durable(position(2, 1));
         assert!(old.failure().is_some());
         assert!(new.failure().is_none());
         notifier.failed(StoreError::Stopped);
@@ -169,11 +173,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn turn_request_wakes_core_once() {
+    async fn store_request_wakes_core_once() {
         let (notifier, _durable) = DurabilityNotifier::new();
         notifier.turn_wanted();
         notifier.notified().await;
-        assert!(notifier.take_turn_request());
-        assert!(!notifier.take_turn_request());
+        assert!(notifier.take_wakeup_request());
+        assert!(!notifier.take_wakeup_request());
     }
 }

@@ -11,7 +11,7 @@ use super::pairs;
 
 const KEY: &[u8] = b"gE";
 /// An age is underestimated by at most `1 / AGE_PARTS` of its value.
-const AGE_PARTS: u64 = 32;
+const AGE_ERROR_DIVISOR: u64 = 32;
 
 #[derive(Debug, Default)]
 pub(in crate::core) struct EnrolmentTimes(Vec<[u64; 2]>);
@@ -43,7 +43,7 @@ impl EnrolmentTimes {
         let mut at = 1;
         while let Some([[_, before_ms], _, [_, after_ms]]) = self.0.get(at - 1..).and_then(<[_]>::first_chunk)
         {
-            if after_ms.abs_diff(*before_ms) <= now_ms.abs_diff(*after_ms) / AGE_PARTS {
+            if after_ms.abs_diff(*before_ms) <= now_ms.abs_diff(*after_ms) / AGE_ERROR_DIVISOR {
                 self.0.remove(at);
             } else {
                 at += 1;
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_stay_few_and_accurate() {
+    fn timestamps_stay_bounded_and_accurate() {
         const HOUR_MS: u64 = 3_600_000;
         let mut times = EnrolmentTimes::default();
         // Device N is created at hour N.
@@ -65,7 +65,7 @@ mod tests {
         assert!(times.0.len() < 300, "{}", times.0.len());
         for hour in 1..=2_000 {
             let dated = times.device_number_at(hour * HOUR_MS) - 1;
-            assert!(dated <= hour && hour - dated <= (2_000 - dated) / AGE_PARTS, "{hour}: {dated}");
+            assert!(dated <= hour && hour - dated <= (2_000 - dated) / AGE_ERROR_DIVISOR, "{hour}: {dated}");
         }
     }
 }

@@ -22,10 +22,10 @@ use crate::settings::Config;
 pub(in crate::core) const CHUNK_EVENTS: usize = 32_768;
 /// The maximum number of chunks queued for the thread.
 const CHUNKS_MAX: usize = 16;
-const PRUNE_EVERY: Duration = Duration::from_secs(60);
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-enum Work {
+enum HistoryJob {
     Append(Vec<Event>),
     Search(HistorySearch, oneshot::Sender<HistorySearch>),
 }
@@ -38,13 +38,13 @@ struct Stats {
 
 /// The core's handle to the history thread.
 #[derive(Debug)]
-pub(crate) struct Recorder {
-    work: SyncSender<Work>,
+pub(crate) struct HistoryRecorder {
+    work: SyncSender<HistoryJob>,
     thread: JoinHandle<()>,
     stats: Arc<Stats>,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     fn start(config: &Config) -> std::io::Result<Self> {
         let (work, queue) = sync_channel(CHUNKS_MAX);
         let (store, stats) = (config.store.clone(), Arc::<Stats>::default());
@@ -71,7 +71,7 @@ impl Recorder {
     }
 }
 
-fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
+fn serve(mut history: History, queue: &Receiver<HistoryJob>, stats: &Stats) {
     let mut is_failing = false;
     let update = |history: &mut History| {
         let now_ms = clock::now().wall_ms;
@@ -80,8 +80,8 @@ fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
     };
     loop {
         update(&mut history);
-        match queue.recv_timeout(PRUNE_EVERY) {
-            Ok(Work::Append(events)) => match history.append(&events) {
+        match queue.recv_timeout(PRUNE_INTERVAL) {
+            Ok(HistoryJob::Append(events)) => match history.append(&events) {
                 Ok(()) => is_failing = false,
                 Err(error) => {
                     stats.dropped.fetch_add(events.len() as u64, Ordering::Relaxed);
@@ -90,11 +90,11 @@ fn serve(mut history: History, queue: &Receiver<Work>, stats: &Stats) {
                     }
                 }
             },
-            Ok(Work::Search(mut search, responder)) if !responder.is_closed() => {
+            Ok(HistoryJob::Search(mut search, responder)) if !responder.is_closed() => {
                 history.scan(clock::now().wall_ms, |event| search.offer(event));
                 reply(responder, search);
             }
-            Ok(Work::Search(..)) | Err(RecvTimeoutError::Timeout) => {}
+            Ok(HistoryJob::Search(..)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
     }
@@ -104,7 +104,7 @@ impl Core {
     /// Starts recording the history on disk, unless the configuration disables that.
     pub(crate) fn start_history(&mut self, config: &Config) -> std::io::Result<()> {
         let is_enabled = config.store.history_bytes_max > 0 && config.admin.trace_events_max > 0;
-        self.process.history = is_enabled.then(|| Recorder::start(config)).transpose()?;
+        self.process.history = is_enabled.then(|| HistoryRecorder::start(config)).transpose()?;
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl Core {
         };
         let events = self.area.take_history(count);
         let taken = events.len() as u64;
-        if taken > 0 && recorder.work.try_send(Work::Append(events)).is_err() {
+        if taken > 0 && recorder.work.try_send(HistoryJob::Append(events)).is_err() {
             recorder.stats.dropped.fetch_add(taken, Ordering::Relaxed);
         }
     }
@@ -130,7 +130,7 @@ impl Core {
     ) {
         self.record_history(1);
         match &self.process.history {
-            Some(recorder) => drop(recorder.work.try_send(Work::Search(search, responder))),
+            Some(recorder) => drop(recorder.work.try_send(HistoryJob::Search(search, responder))),
             None => reply(responder, search),
         }
     }

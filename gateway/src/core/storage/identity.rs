@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use mq_wire::{Chars, QMgrName};
 use store::{Batch, Commit, Recovered};
 
-use crate::clock::Moment;
+use crate::clock::ClockReading;
 
 /// The gateway's own keys in the key-value state begin with `g`.
 const IDENTITY: &[u8] = b"gidentity";
@@ -32,7 +32,7 @@ impl Identity {
     pub(crate) fn recover(
         recovered: &Recovered,
         name: QMgrName,
-        now: Moment,
+        now: ClockReading,
         batch: &mut Batch,
     ) -> anyhow::Result<Self> {
         let found = |key: &[u8]| {

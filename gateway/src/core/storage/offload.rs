@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use mqe::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
+use mqe::area::{OffloadRequest, owner_of, rebuild_offloaded_entries, unsettled_owners};
 use store::{Candidates, Lookup, OwnerId, Recovered, RecoveredMessage, Store, StoreError, Summary};
 use tokio_util::task::TaskTracker;
 
-use crate::clock::{self, Moment};
+use crate::clock::{self, ClockReading};
 use crate::core::command::Command;
 use crate::core::event_loop::{Core, Turn};
 use crate::core::lanes::Lane;
@@ -25,7 +25,7 @@ const FAILURES_MAX: usize = 100;
 
 /// A request to load a device's queue.
 #[derive(Debug, Clone)]
-pub(crate) struct Load {
+pub(crate) struct LoadRequest {
     number: u32,
     last: store::Id,
     /// The messages that have a final outcome, but whose records are still in the store.
@@ -36,16 +36,16 @@ pub(crate) struct Load {
 #[derive(Debug)]
 pub(crate) enum LoadResult {
     /// The index entries for each device, or `None` if they are missing or damaged.
-    LookedUp(Vec<(Load, Option<Candidates>)>),
+    LookedUp(Vec<(LoadRequest, Option<Candidates>)>),
     /// The messages that a journal scan found.
-    Scanned(Load, Result<Vec<RecoveredMessage>, StoreError>),
+    Scanned(LoadRequest, Result<Vec<RecoveredMessage>, StoreError>),
 }
 
 /// The pending and running loads of offloaded queues. They are discarded in a recovery.
 #[derive(Debug, Default)]
 pub(in crate::core) struct QueueLoader {
-    to_look_up: VecDeque<Load>,
-    to_scan: VecDeque<Load>,
+    pending_lookups: VecDeque<LoadRequest>,
+    pending_scans: VecDeque<LoadRequest>,
     is_looking_up: bool,
     is_scanning: bool,
     jobs: TaskTracker,
@@ -114,17 +114,17 @@ impl Core {
 
     /// Starts the loads that the device store has requested, and offloads the queues that are due. All
     /// changes must have been submitted.
-    pub(in crate::core) fn load_and_offload(&mut self, now: Moment) {
-        while let Some(work) = self.area.poll_cold() {
-            if let ColdWork::Load { number, last, ended: completed, .. } = work {
-                self.loader.to_look_up.push_back(Load { number, last, completed });
+    pub(in crate::core) fn load_and_offload(&mut self, now: ClockReading) {
+        while let Some(work) = self.area.poll_offload_request() {
+            if let OffloadRequest::Load { number, last, ended: completed, .. } = work {
+                self.loader.pending_lookups.push_back(LoadRequest { number, last, completed });
             }
         }
-        if !self.loader.is_looking_up && !self.loader.to_look_up.is_empty() {
+        if !self.loader.is_looking_up && !self.loader.pending_lookups.is_empty() {
             self.start_index_lookup();
         }
         if !self.loader.is_scanning
-            && let Some(load) = self.loader.to_scan.pop_front()
+            && let Some(load) = self.loader.pending_scans.pop_front()
         {
             self.loader.is_scanning = true;
             let ticket = self.store.entries(owner_of(load.number));
@@ -162,7 +162,7 @@ impl Core {
                     let found =
                         self.store.queue_index().zip(candidates).map(|(index, found)| index.resolve(found));
                     if found.is_none_or(|messages| self.apply_loaded(&load, &messages, turn).is_err()) {
-                        self.loader.to_scan.push_back(load);
+                        self.loader.pending_scans.push_back(load);
                     }
                 }
             }
@@ -174,19 +174,19 @@ impl Core {
                     Err(error) => self.on_load_failed(load.number, &error.to_string(), turn),
                 }
                 // The index may have been rebuilt meanwhile.
-                self.loader.to_look_up.append(&mut self.loader.to_scan);
+                self.loader.pending_lookups.append(&mut self.loader.pending_scans);
             }
         }
     }
 
     fn apply_loaded(
         &mut self,
-        load: &Load,
+        load: &LoadRequest,
         messages: &[RecoveredMessage],
         turn: &mut Turn,
-    ) -> Result<(), mqe::area::ColdError> {
-        let entries = cold_entries(messages, load.last, &load.completed);
-        self.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area)?;
+    ) -> Result<(), mqe::area::OffloadIndexError> {
+        let entries = rebuild_offloaded_entries(messages, load.last, &load.completed);
+        self.area.loaded(load.number, &entries, &mut turn.batch, &mut turn.area_effects)?;
         self.process.offload_stats.loads += 1;
         self.loader.failures.remove(&load.number);
         Ok(())
@@ -201,13 +201,15 @@ impl Core {
             tracing::error!("{description}");
             failures.insert(number, description);
         }
-        self.area.load_failed(number, &mut turn.area);
+        self.area.load_failed(number, &mut turn.area_effects);
     }
 
     fn start_index_lookup(&mut self) {
-        let count = self.loader.to_look_up.len().min(JOB_DEVICES_MAX);
-        let loads: Vec<Load> = self.loader.to_look_up.drain(..count).collect();
-        let Some(mut index) = self.store.queue_index() else { return self.loader.to_scan.extend(loads) };
+        let count = self.loader.pending_lookups.len().min(JOB_DEVICES_MAX);
+        let loads: Vec<LoadRequest> = self.loader.pending_lookups.drain(..count).collect();
+        let Some(mut index) = self.store.queue_index() else {
+            return self.loader.pending_scans.extend(loads);
+        };
         let lookups: Vec<_> = loads.iter().map(|load| index.load(owner_of(load.number))).collect();
         self.loader.is_looking_up = true;
         let read = || lookups.into_iter().map(|lookup| lookup.and_then(Lookup::read)).collect::<Vec<_>>();

@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use qmgr::{CallId, ConnId, ReadFirst};
+use qmgr::{CallId, ConnId, RecordReadRequest};
 use store::Id;
 
-use super::bodies::{MemoryPermit, Records};
+use super::bodies::{MemoryPermit, MessageRecords};
 use crate::core::MqCommand;
 use crate::core::command::Command;
 use crate::core::event_loop::Core;
@@ -32,18 +32,18 @@ pub(crate) struct ReadRecord {
 
 /// The queued and running reads.
 #[derive(Debug)]
-pub(in crate::core) struct Reads {
+pub(in crate::core) struct PendingReads {
     gets: ReadQueue<(ConnId, CallId, Vec<Id>)>,
     expired: ReadQueue<Id>,
 }
 
-impl Reads {
+impl PendingReads {
     pub(in crate::core) fn new() -> Self {
         Self { gets: ReadQueue::new(GETS_MAX), expired: ReadQueue::new(EXPIRED_MAX) }
     }
 
     /// Queues a read of the message that a get needs.
-    pub(in crate::core) fn queue_get(&mut self, conn: ConnId, call: CallId, first: &ReadFirst) {
+    pub(in crate::core) fn queue_get(&mut self, conn: ConnId, call: CallId, first: &RecordReadRequest) {
         let ids = std::iter::once(first.id).chain(first.parts.iter().map(|part| part.id));
         self.gets.waiting.push_back((conn, call, ids.collect()));
     }
@@ -116,7 +116,7 @@ impl Core {
     }
 
     /// Returns a message's records at their current locations, and their total data length.
-    fn records(&self, ids: &[Id]) -> Option<(Records, usize)> {
+    fn records(&self, ids: &[Id]) -> Option<(MessageRecords, usize)> {
         let mut found = ids.iter().map(|id| {
             let (location, bytes) = self.queue_manager.current_location(*id)?;
             Some((self.store.body(*id, location), bytes))
@@ -124,24 +124,24 @@ impl Core {
         let (first, bytes) = found.next()??;
         let rest = found.collect::<Option<Vec<_>>>()?;
         let bytes = rest.iter().fold(bytes as usize, |sum, (_, bytes)| sum + *bytes as usize);
-        Some((Records { first, rest }, bytes))
+        Some((MessageRecords { first, rest }, bytes))
     }
 
     fn spawn_read(
         &self,
-        records: Records,
+        records: MessageRecords,
         bytes: usize,
         command: impl FnOnce(ReadRecord) -> Command + Send + 'static,
     ) {
-        let (sender, budget) = (self.sender(), self.wiring.bodies.clone());
-        self.wiring.tasks.spawn_job("reader for a report", async move {
+        let (sender, budget) = (self.sender(), self.context.bodies.clone());
+        self.context.tasks.spawn_job("reader for a report", async move {
             let permit = budget.acquire(bytes).await;
             let record = records.read().await;
             let record = record.inspect_err(|error| tracing::error!(%error, "cannot read a message")).ok();
             let record = record.map(|record| (record.envelope, record.body));
             // If the service is stopping, the connection closes anyway, and an expired message expires again
             // after the restart.
-            let _ = sender.send(Lane::Complete, command(ReadRecord { record, permit })).await;
+            let _ = sender.send(Lane::Completion, command(ReadRecord { record, permit })).await;
         });
     }
 }

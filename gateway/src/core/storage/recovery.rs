@@ -20,21 +20,21 @@ use rustix::io::Errno;
 use store::{Batch, Commit, Id, Position, Recovered, Store, StoreError, Watch};
 
 use super::downtime::LastWrite;
-use super::durable::Durable;
+use super::durable::DurabilityWatcher;
 use super::enrolment_times::EnrolmentTimes;
-use super::history::Recorder;
+use super::history::HistoryRecorder;
 use super::offload::{OffloadStats, take_summaries};
 use super::uptime::Uptime;
-use crate::clock::{self, Moment};
+use crate::clock::{self, ClockReading};
 use crate::core::Identity;
 use crate::core::delivery::dropped_reports::DroppedReports;
-use crate::core::delivery::outbox::Targets;
-use crate::core::delivery::remote::Remotes;
-use crate::core::delivery::tokens::Tokens;
+use crate::core::delivery::outbox::OutboxTargets;
+use crate::core::delivery::remote::RemoteStates;
+use crate::core::delivery::tokens::ReplyTokens;
 use crate::core::event_loop::Core;
 use crate::core::handle::Generation;
 use crate::core::watch;
-use crate::core::wiring::Wiring;
+use crate::core::wiring::CoreContext;
 use crate::system;
 
 /// The minimum interval between recoveries, so that a disk that fails again immediately cannot cause a busy
@@ -45,7 +45,12 @@ const RECOVERY_EVERY: Duration = Duration::from_secs(1);
 /// recovery.
 pub(crate) trait StateFactory: Debug + Send + Sync {
     /// Builds the state machines, and adds any writes that they need to the batch.
-    fn build(&self, recovered: &Recovered, now: Moment, batch: &mut Batch) -> anyhow::Result<StateMachines>;
+    fn build(
+        &self,
+        recovered: &Recovered,
+        now: ClockReading,
+        batch: &mut Batch,
+    ) -> anyhow::Result<StateMachines>;
 }
 
 /// The state machines that the core owns, and the store's identity.
@@ -57,20 +62,20 @@ pub(crate) struct StateMachines {
     pub(crate) identity: Identity,
 }
 
-/// A store and the state rebuilt from it. Nothing may be served before `first` is durable
+/// A store and the state rebuilt from it. Nothing may be served before `first_position` is durable
 /// (store.md#start-and-recovery).
 #[derive(Debug)]
 pub(in crate::core) struct RecoveredState {
     pub(in crate::core) store: Box<dyn Store>,
-    pub(in crate::core) machines: StateMachines,
-    pub(in crate::core) tokens: Tokens,
-    pub(in crate::core) remotes: Remotes,
-    pub(in crate::core) targets: Targets,
+    pub(in crate::core) state_machines: StateMachines,
+    pub(in crate::core) tokens: ReplyTokens,
+    pub(in crate::core) remotes: RemoteStates,
+    pub(in crate::core) targets: OutboxTargets,
     pub(in crate::core) last_write: LastWrite,
     pub(in crate::core) enrolment_times: EnrolmentTimes,
     pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
-    first: Position,
+    first_position: Position,
 }
 
 impl StateMachines {
@@ -92,7 +97,7 @@ impl StateMachines {
         );
         let mut commit = Commit::default();
         // No device is connected yet, so the effects can be dropped.
-        area.entries_ended(&orphaned, None, &mut commit, batch, &mut Vec::new());
+        area.on_outbox_entries_completed(&orphaned, None, &mut commit, batch, &mut Vec::new());
         batch.commit(commit);
     }
 }
@@ -108,21 +113,21 @@ impl RecoveredState {
         let summaries = take_summaries(&mut *store, &mut recovered)?;
         let last_write = LastWrite::recover(&recovered, &summaries, clock::now().wall_ms);
         let mut batch = store.begin();
-        let mut machines = state_factory.build(&recovered, clock::now(), &mut batch)?;
-        machines.area.start_offloading(summaries)?;
-        machines.complete_orphaned_puts(&mut batch);
-        let remotes = Remotes::recover(&recovered, &mut machines.area)?;
-        let tokens = Tokens::recover(&recovered);
-        let targets = Targets::recover(&recovered);
+        let mut state_machines = state_factory.build(&recovered, clock::now(), &mut batch)?;
+        state_machines.area.start_offloading(summaries)?;
+        state_machines.complete_orphaned_puts(&mut batch);
+        let remotes = RemoteStates::recover(&recovered, &mut state_machines.area)?;
+        let tokens = ReplyTokens::recover(&recovered);
+        let targets = OutboxTargets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let uptime = Uptime::recover(&recovered, &mut batch);
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
-        enrolment_times.record(machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
+        enrolment_times.record(state_machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
         drop(recovered);
-        let first = store.submit(batch);
+        let first_position = store.submit(batch);
         Ok(Self {
             store,
-            machines,
+            state_machines,
             tokens,
             remotes,
             targets,
@@ -130,7 +135,7 @@ impl RecoveredState {
             enrolment_times,
             uptime,
             dropped_reports,
-            first,
+            first_position,
         })
     }
 
@@ -138,11 +143,11 @@ impl RecoveredState {
     /// only new writes, so a start with nothing to write would otherwise wait forever.
     fn wait_until_durable<'a>(
         &self,
-        wiring: &'a Wiring,
-        durable: &'a Durable,
+        wiring: &'a CoreContext,
+        durable: &'a DurabilityWatcher,
     ) -> impl Future<Output = anyhow::Result<()>> + use<'a> {
         wiring.notifier.durable(self.store.durable());
-        let first = Some(self.first);
+        let first = Some(self.first_position);
         async move {
             if durable.wait(first).await.is_err() {
                 let detail = durable.failure().map_or_else(String::new, |error| error.to_string());
@@ -163,24 +168,24 @@ pub(in crate::core) struct ProcessState {
     pub(in crate::core) last_park_reason: Option<String>,
     /// The unreadable messages, for `status`.
     pub(in crate::core) damaged: BTreeMap<Id, String>,
-    pub(in crate::core) recoveries: Recoveries,
+    pub(in crate::core) recoveries: RecoveryStats,
     pub(in crate::core) offload_stats: OffloadStats,
     /// The history recorder, or `None` if the history is kept only in memory.
-    pub(in crate::core) history: Option<Recorder>,
+    pub(in crate::core) history: Option<HistoryRecorder>,
     /// The durations of the event loop iterations that applied commands, in microseconds.
     pub(in crate::core) apply_us: store::Histogram,
 }
 
 /// The recoveries of this process, for `status`.
 #[derive(Debug, Default)]
-pub(in crate::core) struct Recoveries {
+pub(in crate::core) struct RecoveryStats {
     pub(in crate::core) count: u64,
     /// The cause and wall-clock time of the last recovery.
     pub(in crate::core) last: Option<(Arc<StoreError>, u64)>,
     last_started: Option<Instant>,
 }
 
-impl Recoveries {
+impl RecoveryStats {
     async fn begin(&mut self) {
         clock::sleep_until(Some(
             self.last_started.map_or_else(|| clock::now().instant, |started| started + RECOVERY_EVERY),
@@ -195,12 +200,12 @@ impl Core {
     pub(crate) async fn start(
         store: Box<dyn Store>,
         recovered: Recovered,
-        durable: Durable,
-        wiring: Wiring,
+        durable: DurabilityWatcher,
+        wiring: CoreContext,
     ) -> anyhow::Result<(Self, Identity)> {
         let state = RecoveredState::build(store, recovered, &*wiring.state_factory)?;
         state.wait_until_durable(&wiring, &durable).await?;
-        let identity = state.machines.identity.clone();
+        let identity = state.state_machines.identity.clone();
         Ok((Self::new(state, durable, wiring), identity))
     }
 
@@ -217,21 +222,21 @@ impl Core {
     /// Rebuilds the core from the store after a journal failure.
     async fn recover(self, error: Arc<StoreError>) -> anyhow::Result<Self> {
         // A mirrored store is recovered by a takeover.
-        let is_mirrored = self.wiring.lease.as_ref().inspect(|lease| lease.abandon(&error)).is_some();
+        let is_mirrored = self.context.lease.as_ref().inspect(|lease| lease.abandon(&error)).is_some();
         let is_replaced = matches!(*error, StoreError::Replaced { .. });
-        if is_mirrored || is_replaced || !self.wiring.serving.load(Ordering::Acquire) {
+        if is_mirrored || is_replaced || !self.context.serving.load(Ordering::Acquire) {
             anyhow::bail!("cannot write the journal; only durable data was acknowledged: {error}");
         }
         tracing::error!(%error, "cannot write the journal; dropping all connections and recovering the store");
         // The remaining fields are discarded, including the senders to connections and their pending
         // responses.
-        let Self { store, queue_manager, area, wiring, mut process, loader, .. } = self;
+        let Self { store, queue_manager, area, context, mut process, loader, .. } = self;
         // Wait for the load jobs, because the recovery reopens the index files.
         loader.wait_for_jobs().await;
         process.recoveries.begin().await;
         wait_for_descriptors(store.stat().segments).await;
-        let durable = wiring.notifier.next_run();
-        let state_factory = Arc::clone(&wiring.state_factory);
+        let durable = context.notifier.next_run();
+        let state_factory = Arc::clone(&context.state_factory);
         let recover = move || {
             // Drop the old state first, to free memory for the new state.
             drop((queue_manager, area));
@@ -242,11 +247,11 @@ impl Core {
         let failure_context = || format!("cannot write the journal ({error}), and store recovery failed");
         let state =
             system::blocking(recover).await.with_context(failure_context)?.with_context(failure_context)?;
-        state.wait_until_durable(&wiring, &durable).await.with_context(failure_context)?;
+        state.wait_until_durable(&context, &durable).await.with_context(failure_context)?;
         process.recoveries.count += 1;
         process.recoveries.last = Some((error, clock::now().wall_ms));
         tracing::warn!(recoveries = process.recoveries.count, "the store has recovered; resuming service");
-        Ok(Self::new_generation(state, durable, wiring, Some(process)))
+        Ok(Self::new_generation(state, durable, context, Some(process)))
     }
 }
 

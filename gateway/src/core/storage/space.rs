@@ -1,7 +1,7 @@
 //! Tracks free disk space, and applies the relocations that compaction makes.
 
 use mqe::outbox::is_outbox;
-use store::{DiskSpace, Moved, OwnerId};
+use store::{DiskSpace, MovedMessage, OwnerId};
 
 use crate::core::event_loop::{Core, Turn};
 use crate::core::watch;
@@ -42,7 +42,7 @@ impl Core {
             return;
         }
         match disk_space {
-            DiskSpace::Short if self.wiring.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
+            DiskSpace::Short if self.context.lease.as_ref().is_some_and(|lease| lease.is_full()) => {
                 tracing::error!(
                     "the store has reached [ha] bytes_max; refusing new messages, while delivery continues"
                 );
@@ -68,7 +68,7 @@ impl Core {
     /// Adds the records that compaction has read to the batch.
     pub(in crate::core) fn compact(&mut self, turn: &mut Turn) {
         let (queue_manager, area, outbox) = (&mut self.queue_manager, &mut self.area, &mut self.outbox);
-        let mut dispatch = |moved: &Moved| match moved.owner {
+        let mut dispatch = |moved: &MovedMessage| match moved.owner {
             owner if is_outbox(owner) => outbox.moved(moved),
             // The store tracks the new location of an offloaded message, unless a load has already read the
             // old one.

@@ -34,7 +34,7 @@ impl Uptime {
     }
 
     /// Returns the service's running time since `at_ms`, in milliseconds. It may be an underestimate.
-    pub(crate) fn since(&self, at_ms: u64) -> u64 {
+    pub(crate) fn uptime_since(&self, at_ms: u64) -> u64 {
         self.0.iter().map(|[start_ms, end_ms]| end_ms.saturating_sub(at_ms.max(*start_ms))).sum()
     }
 
@@ -43,7 +43,7 @@ impl Uptime {
         self.0.retain(|[_, end_ms]| *end_ms < started_ms);
         self.0.push([started_ms, now_ms]);
         if self.0.len() > PERIODS_MAX {
-            // Merge the two oldest periods. Moving a period earlier can only lower the result of `since`.
+            // Merge the two oldest periods. Moving a period earlier can only lower the result of `uptime_since`.
             let [start_ms, end_ms] = self.0.remove(1);
             self.0[0][1] += end_ms.saturating_sub(start_ms);
         }
@@ -62,7 +62,10 @@ mod tests {
             uptime.add(start, start + 30);
             uptime.add(start, start + 60);
         }
-        assert_eq!((uptime.0.len(), uptime.since(0), uptime.since(99_750)), (PERIODS_MAX, 60_000, 130));
-        assert!((0..1_000).all(|run| uptime.since(run * 100) <= (1_000 - run) * 60));
+        assert_eq!(
+            (uptime.0.len(), uptime.uptime_since(0), uptime.uptime_since(99_750)),
+            (PERIODS_MAX, 60_000, 130)
+        );
+        assert!((0..1_000).all(|run| uptime.uptime_since(run * 100) <= (1_000 - run) * 60));
     }
 }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use store::mem::MemStore;
 use store::{
-    Batch, BodyFiles, BodyRef, ColdIndex, DiskSpace, EntriesTicket, Id, Location, Moved, Op, OwnerId,
-    Position, Recovered, RecoveredMessage, SnapshotTicket, Stat, Store, StoreError, Watch,
+    Batch, BodyFiles, BodyRef, DiskSpace, EntriesTicket, Id, Location, MovedMessage, Op, OwnerId, Position,
+    Recovered, RecoveredMessage, ScratchIndex, SnapshotTicket, Stat, Store, StoreError, Watch,
 };
 use tokio::sync::Notify;
 
@@ -36,12 +36,12 @@ struct State {
     /// The total number of batches that were synced or failed.
     batches: u64,
     fail_at: BTreeSet<u64>,
-    held: bool,
+    sync_paused: bool,
     failed: bool,
     recovery_fails: bool,
     hides_entries: bool,
     disk_space: DiskSpace,
-    to_move: Vec<Moved>,
+    pending_relocations: Vec<MovedMessage>,
     move_results: Vec<bool>,
     /// The synced data.
     synced: MemStore,
@@ -73,12 +73,12 @@ impl Disk {
             pending: VecDeque::new(),
             batches: 0,
             fail_at: BTreeSet::new(),
-            held: false,
+            sync_paused: false,
             failed: false,
             recovery_fails: false,
             hides_entries: false,
             disk_space: DiskSpace::default(),
-            to_move: Vec::new(),
+            pending_relocations: Vec::new(),
             move_results: Vec::new(),
             synced: MemStore::new(None).0,
             recorded: None,
@@ -123,13 +123,13 @@ impl Disk {
     }
 
     /// Suspends or resumes syncing.
-    pub(crate) fn hold(&self, held: bool) {
-        self.state().held = held;
+    pub(crate) fn set_sync_paused(&self, held: bool) {
+        self.state().sync_paused = held;
         self.work.notify_one();
     }
 
-    pub(crate) fn is_held(&self) -> bool {
-        self.state().held
+    pub(crate) fn is_sync_paused(&self) -> bool {
+        self.state().sync_paused
     }
 
     /// Returns whether a batch is waiting to be synced.
@@ -151,8 +151,8 @@ impl Disk {
     }
 
     /// Makes compaction report this relocation in the next event loop iteration.
-    pub(crate) fn move_message(&self, moved: Moved) {
-        self.state().to_move.push(moved);
+    pub(crate) fn move_message(&self, moved: MovedMessage) {
+        self.state().pending_relocations.push(moved);
         self.notifier().turn_wanted();
     }
 
@@ -167,7 +167,7 @@ impl Disk {
     }
 
     /// Returns the body of any message that was ever synced.
-    pub(crate) fn body_of(&self, id: Id) -> Option<Bytes> {
+    pub(crate) fn synced_body(&self, id: Id) -> Option<Bytes> {
         self.state().synced.body(id, Location::default()).read().ok().map(|record| record.body)
     }
 
@@ -209,7 +209,7 @@ impl Disk {
     pub(crate) fn sync(&self) -> bool {
         let (outcome, notifier) = {
             let mut state = self.state();
-            if state.held || state.failed {
+            if state.sync_paused || state.failed {
                 return false;
             }
             let Some((position, ops)) = state.pending.pop_front() else { return false };
@@ -285,8 +285,8 @@ impl Store for FaultyStore {
 
     fn maintain(&mut self, _monotonic_ms: u64) {}
 
-    fn compact(&mut self, _batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
-        let to_move = std::mem::take(&mut self.disk.state().to_move);
+    fn compact(&mut self, _batch: &mut Batch, moved: &mut dyn FnMut(&MovedMessage) -> bool) {
+        let to_move = std::mem::take(&mut self.disk.state().pending_relocations);
         let move_results: Vec<bool> = to_move.iter().map(moved).collect();
         self.disk.state().move_results.extend(move_results);
     }
@@ -317,7 +317,7 @@ impl Store for FaultyStore {
         self.inner.entries(owner)
     }
 
-    fn cold_index(&self) -> Option<ColdIndex> {
+    fn cold_index(&self) -> Option<ScratchIndex> {
         None
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::recovery::App;
 use super::*;
-use crate::core::ToDevice;
+use crate::core::DeviceOutput;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
 use crate::core::tests::faulty::{Disk, FaultyStore};
@@ -40,15 +40,15 @@ impl OffloadingCore {
         store: Box<dyn Store>,
         recovered: Recovered,
         notifier: Arc<DurabilityNotifier>,
-        durable: crate::core::Durable,
+        durable: crate::core::DurabilityWatcher,
     ) -> Self {
-        let wiring = Wiring { state_factory: Arc::new(NO_MEMORY), ..wiring(notifier) };
+        let wiring = CoreContext { state_factory: Arc::new(NO_MEMORY), ..test_context(notifier) };
         let (core, _) = Core::start(store, recovered, durable, wiring).await.unwrap();
         let root = core.handle();
         Self { root, core: tokio::spawn(core.serve()), sent: 0 }
     }
 
-    async fn on_journal(directory: &Path) -> Self {
+    async fn start_with_journal(directory: &Path) -> Self {
         let (notifier, durable) = DurabilityNotifier::new();
         let options = store::OpenOptions::new(directory, Arc::<DurabilityNotifier>::clone(&notifier));
         let (journal, recovered) = Journal::open_indexed(options, mqe::area::OWNERS).unwrap();
@@ -56,7 +56,7 @@ impl OffloadingCore {
     }
 
     /// Starts on a faulty store without an index, so that loads scan the store.
-    async fn on_faulty() -> (Self, Arc<Disk>) {
+    async fn start_with_faulty_store() -> (Self, Arc<Disk>) {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
         tokio::spawn(Arc::clone(&disk).run());
@@ -70,7 +70,7 @@ impl OffloadingCore {
 
     async fn status(&self) -> StatusReport {
         self.root
-            .ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
+            .call_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
             .await
             .unwrap()
     }
@@ -124,7 +124,7 @@ impl OffloadingCore {
                 responder,
             })
         };
-        let locked = core.ask(Lane::Intake, lock).await.unwrap().unwrap();
+        let locked = core.call(Lane::Request, lock).await.unwrap().unwrap();
         let deliveries = Harness::deliveries(&locked);
         let transfer = |responder| {
             Command::Source(SourceCommand::Transfer {
@@ -133,16 +133,16 @@ impl OffloadingCore {
                 responder,
             })
         };
-        let result = core.ask(Lane::Intake, transfer).await.unwrap();
+        let result = core.call(Lane::Request, transfer).await.unwrap();
         assert_eq!(result.moved as usize, locked.len());
-        core.durable(Some(result.after_durable)).await.unwrap();
+        core.wait_durable(Some(result.after_durable)).await.unwrap();
     }
 }
 
 /// A device's connection.
 struct TestDevice {
     core: CoreHandle,
-    responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    responses: mpsc::UnboundedReceiver<Box<DeviceOutput>>,
     requests: u32,
 }
 
@@ -157,13 +157,13 @@ impl TestDevice {
         let hello = Hello::new(DeviceName::new(&format!("DEV{device}")).unwrap());
         dev.send(Frame::Hello(hello)).await;
         match dev.receive().await {
-            ToDevice::Frame { frame: Frame::Welcome(_), .. } => {}
-            ToDevice::Frame { frame: Frame::Error { code, .. }, .. } => return Err(code),
+            DeviceOutput::Frame { frame: Frame::Welcome(_), .. } => {}
+            DeviceOutput::Frame { frame: Frame::Error { code, .. }, .. } => return Err(code),
             other => panic!("{other:?}"),
         }
         dev.send(Frame::Resume { stored: Vec::new(), refused: Vec::new() }).await;
         let resumed = dev.receive().await;
-        assert!(matches!(resumed, ToDevice::Frame { frame: Frame::Resumed { .. }, .. }), "{resumed:?}");
+        assert!(matches!(resumed, DeviceOutput::Frame { frame: Frame::Resumed { .. }, .. }), "{resumed:?}");
         Ok(dev)
     }
 
@@ -174,16 +174,20 @@ impl TestDevice {
             request: RequestId(self.requests),
             frame,
         });
-        self.core.send(Lane::Complete, command).await.unwrap();
+        self.core.send(Lane::Completion, command).await.unwrap();
     }
 
-    async fn receive(&mut self) -> ToDevice {
+    async fn receive(&mut self) -> DeviceOutput {
         let answer =
             *tokio::time::timeout(TIMEOUT, self.responses.recv()).await.expect("no response").unwrap();
         match &answer {
-            ToDevice::Frame { after_durable, .. } => self.core.durable(*after_durable).await.unwrap(),
-            ToDevice::Message { after_durable, .. } => self.core.durable(Some(*after_durable)).await.unwrap(),
-            ToDevice::Close { .. } | ToDevice::Joined { .. } => {}
+            DeviceOutput::Frame { after_durable, .. } => {
+                self.core.wait_durable(*after_durable).await.unwrap();
+            }
+            DeviceOutput::Message { after_durable, .. } => {
+                self.core.wait_durable(Some(*after_durable)).await.unwrap();
+            }
+            DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => {}
         }
         answer
     }
@@ -196,12 +200,12 @@ impl TestDevice {
             let mut uids = Vec::new();
             loop {
                 match self.receive().await {
-                    ToDevice::Message { head, body, .. } => {
+                    DeviceOutput::Message { head, body, .. } => {
                         let record = crate::core::read(body).await.unwrap();
                         numbers.push(std::str::from_utf8(&record.body).unwrap().parse().unwrap());
                         uids.push(head.uid);
                     }
-                    ToDevice::Frame { frame: Frame::End { .. }, .. } => break,
+                    DeviceOutput::Frame { frame: Frame::End { .. }, .. } => break,
                     other => panic!("{other:?}"),
                 }
             }
@@ -211,7 +215,7 @@ impl TestDevice {
             let count = uids.len() as u32;
             self.send(Frame::Confirm(uids)).await;
             match self.receive().await {
-                ToDevice::Frame { frame: Frame::Confirmed { ended }, .. } => assert_eq!(ended, count),
+                DeviceOutput::Frame { frame: Frame::Confirmed { ended }, .. } => assert_eq!(ended, count),
                 other => panic!("{other:?}"),
             }
         }
@@ -233,7 +237,7 @@ async fn take_all(gateway: &OffloadingCore, device: u32) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offloaded_messages_arrive_once_in_order() {
     let directory = tempfile::tempdir().unwrap();
-    let mut gateway = OffloadingCore::on_journal(directory.path()).await;
+    let mut gateway = OffloadingCore::start_with_journal(directory.path()).await;
     for _ in 0..3 {
         gateway.send_to(1..=5).await;
     }
@@ -254,7 +258,7 @@ async fn offloaded_messages_arrive_once_in_order() {
     assert_eq!((status.area.evicted_devices, status.area.messages), (1, 3));
     assert!(status.area.evictions >= 7);
     gateway.close().await;
-    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    let gateway = OffloadingCore::start_with_journal(directory.path()).await;
     gateway.wait_for_offload(1).await;
     assert_eq!(take_all(&gateway, 5).await, [4, 9, 14]);
     for device in 1..=4 {
@@ -265,7 +269,7 @@ async fn offloaded_messages_arrive_once_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offloaded_queues_survive_recovery() {
-    let (mut gateway, disk) = OffloadingCore::on_faulty().await;
+    let (mut gateway, disk) = OffloadingCore::start_with_faulty_store().await;
     gateway.send_to(1..=3).await;
     gateway.send_to([1, 2]).await;
     let before = gateway.wait_for_offload(3).await.area.evictions;
@@ -287,7 +291,7 @@ async fn offloaded_queues_survive_recovery() {
         properties: qmgr::Properties::default(),
     };
     assert!(app.call(Verb::Put1(Box::new(put))).await.is_err());
-    first.core.ended().await;
+    first.core.wait_for_journal_failure().await;
     drop(first);
     let status = gateway.wait_for_offload(3).await;
     assert_eq!((status.store.recoveries, status.area.messages), (1, 5));
@@ -300,7 +304,7 @@ async fn offloaded_queues_survive_recovery() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_load_blocks_only_its_device() {
-    let (mut gateway, disk) = OffloadingCore::on_faulty().await;
+    let (mut gateway, disk) = OffloadingCore::start_with_faulty_store().await;
     gateway.send_to(1..=2).await;
     gateway.wait_for_offload(2).await;
     assert_eq!(take_all(&gateway, 2).await, [1]);
@@ -328,20 +332,20 @@ async fn failed_load_blocks_only_its_device() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_summary_keeps_message_in_doubt() {
     let directory = tempfile::tempdir().unwrap();
-    let mut gateway = OffloadingCore::on_journal(directory.path()).await;
+    let mut gateway = OffloadingCore::start_with_journal(directory.path()).await;
     gateway.send_to([1, 1, 1]).await;
     gateway.close().await;
     let (index, older) = (directory.path().join("index"), directory.path().join("older"));
     std::fs::rename(&index, &older).unwrap();
-    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    let gateway = OffloadingCore::start_with_journal(directory.path()).await;
     let mut dev = TestDevice::connect(&gateway.root, 1).await.unwrap();
     dev.send(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
-    assert!(matches!(dev.receive().await, ToDevice::Message { .. }));
+    assert!(matches!(dev.receive().await, DeviceOutput::Message { .. }));
     dev.close().await;
     gateway.close().await;
     std::fs::remove_dir_all(&index).unwrap();
     std::fs::rename(&older, &index).unwrap();
-    let gateway = OffloadingCore::on_journal(directory.path()).await;
+    let gateway = OffloadingCore::start_with_journal(directory.path()).await;
     assert!(gateway.root.query(Core::index_report).await.unwrap().reused);
     let area = gateway.status().await.area;
     assert_eq!((area.messages, area.in_doubt), (3, 1));
@@ -351,13 +355,13 @@ async fn stale_summary_keeps_message_in_doubt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn delivery_count_survives_offloading() {
-    let (mut gateway, _) = OffloadingCore::on_faulty().await;
+    let (mut gateway, _) = OffloadingCore::start_with_faulty_store().await;
     gateway.send_to([1]).await;
     for expected in 1..=2 {
         gateway.wait_for_offload(1).await;
         let mut dev = TestDevice::connect(&gateway.root, 1).await.unwrap();
         dev.send(Frame::Get { messages: 1, bytes: 1 << 20, wait_ms: 0 }).await;
-        let ToDevice::Message { head, .. } = dev.receive().await else { panic!("no message") };
+        let DeviceOutput::Message { head, .. } = dev.receive().await else { panic!("no message") };
         assert_eq!(head.deliveries, expected);
         dev.send(Frame::Release(head.uid)).await;
         dev.close().await;

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lane;
 use crate::core::{
-    DeviceCommand, DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand, ToDevice,
+    DeviceCommand, DeviceOutput, DevicePut, DevicePutBody, LocalOutcome, NextEntry, OutboxCommand,
 };
 
 const SOURCE: &str = "hq";
@@ -44,14 +44,14 @@ impl RemoteQueueManager {
         core.send(Lane::Control, Command::Outbox { command: connected }).await?;
         let state =
             |responder| Command::Outbox { command: OutboxCommand::State { source: source(), responder } };
-        let state = core.ask(Lane::Control, state).await?;
+        let state = core.call(Lane::Control, state).await?;
         if state.q_mgr_id.is_empty() {
             let (source, q_mgr_id, number) = (source(), "HQ_1".to_owned(), state.committed);
             let begin = |responder| Command::Outbox {
                 command: OutboxCommand::Begin { source, q_mgr_id, number, responder },
             };
-            let after_durable = core.ask(Lane::Complete, begin).await?;
-            core.durable(Some(after_durable)).await.map_err(|_| Disconnected)?;
+            let after_durable = core.call(Lane::Completion, begin).await?;
+            core.wait_durable(Some(after_durable)).await.map_err(|_| Disconnected)?;
         }
         if self.sync.0 == state.committed + 1 {
             complete_batch(&core, self.sync.0, self.sync.1.clone()).await?;
@@ -61,11 +61,11 @@ impl RemoteQueueManager {
             let next = |responder| Command::Outbox {
                 command: OutboxCommand::Next { source: source(), messages_max, bytes_max, responder },
             };
-            let batch = core.ask(Lane::Complete, next).await?;
+            let batch = core.call(Lane::Completion, next).await?;
             if batch.entries.is_empty() {
                 return Ok(());
             }
-            core.durable(Some(batch.after_durable)).await.map_err(|_| Disconnected)?;
+            core.wait_durable(Some(batch.after_durable)).await.map_err(|_| Disconnected)?;
             let mut ids = Vec::new();
             for NextEntry { id, body, .. } in batch.entries {
                 let record = body.read().unwrap();
@@ -86,7 +86,7 @@ async fn complete_batch(core: &CoreHandle, number: u64, ids: Vec<Id>) -> Result<
     let source = SOURCE.to_owned();
     let command =
         |responder| Command::Outbox { command: OutboxCommand::Committed { source, number, ids, responder } };
-    core.ask(Lane::Complete, command).await?;
+    core.call(Lane::Completion, command).await?;
     Ok(())
 }
 
@@ -113,7 +113,7 @@ fn hello(device: DeviceName, store: &Device) -> Hello {
 struct Link {
     core: CoreHandle,
     conn: mqe::ConnId,
-    responses: mpsc::UnboundedReceiver<Box<ToDevice>>,
+    responses: mpsc::UnboundedReceiver<Box<DeviceOutput>>,
 }
 
 impl Link {
@@ -126,11 +126,11 @@ impl Link {
     async fn frame(&mut self) -> Result<Frame, Disconnected> {
         let answer = tokio::select! {
             biased;
-            () = self.core.ended() => return Err(Disconnected),
+            () = self.core.wait_for_journal_failure() => return Err(Disconnected),
             answer = self.responses.recv() => *answer.ok_or(Disconnected)?,
         };
-        let ToDevice::Frame { after_durable, frame, .. } = answer else { panic!("{answer:?}") };
-        self.core.durable(after_durable).await.map_err(|_| Disconnected)?;
+        let DeviceOutput::Frame { after_durable, frame, .. } = answer else { panic!("{answer:?}") };
+        self.core.wait_durable(after_durable).await.map_err(|_| Disconnected)?;
         Ok(frame)
     }
 }
@@ -153,7 +153,7 @@ impl Device {
         }
         // This command is queued after the puts, so its response shows that the core has applied them.
         let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
-        link.core.ask(Lane::Intake, depths).await?;
+        link.core.call(Lane::Request, depths).await?;
         Ok(link)
     }
 
@@ -175,12 +175,12 @@ async fn put(link: &Link, sequence: u64) -> Result<(), Disconnected> {
     let (conn, request, sequence) = (link.conn, RequestId(10 + sequence as u32), Sequence(sequence));
     let puts = vec![(request, sequence)];
     let arrived = |responder| Command::Device(DeviceCommand::PutsArrived { conn, puts, responder });
-    let Some(device) = link.core.ask(Lane::Intake, arrived).await?.pop().flatten() else { return Ok(()) };
+    let Some(device) = link.core.call(Lane::Request, arrived).await?.pop().flatten() else { return Ok(()) };
     let queue = QName::new("ORDERS").unwrap();
     let message = DeviceMessage::new(queue, Bytes::from(sequence.0.to_string()));
     let body = Ok(DevicePutBody { queue, q_mgr: name("HQ"), token: None, message });
     let puts = vec![DevicePut { request, sequence, device, body, options: Default::default() }];
-    Ok(link.core.send(Lane::Intake, Command::Device(DeviceCommand::Puts { conn, puts })).await?)
+    Ok(link.core.send(Lane::Request, Command::Device(DeviceCommand::Puts { conn, puts })).await?)
 }
 
 /// Runs until every put has a response, across any failures. Rounds alternate between a normal run and one in
@@ -221,7 +221,7 @@ async fn run_scenario(root: &CoreHandle) -> (RemoteQueueManager, Device) {
 }
 
 #[tokio::test]
-async fn awaited_put_arrives_once_despite_journal_failures() {
+async fn synchronous_put_arrives_once_despite_journal_failures() {
     let running = RunningCore::new().await;
     let initial = running.disk.batches();
     run_scenario(&running.root).await;
@@ -256,7 +256,8 @@ fn put_with_missing_entry_counts_as_accepted() {
     store.submit(batch);
     assert_eq!(area.puts_waiting(), 1);
     let (store, recovered) = store.restart();
-    let area = RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap().machines.area;
+    let area =
+        RecoveredState::build(Box::new(store), recovered, &DEFAULT_FACTORY).unwrap().state_machines.area;
     assert_eq!(area.puts_waiting(), 0);
     assert_eq!(area.device(&device).unwrap().counters.get(Counter::PutTaken), 1);
 }

@@ -9,11 +9,11 @@ use super::*;
 use crate::core::MqCommand;
 use crate::core::handle::CoreHandle;
 use crate::core::lanes::Lanes;
-use crate::core::storage::bodies::Records;
+use crate::core::storage::bodies::MessageRecords;
 use crate::core::storage::read_first::ReadRecord;
 
 const BODY_BYTES: usize = 400 * 1024;
-/// The body memory budget that [`wiring`] sets.
+/// The body memory budget that [`context`] sets.
 const BUDGET_BYTES: usize = 1 << 20;
 
 impl Harness {
@@ -46,9 +46,9 @@ impl Harness {
         }));
     }
 
-    fn receive_message(&mut self) -> (Box<qmgr::GetResult>, Records) {
+    fn receive_message(&mut self) -> (Box<qmgr::GetResult>, MessageRecords) {
         match self.responses.try_recv().expect("expected a response").reply {
-            MqReply::Got(got, records) => (got, records),
+            MqReply::Message(got, records) => (got, records),
             MqReply::Plain(other) => panic!("{other:?}"),
         }
     }
@@ -58,7 +58,7 @@ impl Harness {
         let mut turn = self.core.begin_turn();
         turn.now.instant += time;
         turn.now.wall_ms += time.as_millis() as u64;
-        self.core.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq);
+        self.core.queue_manager.handle_timeout(turn.qmgr_now(), &mut turn.batch, &mut turn.mq_effects);
         self.core.submit(turn);
     }
 }
@@ -67,7 +67,7 @@ impl Harness {
 async fn finished_reads(lanes: &mut Lanes<Command>) -> Vec<Command> {
     let mut commands = Vec::new();
     assert!(lanes.ready().await);
-    while lanes.round(|command| commands.push(command)) > 0 {}
+    while lanes.drain_weighted(|command| commands.push(command)) > 0 {}
     commands
 }
 
@@ -102,7 +102,7 @@ async fn mass_expiry_stays_within_budget() {
         let mut held = finished_reads(&mut lanes).await;
         for _ in 0..100 {
             tokio::task::yield_now().await;
-            while lanes.round(|command| held.push(command)) > 0 {}
+            while lanes.drain_weighted(|command| held.push(command)) > 0 {}
         }
         let bytes: usize = held.iter().map(body_bytes).sum();
         assert!(bytes <= BUDGET_BYTES, "{bytes} bytes are in flight");
@@ -112,7 +112,7 @@ async fn mass_expiry_stays_within_budget() {
         }
     }
     assert_eq!((harness.depth("DEV.QUEUE.1"), harness.depth("DEV.QUEUE.2")), (0, MESSAGES as u64));
-    assert!(harness.core.wiring.bodies.try_acquire(BUDGET_BYTES).is_some(), "all permits were released");
+    assert!(harness.core.context.bodies.try_acquire(BUDGET_BYTES).is_some(), "all permits were released");
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn disconnect_cancels_queued_reads() {
         }
     }
     tokio::task::yield_now().await;
-    assert_eq!(lanes.round(|command| panic!("{command:?}")), 0);
+    assert_eq!(lanes.drain_weighted(|command| panic!("{command:?}")), 0);
     assert_eq!((harness.depth("DEV.QUEUE.1"), harness.depth("DEV.QUEUE.2")), (20, 0));
 }
 
@@ -202,7 +202,7 @@ fn unreadable_message_survives_commit() {
 pub(crate) fn get_three_segments(
     options: GetOptions,
     buffer_bytes: u32,
-) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, Records) {
+) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, MessageRecords) {
     get_segmented(&["one", "two!", "three"], options, buffer_bytes)
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn get_segmented(
     parts: &[&str],
     options: GetOptions,
     buffer_bytes: u32,
-) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, Records) {
+) -> (CoreHandle, qmgr::GetRequest, Box<qmgr::GetResult>, MessageRecords) {
     let mut harness = Harness::new();
     let handle = harness.open("DEV.QUEUE.1");
     for (n, part) in parts.iter().enumerate() {

@@ -27,7 +27,7 @@ impl RunningCore {
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered, disk) = FaultyStore::new(Arc::clone(&notifier));
         tokio::spawn(Arc::clone(&disk).run());
-        let wiring = wiring(notifier);
+        let wiring = test_context(notifier);
         let serving = Arc::clone(&wiring.serving);
         let (core, _) = Core::start(Box::new(store), recovered, durable, wiring).await.unwrap();
         let root = core.handle();
@@ -36,7 +36,7 @@ impl RunningCore {
 
     async fn status(&self) -> crate::schema::StatusReport {
         self.root
-            .ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
+            .call_with_retry(|responder| Command::Admin(AdminCommand::Status { responder }))
             .await
             .unwrap()
     }
@@ -47,7 +47,7 @@ impl RunningCore {
     }
 
     /// Waits for the core to fail, and returns its error.
-    async fn failed(self) -> String {
+    async fn wait_for_failure(self) -> String {
         format!("{:#}", self.core.await.unwrap().unwrap_err())
     }
 }
@@ -55,7 +55,7 @@ impl RunningCore {
 /// An MQ application's connection.
 pub(super) struct App {
     core: CoreHandle,
-    responses: mpsc::UnboundedReceiver<ToMq>,
+    responses: mpsc::UnboundedReceiver<MqResponse>,
     calls: u64,
 }
 
@@ -82,19 +82,19 @@ impl App {
     async fn send(&mut self, verb: Verb) -> Result<(), Disconnected> {
         self.calls += 1;
         let command = Command::Mq(MqCommand::Call { conn: self.core.conn(), call: CallId(self.calls), verb });
-        Ok(self.core.send(Lane::Intake, command).await?)
+        Ok(self.core.send(Lane::Request, command).await?)
     }
 
     async fn receive(&mut self) -> Result<Reply, Disconnected> {
         let answer = tokio::select! {
             biased;
-            () = self.core.ended() => return Err(Disconnected),
+            () = self.core.wait_for_journal_failure() => return Err(Disconnected),
             answer = self.responses.recv() => answer.ok_or(Disconnected)?,
         };
-        self.core.durable(answer.after_durable).await.map_err(|_| Disconnected)?;
+        self.core.wait_durable(answer.after_durable).await.map_err(|_| Disconnected)?;
         Ok(match answer.reply {
             MqReply::Plain(reply) => reply,
-            MqReply::Got(got, _) => Reply::Got(got),
+            MqReply::Message(got, _) => Reply::Got(got),
         })
     }
 
@@ -148,10 +148,10 @@ fn put(queue: &str, number: u64, options: PutOptions) -> Verb {
 /// The acknowledgements that an application received for its messages.
 #[derive(Default)]
 struct Acknowledgements {
-    tried: u64,
+    attempted_puts: u64,
     put: BTreeSet<u64>,
     /// For each body, the number of committed gets, and whether a commit had no response.
-    got: BTreeMap<u64, (u32, bool)>,
+    retrieved: BTreeMap<u64, (u32, bool)>,
 }
 
 /// Puts messages, singly and in units of two, then gets each in its own unit of work. Reconnects and
@@ -162,8 +162,8 @@ async fn run_application(root: &CoreHandle, disk: &Disk) -> Acknowledgements {
     while next < 4 {
         let Ok(mut app) = App::connect(root).await else { continue };
         while next < 4 {
-            let (first, second) = (acks.tried, acks.tried + 1);
-            acks.tried += 2;
+            let (first, second) = (acks.attempted_puts, acks.attempted_puts + 1);
+            acks.attempted_puts += 2;
             let puts = async {
                 if next % 2 == 0 {
                     app.call(put("DEV.QUEUE.1", first, PutOptions::NO_SYNCPOINT)).await?;
@@ -189,9 +189,9 @@ async fn run_application(root: &CoreHandle, disk: &Disk) -> Acknowledgements {
                 empty = true;
                 break;
             };
-            let body = disk.body_of(id).expect("a retrieved message is on disk");
+            let body = disk.synced_body(id).expect("a retrieved message is on disk");
             let number = u64::from_be_bytes(body[..].try_into().unwrap());
-            let count = acks.got.entry(number).or_default();
+            let count = acks.retrieved.entry(number).or_default();
             match app.call(Verb::Commit).await {
                 Ok(_) => count.0 += 1,
                 Err(Disconnected) => {
@@ -216,8 +216,8 @@ async fn journal_failure_causes_no_loss_or_duplicate() {
         let running = RunningCore::new().await;
         running.disk.fail_at([fail_at]);
         let acks = run_application(&running.root, &running.disk).await;
-        for number in 0..acks.tried {
-            let (got, unknown) = acks.got.get(&number).copied().unwrap_or_default();
+        for number in 0..acks.attempted_puts {
+            let (got, unknown) = acks.retrieved.get(&number).copied().unwrap_or_default();
             assert!(got <= 1, "{number} was delivered {got} times, failure at {fail_at}");
             if acks.put.contains(&number) {
                 assert!(got == 1 || unknown, "{number} is lost, failure at {fail_at}");
@@ -241,13 +241,13 @@ async fn old_commands_are_dropped_after_recovery() {
     let running = RunningCore::new().await;
     let mut app = App::connect(&running.root).await.unwrap();
     let old = running.root.live_connection().await.unwrap();
-    running.disk.hold(true);
+    running.disk.set_sync_paused(true);
     running.disk.fail_next();
     // The first put is being written, and the second waits for it.
     app.send(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     app.send(put("DEV.QUEUE.1", 2, PutOptions::NO_SYNCPOINT)).await.unwrap();
     running.status().await;
-    running.disk.hold(false);
+    running.disk.set_sync_paused(false);
     assert_eq!(app.receive().await.map(drop), Err(Disconnected));
     // No other task has run yet, so this command is either still queued when the command queues close, or
     // finds them closed.
@@ -255,7 +255,7 @@ async fn old_commands_are_dropped_after_recovery() {
     let latest = running.root.live_connection().await.unwrap();
     assert!(late_send.is_err() || latest.conn() > old.conn());
     assert_eq!(
-        old.ask(Lane::Control, |responder| Command::Admin(AdminCommand::Status { responder }))
+        old.call(Lane::Control, |responder| Command::Admin(AdminCommand::Status { responder }))
             .await
             .map(drop),
         Err(Stopped)
@@ -273,7 +273,7 @@ async fn non_persistent_calls_skip_disk_wait() {
     let running = RunningCore::new().await;
     let mut app = App::connect(&running.root).await.unwrap();
     let (_, handle) = app.get("DEV.QUEUE.1", None).await.unwrap();
-    running.disk.hold(true);
+    running.disk.set_sync_paused(true);
     let mut persistent = App::connect(&running.root).await.unwrap();
     persistent.send(put("DEV.QUEUE.2", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     for number in 2..5 {
@@ -285,13 +285,13 @@ async fn non_persistent_calls_skip_disk_wait() {
         let gmo = Mqgmo { options: GetOptions::NO_SYNCPOINT, ..Mqgmo::default() };
         app.send(Verb::Get(Box::new(qmgr::GetRequest::new(handle, gmo, 10)))).await.unwrap();
         let answer = app.responses.recv().await.unwrap();
-        let MqReply::Got(_, records) = answer.reply else { panic!("{answer:?}") };
+        let MqReply::Message(_, records) = answer.reply else { panic!("{answer:?}") };
         // The body is readable although its batch was not submitted.
         assert_eq!((answer.after_durable, records.first.is_cached()), (None, true));
         assert_eq!(records.first.read().unwrap().body[..], number.to_be_bytes());
     }
     assert_eq!(running.disk.messages(), [], "the persistent put is not synced yet");
-    running.disk.hold(false);
+    running.disk.set_sync_paused(false);
     persistent.receive().await.unwrap();
     assert!(running.disk.messages().iter().any(|message| message.persistent));
     running.stop().await;
@@ -322,20 +322,20 @@ async fn unrecoverable_failures_stop_core() {
     running.serving.store(false, Ordering::Release);
     running.disk.fail_next();
     assert!(app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.is_err());
-    let error = running.failed().await;
+    let error = running.wait_for_failure().await;
     assert!(error.starts_with("cannot write the journal; only durable data"), "{error}");
 
     let running = RunningCore::new().await;
     let directory = "mqe-data".to_owned();
     running.disk.fail_with(StoreError::Replaced { directory });
-    let error = running.failed().await;
+    let error = running.wait_for_failure().await;
     assert!(error.contains("the data directory mqe-data was removed or replaced"), "{error}");
 
     let running = RunningCore::new().await;
     running.disk.fail_recovery();
     running.disk.fail_with(StoreError::Stopped);
     let root = running.root.connection();
-    let error = running.failed().await;
+    let error = running.wait_for_failure().await;
     assert!(error.contains("store recovery failed") && error.contains("input/output error"), "{error}");
     assert!(root.live_connection().await.is_err(), "connecting to a stopped core fails");
 }
@@ -364,13 +364,13 @@ async fn full_disk_refuses_puts_until_freed() {
 }
 
 #[tokio::test]
-async fn compaction_notifies_message_owner() {
+async fn compaction_updates_message_location() {
     let running = RunningCore::new().await;
     let mut app = App::connect(&running.root).await.unwrap();
     app.call(put("DEV.QUEUE.1", 1, PutOptions::NO_SYNCPOINT)).await.unwrap();
     let message = running.disk.messages()[0];
     let to = store::Location { segment: 9, offset: 4096, record: 0 };
-    let moved = store::Moved {
+    let moved = store::MovedMessage {
         id: message.id,
         owner: message.owner,
         order: message.order,

@@ -17,7 +17,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
-use mqe::area::Caller;
+use mqe::area::LoginClientInfo;
 use mqe::frame::{self, ErrorCode, PutOutcome};
 use mqe::{DeviceId, Incarnation, Sequence, Uid};
 use serde::Deserialize;
@@ -27,12 +27,12 @@ use tokio_util::task::TaskTracker;
 use super::Connection;
 use super::session::{Call, Delivery, Reply, Sessions, unavailable};
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, MemoryPermit};
+use crate::core::{Command, Lane, MemoryPermit, SessionCommand};
 use crate::device::DeviceServer;
 use crate::device::core_connection::Refusal;
 use crate::device::metadata::{self, Metadata};
 use crate::device::mqtt;
-use crate::net::{Charge, PartialMessage, SenderKind, UploadError};
+use crate::net::{MemoryReservation, PartialMessage, SenderKind, UploadError};
 use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
@@ -54,13 +54,13 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .route("/mqtt", get(upgrade))
         .fallback(async || Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"))
-        .layer(middleware::from_fn_with_state(Arc::clone(&sessions), guard))
+        .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_origin))
         .with_state(sessions)
 }
 
 /// Rejects requests from unlisted web origins, and disables caching of responses. A browser would send such
 /// requests with the user's certificate, or from inside the user's network.
-async fn guard(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
+async fn check_origin(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
     let is_listed = |origin: &HeaderValue| sessions.server.origins.iter().any(|listed| origin == listed);
     if let Some(origin) = request.headers().get(header::ORIGIN).filter(|origin| !is_listed(origin)) {
         tracing::info!(?origin, "refused: the origin is not in [http] origins");
@@ -141,7 +141,7 @@ struct Device {
     sessions: Arc<Sessions>,
     id: DeviceId,
     token: Vec<u8>,
-    caller: Caller,
+    caller: LoginClientInfo,
     /// The uid or the queue in the path.
     uid_or_queue: String,
 }
@@ -181,7 +181,7 @@ impl Device {
         self.sessions.call(self.id, &self.token, self.caller, call).await
     }
 
-    async fn settle(
+    async fn complete_delivery(
         &self,
         packet: Option<u16>,
         refusal: Option<frame::Refusal>,
@@ -256,7 +256,7 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
 }
 
 async fn confirm(device: Device) -> Result<StatusCode, Problem> {
-    device.settle(None, None).await
+    device.complete_delivery(None, None).await
 }
 
 #[derive(Deserialize)]
@@ -270,7 +270,7 @@ async fn reject(
     query: Result<Query<RejectQuery>, QueryRejection>,
 ) -> Result<StatusCode, Problem> {
     let reason = query?.reason.map_or(Reason::UNEXPECTED_ERROR, |reason| Reason(reason.get().into()));
-    let rejected = device.settle(None, Some(frame::Refusal::Rejected(reason)));
+    let rejected = device.complete_delivery(None, Some(frame::Refusal::Rejected(reason)));
     let refusal =
         Refusal::new(ErrorCode::LATER, 1_000, "the dead-letter queue has not taken the message yet");
     tokio::time::timeout(REJECT_TIME_MAX, rejected).await.map_err(|_| refusal)?
@@ -291,7 +291,7 @@ async fn release(
         .get(header::IF_MATCH)
         .map(|tag| parse_header("If-Match", tag.to_str().unwrap_or_default().trim_matches('"')));
     let deferred = query?.delay.map(|seconds| frame::Refusal::Deferred(seconds.saturating_mul(1_000)));
-    device.settle(packet.transpose()?, Some(deferred.unwrap_or(frame::Refusal::Released))).await
+    device.complete_delivery(packet.transpose()?, Some(deferred.unwrap_or(frame::Refusal::Released))).await
 }
 
 async fn reserve(device: Device) -> Result<Response, Problem> {
@@ -321,14 +321,14 @@ async fn try_put(device: Device, headers: HeaderMap, body: Body) -> Result<Statu
         Ok(read) => read,
         Err(problem) => {
             tracing::info!(device = %device.id, why = problem.text, "a put was refused");
-            let refused = HostedCommand::Refused {
+            let refused = SessionCommand::Refused {
                 device: device.id.name(),
                 action: "a put",
                 detail: problem.text.clone(),
             };
             // Ignore the error: if the core has stopped, the refusal cannot be recorded.
             let _ =
-                device.sessions.server.core.connection().send(Lane::Control, Command::Hosted(refused)).await;
+                device.sessions.server.core.connection().send(Lane::Control, Command::Session(refused)).await;
             return Err(problem);
         }
     };
@@ -354,7 +354,7 @@ async fn read_put(
     device: &Device,
     headers: &HeaderMap,
     body: Body,
-) -> Result<(Call, Option<Charge>), Problem> {
+) -> Result<(Call, Option<MemoryReservation>), Problem> {
     let to: QueueAddress = device.uid_or_queue.parse().map_err(Problem::malformed)?;
     let (mut metadata, mut incarnation, mut sequence) = (Metadata::default(), None, None);
     for (name, value) in headers.iter().filter(|(name, _)| name.as_str().starts_with("mq-")) {
@@ -397,7 +397,10 @@ async fn read_put(
 }
 
 /// Reads a body within the memory budget.
-async fn read_body(server: &DeviceServer, mut body: Body) -> Result<(Bytes, Option<Charge>), Problem> {
+async fn read_body(
+    server: &DeviceServer,
+    mut body: Body,
+) -> Result<(Bytes, Option<MemoryReservation>), Problem> {
     let limit = server.limits.frame_bytes_max as usize;
     let too_large =
         || Problem::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a body may have up to {limit} bytes"));

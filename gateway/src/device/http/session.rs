@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mqe::area::{Caller, Join, Protocol, Slot, Step};
+use mqe::area::{InFlightSlot, LoginClientInfo, Protocol, SessionAction, SessionParams};
 use mqe::frame::{self, ErrorCode, Frame, MessageHead, Put, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
 use sha2::{Digest, Sha256};
@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, MemoryPermit, Stopped, ToDevice};
+use crate::core::{Command, DeviceOutput, Lane, MemoryPermit, SessionCommand, Stopped};
 use crate::device::core_connection::{CoreConnection, Failure, Refusal};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
@@ -35,7 +35,7 @@ pub(super) enum Call {
     /// Requests the next message, waiting up to the given time. The uid is a message that the client has read
     /// but not settled.
     Next(Duration, Option<Uid>),
-    /// Confirms, rejects or releases a delivered message. See [`Step::Settle`].
+    /// Confirms, rejects or releases a delivered message. See [`SessionAction::Settle`].
     Settle { uid: Uid, packet: Option<u16>, refusal: Option<frame::Refusal> },
     /// Reserves an incarnation.
     Reserve,
@@ -85,7 +85,7 @@ impl Sessions {
         self: &Arc<Self>,
         id: DeviceId,
         token: &[u8],
-        caller: Caller,
+        caller: LoginClientInfo,
         call: Call,
     ) -> Result<Reply, Refusal> {
         let key = Key(id, Sha256::digest(token).into(), caller.address, caller.certified);
@@ -105,10 +105,10 @@ impl Sessions {
         self: Arc<Self>,
         key: Key,
         token: Vec<u8>,
-        caller: Caller,
+        caller: LoginClientInfo,
         calls: mpsc::Receiver<(Call, Responder)>,
     ) {
-        let _count_guard = self.server.count.enter();
+        let _count_guard = self.server.count.register();
         let mut session =
             Session { sessions: &self, key, calls, is_registered: true, requests: Requests::default() };
         let outcome = async {
@@ -116,7 +116,7 @@ impl Sessions {
             let mut core_conn = CoreConnection::open(&self.server, &core).await?;
             let outcome = tokio::select! {
                 biased;
-                () = core.ended() => Err(Failure::Recovery),
+                () = core.wait_for_journal_failure() => Err(Failure::Recovery),
                 () = self.server.quiesce.cancelled() => Err(Refusal::stopping().into()),
                 outcome = session.run(&mut core_conn, &token, caller) => outcome,
             };
@@ -195,11 +195,11 @@ impl Session<'_> {
         &mut self,
         core_conn: &mut CoreConnection<'_>,
         token: &[u8],
-        caller: Caller,
+        caller: LoginClientInfo,
     ) -> Result<(), Failure> {
-        let mut join = Join::default();
+        let mut join = SessionParams::default();
         (join.protocol, join.expiry_s, join.window) = (Protocol::Http, u32::MAX, 1);
-        let (joined, _, after_durable) = core_conn.join(self.key.0, token, caller, join).await?;
+        let (joined, _, after_durable) = core_conn.open_session(self.key.0, token, caller, join).await?;
         core_conn.wait_durable(after_durable).await?;
         let (mut next_put, mut delivery) = (joined.next_put, None);
         loop {
@@ -243,8 +243,8 @@ impl Session<'_> {
                 return Ok(());
             }
             Call::Reserve => {
-                let reserve = |reply| Command::Hosted(HostedCommand::Reserve { conn, responder: reply });
-                let (incarnation, after_durable) = core_conn.core.ask(Lane::Control, reserve).await?;
+                let reserve = |reply| Command::Session(SessionCommand::Reserve { conn, responder: reply });
+                let (incarnation, after_durable) = core_conn.core.call(Lane::Control, reserve).await?;
                 core_conn.wait_durable(Some(after_durable)).await?;
                 let _ = responder.send(Ok(Reply::Reserved(incarnation)));
                 return Ok(());
@@ -258,17 +258,19 @@ impl Session<'_> {
                     core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
                 }
                 let request = self.requests.add(responder);
-                (RequestId(0), Step::Get { request, qos: Some(1), bytes: 0, wait })
+                (RequestId(0), SessionAction::Get { request, qos: Some(1), bytes: 0, wait })
             }
             Call::Settle { uid, packet, refusal: refusal @ Some(frame::Refusal::Rejected(_)) } => {
                 self.requests.rejections.push((uid, responder));
-                (RequestId(0), Step::Settle { uid, packet, refusal })
+                (RequestId(0), SessionAction::Settle { uid, packet, refusal })
             }
             Call::Settle { uid, packet, refusal } => {
-                (self.requests.add(responder), Step::Settle { uid, packet, refusal })
+                (self.requests.add(responder), SessionAction::Settle { uid, packet, refusal })
             }
         };
-        Ok(core_conn.send_hosted(HostedCommand::Steps { conn, request, steps: vec![step] }).await?)
+        Ok(core_conn
+            .send_session_command(SessionCommand::UpdateState { conn, request, steps: vec![step] })
+            .await?)
     }
 
     async fn start_put(
@@ -280,9 +282,10 @@ impl Session<'_> {
         while !self.requests.is_putting
             && let Some((mut put, reserved, responder)) = self.requests.puts.pop_front()
         {
-            let select =
-                |reply| Command::Hosted(HostedCommand::NumberPuts { conn, reserved, responder: reply });
-            if !core.ask(Lane::Intake, select).await? {
+            let select = |reply| {
+                Command::Session(SessionCommand::SetPutNumbering { conn, reserved, responder: reply })
+            };
+            if !core.call(Lane::Request, select).await? {
                 let text = "the incarnation was not issued to this device, or a newer one is in use";
                 let _ = responder.send(Err(Refusal::new(ErrorCode::INCARNATION, 0, text)));
                 continue;
@@ -303,23 +306,25 @@ impl Session<'_> {
     async fn handle_response(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
-        reply: ToDevice,
+        reply: DeviceOutput,
         delivery: &mut Option<Box<Delivery>>,
     ) -> Result<(), Failure> {
         let (after_durable, request, frame) = match reply {
-            ToDevice::Frame { after_durable, request, frame } => (after_durable, request, frame),
-            ToDevice::Message { after_durable, request, head, body, bytes } => {
+            DeviceOutput::Frame { after_durable, request, frame } => (after_durable, request, frame),
+            DeviceOutput::Message { after_durable, request, head, body, bytes } => {
                 let record = core_conn.read_message(after_durable, head.uid, body).await?;
                 let message = match DeviceMessage::from_envelope(&record.envelope, record.body) {
                     Ok(message) => message,
                     Err(error) => return Err(core_conn.report_damaged(head.uid, error.to_string()).await),
                 };
-                let (packet, permits) =
-                    (Slot::of_message(request, head.uid).packet, std::mem::take(&mut core_conn.permits));
+                let (packet, permits) = (
+                    InFlightSlot::of_message(request, head.uid).packet,
+                    std::mem::take(&mut core_conn.permits),
+                );
                 *delivery = Some(Box::new(Delivery { packet, head, message, permits, bytes }));
                 return Ok(());
             }
-            ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed),
+            DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => return Err(Failure::Closed),
         };
         core_conn.wait_durable(after_durable).await?;
         match frame {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mqe::Uid;
-use mqe::area::Slot;
+use mqe::area::InFlightSlot;
 
 /// The minimum download rate assumed for a first delivery. Buffers outside the gateway hide the actual
 /// progress.
@@ -17,14 +17,14 @@ const HALVINGS_MAX: u8 = 5;
 const SUSPECT_DELIVERIES: u8 = 3;
 
 struct InFlightMessage {
-    slot: Slot,
+    slot: InFlightSlot,
     uid: Uid,
     /// `None` until the message is sent on this connection.
-    sent: Option<Sent>,
+    sent: Option<SentInfo>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Sent {
+struct SentInfo {
     bytes: u32,
     deliveries: u8,
 }
@@ -32,7 +32,7 @@ struct Sent {
 pub(super) struct InFlight {
     by_packet: BTreeMap<u16, InFlightMessage>,
     /// Messages from an earlier connection that were acknowledged before their resend was written.
-    settled_early: Vec<(u16, Uid)>,
+    acked_before_resend: Vec<(u16, Uid)>,
     /// The last time a message was sent or acknowledged, or its download advanced.
     pub(super) last_progress: Instant,
     /// The length of the socket's send queue, if it was measured since the last message was sent.
@@ -40,29 +40,29 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(slots: Vec<(Slot, Uid)>, now: Instant) -> Self {
+    pub(super) fn new(slots: Vec<(InFlightSlot, Uid)>, now: Instant) -> Self {
         // Messages that the client has acknowledged with PUBREC count as sent, because their PUBREL is sent
         // at once.
-        let message = |(slot, uid): (Slot, Uid)| {
-            (slot.packet, InFlightMessage { slot, uid, sent: slot.received.then(Sent::default) })
+        let message = |(slot, uid): (InFlightSlot, Uid)| {
+            (slot.packet, InFlightMessage { slot, uid, sent: slot.received.then(SentInfo::default) })
         };
         Self {
             by_packet: slots.into_iter().map(message).collect(),
-            settled_early: Vec::new(),
+            acked_before_resend: Vec::new(),
             last_progress: now,
             backlog: None,
         }
     }
 
-    pub(super) fn slot(&mut self, packet: u16) -> Option<&mut Slot> {
+    pub(super) fn slot(&mut self, packet: u16) -> Option<&mut InFlightSlot> {
         self.by_packet.get_mut(&packet).map(|message| &mut message.slot)
     }
 
     /// Adds a message, and returns whether it is a resend. Returns `None` if the client has acknowledged an
     /// earlier copy.
-    pub(super) fn add(&mut self, slot: Slot, uid: Uid) -> Option<bool> {
+    pub(super) fn add(&mut self, slot: InFlightSlot, uid: Uid) -> Option<bool> {
         let known = self.slot(slot.packet).map(|known| known.received);
-        if known == Some(true) || self.settled_early.contains(&(slot.packet, uid)) {
+        if known == Some(true) || self.acked_before_resend.contains(&(slot.packet, uid)) {
             return None;
         }
         self.by_packet.insert(slot.packet, InFlightMessage { slot, uid, sent: None });
@@ -71,7 +71,7 @@ impl InFlight {
 
     pub(super) fn record_sent(&mut self, packet: u16, bytes: usize, deliveries: u8, now: Instant) {
         if let Some(message) = self.by_packet.get_mut(&packet) {
-            message.sent = Some(Sent { bytes: bytes as u32, deliveries });
+            message.sent = Some(SentInfo { bytes: bytes as u32, deliveries });
             (self.last_progress, self.backlog) = (now, None);
         }
     }
@@ -80,7 +80,7 @@ impl InFlight {
     pub(super) fn remove(&mut self, packet: u16, now: Instant) -> Option<Uid> {
         let InFlightMessage { uid, sent, .. } = self.by_packet.remove(&packet)?;
         self.last_progress = now;
-        self.settled_early.extend(sent.is_none().then_some((packet, uid)));
+        self.acked_before_resend.extend(sent.is_none().then_some((packet, uid)));
         Some(uid)
     }
 
@@ -90,15 +90,15 @@ impl InFlight {
         sent.next().filter(|_| sent.next().is_none()).map(|message| message.uid)
     }
 
-    pub(super) fn has_suspect(&self) -> bool {
+    pub(super) fn has_suspected_poison_message(&self) -> bool {
         self.sent().any(|sent| sent.deliveries >= SUSPECT_DELIVERIES)
     }
 
     /// Returns the time after [`Self::last_progress`] within which an acknowledgement is due, or `None` if
     /// none is expected.
-    pub(super) fn time_to_ack(&self, ack_timeout: Duration) -> Option<Duration> {
+    pub(super) fn ack_time_limit(&self, ack_timeout: Duration) -> Option<Duration> {
         let weighted =
-            |sent: Sent| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);
+            |sent: SentInfo| u64::from(sent.bytes) << sent.deliveries.saturating_sub(1).min(HALVINGS_MAX);
         let bytes = self.sent().map(weighted).reduce(|sum, bytes| sum + bytes)?;
         Some(ack_timeout + Duration::from_secs(bytes) / BYTES_PER_SECOND_MIN)
     }
@@ -115,7 +115,7 @@ impl InFlight {
         has_shrunk
     }
 
-    fn sent(&self) -> impl Iterator<Item = Sent> {
+    fn sent(&self) -> impl Iterator<Item = SentInfo> {
         self.by_packet.values().filter_map(|message| message.sent)
     }
 }
@@ -127,9 +127,9 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    fn slot(packet: u32) -> (Slot, Uid) {
+    fn slot(packet: u32) -> (InFlightSlot, Uid) {
         let uid = Uid { store: Default::default(), id: store::Id::from_u64(packet.into()) };
-        (Slot::of_message(RequestId(2 << 16 | packet), uid), uid)
+        (InFlightSlot::of_message(RequestId(2 << 16 | packet), uid), uid)
     }
 
     #[test]
@@ -140,12 +140,12 @@ mod tests {
             let now = clock::now().instant;
             let mut in_flight = InFlight::new(vec![slot(1)], now);
             assert_eq!(
-                in_flight.time_to_ack(Duration::from_secs(60)),
+                in_flight.ack_time_limit(Duration::from_secs(60)),
                 None,
                 "its resend has not been written yet"
             );
             in_flight.record_sent(1, bytes, deliveries, now);
-            assert_eq!(in_flight.time_to_ack(Duration::from_secs(60)).unwrap().as_secs(), seconds);
+            assert_eq!(in_flight.ack_time_limit(Duration::from_secs(60)).unwrap().as_secs(), seconds);
         }
     }
 

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
-use mqe::area::Claim;
+use mqe::area::PacketIdClaim;
 use mqe::frame::{Put, PutOutcome};
 use mqe::{RequestId, Sequence};
 use rmqtt_codec::types::QoS;
 
 use super::publish::Publication;
-use super::reason::{self, Fault};
+use super::reason::{self, MqttError};
 use crate::core::DevicePutOptions;
 use crate::device::core_connection::QUEUED_PUT_BYTES_MAX;
 use crate::device::puts::Submission;
-use crate::net::Charge;
+use crate::net::MemoryReservation;
 
 /// The maximum number of packet ids that a client may hold without releasing them. Only 3.1.1 has no stricter
 /// limit of its own.
@@ -34,7 +34,7 @@ const CLAIM_AGE_MAX: u64 = 128;
 pub(super) struct Acknowledgement {
     pub(super) qos: QoS,
     pub(super) packet: Option<NonZeroU16>,
-    pub(super) outcome: Result<(), Fault>,
+    pub(super) outcome: Result<(), MqttError>,
 }
 
 struct Entry {
@@ -56,7 +56,7 @@ enum State {
     Pending(Submission, bool),
     /// A duplicate of a pending entry, whose outcome it shares.
     Duplicate,
-    Decided(Result<(), Fault>),
+    Decided(Result<(), MqttError>),
 }
 
 /// How a refused publication is reported to the client. If it cannot be reported, the publication becomes a
@@ -66,7 +66,7 @@ pub(super) enum RefusalMode {
     /// MQTT 5: by the reason code of the acknowledgement, at QoS 1 and 2.
     ReasonCode,
     /// MQTT 3.1.1: by a disconnect, but only at QoS 1 and 2, and only if no dead letter can be written.
-    LastResort,
+    DisconnectIfNoDeadLetter,
     /// MQTT 3.1.1: by a disconnect at any QoS, even if the only problem is a missing route or permission.
     Disconnect,
 }
@@ -77,13 +77,13 @@ impl RefusalMode {
     }
 
     pub(super) fn disconnects(self, qos: QoS) -> bool {
-        self == Self::Disconnect || (self == Self::LastResort && qos != QoS::AtMostOnce)
+        self == Self::Disconnect || (self == Self::DisconnectIfNoDeadLetter && qos != QoS::AtMostOnce)
     }
 }
 
-pub(super) struct Inbound {
+pub(super) struct InboundPublishes {
     entries: VecDeque<Entry>,
-    claims: BTreeMap<u16, Claim>,
+    packet_id_claims: BTreeMap<u16, PacketIdClaim>,
     next: Sequence,
     credit: usize,
     pub(super) refusal_mode: RefusalMode,
@@ -91,25 +91,32 @@ pub(super) struct Inbound {
     busy: Option<(Instant, Instant)>,
 }
 
-impl Inbound {
+impl InboundPublishes {
     pub(super) fn new(
-        claims: BTreeMap<u16, Claim>,
+        packet_id_claims: BTreeMap<u16, PacketIdClaim>,
         next: Sequence,
         credit: u32,
         refusal_mode: RefusalMode,
     ) -> Self {
-        Self { entries: VecDeque::new(), claims, next, credit: credit as usize, refusal_mode, busy: None }
+        Self {
+            entries: VecDeque::new(),
+            packet_id_claims,
+            next,
+            credit: credit as usize,
+            refusal_mode,
+            busy: None,
+        }
     }
 
     /// Returns `true` if closing the connection would lose no publication. The client resends those that wait
     /// for a full queue, because they are unacknowledged.
-    pub(super) fn is_settled(&self) -> bool {
-        self.entries.is_empty() || (self.retry_at().is_some() && self.pending_at_qos_0(true) == 0)
+    pub(super) fn can_close_without_loss(&self) -> bool {
+        self.entries.is_empty() || (self.retry_at().is_some() && self.pending_qos_0_count(true) == 0)
     }
 
     /// Returns the number of QoS 0 publications without an outcome. Those sent to the core count only if
     /// `with_sent` is set.
-    pub(super) fn pending_at_qos_0(&self, with_sent: bool) -> usize {
+    pub(super) fn pending_qos_0_count(&self, with_sent: bool) -> usize {
         let is_counted = |entry: &&Entry| with_sent || matches!(entry.state, State::Pending(_, false));
         self.entries.iter().filter(|entry| entry.is_pending_at_qos_0()).filter(is_counted).count()
     }
@@ -127,20 +134,23 @@ impl Inbound {
         qos: QoS,
         packet: Option<NonZeroU16>,
         digest: u64,
-        put: Result<Publication, Fault>,
-        charge: Option<Charge>,
-    ) -> Result<(), Fault> {
+        put: Result<Publication, MqttError>,
+        charge: Option<MemoryReservation>,
+    ) -> Result<(), MqttError> {
         let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
         let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
         if (self.refusal_mode == RefusalMode::ReasonCode
             && packet.is_some()
             && self.entries.len() >= self.credit
             && unacknowledged() >= self.credit)
-            || claimed.is_some_and(|id| self.claims.len() >= CLAIMS_MAX && !self.claims.contains_key(&id))
+            || claimed.is_some_and(|id| {
+                self.packet_id_claims.len() >= CLAIMS_MAX && !self.packet_id_claims.contains_key(&id)
+            })
         {
-            return Err(Fault::new(reason::RECEIVE_MAXIMUM_EXCEEDED, "too many unfinished publications"));
+            return Err(MqttError::new(reason::RECEIVE_MAXIMUM_EXCEEDED, "too many unfinished publications"));
         }
-        let known = claimed.and_then(|id| self.claims.get(&id)).filter(|claim| claim.digest == digest);
+        let known =
+            claimed.and_then(|id| self.packet_id_claims.get(&id)).filter(|claim| claim.digest == digest);
         let known = known.map(|claim| claim.sequence);
         let sequence = known.unwrap_or(self.next);
         let state = match put {
@@ -151,14 +161,14 @@ impl Inbound {
             Err(fault) => State::Decided(Err(fault)),
             Ok(Publication { put, correlation, refusal }) => {
                 self.next.0 += u64::from(known.is_none());
-                let claim = claimed.map(|id| (id, Claim::new(sequence, digest)));
-                self.claims.extend(claim);
+                let claim = claimed.map(|id| (id, PacketIdClaim::new(sequence, digest)));
+                self.packet_id_claims.extend(claim);
                 let options = DevicePutOptions {
-                    claim,
+                    packet_id_claim: claim,
                     correlation,
                     dead_letter: None,
                     no_dead_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
-                    refusal_closes: self.refusal_mode.disconnects(qos),
+                    close_on_refusal: self.refusal_mode.disconnects(qos),
                 };
                 let can_refuse = self.refusal_mode.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
@@ -169,8 +179,8 @@ impl Inbound {
                         options,
                         can_refuse,
                         refusal,
-                        late_refusal: None,
-                        charge: charge.map(Arc::new),
+                        remote_refusal: None,
+                        reservation: charge.map(Arc::new),
                     },
                     false,
                 )
@@ -181,10 +191,10 @@ impl Inbound {
     }
 
     /// Releases a QoS 2 packet id, and returns whether it was in use.
-    pub(super) fn unclaim(&mut self, packet: NonZeroU16) -> Result<bool, Fault> {
-        match self.claims.remove(&packet.get()) {
+    pub(super) fn release_packet_id(&mut self, packet: NonZeroU16) -> Result<bool, MqttError> {
+        match self.packet_id_claims.remove(&packet.get()) {
             Some(claim) if self.is_pending(claim.sequence) => {
-                Err(Fault::protocol("PUBREL came before PUBREC"))
+                Err(MqttError::protocol("PUBREL came before PUBREC"))
             }
             claim => Ok(claim.is_some()),
         }
@@ -216,7 +226,7 @@ impl Inbound {
     /// Removes and returns the QoS 0 publications that are blocked by a full queue. Those that follow an
     /// earlier publication to the same queue keep their position, unless the connection `is_closing` or its
     /// buffer is full.
-    pub(super) fn take_diverted(&mut self, is_closing: bool) -> Vec<Submission> {
+    pub(super) fn take_blocked_qos_0(&mut self, is_closing: bool) -> Vec<Submission> {
         if self.retry_at().is_none() {
             return Vec::new();
         }
@@ -267,7 +277,7 @@ impl Inbound {
                 }
                 (state, PutOutcome::Taken) => (*state, self.busy) = (State::Decided(Ok(())), None),
                 (state, PutOutcome::Refused(reason)) => {
-                    (*state, self.busy) = (State::Decided(Err(Fault::from_put_reason(reason))), None);
+                    (*state, self.busy) = (State::Decided(Err(MqttError::from_put_reason(reason))), None);
                 }
             }
         }
@@ -285,17 +295,17 @@ impl Inbound {
         let disconnects = submission.options.no_dead_letter_if_forbidden && reason == Reason::NOT_AUTHORIZED;
         if submission.can_refuse
             || submission.refusal.is_some()
-            || submission.late_refusal.is_some()
+            || submission.remote_refusal.is_some()
             || disconnects
         {
             return false;
         }
         let new = self.next;
         self.next.0 += 1;
-        (submission.put.sequence, submission.late_refusal, *is_sent) = (new, Some(reason), false);
-        if let Some((id, claim)) = &mut submission.options.claim {
+        (submission.put.sequence, submission.remote_refusal, *is_sent) = (new, Some(reason), false);
+        if let Some((id, claim)) = &mut submission.options.packet_id_claim {
             claim.sequence = new;
-            self.claims.insert(*id, *claim);
+            self.packet_id_claims.insert(*id, *claim);
         }
         self.entries
             .iter_mut()

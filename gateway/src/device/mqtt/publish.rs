@@ -14,8 +14,8 @@ use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::PublishProperties;
 use sha2::{Digest, Sha256};
 
-use super::reason::{self, Fault};
-use super::topics::Topics;
+use super::reason::{self, MqttError};
+use super::topics::TopicMapper;
 use crate::device::metadata::{self, Metadata, MetadataError};
 use crate::settings::QueueAddress;
 
@@ -38,19 +38,22 @@ pub(super) struct Publication {
     pub(super) refusal: Option<Reason>,
 }
 
-impl From<MetadataError> for Fault {
+impl From<MetadataError> for MqttError {
     fn from(error: MetadataError) -> Self {
         Self::new(reason::IMPLEMENTATION_SPECIFIC, error.to_string())
     }
 }
 
 /// Returns the put for a publication.
-pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<Publication, Fault> {
-    let invalid = |text| Fault::new(reason::IMPLEMENTATION_SPECIFIC, text);
+pub(super) fn to_put(topics: &TopicMapper, publish: Publish, now_ms: u64) -> Result<Publication, MqttError> {
+    let invalid = |text| MqttError::new(reason::IMPLEMENTATION_SPECIFIC, text);
     let to = topics.destination(&publish.topic)?;
     let properties = publish.properties.unwrap_or_default();
     if properties.is_utf8_payload && std::str::from_utf8(&publish.payload).is_err() {
-        return Err(Fault::new(reason::PAYLOAD_FORMAT_INVALID, "the payload is marked as UTF-8, but is not"));
+        return Err(MqttError::new(
+            reason::PAYLOAD_FORMAT_INVALID,
+            "the payload is marked as UTF-8, but is not",
+        ));
     }
     let correlation = properties.correlation_data.filter(|data| !data.is_empty());
     if correlation.as_ref().is_some_and(|data| data.len() > CORRELATION_BYTES_MAX) {
@@ -88,7 +91,11 @@ pub(super) fn to_put(topics: &Topics, publish: Publish, now_ms: u64) -> Result<P
 
 /// Returns the dead letter for a publication that cannot be converted to a put. It has no destination, and
 /// keeps only the topic and payload.
-pub(super) fn to_dead_letter(topic: &str, payload: Bytes, fault: Fault) -> Result<Publication, Fault> {
+pub(super) fn to_dead_letter(
+    topic: &str,
+    payload: Bytes,
+    fault: MqttError,
+) -> Result<Publication, MqttError> {
     let refusal = Some(match fault.code {
         reason::NOT_AUTHORIZED => Reason::NOT_AUTHORIZED,
         reason::TOPIC_NAME_INVALID => Reason::UNKNOWN_OBJECT_NAME,
@@ -106,7 +113,7 @@ pub(super) fn to_dead_letter(topic: &str, payload: Bytes, fault: Fault) -> Resul
 }
 
 /// Removes one of the gateway's own properties from an oversized PUBLISH. Returns `false` if none is left.
-pub(super) fn shorten(publish: &mut Publish) -> bool {
+pub(super) fn drop_optional_property(publish: &mut Publish) -> bool {
     let Some(properties) = &mut publish.properties else { return false };
     // Remove the two long properties first. The uid is the more useful, so it is kept longer.
     let pairs = &mut properties.user_properties;
@@ -121,8 +128,8 @@ pub(super) fn shorten(publish: &mut Publish) -> bool {
 
 /// Returns the PUBLISH for a message, at QoS 0.
 pub(super) fn from_message(
-    topics: &Topics,
-    correlations: &Correlations,
+    topics: &TopicMapper,
+    correlations: &CorrelationCache,
     message: &DeviceMessage,
     head: &MessageHead,
 ) -> Publish {
@@ -159,9 +166,9 @@ fn correl_id(data: &[u8]) -> CorrelId {
 
 /// The correlation data of a device's recent requests whose CorrelId is a digest.
 #[derive(Default)]
-pub(super) struct Correlations(VecDeque<(CorrelId, Bytes)>);
+pub(super) struct CorrelationCache(VecDeque<(CorrelId, Bytes)>);
 
-impl Correlations {
+impl CorrelationCache {
     pub(super) fn add(&mut self, data: Bytes) {
         if self.0.len() == CORRELATIONS_MAX {
             self.0.pop_front();
@@ -191,7 +198,7 @@ mod tests {
             for data in
                 [vec![0; length], vec![PACKED; length], (1..).map(|n: u32| n as u8).take(length).collect()]
             {
-                let mut correlations = Correlations::default();
+                let mut correlations = CorrelationCache::default();
                 if length > PACKED_BYTES_MAX && length != 24 {
                     correlations.add(data.clone().into());
                 }

@@ -31,12 +31,12 @@ pub(super) const NO_SUBSCRIPTION_IDS: u8 = 0xA1;
 /// A refusal of a packet or a connection, with its reason string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub(super) struct Fault {
+pub(super) struct MqttError {
     pub(super) code: u8,
     pub(super) text: String,
 }
 
-impl Fault {
+impl MqttError {
     pub(super) fn new(code: u8, text: impl Into<String>) -> Self {
         Self { code, text: text.into() }
     }

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
 use mq_wire::Reason;
-use mqe::area::{Filters, Joined, Slot, Step};
+use mqe::area::{Filters, InFlightSlot, SessionAction, SessionSnapshot};
 use mqe::frame::{self, ErrorCode, Frame, MessageHead, PutOutcome};
 use mqe::{DeviceMessage, RequestId, digest};
 use rmqtt_codec::types::{Publish, QoS};
@@ -17,19 +17,19 @@ use rmqtt_codec::v5::{
 
 use super::CloseReason;
 use super::in_flight::InFlight;
-use super::inbound::{Acknowledgement, Inbound, RefusalMode};
-use super::publish::{self, Correlations};
-use super::reason::{self, Fault};
-use super::takeover::{Successor, TakeoverTicket};
-use super::topics::Topics;
-use super::wire::{Wire, ack, release_ack};
+use super::inbound::{Acknowledgement, InboundPublishes, RefusalMode};
+use super::publish::{self, CorrelationCache};
+use super::reason::{self, MqttError};
+use super::takeover::{TakeoverTicket, TakeoverWaiter};
+use super::topics::TopicMapper;
+use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
-use crate::core::{Command, HostedCommand, Lane, Stopped, ToDevice};
+use crate::core::{Command, DeviceOutput, Lane, SessionCommand, Stopped};
 use crate::device::core_connection::{
-    COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, puts_finished,
+    COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
 };
 use crate::device::{DeviceServer, puts};
-use crate::net::{Charge, SenderKind, Upload, UploadError};
+use crate::net::{MemoryReservation, SenderKind, Upload, UploadError};
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
@@ -44,15 +44,15 @@ const AWAITED_REQUEST: RequestId = RequestId(1);
 
 pub(super) struct Session<'a> {
     server: &'a DeviceServer,
-    topics: Topics,
+    topics: TopicMapper,
     filters: Filters,
-    correlations: Correlations,
+    correlations: CorrelationCache,
     in_flight: InFlight,
-    inbound: Inbound,
+    inbound: InboundPublishes,
     put_task: PutTask<'a>,
     upload: Upload,
     /// The session updates not yet sent to the core, and the reply packets to send once they are durable.
-    steps: Vec<Step>,
+    pending_updates: Vec<SessionAction>,
     replies: Vec<Packet>,
     /// The reply packets for each batch of session updates sent to the core, oldest first.
     awaiting_durable: VecDeque<Vec<Packet>>,
@@ -67,7 +67,7 @@ pub(super) struct Session<'a> {
     last_input: Instant,
     /// The device's newer connections that wait for this one to catch up, and the time at which the newest
     /// began to wait.
-    successors: Option<(Vec<Successor>, Instant)>,
+    takeover_waiters: Option<(Vec<TakeoverWaiter>, Instant)>,
     /// The time until which reads are paused, because the client exceeded its request rate.
     paused_until: Option<Instant>,
     /// The result to close the connection with, once every publication already read has an outcome or is
@@ -79,21 +79,21 @@ impl<'a> Session<'a> {
     /// Resumes a stored session, and queues its outstanding PUBRELs first.
     pub(super) fn new(
         server: &'a DeviceServer,
-        topics: Topics,
-        joined: Joined,
+        topics: TopicMapper,
+        joined: SessionSnapshot,
         connect: &Connect,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
     ) -> Self {
         let received = joined.slots.iter().filter(|(slot, _)| slot.received);
         for packet in received.filter_map(|(slot, _)| NonZeroU16::new(slot.packet)) {
             wire.send(Packet::PublishRelease(release_ack(packet, true)));
         }
-        let mut correlations = Correlations::default();
+        let mut correlations = CorrelationCache::default();
         joined.correlations.into_iter().for_each(|data| correlations.add(data));
         let now = clock::now().instant;
         let refusal_mode = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
             (true, _) => RefusalMode::ReasonCode,
-            (false, false) => RefusalMode::LastResort,
+            (false, false) => RefusalMode::DisconnectIfNoDeadLetter,
             (false, true) => RefusalMode::Disconnect,
         };
         Self {
@@ -102,10 +102,15 @@ impl<'a> Session<'a> {
             filters: joined.filters,
             correlations,
             in_flight: InFlight::new(joined.slots, now),
-            inbound: Inbound::new(joined.claims, joined.next_put, server.limits.put_credit, refusal_mode),
+            inbound: InboundPublishes::new(
+                joined.claims,
+                joined.next_put,
+                server.limits.put_credit,
+                refusal_mode,
+            ),
             put_task: None,
             upload: server.incoming.upload(SenderKind::Device),
-            steps: Vec::new(),
+            pending_updates: Vec::new(),
             replies: Vec::new(),
             awaiting_durable: VecDeque::new(),
             get: AWAITED_REQUEST,
@@ -115,7 +120,7 @@ impl<'a> Session<'a> {
                 .then(|| Duration::from_millis(1_500) * connect.keep_alive.into()),
             had_expiry: connect.session_expiry_interval_secs > 0,
             last_input: now,
-            successors: None,
+            takeover_waiters: None,
             paused_until: None,
             closing: None,
         }
@@ -124,7 +129,7 @@ impl<'a> Session<'a> {
     pub(super) async fn run(
         &mut self,
         core_conn: &mut CoreConnection<'a>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
         ticket: &TakeoverTicket<'_>,
     ) -> Result<(), CloseReason> {
         let outcome = self.serve(core_conn, wire, ticket).await;
@@ -136,9 +141,11 @@ impl<'a> Session<'a> {
             }
             outcome => matches!(outcome, Err(CloseReason::Fault(_))),
         };
-        let count = self.inbound.pending_at_qos_0(is_known) as u64;
+        let count = self.inbound.pending_qos_0_count(is_known) as u64;
         if count > 0 {
-            core_conn.send_hosted(HostedCommand::Dropped { device: self.topics.id.name(), count }).await?;
+            core_conn
+                .send_session_command(SessionCommand::Dropped { device: self.topics.id.name(), count })
+                .await?;
         }
         outcome
     }
@@ -146,7 +153,7 @@ impl<'a> Session<'a> {
     async fn serve(
         &mut self,
         core_conn: &mut CoreConnection<'a>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
         ticket: &TakeoverTicket<'_>,
     ) -> Result<(), CloseReason> {
         // Create this future once, because each new wait takes a lock that all connections share.
@@ -159,7 +166,7 @@ impl<'a> Session<'a> {
             }
             let was_blocked = self.is_blocked(wire);
             self.acknowledge(wire)?;
-            self.send_steps(core_conn).await?;
+            self.send_session_updates(core_conn).await?;
             self.flush(core_conn, wire).await?;
             let is_idle = self.is_idle();
             if let Some(outcome) = self.closing.take_if(|_| is_idle) {
@@ -173,9 +180,9 @@ impl<'a> Session<'a> {
                 continue;
             }
             let wants_input = self.closing.is_none() && self.paused_until.is_none() && !was_blocked;
-            let may_read = self.upload.may_read(wire.partial(), wants_input);
+            let may_read = self.upload.may_read(wire.partial_message(), wants_input);
             let catch_up_at =
-                self.successors.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
+                self.takeover_waiters.as_ref().filter(|_| self.is_idle() && self.paused_until.is_none());
             let catch_up_at = catch_up_at.map(|(_, since)| self.last_input.max(*since) + QUIET_TIME);
             if !may_read {
                 // Do not time out a client while its reads are paused.
@@ -189,11 +196,11 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 () = &mut quiesce => {
-                    self.steps.push(Step::Stopping);
-                    self.send_steps(core_conn).await?;
+                    self.pending_updates.push(SessionAction::Stopping);
+                    self.send_session_updates(core_conn).await?;
                     return Err(Refusal::stopping().into());
                 }
-                outcome = puts_finished(&mut self.put_task) => outcome?,
+                outcome = wait_for_puts(&mut self.put_task) => outcome?,
                 response = core_conn.next_response() => {
                     // Boxed to keep an idle connection's task small.
                     Box::pin(self.handle_responses(response?, core_conn, wire)).await?;
@@ -213,14 +220,14 @@ impl<'a> Session<'a> {
                     Err(error) => {
                         wire.discard_input();
                         let code = if error == UploadError::NoMemory { reason::SERVER_BUSY } else { reason::UNSPECIFIED };
-                        self.closing = Some(Err(Fault::new(code, error.to_string()).into()));
+                        self.closing = Some(Err(MqttError::new(code, error.to_string()).into()));
                     }
                 },
                 () = ticket.takeover_requested() => {
-                    let mut successors = self.successors.take().map(|(earlier, _)| earlier).unwrap_or_default();
+                    let mut successors = self.takeover_waiters.take().map(|(earlier, _)| earlier).unwrap_or_default();
                     successors.retain(|successor| !successor.is_closed());
-                    successors.extend(ticket.take_successors());
-                    self.successors = Some((successors, clock::now().instant));
+                    successors.extend(ticket.take_waiters());
+                    self.takeover_waiters = Some((successors, clock::now().instant));
                 }
                 () = alarm.sleep_until(timeout) => {
                     Box::pin(self.handle_timeout(deadlines, catch_up_at, core_conn, wire)).await?;
@@ -231,19 +238,19 @@ impl<'a> Session<'a> {
 
     /// Returns whether the next packet must wait. Pings and acknowledgements wait only if a publication
     /// precedes them.
-    fn is_blocked(&self, wire: &Wire) -> bool {
+    fn is_blocked(&self, wire: &PacketStream) -> bool {
         wire.is_publish_next() && self.inbound.is_full()
     }
 
     fn is_idle(&self) -> bool {
-        self.put_task.is_none() && self.inbound.is_settled()
+        self.put_task.is_none() && self.inbound.can_close_without_loss()
     }
 
     /// Writes the output. Time spent writing to a slow link does not count toward the client's timeouts.
     async fn flush(
         &mut self,
         core_conn: &mut CoreConnection<'a>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
     ) -> Result<(), CloseReason> {
         let started = clock::now().instant;
         core_conn.flush(wire).await?;
@@ -255,7 +262,8 @@ impl<'a> Session<'a> {
 
     fn start_puts(&mut self, core_conn: &CoreConnection<'a>) {
         let (core, conn, server) = (core_conn.core, core_conn.conn, self.server);
-        let diverted = self.inbound.take_diverted(self.closing.is_some() || self.successors.is_some());
+        let diverted =
+            self.inbound.take_blocked_qos_0(self.closing.is_some() || self.takeover_waiters.is_some());
         if diverted.is_empty() {
             let puts = self.inbound.take_ready(clock::now().instant);
             self.put_task = (!puts.is_empty()).then(|| Box::pin(puts::submit(core, conn, server, puts)) as _);
@@ -264,16 +272,16 @@ impl<'a> Session<'a> {
         let diverted = diverted.into_iter().map(|put| (self.topics.id.name(), put)).collect();
         self.put_task = Some(Box::pin(async move {
             let puts = puts::prepare(core, server, diverted).await;
-            core.send(Lane::Intake, Command::Hosted(HostedCommand::Diverted { conn, puts })).await
+            core.send(Lane::Request, Command::Session(SessionCommand::Diverted { conn, puts })).await
         }));
     }
 
     /// Returns the keep-alive deadline and the acknowledgement deadline.
     fn deadlines(&self) -> [Option<Instant>; 2] {
-        let time_to_ack = self.in_flight.time_to_ack(self.server.ack_timeout).filter(|time_to_ack| {
+        let time_to_ack = self.in_flight.ack_time_limit(self.server.ack_timeout).filter(|time_to_ack| {
             self.keep_alive_timeout.is_none()
                 || self.was_recently_active(*time_to_ack)
-                || !self.in_flight.has_suspect()
+                || !self.in_flight.has_suspected_poison_message()
         });
         [
             self.keep_alive_timeout.map(|limit| self.last_input + limit),
@@ -291,13 +299,13 @@ impl<'a> Session<'a> {
         deadlines: [Option<Instant>; 2],
         catch_up_at: Option<Instant>,
         core_conn: &mut CoreConnection<'a>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
     ) -> Result<(), Stopped> {
         let now = clock::now().instant;
         self.paused_until.take_if(|until| *until <= now);
         if catch_up_at.is_some_and(|at| at <= now) {
             core_conn.barrier().await?;
-            self.successors = None;
+            self.takeover_waiters = None;
         }
         let [is_silent, is_late] = deadlines.map(|deadline| deadline.is_some_and(|at| at <= now));
         if !is_silent && !is_late {
@@ -309,16 +317,16 @@ impl<'a> Session<'a> {
             return Ok(());
         }
         let fault = if is_silent {
-            Fault::new(reason::KEEP_ALIVE_TIMEOUT, "nothing was received within the keep-alive time")
+            MqttError::new(reason::KEEP_ALIVE_TIMEOUT, "nothing was received within the keep-alive time")
         } else {
             let is_alive = self
                 .in_flight
-                .time_to_ack(self.server.ack_timeout)
+                .ack_time_limit(self.server.ack_timeout)
                 .is_some_and(|limit| self.was_recently_active(limit));
             if let Some(uid) = self.in_flight.single_message().filter(|_| is_alive && backlog.is_none()) {
                 core_conn.count_failed_delivery(self.topics.id.name(), uid).await?;
             }
-            Fault::new(
+            MqttError::new(
                 reason::UNSPECIFIED,
                 "the client acknowledged no message within [mqtt] ack_seconds_max",
             )
@@ -328,18 +336,25 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the accumulated session updates to the core as one command.
-    pub(super) async fn send_steps(&mut self, core_conn: &mut CoreConnection<'_>) -> Result<(), Stopped> {
+    pub(super) async fn send_session_updates(
+        &mut self,
+        core_conn: &mut CoreConnection<'_>,
+    ) -> Result<(), Stopped> {
         if let Some((action, detail)) = self.last_refusal.take() {
             core_conn
-                .send_hosted(HostedCommand::Refused { device: self.topics.id.name(), action, detail })
+                .send_session_command(SessionCommand::Refused {
+                    device: self.topics.id.name(),
+                    action,
+                    detail,
+                })
                 .await?;
         }
         if std::mem::take(&mut self.is_get_due) && self.closing.is_none() {
             self.get = RequestId(self.get.0.wrapping_add(1));
             let (qos, bytes) = (self.topics.delivery_qos(self.filters), core_conn.flow.window(u32::MAX));
-            self.steps.push(Step::Get { request: self.get, qos, bytes, wait: GET_WAIT });
+            self.pending_updates.push(SessionAction::Get { request: self.get, qos, bytes, wait: GET_WAIT });
         }
-        if self.steps.is_empty() && self.replies.is_empty() {
+        if self.pending_updates.is_empty() && self.replies.is_empty() {
             return Ok(());
         }
         let request = if self.replies.is_empty() { RequestId(0) } else { AWAITED_REQUEST };
@@ -348,11 +363,13 @@ impl<'a> Session<'a> {
         let now = clock::now().instant;
         let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
-        let steps = std::mem::take(&mut self.steps);
-        core_conn.send_hosted(HostedCommand::Steps { conn: core_conn.conn, request, steps }).await
+        let steps = std::mem::take(&mut self.pending_updates);
+        core_conn
+            .send_session_command(SessionCommand::UpdateState { conn: core_conn.conn, request, steps })
+            .await
     }
 
-    fn handle_packets(&mut self, wire: &mut Wire) -> Result<(), Fault> {
+    fn handle_packets(&mut self, wire: &mut PacketStream) -> Result<(), MqttError> {
         while self.closing.is_none()
             && !self.is_blocked(wire)
             && let Some(packet) = wire.next_packet()?
@@ -366,21 +383,25 @@ impl<'a> Session<'a> {
                 Packet::PublishReceived(ack) => self.handle_ack(&ack, 2)?,
                 Packet::PublishComplete(ack) => self.handle_pubcomp(ack.packet_id)?,
                 Packet::PublishRelease(release) => {
-                    let is_known = self.inbound.unclaim(release.packet_id)?;
-                    self.steps.push(Step::Unclaim(release.packet_id.get()));
+                    let is_known = self.inbound.release_packet_id(release.packet_id)?;
+                    self.pending_updates.push(SessionAction::Unclaim(release.packet_id.get()));
                     self.replies.push(Packet::PublishComplete(release_ack(release.packet_id, is_known)));
                 }
                 Packet::Subscribe(subscribe) => self.subscribe(subscribe)?,
                 Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe),
                 Packet::PingRequest => _ = wire.send(Packet::PingResponse),
                 Packet::Disconnect(disconnect) => self.disconnect(&disconnect)?,
-                _ => return Err(Fault::protocol("AUTH, or a packet that only a server may send")),
+                _ => return Err(MqttError::protocol("AUTH, or a packet that only a server may send")),
             }
         }
         Ok(())
     }
 
-    fn handle_publish(&mut self, publish: Publish, charge: Option<Charge>) -> Result<(), Fault> {
+    fn handle_publish(
+        &mut self,
+        publish: Publish,
+        charge: Option<MemoryReservation>,
+    ) -> Result<(), MqttError> {
         let content = || digest(publish.topic.as_bytes()).rotate_left(1) ^ digest(&publish.payload);
         let (qos, packet) = (publish.qos, publish.packet_id);
         let digest = if qos == QoS::ExactlyOnce { content() } else { 0 };
@@ -398,19 +419,19 @@ impl<'a> Session<'a> {
     }
 
     /// Acknowledges the publications that have an outcome.
-    fn acknowledge(&mut self, wire: &mut Wire) -> Result<(), Fault> {
+    fn acknowledge(&mut self, wire: &mut PacketStream) -> Result<(), MqttError> {
         while let Some(Acknowledgement { qos, packet, outcome }) = self.inbound.next_acknowledgement() {
             let refusal = match outcome {
                 Err(fault) if self.inbound.refusal_mode.disconnects(qos) => return Err(fault),
                 outcome => outcome.err(),
             };
             let Some(mut ack) = packet.map(ack) else { continue };
-            if let Some(Fault { code, text }) = refusal {
+            if let Some(MqttError { code, text }) = refusal {
                 ack.reason_code = code.try_into().unwrap_or(PublishAckReason::UnspecifiedError);
                 ack.reason_string = Some(text.into());
                 // A refusal frees the packet id without PUBREL.
-                if qos == QoS::ExactlyOnce && self.inbound.unclaim(ack.packet_id)? {
-                    self.steps.push(Step::Unclaim(ack.packet_id.get()));
+                if qos == QoS::ExactlyOnce && self.inbound.release_packet_id(ack.packet_id)? {
+                    self.pending_updates.push(SessionAction::Unclaim(ack.packet_id.get()));
                 }
             }
             wire.send(if qos == QoS::ExactlyOnce {
@@ -423,14 +444,14 @@ impl<'a> Session<'a> {
     }
 
     /// Handles PUBACK (QoS 1) and PUBREC (QoS 2).
-    fn handle_ack(&mut self, ack: &PublishAck, qos: u8) -> Result<(), Fault> {
+    fn handle_ack(&mut self, ack: &PublishAck, qos: u8) -> Result<(), MqttError> {
         let packet = ack.packet_id.get();
         let Some(slot) = self.in_flight.slot(packet) else {
             self.replies.extend((qos == 2).then(|| Packet::PublishRelease(release_ack(ack.packet_id, true))));
             return Ok(());
         };
         if slot.qos != qos {
-            return Err(Fault::protocol("an acknowledgement does not match the QoS of its message"));
+            return Err(MqttError::protocol("an acknowledgement does not match the QoS of its message"));
         }
         let refusal = match ack.reason_code {
             PublishAckReason::Success | PublishAckReason::NoMatchingSubscribers => None,
@@ -441,34 +462,37 @@ impl<'a> Session<'a> {
             _ => Some(frame::Refusal::Rejected(Reason::UNEXPECTED_ERROR)),
         };
         if qos == 1 || refusal.is_some() {
-            self.settle(packet, refusal);
+            self.complete_delivery(packet, refusal);
         } else {
             // Delete the message only at PUBCOMP, because some clients deliver it at PUBREL.
             slot.received = true;
             self.in_flight.last_progress = clock::now().instant;
-            self.steps.push(Step::Received(packet));
+            self.pending_updates.push(SessionAction::Received(packet));
             self.replies.push(Packet::PublishRelease(release_ack(ack.packet_id, true)));
         }
         Ok(())
     }
 
-    fn handle_pubcomp(&mut self, packet: NonZeroU16) -> Result<(), Fault> {
+    fn handle_pubcomp(&mut self, packet: NonZeroU16) -> Result<(), MqttError> {
         if self.in_flight.slot(packet.get()).is_some_and(|slot| !slot.received) {
-            return Err(Fault::protocol("PUBCOMP came before PUBREC"));
+            return Err(MqttError::protocol("PUBCOMP came before PUBREC"));
         }
-        self.settle(packet.get(), None);
+        self.complete_delivery(packet.get(), None);
         Ok(())
     }
 
-    fn settle(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
+    fn complete_delivery(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
         if let Some(uid) = self.in_flight.remove(packet, clock::now().instant) {
-            self.steps.push(Step::Settle { uid, packet: Some(packet), refusal });
+            self.pending_updates.push(SessionAction::Settle { uid, packet: Some(packet), refusal });
         }
     }
 
-    fn subscribe(&mut self, Subscribe { packet_id, id, topic_filters, .. }: Subscribe) -> Result<(), Fault> {
+    fn subscribe(
+        &mut self,
+        Subscribe { packet_id, id, topic_filters, .. }: Subscribe,
+    ) -> Result<(), MqttError> {
         if id.is_some() {
-            return Err(Fault::new(
+            return Err(MqttError::new(
                 reason::NO_SUBSCRIPTION_IDS,
                 "subscription identifiers are not supported",
             ));
@@ -485,7 +509,7 @@ impl<'a> Session<'a> {
             );
             ack.status.push(code.try_into().unwrap_or(SubscribeAckReason::UnspecifiedError));
         }
-        self.filters_changed(Packet::SubscribeAck(ack));
+        self.on_filters_changed(Packet::SubscribeAck(ack));
         Ok(())
     }
 
@@ -496,27 +520,27 @@ impl<'a> Session<'a> {
         });
         let (packet_id, status) = (*packet_id, status.collect());
         let ack = UnsubscribeAck { packet_id, properties: Vec::new(), reason_string: None, status };
-        self.filters_changed(Packet::UnsubscribeAck(ack));
+        self.on_filters_changed(Packet::UnsubscribeAck(ack));
     }
 
-    fn filters_changed(&mut self, reply: Packet) {
-        self.steps.push(Step::Subscribe(self.filters));
+    fn on_filters_changed(&mut self, reply: Packet) {
+        self.pending_updates.push(SessionAction::Subscribe(self.filters));
         self.replies.push(reply);
         self.is_get_due = true;
     }
 
-    fn disconnect(&mut self, disconnect: &Disconnect) -> Result<(), Fault> {
+    fn disconnect(&mut self, disconnect: &Disconnect) -> Result<(), MqttError> {
         let expiry_s = disconnect.session_expiry_interval_secs;
         if !self.had_expiry && expiry_s.is_some_and(|seconds| seconds > 0) {
-            return Err(Fault::protocol("DISCONNECT cannot extend a session whose expiry was 0"));
+            return Err(MqttError::protocol("DISCONNECT cannot extend a session whose expiry was 0"));
         }
         let keep_will = disconnect.reason_code != DisconnectReasonCode::NormalDisconnection;
-        self.steps.push(Step::Disconnect { keep_will, expiry_s });
+        self.pending_updates.push(SessionAction::Disconnect { keep_will, expiry_s });
         self.closing = Some(Ok(()));
         Ok(())
     }
 
-    fn record_refusal(&mut self, action: &'static str, fault: &Fault) {
+    fn record_refusal(&mut self, action: &'static str, fault: &MqttError) {
         tracing::info!(device = %self.topics.id, why = fault.text, "{action} was refused");
         self.last_refusal = Some((action, fault.text.clone()));
     }
@@ -524,22 +548,22 @@ impl<'a> Session<'a> {
     /// Handles the core's responses in order, each once it is durable, until enough output is buffered.
     async fn handle_responses(
         &mut self,
-        first: Box<ToDevice>,
+        first: Box<DeviceOutput>,
         core_conn: &mut CoreConnection<'_>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
     ) -> Result<(), CloseReason> {
         let mut next = Some(first);
         while let Some(response) = next {
             match *response {
-                ToDevice::Frame { after_durable, request, frame } => {
+                DeviceOutput::Frame { after_durable, request, frame } => {
                     core_conn.wait_durable(after_durable).await?;
                     self.handle_frame(request, frame, core_conn, wire)?;
                 }
-                ToDevice::Message { after_durable, request, head, body, .. } => {
+                DeviceOutput::Message { after_durable, request, head, body, .. } => {
                     let record = core_conn.read_message(after_durable, head.uid, body).await?;
                     match DeviceMessage::from_envelope(&record.envelope, record.body) {
                         Ok(message) => {
-                            self.deliver(Slot::of_message(request, head.uid), &head, &message, wire);
+                            self.deliver(InFlightSlot::of_message(request, head.uid), &head, &message, wire);
                         }
                         Err(error) => {
                             return Err(core_conn.report_damaged(head.uid, error.to_string()).await.into());
@@ -547,7 +571,9 @@ impl<'a> Session<'a> {
                     }
                 }
                 // An ERROR frame precedes this and closes the connection.
-                ToDevice::Close { .. } | ToDevice::Joined { .. } => return Err(Failure::Closed.into()),
+                DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => {
+                    return Err(Failure::Closed.into());
+                }
             }
             next =
                 if wire.output_bytes() < COALESCE_BYTES_MAX { core_conn.try_next_response() } else { None };
@@ -560,7 +586,7 @@ impl<'a> Session<'a> {
         request: RequestId,
         frame: Frame,
         core_conn: &mut CoreConnection<'_>,
-        wire: &mut Wire,
+        wire: &mut PacketStream,
     ) -> Result<(), CloseReason> {
         match frame {
             Frame::Confirmed { .. } => {
@@ -577,7 +603,7 @@ impl<'a> Session<'a> {
                 if let PutOutcome::Busy(ms) = &mut outcome {
                     if self.inbound.busy_for(now) > BUSY_TIME_MAX {
                         let text = "the queue is full or not accepting messages; publish again later";
-                        self.closing.get_or_insert(Err(Fault::new(reason::SERVER_BUSY, text).into()));
+                        self.closing.get_or_insert(Err(MqttError::new(reason::SERVER_BUSY, text).into()));
                     }
                     *ms = self.server.traffic.put_retry_ms(now).max(*ms);
                 }
@@ -592,7 +618,13 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn deliver(&mut self, slot: Slot, head: &MessageHead, message: &DeviceMessage, wire: &mut Wire) {
+    fn deliver(
+        &mut self,
+        slot: InFlightSlot,
+        head: &MessageHead,
+        message: &DeviceMessage,
+        wire: &mut PacketStream,
+    ) {
         let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
         if matches!(self.closing, Some(Ok(()))) {
             return;
@@ -607,7 +639,7 @@ impl<'a> Session<'a> {
                     packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
                     ..publish::from_message(&self.topics, &self.correlations, message, head)
                 };
-                (0..omitted).all(|_| publish::shorten(&mut publish)).then_some(publish)
+                (0..omitted).all(|_| publish::drop_optional_property(&mut publish)).then_some(publish)
             })
             .any(|publish| wire.send(Packet::Publish(Box::new(publish))));
         self.in_flight.record_sent(
@@ -621,10 +653,10 @@ impl<'a> Session<'a> {
                 "message {} exceeds the client's Maximum Packet Size, and is a dead letter",
                 head.uid
             );
-            self.record_refusal("a delivery", &Fault::new(reason::PACKET_TOO_LARGE, text));
-            self.settle(slot.packet, Some(frame::Refusal::Rejected(Reason::MSG_TOO_BIG_FOR_Q)));
+            self.record_refusal("a delivery", &MqttError::new(reason::PACKET_TOO_LARGE, text));
+            self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(Reason::MSG_TOO_BIG_FOR_Q)));
         } else if slot.qos == 0 {
-            self.settle(slot.packet, None);
+            self.complete_delivery(slot.packet, None);
         }
     }
 }

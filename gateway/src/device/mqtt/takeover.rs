@@ -12,26 +12,26 @@ use mqe::{ConnId, DeviceName};
 use tokio::sync::{Notify, oneshot};
 
 /// A newer connection that is waiting. Dropping the sender lets it proceed.
-pub(super) type Successor = oneshot::Sender<()>;
+pub(super) type TakeoverWaiter = oneshot::Sender<()>;
 
 /// The MQTT connections that have sent CONNECT.
 #[derive(Debug, Default)]
-pub(in crate::device) struct Takeovers(Mutex<BTreeMap<(DeviceName, ConnId), Entry>>);
+pub(in crate::device) struct TakeoverRegistry(Mutex<BTreeMap<(DeviceName, ConnId), Entry>>);
 
 #[derive(Debug)]
 struct Entry {
     requested: Arc<Notify>,
-    successors: Vec<Successor>,
+    waiters: Vec<TakeoverWaiter>,
 }
 
-/// A connection's entry in [`Takeovers`], removed on drop.
+/// A connection's entry in [`TakeoverRegistry`], removed on drop.
 pub(super) struct TakeoverTicket<'a> {
-    takeovers: &'a Takeovers,
+    takeovers: &'a TakeoverRegistry,
     key: (DeviceName, ConnId),
     takeover_requested: Arc<Notify>,
 }
 
-impl Takeovers {
+impl TakeoverRegistry {
     /// Returns whether the device has a connection.
     pub(super) fn contains(&self, device: DeviceName) -> bool {
         self.entries().range((device, ConnId(0))..=(device, ConnId(u64::MAX))).next().is_some()
@@ -39,7 +39,7 @@ impl Takeovers {
 
     /// Adds a connection. The returned future completes when the device's other connections have caught up or
     /// closed, or at once if `waits` is `false`.
-    pub(super) fn enter(
+    pub(super) fn register(
         &self,
         device: DeviceName,
         conn: ConnId,
@@ -51,13 +51,13 @@ impl Takeovers {
         // still fail.
         let waits = [others.next(), others.next_back()].map(|other| {
             let ((_, entry), (successor, wait)) = (other.filter(|_| waits)?, oneshot::channel());
-            entry.successors.retain(|successor| !successor.is_closed());
-            entry.successors.push(successor);
+            entry.waiters.retain(|successor| !successor.is_closed());
+            entry.waiters.push(successor);
             entry.requested.notify_one();
             Some(wait)
         });
         let (key, requested) = ((device, conn), Arc::<Notify>::default());
-        entries.insert(key, Entry { requested: Arc::clone(&requested), successors: Vec::new() });
+        entries.insert(key, Entry { requested: Arc::clone(&requested), waiters: Vec::new() });
         let caught_up = async {
             for wait in waits.into_iter().flatten() {
                 // Completion is signalled by dropping the sender.
@@ -79,9 +79,9 @@ impl TakeoverTicket<'_> {
     }
 
     /// Removes and returns the connections that wait for this one.
-    pub(super) fn take_successors(&self) -> Vec<Successor> {
+    pub(super) fn take_waiters(&self) -> Vec<TakeoverWaiter> {
         let mut entries = self.takeovers.entries();
-        entries.get_mut(&self.key).map(|entry| std::mem::take(&mut entry.successors)).unwrap_or_default()
+        entries.get_mut(&self.key).map(|entry| std::mem::take(&mut entry.waiters)).unwrap_or_default()
     }
 }
 

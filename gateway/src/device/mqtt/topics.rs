@@ -6,7 +6,7 @@ use mq_wire::{QMgrName, QName};
 use mqe::DeviceId;
 use mqe::area::Filters;
 
-use super::reason::{self, Fault};
+use super::reason::{self, MqttError};
 use crate::core::TopicRules;
 use crate::settings::{QueueAddress, TopicStyle, is_topic_filter};
 
@@ -17,14 +17,14 @@ const FILTERS: [&str; 3] = ["in/#", "in/+", "#"];
 /// The replacement in topics for the `/` of an MQ name, so that a queue name is always one topic level.
 const SLASH: &str = "~";
 
-pub(super) struct Topics {
+pub(super) struct TopicMapper {
     pub(super) id: DeviceId,
     pub(super) rules: Arc<TopicRules>,
     /// The embedded queue manager.
     q_mgr: QMgrName,
 }
 
-impl Topics {
+impl TopicMapper {
     pub(super) fn new(id: DeviceId, rules: Arc<TopicRules>, q_mgr: QMgrName) -> Self {
         Self { id, rules, q_mgr }
     }
@@ -48,7 +48,7 @@ impl Topics {
     }
 
     /// Returns the queue that a publication on `topic` is put to.
-    pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, Fault> {
+    pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, MqttError> {
         if let Some(address) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
             return parse(topic, address);
         }
@@ -59,11 +59,11 @@ impl Topics {
             return parse(topic, topic);
         }
         let text = format!("no route matches {}; publish to devices/{}/out/QUEUE", quoted(topic), self.id);
-        Err(Fault::new(reason::TOPIC_NAME_INVALID, text))
+        Err(MqttError::new(reason::TOPIC_NAME_INVALID, text))
     }
 
     /// Returns the reply-to queue for a response topic. The device's own queues have no queue manager.
-    pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, Fault> {
+    pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, MqttError> {
         if let Some(queue) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
             return parse(topic, queue);
         }
@@ -72,7 +72,7 @@ impl Topics {
         }
         let to = self.destination(topic).map_err(|_| {
             let text = format!("the response topic {} is not {}/QUEUE", quoted(topic), self.inbox());
-            Fault::new(reason::TOPIC_NAME_INVALID, text)
+            MqttError::new(reason::TOPIC_NAME_INVALID, text)
         })?;
         Ok(if to.q_mgr.is_blank() { QueueAddress { q_mgr: self.q_mgr, ..to } } else { to })
     }
@@ -84,9 +84,9 @@ impl Topics {
     }
 
     /// Adds a subscription, and returns the granted QoS.
-    pub(super) fn subscribe(&self, filters: &mut Filters, filter: &str, qos: u8) -> Result<u8, Fault> {
+    pub(super) fn subscribe(&self, filters: &mut Filters, filter: &str, qos: u8) -> Result<u8, MqttError> {
         if filter.starts_with("$share/") {
-            return Err(Fault::new(
+            return Err(MqttError::new(
                 reason::NO_SHARED_SUBSCRIPTIONS,
                 "shared subscriptions are not supported",
             ));
@@ -99,13 +99,13 @@ impl Topics {
         let Some(index) = self.filter_index(filter) else {
             let text =
                 format!("the filter {} is not available; subscribe to {}/#", quoted(filter), self.inbox());
-            return Err(Fault::new(reason::TOPIC_FILTER_INVALID, text));
+            return Err(MqttError::new(reason::TOPIC_FILTER_INVALID, text));
         };
         let qos_min = self.rules.qos_min;
         if qos < qos_min {
             let text =
                 format!("subscribe at QoS {qos_min} or higher, or lower qos_min for the device's class");
-            return Err(Fault::new(reason::IMPLEMENTATION_SPECIFIC, text));
+            return Err(MqttError::new(reason::IMPLEMENTATION_SPECIFIC, text));
         }
         filters[index] = Some(qos);
         Ok(qos)
@@ -122,20 +122,21 @@ impl Topics {
 
     /// Returns the part of the topic after `devices/ID/`, or `None` if it has no such prefix. Another
     /// device's id is an error.
-    fn strip_device_prefix<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, Fault> {
+    fn strip_device_prefix<'t>(&self, topic: &'t str) -> Result<Option<&'t str>, MqttError> {
         match topic.strip_prefix("devices/").and_then(|rest| rest.split_once('/')) {
             Some((id, _)) if id != self.id.as_str() => {
                 let text = format!("{} is not under devices/{}/", quoted(topic), self.id);
-                Err(Fault::new(reason::NOT_AUTHORIZED, text))
+                Err(MqttError::new(reason::NOT_AUTHORIZED, text))
             }
             found => Ok(found.map(|(_, rest)| rest)),
         }
     }
 }
 
-fn parse(topic: &str, address: &str) -> Result<QueueAddress, Fault> {
-    let invalid =
-        |error| Fault::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {error}", quoted(topic)));
+fn parse(topic: &str, address: &str) -> Result<QueueAddress, MqttError> {
+    let invalid = |error| {
+        MqttError::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {error}", quoted(topic)))
+    };
     address.replace(SLASH, "/").parse().map_err(invalid)
 }
 

@@ -10,11 +10,11 @@ use rmqtt_codec::types::Publish;
 use rmqtt_codec::v5::{LastWill, PublishProperties};
 
 use super::publish::Publication;
-use super::reason::Fault;
-use super::topics::Topics;
+use super::reason::MqttError;
+use super::topics::TopicMapper;
 use super::{publish, wire};
 use crate::clock;
-use crate::core::{Command, CoreHandle, HostedCommand, Lane, Stopped};
+use crate::core::{Command, CoreHandle, Lane, SessionCommand, Stopped};
 use crate::device::puts::Submission;
 use crate::device::{DeviceServer, puts};
 
@@ -22,7 +22,7 @@ use crate::device::{DeviceServer, puts};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the put for a will, and its delay. The put's expiry is relative to 0 until the will is due.
-pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Fault> {
+pub(super) fn to_put(topics: &TopicMapper, will: LastWill) -> Result<(Put, u32), MqttError> {
     let properties = Some(PublishProperties {
         correlation_data: will.correlation_data,
         message_expiry_interval: will.message_expiry_interval,
@@ -38,7 +38,7 @@ pub(super) fn to_put(topics: &Topics, will: LastWill) -> Result<(Put, u32), Faul
     let publish = Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties };
     let put = wire::check_publish(&publish).and_then(|()| publish::to_put(topics, publish, 0));
     let Publication { put, .. } =
-        put.map_err(|fault| Fault::new(fault.code, format!("invalid will: {fault}")))?;
+        put.map_err(|fault| MqttError::new(fault.code, format!("invalid will: {fault}")))?;
     Ok((put, will.will_delay_interval_sec.unwrap_or(0)))
 }
 
@@ -48,7 +48,7 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
     let run = async {
         loop {
             // After a journal failure, the wills are recovered and become due again.
-            if put_due(&server).await != Ok(true) {
+            if put_due_wills(&server).await != Ok(true) {
                 let _ = tokio::time::timeout(CHECK_INTERVAL, server.wills.notified()).await;
             }
         }
@@ -57,10 +57,11 @@ pub(in crate::device) async fn put_wills(server: Arc<DeviceServer>) {
 }
 
 /// Puts the wills that are due, and returns whether there were any.
-async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
+async fn put_due_wills(server: &DeviceServer) -> Result<bool, Stopped> {
     let core = server.core.live_connection().await?;
-    let due =
-        core.ask(Lane::Intake, |responder| Command::Hosted(HostedCommand::DueWills { responder })).await?;
+    let due = core
+        .call(Lane::Request, |responder| Command::Session(SessionCommand::DueWills { responder }))
+        .await?;
     if due.is_empty() {
         return Ok(false);
     }
@@ -69,13 +70,13 @@ async fn put_due(server: &DeviceServer) -> Result<bool, Stopped> {
 
 /// Puts the pending wills of a device's earlier connections, so that none arrives after the new connection's
 /// publications.
-pub(super) async fn put_pending(
+pub(super) async fn put_pending_wills(
     core: &CoreHandle,
     server: &DeviceServer,
     device: DeviceName,
 ) -> Result<(), Stopped> {
     let pending = core
-        .ask(Lane::Intake, |responder| Command::Hosted(HostedCommand::PendingWills { device, responder }))
+        .call(Lane::Request, |responder| Command::Session(SessionCommand::PendingWills { device, responder }))
         .await?;
     put(core, server, pending, false).await
 }
@@ -92,8 +93,11 @@ async fn put(
     let (wills, puts): (Vec<_>, Vec<_>) =
         wills.into_iter().map(|(will, device, put)| (will, (device, submit(put)))).unzip();
     for (will, put) in wills.into_iter().zip(puts::prepare(core, server, puts).await) {
-        core.send(Lane::Intake, Command::Hosted(HostedCommand::Will { will, put: Box::new(put), can_wait }))
-            .await?;
+        core.send(
+            Lane::Request,
+            Command::Session(SessionCommand::Will { will, put: Box::new(put), can_wait }),
+        )
+        .await?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use rmqtt_codec::version::{ProtocolVersion, VersionCodec};
 use rmqtt_codec::{v3, v5};
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::reason::{self, Fault};
+use super::reason::{self, MqttError};
 use super::websocket::Framing;
 use crate::device::core_connection::{Failure, ProtocolOutput};
 use crate::net::{PartialMessage, Pipe};
@@ -42,7 +42,7 @@ enum Codec {
     V5(v5::Codec),
 }
 
-pub(super) struct Wire {
+pub(super) struct PacketStream {
     pipe: Pipe,
     /// The WebSocket framing, for MQTT over WebSocket.
     framing: Option<Box<Framing>>,
@@ -62,7 +62,7 @@ pub(super) struct Wire {
     is_write_closed: bool,
 }
 
-impl Wire {
+impl PacketStream {
     pub(super) fn new(pipe: Pipe, write_stall: Duration) -> Self {
         Self {
             pipe,
@@ -96,8 +96,8 @@ impl Wire {
         self.pipe.client_attempted_tls()
     }
 
-    pub(super) fn count_if_no_input(&self) {
-        self.pipe.count_if_no_input();
+    pub(super) fn record_if_empty_connection(&self) {
+        self.pipe.record_if_empty_connection();
     }
 
     /// Waits for more input, and returns whether it had MQTT bytes rather than only WebSocket framing. Cancel
@@ -139,7 +139,7 @@ impl Wire {
     }
 
     /// Returns the size of the buffered input, and the length of its first packet.
-    pub(super) fn partial(&self) -> PartialMessage {
+    pub(super) fn partial_message(&self) -> PartialMessage {
         let expected = packet_lengths(&self.input).ok().flatten().map_or(0, |(_, total)| total);
         PartialMessage { received: self.input.len(), expected }
     }
@@ -149,14 +149,14 @@ impl Wire {
     }
 
     /// Returns the next packet, if all of it has arrived. The first is always CONNECT.
-    pub(super) fn next_packet(&mut self) -> Result<Option<Packet>, Fault> {
+    pub(super) fn next_packet(&mut self) -> Result<Option<Packet>, MqttError> {
         let Some(&first) = self.input.first() else {
             self.input = BytesMut::new();
             return Ok(None);
         };
         if self.has_connect == (first == CONNECT) {
             let text = if self.has_connect { "a second CONNECT" } else { "the first packet is not CONNECT" };
-            return Err(Fault::protocol(text));
+            return Err(MqttError::protocol(text));
         }
         let Some((header, total)) = packet_lengths(&self.input)? else { return Ok(None) };
         if let Codec::Unknown = self.codec {
@@ -167,7 +167,7 @@ impl Wire {
                 Ok(None) => return Err(malformed("CONNECT is too short")),
                 Err(_) => {
                     self.codec = Codec::V3(v3::Codec::default());
-                    return Err(Fault::new(
+                    return Err(MqttError::new(
                         reason::UNSUPPORTED_VERSION,
                         "the protocol is not MQTT 3.1.1 or 5",
                     ));
@@ -176,7 +176,7 @@ impl Wire {
         }
         if total > self.input_bytes_max {
             let text = format!("a packet of {total} bytes exceeds the limit of {}", self.input_bytes_max);
-            return Err(Fault::new(reason::PACKET_TOO_LARGE, text));
+            return Err(MqttError::new(reason::PACKET_TOO_LARGE, text));
         }
         // Pass only whole packets to the codec, because it allocates whatever length is announced.
         let Some(body) = self.input.get(header..total) else { return Ok(None) };
@@ -189,10 +189,11 @@ impl Wire {
         }
         let packet = match &mut self.codec {
             Codec::V5(codec) => {
-                codec.decode(&mut self.input).map_err(decode_fault)?.map(|(packet, _)| packet)
+                codec.decode(&mut self.input).map_err(map_decode_error)?.map(|(packet, _)| packet)
             }
             Codec::V3(codec) => {
-                let packet = codec.decode(&mut self.input).map_err(decode_fault)?.map(|(packet, _)| packet);
+                let packet =
+                    codec.decode(&mut self.input).map_err(map_decode_error)?.map(|(packet, _)| packet);
                 if let Some(v3::Packet::Connect(connect)) = &packet {
                     self.is_v31 = connect.protocol.level() == MQTT_LEVEL_31;
                 }
@@ -242,7 +243,7 @@ impl Wire {
     }
 
     /// Sends the reason for closing the connection, in as much detail as the client's MQTT version allows.
-    pub(super) fn refuse(&mut self, fault: &Fault, other_server: Option<&str>) {
+    pub(super) fn refuse(&mut self, fault: &MqttError, other_server: Option<&str>) {
         let (reason_string, server_reference) =
             (Some(fault.text.as_str().into()), other_server.map(Into::into));
         self.send(if self.is_accepted {
@@ -278,7 +279,7 @@ impl Wire {
     }
 }
 
-impl ProtocolOutput for Wire {
+impl ProtocolOutput for PacketStream {
     async fn flush(&mut self) -> io::Result<()> {
         let mut bytes: Bytes = std::mem::take(&mut self.output).freeze();
         if let Some(framing) = &mut self.framing {
@@ -297,7 +298,7 @@ impl ProtocolOutput for Wire {
 }
 
 /// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.
-fn packet_lengths(input: &[u8]) -> Result<Option<(usize, usize)>, Fault> {
+fn packet_lengths(input: &[u8]) -> Result<Option<(usize, usize)>, MqttError> {
     let mut remaining = 0;
     for (index, byte) in input.iter().skip(1).take(4).enumerate() {
         remaining |= usize::from(byte & 0x7F) << (7 * index);
@@ -322,19 +323,19 @@ fn has_reserved_bits(body: &[u8]) -> bool {
     false
 }
 
-fn malformed(detail: &str) -> Fault {
-    Fault::new(reason::MALFORMED_PACKET, format!("malformed packet: {detail}"))
+fn malformed(detail: &str) -> MqttError {
+    MqttError::new(reason::MALFORMED_PACKET, format!("malformed packet: {detail}"))
 }
 
-fn decode_fault(error: DecodeError) -> Fault {
+fn map_decode_error(error: DecodeError) -> MqttError {
     match error {
-        DecodeError::InvalidClientId => Fault::new(reason::CLIENT_ID_NOT_VALID, "the client id is empty"),
+        DecodeError::InvalidClientId => MqttError::new(reason::CLIENT_ID_NOT_VALID, "the client id is empty"),
         DecodeError::MalformedPacket => malformed("a field or property is invalid"),
         error => malformed(&error.to_string().to_lowercase()),
     }
 }
 
-fn check(packet: &Packet) -> Result<(), Fault> {
+fn check(packet: &Packet) -> Result<(), MqttError> {
     let has_null = match packet {
         Packet::Publish(publish) => return check_publish(publish),
         Packet::Connect(connect) => connect.username.iter().any(|name| name.contains('\0')),
@@ -350,7 +351,7 @@ fn check(packet: &Packet) -> Result<(), Fault> {
 }
 
 /// Checks a PUBLISH from a client, or its will.
-pub(super) fn check_publish(publish: &Publish) -> Result<(), Fault> {
+pub(super) fn check_publish(publish: &Publish) -> Result<(), MqttError> {
     let none = v5::PublishProperties::default();
     let properties = publish.properties.as_ref().unwrap_or(&none);
     let mut topics = [&publish.topic].into_iter().chain(&properties.response_topic);
@@ -360,11 +361,11 @@ pub(super) fn check_publish(publish: &Publish) -> Result<(), Fault> {
     } else if publish.dup && publish.qos == QoS::AtMostOnce {
         Err(malformed("DUP is set at QoS 0"))
     } else if properties.topic_alias.is_some() {
-        Err(Fault::new(reason::TOPIC_ALIAS_INVALID, "topic aliases are not supported"))
+        Err(MqttError::new(reason::TOPIC_ALIAS_INVALID, "topic aliases are not supported"))
     } else if !properties.subscription_ids.is_empty() {
-        Err(Fault::protocol("a client cannot publish with a subscription identifier"))
+        Err(MqttError::protocol("a client cannot publish with a subscription identifier"))
     } else if topics.any(|topic| topic.is_empty() || topic.contains(['+', '#'])) {
-        Err(Fault::protocol("a topic name is empty or contains a wildcard"))
+        Err(MqttError::protocol("a topic name is empty or contains a wildcard"))
     } else {
         Ok(())
     }
@@ -414,7 +415,7 @@ fn short_form(packet: &Packet) -> Option<(u8, NonZeroU16)> {
     }
 }
 
-fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
+fn from_v3(packet: v3::Packet) -> Result<Packet, MqttError> {
     Ok(match packet {
         v3::Packet::Connect(connect) if connect.password.is_some() && connect.username.is_none() => {
             return Err(malformed("MQTT 3.1.1 needs a user name with a password; any name will do"));
@@ -456,7 +457,7 @@ fn from_v3(packet: v3::Packet) -> Result<Packet, Fault> {
         }
         v3::Packet::PingRequest => Packet::PingRequest,
         v3::Packet::Disconnect => Packet::Disconnect(Disconnect::default()),
-        _ => return Err(Fault::protocol("a packet that only a server may send")),
+        _ => return Err(MqttError::protocol("a packet that only a server may send")),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mq_channel::{ChannelRequest, ChannelTerms, Reply};
+use mq_channel::{ChannelRequest, Reply, ServerChannelConfig};
 use mq_wire::{Chars, QMgrName, Reason, StatusCode, UserId};
 use mqe_exits::channel::ChannelContext;
 use mqsc::Attribute;
@@ -21,14 +21,14 @@ impl Socket<'_> {
         let name = request.channel;
         if let Some(limit) = self.over_limit {
             log_refusal(limit);
-            return Ok(self.machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
+            return Ok(self.state_machine.channel_refused(StatusCode::CONNECTION_LIMIT)?);
         }
         let tls = self.pipe.tls_session();
         if !self.admin
             && let Err(refusal) = self.server.channels.check_encrypted(&self.pipe)
         {
             tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
-            return Ok(self.machine.channel_refused(StatusCode::CIPHER_SPEC)?);
+            return Ok(self.state_machine.channel_refused(StatusCode::CIPHER_SPEC)?);
         }
         let context =
             ChannelContext { name, partner: QMgrName::BLANK, address: self.peer.ip(), calls: false };
@@ -44,26 +44,27 @@ impl Socket<'_> {
         }
         let Some(settings) = settings else {
             tracing::info!(peer = %self.peer, channel = %name, "refused: no such server-connection channel");
-            return Ok(self.machine.channel_refused(StatusCode::NO_CHANNEL)?);
+            return Ok(self.state_machine.channel_refused(StatusCode::NO_CHANNEL)?);
         };
         if let Err(refusal) = qmgr::check_tls(&settings.attributes, tls.as_deref()) {
             tracing::warn!(peer = %self.peer, channel = %name, "refused: {refusal}");
-            return Ok(self.machine.channel_refused(refusal.status())?);
+            return Ok(self.state_machine.channel_refused(refusal.status())?);
         }
         if settings.stopped {
             tracing::info!(peer = %self.peer, channel = %name, "refused: the channel is stopped; START CHANNEL enables it");
-            return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
+            return Ok(self.state_machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
         }
         let (total_max, client_max) = (settings.instances_max, settings.instances_per_client_max);
-        let instance = match self.server.channels.clients.enter(name, self.peer.ip(), total_max, client_max) {
-            Ok(instance) => instance,
-            Err(limit_error) => {
-                // The client gets MQRC 2537. MQRC 2025 would refer to the queue manager's connection limit
-                // instead.
-                tracing::warn!(peer = %self.peer, channel = %name, "refused: {limit_error}");
-                return Ok(self.machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
-            }
-        };
+        let instance =
+            match self.server.channels.clients.register(name, self.peer.ip(), total_max, client_max) {
+                Ok(instance) => instance,
+                Err(limit_error) => {
+                    // The client gets MQRC 2537. MQRC 2025 would refer to the queue manager's connection limit
+                    // instead.
+                    tracing::warn!(peer = %self.peer, channel = %name, "refused: {limit_error}");
+                    return Ok(self.state_machine.channel_refused(StatusCode::CHANNEL_UNAVAILABLE)?);
+                }
+            };
         tracing::debug!(channel = %name, product = %request.product_id, "channel");
         self.pipe.set_keep_alive(settings.attributes.int(Attribute::KAINT))?;
         let exits =
@@ -79,7 +80,7 @@ impl Socket<'_> {
         status.conversations_max = settings.conversations;
         let status = Arc::new(status);
         self.channel = Some(Channel { name, fail_delay, reads_passwords, ccsid, instance, tls, status });
-        self.machine.channel_accepted(ChannelTerms {
+        self.state_machine.channel_accepted(ServerChannelConfig {
             max_msg_length: settings.max_msg_length,
             heartbeat_s: settings.heartbeat_s,
             conversations: settings.conversations,
@@ -143,7 +144,7 @@ impl Socket<'_> {
         let attached = JmsCommand::Attached { conn, socket: Arc::clone(status) };
         state.core.send(Lane::Control, Command::Jms(attached)).await?;
         if let Some(session) = tls.clone() {
-            state.core.send(Lane::Control, Command::Mq(MqCommand::Secured { conn, session })).await?;
+            state.core.send(Lane::Control, Command::Mq(MqCommand::TlsEstablished { conn, session })).await?;
         }
         self.conversations.insert(conversation, state);
         let reply_context = ReplyContext::Connect { connection_id: self.connection_id(conn), fail_delay };

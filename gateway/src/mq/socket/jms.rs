@@ -31,7 +31,7 @@ impl Socket<'_> {
             && let Some(state) = self.conversations.get(&pending.conversation)
         {
             let cancel = JmsCommand::CancelGet { conn: state.conn(), call: *call };
-            state.core.send(Lane::Complete, Command::Jms(cancel)).await?;
+            state.core.send(Lane::Completion, Command::Jms(cancel)).await?;
         }
         Ok(())
     }
@@ -50,7 +50,7 @@ impl Socket<'_> {
             let by = state.conn();
             state
                 .core
-                .ask(Lane::Complete, |responder| {
+                .call(Lane::Completion, |responder| {
                     Command::Jms(JmsCommand::Interrupt { by, target, responder })
                 })
                 .await?;

@@ -73,7 +73,7 @@ fn long_messages_leave_memory_for_shorter_ones() {
         (0..9).map(|_| begin_upload(&budget, SenderKind::Server, 44 * MIB, 44 * MIB + 1)).collect();
     assert_eq!(long.iter().filter(|(_, may_read)| *may_read).count(), 3);
     assert!(begin_upload(&budget, SenderKind::Device, 4 * MIB - 1, 4 * MIB).1);
-    let _rest = budget.charge(124 * MIB);
+    let _rest = budget.reserve(124 * MIB);
     assert!(!begin_upload(&budget, SenderKind::Device, 1, MIB).1);
     assert!(begin_upload(&budget, SenderKind::Device, 1, SHORT_BYTES_MAX).1);
 }
@@ -104,7 +104,7 @@ async fn stalled_upload_aborts_sooner_under_contention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_link_progresses_but_trickle_stalls() {
+async fn upload_below_minimum_rate_is_aborted() {
     for (bytes_per_second, expected) in [(50, Ok(())), (1, Err(UploadError::Stalled(30)))] {
         let mut upload = budget(8).upload(SenderKind::Device);
         let send = async {

@@ -20,7 +20,7 @@ use crate::audit::{Actor, Audit};
 use crate::clock;
 use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, OutboxCommand};
 use crate::mq::{self, MqServer};
-use crate::net::{Accepted, Pipe, Stream};
+use crate::net::{AcceptedConnection, Pipe, Stream};
 use crate::schema::{
     BackupReport, BackupRequest, DeviceDiagnosis, HaReport, HealthReport, LastBackup, Listeners, MqscAnswer,
     MqscRequest, NodeRole, Problem, SourceReport, StatusReport, StoreReport,
@@ -41,8 +41,8 @@ pub(crate) struct Backend {
     /// Set if the store is mirrored.
     pub(in crate::service) node: Option<Arc<NodeState>>,
     pub(in crate::service) listeners: Listeners,
-    pub(in crate::service) listening: Arc<OpenListeners>,
-    pub(in crate::service) devices: Arc<ConnectionCount>,
+    pub(in crate::service) open_listeners: Arc<OpenListeners>,
+    pub(in crate::service) device_connections: Arc<ConnectionCount>,
     pub(in crate::service) sources: Arc<Sources>,
     pub(in crate::service) health: HealthMonitor,
     pub(in crate::service) mq_server: Arc<MqServer>,
@@ -56,7 +56,7 @@ pub(crate) struct Backend {
     pub(in crate::service) gateway: String,
     pub(in crate::service) routing: RouteContext,
     pub(in crate::service) reloader: Arc<Reloader>,
-    pub(in crate::service) started: std::time::Instant,
+    pub(in crate::service) started_at: std::time::Instant,
 }
 
 /// Returns a problem for each account file that has become invalid since startup.
@@ -84,15 +84,15 @@ impl AdminService for Backend {
 
     async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), Problem> {
         let core =
-            self.core.ask_with_retry(|responder| Command::Admin(AdminCommand::Status { responder })).await?;
+            self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Status { responder })).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_s: clock::now().instant.duration_since(self.started).as_secs(),
+            uptime_s: clock::now().instant.duration_since(self.started_at).as_secs(),
             listeners: self.listeners.clone(),
             mq_connections: self.mq_server.count.current(),
             mq_connections_total: self.mq_server.count.total(),
-            device_connections: self.devices.current(),
-            device_connections_total: self.devices.total(),
+            device_connections: self.device_connections.current(),
+            device_connections_total: self.device_connections.total(),
             sources: self.source_reports().await?,
             exits: source::exit_reports(&self.chain),
             ..core
@@ -103,7 +103,7 @@ impl AdminService for Backend {
         report.problems.extend(startup::replay_problem(&self.directory));
         report
             .problems
-            .extend(self.reloader.problem().into_iter().chain(self.listening.problem.get().cloned()));
+            .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
         report.problems.extend(account_problems(&self.directory));
         for source in &report.sources {
             if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
@@ -113,7 +113,7 @@ impl AdminService for Backend {
         }
         let core = self.core.query(Core::health).await?;
         let incoming = self.mq_server.incoming.report();
-        let (listening, last_backup) = (self.listening.report(), last_backup::read(&self.directory));
+        let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));
         let health = HealthReport {
             ha: self.ha(),
             listening,
@@ -133,7 +133,8 @@ impl AdminService for Backend {
             let _ = stream.set_nodelay(true);
         }
         let pipe = Pipe::with_own_slot(stream);
-        let accepted = Accepted { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
+        let accepted =
+            AcceptedConnection { pipe, peer, over_limit: None, admin: true, exposed: false, permit: None };
         self.tasks.tracker.spawn(mq::serve(Arc::clone(&self.mq_server), accepted));
     }
 }
@@ -154,13 +155,13 @@ impl Backend {
         // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
         let ticket =
-            self.core.ask_with_retry(|responder| Command::Admin(AdminCommand::Snapshot { responder })).await;
+            self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Snapshot { responder })).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;
         let (node, origin) = (self.ha().map(|ha| ha.own.node), self.origin.clone());
         // The copy runs to completion even if the client disconnects.
         let copied = tokio::task::spawn_blocking(move || {
             let snapshot = Snapshot::from_ticket(ticket, &directory, time_ms)?;
-            let copied = backup_target::refuse_foreign_target(&directory, &request, || Some(origin))
+            let copied = backup_target::ensure_same_store(&directory, &request, || Some(origin))
                 .and_then(|()| snapshot.copy_to(&to, incremental));
             match &copied {
                 Ok(report) => {
@@ -190,7 +191,7 @@ impl Backend {
 
     pub(super) async fn source_reports(&self) -> Result<Vec<SourceReport>, Problem> {
         let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
-        let depths = self.core.ask_with_retry(depths).await?;
+        let depths = self.core.call_with_retry(depths).await?;
         let mut reports = self.sources.reports();
         for report in reports.iter_mut().filter(|report| report.kind == "outbox") {
             if let Some((_, depth)) = depths.iter().find(|(name, _)| *name == report.name) {

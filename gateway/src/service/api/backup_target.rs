@@ -12,7 +12,7 @@ use crate::schema::BackupRequest;
 /// store would overwrite it.
 ///
 /// Finding a backup's owner requires reading all of it, so the target of the last backup is not checked.
-pub(crate) fn refuse_foreign_target(
+pub(crate) fn ensure_same_store(
     directory: &Path,
     BackupRequest { to, incremental }: &BackupRequest,
     own_origin: impl FnOnce() -> Option<Vec<u8>>,

@@ -72,8 +72,9 @@ async fn show(
 async fn re_drive(context: Context, request: ReDriveRequest) -> Result<OperationReport, Problem> {
     let table = Table::for_re_drive(&request.patterns)
         .map_err(|message| Problem::malformed(format!("invalid patterns: {message}")))?;
-    let only = request.id.as_deref().map(message_id).transpose()?;
-    let settings = Settings { table, dry_run: request.dry_run, is_re_drive: true, only, rate_max: None };
+    let msg_id_filter = request.id.as_deref().map(message_id).transpose()?;
+    let settings =
+        Settings { table, dry_run: request.dry_run, is_re_drive: true, msg_id_filter, rate_max: None };
     let run = async {
         let (connection, queue) = connect(&context, request.queue.as_deref()).await?;
         let mut report = Report::default();
@@ -88,7 +89,7 @@ async fn re_drive(context: Context, request: ReDriveRequest) -> Result<Operation
         }
         Ok(OperationReport { done: report.into_lines() })
     };
-    context.audited("re-drive", json!(request), run).await
+    context.run_audited("re-drive", json!(request), run).await
 }
 
 async fn browse(context: &Context, queue: Option<&str>) -> Result<Browser, Problem> {

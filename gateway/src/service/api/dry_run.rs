@@ -12,7 +12,7 @@ use crate::clock;
 use crate::core::{CoreHandle, Delivery};
 use crate::schema::{Problem, RouteReport};
 use crate::settings::Config;
-use crate::source::{Addressing, resolve_delivery};
+use crate::source::{AddressSettings, resolve_delivery};
 
 /// The context that is needed to explain a route.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(in crate::service) struct RouteContext {
     /// The gateway's transmission queue in the embedded queue manager.
     queue: QName,
     /// The patterns of additional transmission queues that the gateway drains.
-    further_queues: Arc<[Pattern]>,
+    extra_queues: Arc<[Pattern]>,
 }
 
 impl RouteContext {
@@ -36,13 +36,13 @@ impl RouteContext {
             names: config.gateway_names(),
             q_mgr: config.queue_manager.name,
             queue: config.transmission_queue(),
-            further_queues: config.further_queue_patterns(),
+            extra_queues: config.extra_queue_patterns(),
         }
     }
 
     /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
-    fn drains(&self, queue: QName) -> bool {
-        queue == self.queue || self.further_queues.iter().any(|pattern| pattern.matches(Name::from(queue)))
+    fn is_source_queue(&self, queue: QName) -> bool {
+        queue == self.queue || self.extra_queues.iter().any(|pattern| pattern.matches(Name::from(queue)))
     }
 
     /// Describes each routing step, and the message's final destination.
@@ -58,7 +58,9 @@ impl RouteContext {
         let found = found.await?;
         let mut steps = found.steps;
         let (queue, q_mgr) = match found.outcome {
-            RouteOutcome::Remote { queue, q_mgr, transmission_queue } if self.drains(transmission_queue) => {
+            RouteOutcome::Remote { queue, q_mgr, transmission_queue }
+                if self.is_source_queue(transmission_queue) =>
+            {
                 steps.push(format!(
                     "The gateway drains {transmission_queue}: the message is for {queue} at {q_mgr}."
                 ));
@@ -96,17 +98,17 @@ impl RouteContext {
             steps.push(format!("After the exits, the message is for {queue} at {q_mgr}."));
         }
         let addressing =
-            Addressing { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
+            AddressSettings { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
         let destination = match resolve_delivery(passed, &addressing, &message, 0) {
             Delivery::Device { device, message } => {
-                let route = self.core.query(move |core| core.device_route(&device)).await?;
+                let route = self.core.query(move |core| core.describe_device_route(&device)).await?;
                 steps.push(format!("{route}."));
                 let recipient = if device.is_class() { "each member of" } else { "device" };
                 format!("queue {} at {recipient} {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;
-                self.core.query(move |core| core.own_queue_route(&queue)).await?
+                self.core.query(move |core| core.describe_gateway_queue_route(&queue)).await?
             }
             Delivery::Undeliverable { reason, detail } => format!("undelivered: {detail} ({reason})"),
             other => format!("{other:?}"),

@@ -15,7 +15,7 @@ use crate::source::{SourceKind, Sources};
 use crate::{clock, telemetry};
 
 /// How long an increase of a counter is reported as a problem.
-const RECENT: Duration = Duration::from_secs(300);
+const RECENT_WINDOW: Duration = Duration::from_secs(300);
 /// The maximum number of channels in the report and the metrics.
 const CHANNELS_MAX: usize = 200;
 /// The maximum number of listed problems of each kind.
@@ -26,10 +26,10 @@ pub(in crate::service) struct HealthMonitor {
     sources: Arc<Sources>,
     certificates: Arc<Certificates>,
     /// Whether the local source is enabled.
-    local: bool,
-    /// The main transmission queue that the local source drains. `further_queues` matches its other queues.
+    local_source_enabled: bool,
+    /// The main transmission queue that the local source drains. `extra_queues` matches its other queues.
     transmission_queue: String,
-    further_queues: Arc<[Pattern]>,
+    extra_queues: Arc<[Pattern]>,
     /// The queues that the gateway's names resolve to.
     gateway_queues: Vec<String>,
     /// Each counter's latest value, and when that value was first seen.
@@ -45,9 +45,9 @@ impl HealthMonitor {
         Self {
             sources,
             certificates,
-            local: config.gateway.local,
+            local_source_enabled: config.gateway.local,
             transmission_queue: config.transmission_queue().to_string(),
-            further_queues: config.further_queue_patterns(),
+            extra_queues: config.extra_queue_patterns(),
             gateway_queues: config.gateway_names().iter().map(ToString::to_string).collect(),
             counters: Mutex::default(),
         }
@@ -72,7 +72,7 @@ impl HealthMonitor {
                 dropped_reports.since_start
             ));
         }
-        self.check_undrained(&outboxes, status, &mut report, &mut problems);
+        self.check_undrained_queues(&outboxes, status, &mut report, &mut problems);
         self.check_resources(&mut report, &mut problems);
         self.check_certificates(&mut report, &mut problems);
         status.problems.extend(problems);
@@ -80,7 +80,7 @@ impl HealthMonitor {
     }
 
     fn check_progress(&self, report: &mut HealthReport, problems: &mut Vec<String>) {
-        for control in self.sources.with_unlisted() {
+        for control in self.sources.iter_including_hidden() {
             let Some(idle) = control.stalled_for() else { continue };
             let (name, kind, seconds) = (control.name(), control.kind().name(), idle.as_secs());
             let suspects = match control.kind() {
@@ -125,7 +125,7 @@ impl HealthMonitor {
                 found.depth, found.name
             ));
         }
-        for control in self.sources.with_unlisted() {
+        for control in self.sources.iter_including_hidden() {
             let (source, count) = (control.report(), control.remote_dead_letters());
             if self.recently_increased(&format!("{} {}", source.name, source.kind), count) {
                 problems.push(format!(
@@ -137,7 +137,7 @@ impl HealthMonitor {
         }
     }
 
-    fn check_undrained(
+    fn check_undrained_queues(
         &self,
         outboxes: &[(String, u64)],
         status: &StatusReport,
@@ -150,8 +150,8 @@ impl HealthMonitor {
         for queue in unread.filter(|queue| queue.name != redrive) {
             let name = Name::from(mq_wire::QName(mq_wire::Chars::truncated(&queue.name)));
             let is_source_queue = queue.name == self.transmission_queue
-                || self.further_queues.iter().any(|further| further.matches(name));
-            let remedy = match (is_source_queue, self.local) {
+                || self.extra_queues.iter().any(|further| further.matches(name));
+            let remedy = match (is_source_queue, self.local_source_enabled) {
                 (true, false) => "set [gateway] local = true",
                 (false, _) if self.gateway_queues.contains(&queue.name) => {
                     "list it in [gateway] further_transmission_queues with local = true"
@@ -168,7 +168,7 @@ impl HealthMonitor {
             }
         }
         for (name, waiting) in outboxes.iter().filter(|(_, waiting)| *waiting > 0) {
-            if !self.sources.named(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
+            if !self.sources.find_by_name(Some(name)).any(|control| control.kind() == SourceKind::Outbox) {
                 report.undrained_messages += waiting;
                 problems.push(format!(
                     "{waiting} messages are in the outbox of source {name}, which nothing drains: configure a [[source]] of that \
@@ -196,8 +196,8 @@ impl HealthMonitor {
                 usage.refused, usage.limit, usage.capacity
             ));
         }
-        if let Some(jump) = clock::jump() {
-            report.clock_jump_s = jump.by_ms / 1_000;
+        if let Some(jump) = clock::pending_jump() {
+            report.clock_jump_s = jump.delta_ms / 1_000;
             problems.push(format!(
                 "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
                  run `mqe-gateway accept-clock` if it is right",
@@ -257,7 +257,7 @@ impl HealthMonitor {
         if seen.0 != value {
             *seen = (value, now);
         }
-        value > 0 && now < seen.1 + RECENT
+        value > 0 && now < seen.1 + RECENT_WINDOW
     }
 }
 
@@ -296,7 +296,7 @@ mod tests {
     async fn counter_increase_is_reported_for_five_minutes() {
         let health = HealthMonitor::new(&Config::default(), Arc::default(), Arc::default());
         assert!(!health.recently_increased("log", 0) && health.recently_increased("log", 3));
-        tokio::time::advance(RECENT).await;
+        tokio::time::advance(RECENT_WINDOW).await;
         assert!(!health.recently_increased("log", 3) && health.recently_increased("log", 4));
     }
 }

@@ -14,8 +14,8 @@ use store::Id;
 use tokio::sync::oneshot;
 
 use crate::core::{
-    Command, CoreHandle, InspectedMessage, Inspection, Lane, Listing, MessageOperation, MessageOwner,
-    Stopped, read,
+    Command, CoreHandle, DeviceListBuilder, InspectCommand, InspectedMessage, Lane, MessageOperation,
+    MessageOwner, Stopped, read,
 };
 use crate::schema::Problem;
 use crate::schema::{
@@ -31,9 +31,9 @@ const PAGE_BYTES_MAX: u64 = 64 << 20;
 pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
     // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
     let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
-    let list = Box::new(Listing::new(query, clock::now().wall_ms)?);
-    let command = |responder| Command::Inspect(Inspection::Devices { list: list.clone(), responder });
-    Ok(core.ask_with_retry(command).await?.page())
+    let list = Box::new(DeviceListBuilder::new(query, clock::now().wall_ms)?);
+    let command = |responder| Command::Inspect(InspectCommand::Devices { list: list.clone(), responder });
+    Ok(core.call_with_retry(command).await?.into_page())
 }
 
 pub(in crate::service) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
@@ -136,10 +136,10 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
         ))
     })?;
     let core = &core.live_connection().await?;
-    let search = inspect(core, |responder| Inspection::History { search, responder }).await;
+    let search = inspect(core, |responder| InspectCommand::History { search, responder }).await;
     let search =
         search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
-    let found = inspect_durably(core, |responder| Inspection::Trace { search, responder }).await?;
+    let found = inspect_when_durable(core, |responder| InspectCommand::Trace { search, responder }).await?;
     let held_for = match key.filter(|_| found.events.is_empty()) {
         Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
@@ -161,19 +161,19 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
 
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
 async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceName>, Stopped> {
-    let mut after = None;
+    let mut cursor = None;
     while let Some((name, has_message)) =
-        inspect(core, |responder| Inspection::FindOwner { key, after, responder }).await?
+        inspect(core, |responder| InspectCommand::FindOwner { key, cursor, responder }).await?
     {
         if has_message {
             return Ok(Some(name));
         }
-        after = Some(name);
+        cursor = Some(name);
     }
-    let lookup = inspect(core, |responder| Inspection::SearchIndex { key, responder }).await?;
+    let lookup = inspect(core, |responder| InspectCommand::SearchIndex { key, responder }).await?;
     match system::blocking(|| lookup?.read()).await.ok().flatten() {
         Some(candidates) => {
-            inspect(core, |responder| Inspection::IndexedOwner { candidates, responder }).await
+            inspect(core, |responder| InspectCommand::FindDeviceInIndex { candidates, responder }).await
         }
         None => Ok(None),
     }
@@ -181,9 +181,9 @@ async fn find_device(core: &CoreHandle, key: TraceKey) -> Result<Option<DeviceNa
 
 async fn inspect<T>(
     core: &CoreHandle,
-    inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
+    inspection: impl FnOnce(oneshot::Sender<T>) -> InspectCommand,
 ) -> Result<T, Stopped> {
-    core.ask(Lane::Control, |answer| Command::Inspect(inspection(answer))).await
+    core.call(Lane::Control, |answer| Command::Inspect(inspection(answer))).await
 }
 
 /// Returns the name of an event, and its reason code.
@@ -216,18 +216,18 @@ async fn inspect_entries<T>(
     device: MessageOwner,
     work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> MessageOperation,
 ) -> Result<T, Problem> {
-    inspect_durably(core, |answer| Inspection::Messages { device, operation: work(answer) }).await?
+    inspect_when_durable(core, |answer| InspectCommand::Messages { device, operation: work(answer) }).await?
 }
 
 /// Runs an inspection, and returns its result once the state that it reflects is durable.
-async fn inspect_durably<T>(
+async fn inspect_when_durable<T>(
     core: &CoreHandle,
-    inspection: impl FnOnce(oneshot::Sender<T>) -> Inspection,
+    inspection: impl FnOnce(oneshot::Sender<T>) -> InspectCommand,
 ) -> Result<T, Stopped> {
     let core = core.live_connection().await?;
     let answer = inspect(&core, inspection).await?;
-    let position = inspect(&core, |answer| Inspection::Position { responder: answer }).await?;
-    core.durable(Some(position)).await.map_err(|_| Stopped)?;
+    let position = inspect(&core, |answer| InspectCommand::Position { responder: answer }).await?;
+    core.wait_durable(Some(position)).await.map_err(|_| Stopped)?;
     Ok(answer)
 }
 

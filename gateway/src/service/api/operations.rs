@@ -8,7 +8,9 @@ use store::Position;
 use super::backend::Backend;
 use super::messages;
 use crate::channels::{self, ResolveRequest};
-use crate::core::{AdminCommand, Change, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand};
+use crate::core::{
+    AdminCommand, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand, StateMutation,
+};
 use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
 use crate::source::{DesiredState, SourceControl, SourceKind};
 
@@ -16,16 +18,16 @@ use crate::source::{DesiredState, SourceControl, SourceKind};
 type Effects = Result<Vec<String>, Problem>;
 
 /// An operation that has been applied, but may not be durable yet.
-pub(in crate::service) struct Applied {
+pub(in crate::service) struct AppliedOperation {
     pub(in crate::service) report: OperationReport,
     pending: Option<(CoreHandle, Position)>,
 }
 
-impl Applied {
+impl AppliedOperation {
     /// Waits until this operation, and every earlier one, is durable.
-    pub(in crate::service) async fn durable(self) -> Result<OperationReport, Problem> {
+    pub(in crate::service) async fn wait_until_durable(self) -> Result<OperationReport, Problem> {
         if let Some((core, position)) = self.pending {
-            core.durable(Some(position)).await?;
+            core.wait_durable(Some(position)).await?;
         }
         Ok(self.report)
     }
@@ -34,16 +36,19 @@ impl Applied {
 impl Backend {
     /// Performs an operation. It is durable when this returns.
     pub(crate) async fn operate(&self, operation: Operation) -> Result<OperationReport, Problem> {
-        apply(self, operation).await?.durable().await
+        apply(self, operation).await?.wait_until_durable().await
     }
 }
 
-pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -> Result<Applied, Problem> {
+pub(in crate::service) async fn apply(
+    backend: &Backend,
+    operation: Operation,
+) -> Result<AppliedOperation, Problem> {
     let finished =
-        |summary: Effects| Ok(Applied { report: OperationReport { done: summary? }, pending: None });
+        |summary: Effects| Ok(AppliedOperation { report: OperationReport { done: summary? }, pending: None });
     let change = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            let recovery = Recovery { new_queue_manager, outbox };
+            let recovery = RecoveryOptions { new_queue_manager, outbox };
             return finished(control_source(backend, name.as_deref(), act, recovery, false).await);
         }
         Operation::Reload { remove, dry_run } => return finished(reload(backend, remove, dry_run).await),
@@ -60,51 +65,59 @@ pub(in crate::service) async fn apply(backend: &Backend, operation: Operation) -
             return finished(remove_message(backend, &device, id, force, false).await);
         }
         Operation::DropEntry { source, entry } => {
-            Change::new(move |core, turn| core.drop_entry(&source, &entry, turn))
+            StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
         }
         Operation::Park { act, device } => {
-            Change::new(move |core, turn| core.change_parked(act, device.as_deref(), turn))
+            StateMutation::new(move |core, turn| core.release_or_purge_parked(act, device.as_deref(), turn))
         }
-        Operation::PurgeDevice { device } => Change::new(move |core, turn| core.purge_device(&device, turn)),
-        Operation::AddDevice { device } => Change::new(move |core, turn| core.add_device(&device, turn)),
+        Operation::PurgeDevice { device } => {
+            StateMutation::new(move |core, turn| core.purge_device(&device, turn))
+        }
+        Operation::AddDevice { device } => {
+            StateMutation::new(move |core, turn| core.add_device(&device, turn))
+        }
         Operation::EnrolDevices { devices } => {
-            Change::new(move |core, turn| core.enrol_devices(&devices, turn))
+            StateMutation::new(move |core, turn| core.enrol_devices(&devices, turn))
         }
         Operation::RotateTokens { devices, at_once } => {
-            Change::new(move |core, turn| core.rotate_tokens(&devices, at_once, turn))
+            StateMutation::new(move |core, turn| core.rotate_tokens(&devices, at_once, turn))
         }
         Operation::RevokeDevice { device } => {
-            Change::new(move |core, turn| core.revoke_device(&device, turn))
+            StateMutation::new(move |core, turn| core.revoke_device(&device, turn))
         }
         Operation::DisableDevice { device, intake } => {
-            Change::new(move |core, turn| core.set_device_disabled(&device, Some(intake), turn))
+            StateMutation::new(move |core, turn| core.set_device_disabled(&device, Some(intake), turn))
         }
         Operation::EnableDevice { device } => {
-            Change::new(move |core, turn| core.set_device_disabled(&device, None, turn))
+            StateMutation::new(move |core, turn| core.set_device_disabled(&device, None, turn))
         }
         Operation::PauseDevice { device } => {
-            Change::new(move |core, turn| core.pause_device(&device, true, turn))
+            StateMutation::new(move |core, turn| core.pause_device(&device, true, turn))
         }
         Operation::ResumeDevice { device } => {
-            Change::new(move |core, turn| core.pause_device(&device, false, turn))
+            StateMutation::new(move |core, turn| core.pause_device(&device, false, turn))
         }
         Operation::RemoveDevice { device, mode, force } => {
-            Change::new(move |core, turn| core.remove_device(&device, mode, force, turn))
+            StateMutation::new(move |core, turn| core.remove_device(&device, mode, force, turn))
         }
         Operation::MoveDevice { device, to: MoveTarget::Peer(to) } => {
-            Change::new(move |core, turn| core.move_device(&device, &to, turn))
+            StateMutation::new(move |core, turn| core.move_device(&device, &to, turn))
         }
         Operation::MoveDevice { device, to: MoveTarget::Adopt } => {
-            Change::new(move |core, turn| core.adopt_device(&device, turn))
+            StateMutation::new(move |core, turn| core.adopt_device(&device, turn))
         }
-        Operation::AbandonMove { device } => Change::new(move |core, turn| core.abandon_move(&device, turn)),
-        Operation::ResetDevice { device } => Change::new(move |core, turn| core.reset_device(&device, turn)),
+        Operation::AbandonMove { device } => {
+            StateMutation::new(move |core, turn| core.abandon_move(&device, turn))
+        }
+        Operation::ResetDevice { device } => {
+            StateMutation::new(move |core, turn| core.reset_device(&device, turn))
+        }
     };
     let core = backend.core.live_connection().await?;
     let (summary, position) = core
-        .ask(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
+        .call(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
         .await?;
-    Ok(Applied { report: OperationReport { done: summary? }, pending: Some((core, position)) })
+    Ok(AppliedOperation { report: OperationReport { done: summary? }, pending: Some((core, position)) })
 }
 
 /// Returns the effects that an operation would have, or the reason it would be refused. Changes nothing.
@@ -115,7 +128,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
     };
     let prediction: Prediction = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
-            let recovery = Recovery { new_queue_manager, outbox };
+            let recovery = RecoveryOptions { new_queue_manager, outbox };
             return control_source(backend, name.as_deref(), act, recovery, true).await;
         }
         Operation::Reload { remove, .. } => return reload(backend, remove, true).await,
@@ -188,7 +201,7 @@ async fn remove_message(backend: &Backend, device: &str, id: String, force: bool
 
 /// An operator's decisions on how to resolve the in-doubt batches of a stopped source.
 #[derive(Clone, Copy)]
-struct Recovery {
+struct RecoveryOptions {
     new_queue_manager: bool,
     outbox: Option<ClearedOutbox>,
 }
@@ -197,10 +210,10 @@ async fn control_source(
     backend: &Backend,
     name: Option<&str>,
     act: SourceAct,
-    recovery @ Recovery { new_queue_manager, outbox }: Recovery,
+    recovery @ RecoveryOptions { new_queue_manager, outbox }: RecoveryOptions,
     dry_run: bool,
 ) -> Effects {
-    let controls: Vec<_> = backend.sources.named(name).collect();
+    let controls: Vec<_> = backend.sources.find_by_name(name).collect();
     if controls.is_empty() {
         let known: Vec<String> = backend.sources.all().map(|control| control.name()).collect();
         return Err(Problem::refused(format!(
@@ -247,7 +260,7 @@ async fn control_source(
     Ok(summary)
 }
 
-async fn predict_recovery(backend: &Backend, name: &str, recovery: Recovery) -> Effects {
+async fn predict_recovery(backend: &Backend, name: &str, recovery: RecoveryOptions) -> Effects {
     let source = name.to_owned();
     let puts = backend.core.query(move |core| core.puts_in_doubt(&source).len()).await?;
     let outbox = recovery.outbox.map(|outbox| {
@@ -262,7 +275,7 @@ async fn predict_recovery(backend: &Backend, name: &str, recovery: Recovery) -> 
 async fn apply_recovery(
     backend: &Backend,
     name: &str,
-    Recovery { new_queue_manager, outbox }: Recovery,
+    RecoveryOptions { new_queue_manager, outbox }: RecoveryOptions,
 ) -> Effects {
     let core = backend.core.live_connection().await?;
     let (mut summary, source) = (Vec::new(), name.to_owned());
@@ -272,18 +285,18 @@ async fn apply_recovery(
         let cleared = |responder| Command::Outbox {
             command: OutboxCommand::ResolveInDoubt { source, drained, responder },
         };
-        let (puts, position) = core.ask(Lane::Control, cleared).await?;
+        let (puts, position) = core.call(Lane::Control, cleared).await?;
         after_durable = Some(position);
         let description = if drained { "are treated as delivered" } else { "will be put again" };
         summary.push(format!("{puts} puts in the outbox for {name} {description}"));
     }
     if new_queue_manager {
         let replaced = |responder| Command::Outbox { command: OutboxCommand::Replaced { source, responder } };
-        after_durable = Some(core.ask(Lane::Control, replaced).await?);
+        after_durable = Some(core.call(Lane::Control, replaced).await?);
         summary
             .push(format!("source {name} was reset and will accept the next queue manager it connects to"));
     }
-    core.durable(after_durable).await?;
+    core.wait_durable(after_durable).await?;
     summary.iter().for_each(|line| tracing::warn!(what = line, "operator action"));
     Ok(summary)
 }

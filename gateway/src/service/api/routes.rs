@@ -111,7 +111,7 @@ async fn index(context: Context, _: NoParams, _: NoParams) -> Response<IndexRepo
 }
 
 async fn backup(context: Context, request: BackupRequest) -> Response<BackupReport> {
-    context.audited("backup", json!(request), async { Ok(context.backend.backup(request).await?) }).await
+    context.run_audited("backup", json!(request), async { Ok(context.backend.backup(request).await?) }).await
 }
 
 async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<Page<DeviceReport>> {
@@ -175,7 +175,7 @@ async fn parked_message(context: Context, path: MessagePath, _: NoParams) -> Res
 
 async fn mqsc(context: Context, request: MqscRequest) -> Response<MqscAnswer> {
     context.authorize_mqsc(&request)?;
-    context.backend.mqsc(&request, context.who).await
+    context.backend.mqsc(&request, context.actor).await
 }
 
 async fn display(
@@ -197,7 +197,7 @@ async fn explain_trigger(context: Context, _: NoParams, query: QueueQuery) -> Re
 
 async fn operate(context: Context, operation: Operation) -> Response<OperationReport> {
     let (action, details) = action_and_details(&operation);
-    context.audited(&action, details, context.backend.operate(operation)).await
+    context.run_audited(&action, details, context.backend.operate(operation)).await
 }
 
 async fn predict(context: Context, operation: Operation) -> Response<OperationReport> {
@@ -208,8 +208,8 @@ async fn accept_clock(context: Context, _: NoParams) -> Response<OperationReport
     let accept = async {
         let jump = clock::accept_jump()
             .ok_or_else(|| Problem::refused("the system clock has not jumped: there is nothing to accept"))?;
-        let done = format!("accepted the system clock jump of {:+} s", jump.by_ms / 1_000);
+        let done = format!("accepted the system clock jump of {:+} s", jump.delta_ms / 1_000);
         Ok(OperationReport { done: vec![done] })
     };
-    context.audited("accept-clock", Value::Null, accept).await
+    context.run_audited("accept-clock", Value::Null, accept).await
 }

@@ -12,7 +12,7 @@ use crate::schema::{Problem, TriggerConditionReport, TriggerPastReport, TriggerR
 pub(in crate::service) async fn explain(backend: &Backend, queue: &str) -> Result<TriggerReport, Problem> {
     let name = QName::new(queue).map_err(Problem::malformed)?;
     let command = |responder| Command::Object(ObjectCommand::ExplainTrigger { queue: name, responder });
-    let explained = backend.core.ask_with_retry(command).await?;
+    let explained = backend.core.call_with_retry(command).await?;
     let explained =
         explained.map_err(|reason| Problem::from_reason(reason, format!("queue {name}: {reason}")))?;
     Ok(TriggerReport {

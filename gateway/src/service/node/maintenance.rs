@@ -18,7 +18,7 @@ use crate::{admin, clock};
 
 /// The number of maintenance runs between digest updates, which have to reread the configuration and its
 /// files.
-const DIGEST_ROUNDS: u64 = 60;
+const DIGEST_INTERVAL_TICKS: u64 = 60;
 
 /// A handle that stops the maintenance thread when it is dropped.
 pub(super) struct MaintenanceHandle(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
@@ -28,11 +28,12 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> 
     let run = move || {
         let mut is_connected = false;
         for number in 0_u64.. {
-            if number.is_multiple_of(DIGEST_ROUNDS) {
+            if number.is_multiple_of(DIGEST_INTERVAL_TICKS) {
                 update_digests(&state);
             }
             // Log at debug level only, because the watcher or the lease already reports database failures.
-            let outcome = run_round(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
+            let outcome =
+                run_maintenance(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
             is_connected = outcome.is_ok();
             if stopped.recv_timeout(state.lease_time() / 10) != Err(RecvTimeoutError::Timeout) {
                 break;
@@ -63,7 +64,7 @@ fn update_digests(state: &NodeState) {
     state.edit_report(|report| report.own.digests = digests);
 }
 
-fn run_round(state: &NodeState, database: &Database) -> anyhow::Result<()> {
+fn run_maintenance(state: &NodeState, database: &Database) -> anyhow::Result<()> {
     let directory = &state.config().store.directory;
     let last = last_backup::read(directory);
     state.edit_report(|report| report.own.last_backup = last);

@@ -18,10 +18,10 @@ pub(in crate::service) struct NodeState {
     lease_time: Duration,
     /// The TLS connector for the database, which is kept across role changes.
     connector: Option<mqe_tls::Connector>,
-    current: Mutex<Current>,
+    current: Mutex<NodeStateInner>,
 }
 
-struct Current {
+struct NodeStateInner {
     config: Arc<Config>,
     report: HaReport,
     lease: Option<Arc<Lease>>,
@@ -34,13 +34,13 @@ impl NodeState {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
-        let current = Current { config: Arc::new(config), report, lease: None, is_serving: false };
+        let current = NodeStateInner { config: Arc::new(config), report, lease: None, is_serving: false };
         Ok(Self { invocation, check, lease_time, connector, current: current.into() })
     }
 
     /// Prepares a connection to the database.
     pub(super) fn database(&self) -> anyhow::Result<pg_mirror::Database> {
-        ha::database_with(&self.config(), self.connector.clone())
+        ha::database_with_connector(&self.config(), self.connector.clone())
     }
 
     /// Includes the certificates for the database in reloads and in `status`.
@@ -145,7 +145,7 @@ impl NodeState {
         report
     }
 
-    fn lock(&self) -> MutexGuard<'_, Current> {
+    fn lock(&self) -> MutexGuard<'_, NodeStateInner> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

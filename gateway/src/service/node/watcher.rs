@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use pg_mirror::Database;
-use store::mirror::{Active, Head, LeaseEnd, LeaseOptions, Mirror, Replica, ReplicaError, State, is_replica};
+use store::mirror::{
+    ActiveReplica, Head, LeaseEndReason, LeaseOptions, Mirror, Replica, ReplicaError, State, is_replica,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::NodeState;
@@ -18,7 +20,7 @@ pub(super) struct Watcher {
     database: Arc<Database>,
     replica: Option<Replica>,
     /// The last head that was read, and the time since which it has not changed.
-    unchanged: Option<(Head, Instant)>,
+    last_head: Option<(Head, Instant)>,
     /// The earliest time for a takeover. After a local disk failure, a node waits so that other nodes can
     /// take over first.
     not_before: Instant,
@@ -40,7 +42,7 @@ impl Watcher {
             state,
             database,
             replica: None,
-            unchanged: None,
+            last_head: None,
             not_before,
             accounts_read_at: None,
             takeover_blocker: None,
@@ -63,9 +65,9 @@ impl Watcher {
         Ok(self.replica.insert(replica))
     }
 
-    pub(super) fn on_step_down(&mut self, end: &LeaseEnd) {
+    pub(super) fn on_step_down(&mut self, end: &LeaseEndReason) {
         self.state.edit_report(|report| report.own.problem = Some(end.to_string()));
-        if matches!(end, LeaseEnd::LocalDisk(_)) {
+        if matches!(end, LeaseEndReason::LocalDisk(_)) {
             self.not_before = clock::now().instant + self.state.lease_time();
         }
     }
@@ -75,8 +77,8 @@ impl Watcher {
     pub(super) fn follow_until_takeover(
         &mut self,
         stop: &CancellationToken,
-    ) -> anyhow::Result<Option<Active>> {
-        self.unchanged = None;
+    ) -> anyhow::Result<Option<ActiveReplica>> {
+        self.last_head = None;
         while !stop.is_cancelled() {
             let pause = match self.poll_once(stop) {
                 Ok(Some(active)) => return Ok(Some(active)),
@@ -95,11 +97,11 @@ impl Watcher {
         Ok(None)
     }
 
-    fn poll_once(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<Active>> {
-        let (started, before) = (clock::now().instant, self.unchanged.take());
+    fn poll_once(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<ActiveReplica>> {
+        let (started, before) = (clock::now().instant, self.last_head.take());
         let (head, is_complete) = self.follow(stop)?;
         let since = before.filter(|(earlier, _)| *earlier == head).map_or(started, |(_, since)| since);
-        self.unchanged = Some((head.clone(), since));
+        self.last_head = Some((head.clone(), since));
         anyhow::ensure!(
             is_complete || since == started || stop.is_cancelled(),
             "a file in the database is incomplete"
@@ -131,7 +133,7 @@ impl Watcher {
             database.create(State::Live)?;
             // Do not upload this directory's accounts to another gateway's schema, or during an import.
             if database.head()?.state == State::Live {
-                accounts::join(&database, directory)?;
+                accounts::upload_on_join(&database, directory)?;
                 accounts::download(&database, directory, &|| true)?;
             }
         }

@@ -21,16 +21,16 @@ use mq_wire::{
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::pcf::Responses;
 use mqsc::{Command as MqscCommand, Outcome};
-use qmgr::{LockOwner, PutContext, Putter, QueueManager, Rights, UnitPut};
+use qmgr::{LockOwner, PutContext, PutIdentity, QueueManager, Rights, TransactionalPut};
 use store::{BodyFile, Id};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::execute::{self, DisplaySteps};
+use super::execute::{self, IncrementalDisplay};
 use crate::audit::Actor;
 use crate::clock;
 use crate::core::{
-    BatchLimits, Bodies, Command, CoreHandle, Delivery, Exchange, Lane, LockedBody, MessageKey,
+    BatchLimits, BodyBudget, Command, CoreHandle, Delivery, Lane, LockedBody, MessageKey, ReplaceMessages,
     SourceCommand, Stopped, Transfer, read,
 };
 
@@ -52,7 +52,7 @@ const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 
 pub(crate) struct CommandServer {
     pub(crate) core: CoreHandle,
-    pub(crate) bodies: Bodies,
+    pub(crate) bodies: BodyBudget,
     /// Notified when a command arrives, and when the command server should start.
     pub(crate) command_arrived: Arc<Notify>,
     pub(crate) certificates: Arc<crate::net::Certificates>,
@@ -79,7 +79,7 @@ impl CommandServer {
             // If the core has restarted, its message locks are gone, so there is nothing to unlock.
             if self.serve(&core).await.is_ok() {
                 let _ = core
-                    .send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }))
+                    .send(Lane::Completion, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER }))
                     .await;
             }
         }
@@ -96,7 +96,7 @@ impl CommandServer {
                     responder,
                 })
             };
-            let retry = match core.ask(Lane::Control, next).await? {
+            let retry = match core.call(Lane::Control, next).await? {
                 Ok(locked) if !locked.is_empty() => {
                     for locked in locked {
                         self.handle_message(core, locked).await?;
@@ -114,7 +114,7 @@ impl CommandServer {
             };
             tokio::select! {
                 () = self.stop.cancelled() => return Ok(()),
-                () = core.ended() => return Err(Stopped),
+                () = core.wait_for_journal_failure() => return Err(Stopped),
                 () = self.command_arrived.notified() => {}
                 () = clock::sleep_until(retry) => {}
             }
@@ -164,7 +164,7 @@ impl CommandServer {
         let user = responder.request.md.user_identifier;
         tracing::debug!(%user, %command, "command message received");
         let outcome = if let MqscCommand::Display(display) = command {
-            let mut steps = DisplaySteps::new(core, display, None).for_user(user);
+            let mut steps = IncrementalDisplay::new(core, display, None).for_user(user);
             while let Some(objects) = steps.next().await? {
                 if !responder.send_partial(responses.push_objects(&objects)).await? {
                     // The reply-to queue refuses responses, so abandon the DISPLAY.
@@ -178,7 +178,7 @@ impl CommandServer {
                 &self.certificates,
                 command,
                 Some(user),
-                Actor::named("command-server", user),
+                Actor::with_name("command-server", user),
             )
             .await?
         };
@@ -205,7 +205,7 @@ impl CommandServer {
                     responder,
                 })
             };
-            if core.ask(Lane::Complete, transfer_command).await?.remaining.is_empty() {
+            if core.call(Lane::Completion, transfer_command).await?.remaining.is_empty() {
                 return Ok(());
             }
             tracing::warn!("the dead-letter queue refused the message; discarding it");
@@ -302,7 +302,7 @@ impl Responder<'_> {
         let (queue, q_mgr) = (self.request.md.reply_to_q, self.request.md.reply_to_q_mgr);
         let put = |answer: &Message| {
             let md = self.request.reply_md();
-            (UnitPut { queue, q_mgr, md, body: answer.encode(CODING) }, None)
+            (TransactionalPut { queue, q_mgr, md, body: answer.encode(CODING) }, None)
         };
         let puts: Vec<_> = responses.iter().map(put).collect();
         let to_delete = if is_last { vec![self.request.id] } else { Vec::new() };
@@ -330,10 +330,10 @@ impl Responder<'_> {
     async fn exchange(
         &self,
         to_delete: Vec<Id>,
-        puts: Vec<(UnitPut, Option<BodyFile>)>,
+        puts: Vec<(TransactionalPut, Option<BodyFile>)>,
         dead_letter_on_refusal: bool,
     ) -> Result<Result<store::Position, Reason>, Stopped> {
-        let putter = Putter {
+        let putter = PutIdentity {
             user: UserId::BLANK,
             appl_name: ApplName::truncated("command server"),
             appl_type: ApplType::QMGR,
@@ -341,7 +341,7 @@ impl Responder<'_> {
             context: PutContext::SetIdentity,
         };
         let requested_by = Some(self.request.md.user_identifier);
-        let exchange = Box::new(Exchange {
+        let exchange = Box::new(ReplaceMessages {
             lock_owner: LOCK_OWNER,
             to_delete,
             putter,
@@ -350,7 +350,9 @@ impl Responder<'_> {
             dead_letter_on_refusal,
         });
         self.core
-            .ask(Lane::Complete, |responder| Command::Source(SourceCommand::Exchange { exchange, responder }))
+            .call(Lane::Completion, |responder| {
+                Command::Source(SourceCommand::ReplaceMessages { exchange, responder })
+            })
             .await
     }
 }

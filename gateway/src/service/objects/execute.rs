@@ -7,8 +7,9 @@ use std::sync::Arc;
 use mq_wire::UserId;
 use mqe_exits::channel::AllowPartners;
 use mqsc::{
-    Alter, Attribute, Attributes, Command as MqscCommand, Define, Display, DisplayedObject, Effect, Keyword,
-    Kinds, ObjectKind, Outcome, Pattern, Refusal, Show, SyntaxErrorKind, Unmatchable,
+    Alter, Attribute, AttributeSelection, Attributes, Command as MqscCommand, Define, Display,
+    DisplayedObject, Effect, Keyword, Kinds, ObjectKind, Outcome, Pattern, Refusal, SyntaxErrorKind,
+    UnmatchableValue,
 };
 
 use qmgr::DisplayCursor;
@@ -46,7 +47,7 @@ pub(crate) async fn run(
     let after = request.after.as_deref().map(str::parse).transpose().map_err(Problem::refused)?;
     let (note, mut text) = (not_enforced_note(core, &command), String::new());
     let outcome = if let MqscCommand::Display(display) = command {
-        let mut steps = DisplaySteps::new(core, display, after);
+        let mut steps = IncrementalDisplay::new(core, display, after);
         while let Some(objects) = steps.next().await? {
             for chunk in objects.chunks(PRINTED_OBJECTS_MAX) {
                 if !text.is_empty() {
@@ -54,7 +55,7 @@ pub(crate) async fn run(
                 }
                 text.extend(chunk.iter().map(mqsc::print_object));
             }
-            if let Some(after) = steps.after().filter(|_| text.len() >= RESPONSE_TEXT_BYTES) {
+            if let Some(after) = steps.next_cursor().filter(|_| text.len() >= RESPONSE_TEXT_BYTES) {
                 return Ok(MqscAnswer { text, failed: false, after: Some(after.to_string()) });
             }
         }
@@ -75,7 +76,7 @@ pub(crate) async fn run(
         _ => None,
     };
     if let Some((kinds, name)) = missing
-        && let Ok(Some(other)) = core.query(move |core| core.object_in_other_case(kinds, name)).await
+        && let Ok(Some(other)) = core.query(move |core| core.find_object_ignoring_case(kinds, name)).await
     {
         text.push_str(&format!(
             "Did you mean '{other}'? Names are case-sensitive, and folded to upper case unless quoted.\n"
@@ -114,7 +115,7 @@ pub(in crate::service) async fn display(
         Some((word, value)) => (word.to_owned(), value.trim().to_owned()),
         None => (item.clone(), String::new()),
     };
-    let (mut steps, mut items) = (DisplaySteps::new(core, display, after), Vec::new());
+    let (mut steps, mut items) = (IncrementalDisplay::new(core, display, after), Vec::new());
     while items.len() < PAGE_OBJECTS
         && let Some(objects) = steps.next().await?
     {
@@ -122,7 +123,7 @@ pub(in crate::service) async fn display(
             objects.iter().map(|object| mqsc::displayed_items(object).iter().map(attribute).collect()),
         );
     }
-    Ok(Page { items, next: steps.after().map(|after| after.to_string()) })
+    Ok(Page { items, next: steps.next_cursor().map(|after| after.to_string()) })
 }
 
 /// Executes and audits any command except DISPLAY, with the authority of `user`, or as an administrator if
@@ -139,7 +140,7 @@ pub(crate) async fn execute(
     let mut outcome = match apply(core, command, user).await {
         Ok(outcome) => outcome,
         Err(stopped) => {
-            core.audit().record_unsynced(entry.unknown(Problem::from(stopped))).await;
+            core.audit().record_unsynced(entry.mark_outcome_unknown(Problem::from(stopped))).await;
             return Err(stopped);
         }
     };
@@ -156,8 +157,8 @@ pub(crate) async fn execute(
     // The audit entry is not synced, because scripts have thousands of commands and each already waits for
     // the journal.
     match outcome {
-        Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.refused(reason())),
-        Outcome::Failed(_) => core.audit().record_unsynced(entry.refused(reason())).await,
+        Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.mark_refused(reason())),
+        Outcome::Failed(_) => core.audit().record_unsynced(entry.mark_refused(reason())).await,
         _ => core.audit().record_unsynced(entry).await,
     }
     Ok(outcome)
@@ -175,8 +176,8 @@ pub(in crate::service) async fn apply(
         Some(user) => Command::Object(ObjectCommand::MqscAs { user, command, responder }),
         None => Command::Object(ObjectCommand::Mqsc { command, responder }),
     };
-    let MqscResult { outcome, after_durable } = core.ask(Lane::Control, ask).await?;
-    core.durable(after_durable).await.map_err(|_| Stopped)?;
+    let MqscResult { outcome, after_durable } = core.call(Lane::Control, ask).await?;
+    core.wait_durable(after_durable).await.map_err(|_| Stopped)?;
     match moves {
         Some((from, to)) if !matches!(outcome, Outcome::Failed(_)) => {
             move_messages(core, from, to, outcome).await
@@ -186,7 +187,7 @@ pub(in crate::service) async fn apply(
 }
 
 /// A DISPLAY that runs in steps, so that it neither blocks applications nor holds many objects in memory.
-pub(crate) struct DisplaySteps<'a> {
+pub(crate) struct IncrementalDisplay<'a> {
     core: &'a CoreHandle,
     display: Arc<Display>,
     /// The user whose authority limits the result, or `None` for an administrator.
@@ -196,7 +197,7 @@ pub(crate) struct DisplaySteps<'a> {
     found: bool,
 }
 
-impl<'a> DisplaySteps<'a> {
+impl<'a> IncrementalDisplay<'a> {
     /// Starts a DISPLAY at the beginning, or after the cursor `after`.
     pub(crate) fn new(core: &'a CoreHandle, display: Display, after: Option<DisplayCursor>) -> Self {
         Self { core, display: Arc::new(display), user: None, found: after.is_some(), next: Some(after) }
@@ -208,7 +209,7 @@ impl<'a> DisplaySteps<'a> {
     }
 
     /// Returns the cursor from which to continue, if there is one.
-    fn after(&self) -> Option<DisplayCursor> {
+    fn next_cursor(&self) -> Option<DisplayCursor> {
         self.next.flatten()
     }
 
@@ -218,21 +219,21 @@ impl<'a> DisplaySteps<'a> {
             return Ok(None);
         }
         let (mut objects, mut after_durable) = (Vec::new(), None);
-        while let Some(after) = self.next.take_if(|_| objects.len() < BATCH_OBJECTS) {
+        while let Some(cursor) = self.next.take_if(|_| objects.len() < BATCH_OBJECTS) {
             let (display, user) = (Arc::clone(&self.display), self.user);
             let page: DisplayPage = self
                 .core
-                .ask(Lane::Control, |responder| {
-                    Command::Object(ObjectCommand::DisplayStep { display, user, after, responder })
+                .call(Lane::Control, |responder| {
+                    Command::Object(ObjectCommand::DisplayStep { display, user, cursor, responder })
                 })
                 .await?;
             objects.extend(page.objects);
-            (self.next, after_durable) = (page.after.map(Some), after_durable.max(page.after_durable));
+            (self.next, after_durable) = (page.next_cursor.map(Some), after_durable.max(page.after_durable));
             if self.next.is_some() {
                 yield_thread_and_task().await;
             }
         }
-        self.core.durable(after_durable).await.map_err(|_| Stopped)?;
+        self.core.wait_durable(after_durable).await.map_err(|_| Stopped)?;
         self.found |= !objects.is_empty();
         Ok(Some(objects))
     }
@@ -262,7 +263,11 @@ pub(crate) async fn definitions(
 ) -> Result<String, Stopped> {
     let mut text = String::new();
     for kind in kinds.iter() {
-        let mut steps = DisplaySteps::new(core, Display::new(Kinds::of(&[kind]), pattern, Show::All), None);
+        let mut steps = IncrementalDisplay::new(
+            core,
+            Display::new(Kinds::of(&[kind]), pattern, AttributeSelection::All),
+            None,
+        );
         while let Some(objects) = steps.next().await? {
             for object in objects {
                 let attributes: Attributes = object.attributes.into_iter().collect();
@@ -297,7 +302,7 @@ pub(crate) fn not_enforced_note(core: &CoreHandle, command: &MqscCommand) -> Str
         return format!("Accepted, not enforced: {reason}.\n");
     }
     let unmatchable =
-        Unmatchable::in_command(command).map(|found| format!("Accepted, not enforced: {found}.\n"));
+        UnmatchableValue::in_command(command).map(|found| format!("Accepted, not enforced: {found}.\n"));
     let mut text = unmatchable.unwrap_or_default();
     for effect in [Effect::Never, Effect::Later, Effect::IfAllowed] {
         let words: Vec<_> =

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqmd, Mqtm, OpenOptions, QName, Reader, Reason};
 use tokio_util::sync::CancellationToken;
 
-use crate::core::{Application, Bodies, Command, CoreHandle, Lane, ObjectCommand};
+use crate::core::{Application, BodyBudget, Command, CoreHandle, Lane, ObjectCommand};
 use crate::remote::{Backoff, is_shutdown};
 
 /// The application name that the initiator connects with.
@@ -16,7 +16,7 @@ const BYTES_MAX: u32 = 4096;
 /// A channel initiator for one initiation queue.
 pub(in crate::service) struct Initiator {
     pub(in crate::service) core: CoreHandle,
-    pub(in crate::service) bodies: Bodies,
+    pub(in crate::service) bodies: BodyBudget,
     pub(in crate::service) queue: QName,
     pub(in crate::service) stop: CancellationToken,
 }
@@ -64,7 +64,7 @@ impl Initiator {
         let command = |responder| {
             Command::Object(ObjectCommand::StartTriggered { message: Box::new(message), responder })
         };
-        match core.ask(Lane::Control, command).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
+        match core.call(Lane::Control, command).await.map_err(|_| Reason::CONNECTION_BROKEN)? {
             Ok(channel) => tracing::info!(%queue, %channel, "triggered"),
             Err(error) => tracing::error!(%queue, why = %error, "channel not started"),
         }

@@ -3,10 +3,11 @@
 
 use mq_wire::{ApplName, ApplType, Coding, Mqmd, QMgrName, QName, Reader, Reason, UserId};
 use mqsc::{Name, Outcome, Refusal};
-use qmgr::{LockOwner, PutContext, Putter, Rights, UnitPut};
+use qmgr::{LockOwner, PutContext, PutIdentity, Rights, TransactionalPut};
 
 use crate::core::{
-    APPL_NAME, BatchLimits, Command, CoreHandle, Exchange, Lane, LockedBody, SourceCommand, Stopped, read,
+    APPL_NAME, BatchLimits, Command, CoreHandle, Lane, LockedBody, ReplaceMessages, SourceCommand, Stopped,
+    read,
 };
 
 /// The owner of the move's message locks.
@@ -32,7 +33,7 @@ pub(in crate::service) async fn move_messages(
                 responder,
             })
         };
-        let locked = match core.ask(Lane::Control, lock).await? {
+        let locked = match core.call(Lane::Control, lock).await? {
             Ok(locked) if locked.is_empty() => break success,
             Ok(locked) => locked,
             Err(reason) => break refused(reason),
@@ -46,27 +47,29 @@ pub(in crate::service) async fn move_messages(
             }
         };
         match core
-            .ask(Lane::Complete, |responder| Command::Source(SourceCommand::Exchange { exchange, responder }))
+            .call(Lane::Completion, |responder| {
+                Command::Source(SourceCommand::ReplaceMessages { exchange, responder })
+            })
             .await?
         {
             Ok(position) => {
                 moved += count;
-                core.durable(Some(position)).await.map_err(|_| Stopped)?;
+                core.wait_durable(Some(position)).await.map_err(|_| Stopped)?;
             }
             Err(reason) => break refused(reason),
         }
     };
-    core.send(Lane::Complete, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER })).await?;
+    core.send(Lane::Completion, Command::Source(SourceCommand::Unlock { lock_owner: LOCK_OWNER })).await?;
     tracing::info!(%from, %to, moved, "messages were moved");
     Ok(outcome)
 }
 
-async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result<Exchange> {
-    let mut exchange = Exchange {
+async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result<ReplaceMessages> {
+    let mut exchange = ReplaceMessages {
         requested_by: None,
         lock_owner: LOCK_OWNER,
         to_delete: Vec::with_capacity(locked.len()),
-        putter: Putter {
+        putter: PutIdentity {
             user: UserId::BLANK,
             appl_name: ApplName::truncated(APPL_NAME),
             appl_type: ApplType::QMGR,
@@ -85,7 +88,7 @@ async fn build_exchange(locked: Vec<LockedBody>, queue: QName) -> anyhow::Result
             let remaining = expiry_ms.saturating_sub(crate::clock::now().wall_ms) / 100;
             md.expiry = i32::try_from(remaining.max(1)).unwrap_or(i32::MAX);
         }
-        let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md, body: record.body };
+        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body: record.body };
         exchange.puts.push((put, record.file));
     }
     Ok(exchange)

@@ -68,14 +68,14 @@ impl Programs {
             let program = attributes.text(Attribute::STARTCMD).unwrap_or_default();
             ProgramError::Start { program: program.to_owned(), error }
         })?;
-        let process = child.id().unwrap_or_default();
-        tracing::info!(service = %name, process, "service program started");
+        let pid = child.id().unwrap_or_default();
+        tracing::info!(service = %name, process = pid, "service program started");
         let stop_requested = CancellationToken::new();
         let is_server = attributes.is(Attribute::SERVTYPE, Keyword::SERVER);
         let program = Program {
             child,
             name,
-            process,
+            pid,
             attributes: attributes.clone(),
             environment: Arc::clone(&self.environment),
             stop_requested: stop_requested.clone(),
@@ -83,7 +83,7 @@ impl Programs {
             stop: self.stop.clone(),
         };
         let stops_with_qmgr = is_server && attributes.is(Attribute::CONTROL, Keyword::QMGR);
-        let counted = stops_with_qmgr.then(|| self.count.enter());
+        let counted = stops_with_qmgr.then(|| self.count.register());
         let exited = self.exited.clone();
         self.tasks.spawn_job("watcher of a service program", async move {
             program.watch(stops_with_qmgr).await;
@@ -93,7 +93,7 @@ impl Programs {
                 let _ = exited.send(name);
             }
         });
-        Ok(is_server.then_some((process, stop_requested)))
+        Ok(is_server.then_some((pid, stop_requested)))
     }
 }
 
@@ -101,7 +101,7 @@ impl Programs {
 struct Program {
     child: Child,
     name: Name,
-    process: u32,
+    pid: u32,
     attributes: Attributes,
     environment: Arc<ProgramEnvironment>,
     /// Cancelled by STOP SERVICE.
@@ -113,7 +113,7 @@ struct Program {
 impl Program {
     /// Waits until the program exits, or until the queue manager stops and leaves it running.
     async fn watch(mut self, stops_with_qmgr: bool) {
-        let (name, process) = (self.name, self.process);
+        let (name, process) = (self.name, self.pid);
         let exited = tokio::select! {
             exited = self.child.wait() => exited,
             () = self.stop_requested.cancelled() => self.terminate().await,
@@ -142,7 +142,7 @@ impl Program {
             &self.attributes,
             Attribute::STOPCMD,
             Attribute::STOPARG,
-            Some(self.process),
+            Some(self.pid),
         );
         let started = command.and_then(|command| {
             command.map(|mut command| command.spawn().map_err(ProgramError::Stop)).transpose()
@@ -160,14 +160,14 @@ impl Program {
             () = tokio::time::sleep(STOP_TIMEOUT) => {}
             () = self.stop.cancelled() => {}
         }
-        tracing::warn!(service = %self.name, process = self.process, "service program did not stop on request; killing it");
+        tracing::warn!(service = %self.name, process = self.pid, "service program did not stop on request; killing it");
         self.signal(Signal::KILL);
         self.child.wait().await
     }
 
     /// Sends a signal to the program's whole process group.
     fn signal(&self, signal: Signal) {
-        if let Some(group) = i32::try_from(self.process).ok().and_then(Pid::from_raw) {
+        if let Some(group) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
             // The program may have just exited.
             let _ = kill_process_group(group, signal);
         }

@@ -43,7 +43,7 @@ pub(crate) struct ObjectRunner {
 
 /// A running listener, service program or channel initiator.
 pub(crate) struct RunningObject {
-    process: u32,
+    pid: u32,
     /// Stops the object when it is cancelled.
     stop: CancellationToken,
 }
@@ -66,8 +66,8 @@ impl Service {
             )?),
             count: Arc::clone(&self.programs),
             tasks: self.tasks.clone(),
-            quiesce: self.intake.clone(),
-            stop: self.connections.clone(),
+            quiesce: self.quiesce.clone(),
+            stop: self.close_connections.clone(),
             exited: exited_tx,
         };
         Ok(ObjectRunner {
@@ -76,9 +76,9 @@ impl Service {
             mq: Arc::clone(&self.mq),
             connections,
             tasks: self.tasks.clone(),
-            stop: self.connections.clone(),
+            stop: self.close_connections.clone(),
             objects: BTreeMap::new(),
-            listening: Arc::clone(&self.backend.listening),
+            listening: Arc::clone(&self.backend.open_listeners),
             programs,
             exited: exited_rx,
         })
@@ -98,13 +98,13 @@ impl ObjectRunner {
             // After a recovery, the queue manager does not know which objects are running, so report them
             // again.
             for (&(kind, name), running) in &self.objects {
-                report_state(&core, kind, name, Some(running.process)).await;
+                report_state(&core, kind, name, Some(running.pid)).await;
             }
             loop {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = core.ended() => break,
+                    () = core.wait_for_journal_failure() => break,
                     request = self.requests.recv() => match request {
                         Some(request) => self.handle_request(&core, request).await,
                         None => return,
@@ -132,7 +132,7 @@ impl ObjectRunner {
         });
         report_state(core, kind, name, running.as_ref().map(|(process, _)| *process)).await;
         if let Some((process, stop)) = running {
-            self.objects.insert((kind, name), RunningObject { process, stop });
+            self.objects.insert((kind, name), RunningObject { pid: process, stop });
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn read(
     let name = file.display();
     let text =
         user_input::read(file, Kind::SCRIPT).with_context(|| format!("cannot read the script {name}"))?;
-    if text.lines().find_map(starts_yaml) == Some(true) {
+    if text.lines().find_map(is_yaml_start) == Some(true) {
         let opens_block = |line: &str| line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
         let start_hint =
             text.lines().position(opens_block).map(|at| format!("; the script begins on line {}", at + 2));
@@ -75,7 +75,7 @@ pub(crate) fn read(
 
 /// Returns whether a file that starts with this line is YAML, or `None` if the line is blank or a YAML
 /// comment.
-pub(crate) fn starts_yaml(line: &str) -> Option<bool> {
+pub(crate) fn is_yaml_start(line: &str) -> Option<bool> {
     let word = line.split_whitespace().next().filter(|word| !word.starts_with('#'))?;
     Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
 }
@@ -96,7 +96,7 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
             let batchable = std::iter::from_fn(|| remaining.next_if(|(_, command)| !must_run_alone(command)));
             let (lines, commands) = batchable.take(STEP_COMMANDS_MAX).unzip();
             let (outcomes, position) = core
-                .ask(Lane::Control, |responder| {
+                .call(Lane::Control, |responder| {
                     Command::Object(ObjectCommand::Script { commands, should_stop: is_fatal, responder })
                 })
                 .await?;
@@ -123,7 +123,7 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
             tracing::warn!(place = location(), "{}: {refusal}", refusal.amq());
         }
     }
-    if core.durable(after_durable).await.is_err() {
+    if core.wait_durable(after_durable).await.is_err() {
         anyhow::bail!("{}: the journal failed", script.name);
     }
     tracing::info!(script = %script.name, done = applied, warned, "script applied");

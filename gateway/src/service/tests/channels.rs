@@ -1,7 +1,8 @@
 //! Tests of message channels with disk syncs suspended, and with a stalled partner.
 
 use mq_channel::message::{
-    Caller, ChannelResponder, HandshakeOutcome, LastBatch, MessageTerms, SendingEnd, SendingEvent,
+    ChannelCaller, ChannelResponder, HandshakeOutcome, LastBatch, MessageChannelConfig, SendingEnd,
+    SendingEvent,
 };
 use mq_wire::{Ccsid, Coding, Luwid, Mqxqh, Writer};
 use tokio::net::TcpListener;
@@ -11,8 +12,8 @@ use crate::clock;
 use crate::core::ObjectCommand;
 use crate::net::{self, Pipe, Stream};
 
-fn terms() -> MessageTerms {
-    MessageTerms {
+fn channel_params() -> MessageChannelConfig {
+    MessageChannelConfig {
         channel: "LINK".parse().unwrap(),
         qmgr_name: "QM2".parse().unwrap(),
         qmgr_id: Chars::truncated("QM2"),
@@ -33,7 +34,7 @@ async fn mqsc(fixture: &TestService, text: &str) -> String {
     let result = fixture
         .service
         .core
-        .ask(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
+        .call(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
         .await;
     mqsc::print_outcome(&result.unwrap().outcome)
 }
@@ -53,7 +54,7 @@ impl Sender {
     async fn connect_and_resolve(fixture: &TestService, batch: LastBatch) -> Self {
         let now = clock::now().instant;
         let mut pipe = net::dial(fixture.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
-        let mut caller = Caller::new(terms(), true, now, TIMEOUT);
+        let mut caller = ChannelCaller::new(channel_params(), true, now, TIMEOUT);
         let mut end = loop {
             pipe.write_from(|| caller.poll_output(), TIMEOUT).await.unwrap();
             caller.handle_bytes(now, &read(&mut pipe).await).unwrap();
@@ -92,7 +93,7 @@ async fn batch_resolution_waits_for_durability() {
     let mut first = Sender::connect_and_resolve(&fixture, batch).await;
     assert_eq!(first.next_event().await, Some(SendingEvent::Resolved { committed: false }));
 
-    fixture.disk.hold(true);
+    fixture.disk.set_sync_paused(true);
     let msg_desc = Mqmd { version: 1, persistence: Persistence::PERSISTENT, ..Mqmd::default() };
     let header = Mqxqh { remote_q_name: "DEV.QUEUE.1".parse().unwrap(), msg_desc, ..Mqxqh::default() };
     let mut message = bytes::BytesMut::new();
@@ -107,7 +108,7 @@ async fn batch_resolution_waits_for_durability() {
     // The third connection closes the second, so that everything that was sent to the second can be read.
     let mut third = Sender::connect_and_resolve(&fixture, batch).await;
     assert_eq!((first.next_event().await, second.next_event().await), (None, None));
-    fixture.disk.hold(false);
+    fixture.disk.set_sync_paused(false);
     assert_eq!(third.next_event().await, Some(SendingEvent::Resolved { committed: true }));
     drop((first, second, third));
     fixture.shut_down().await;
@@ -135,7 +136,7 @@ async fn stalled_receiver_does_not_hold_memory_budget() {
     while responder.call().is_none() {
         responder.handle_bytes(now, &read(&mut pipe).await).unwrap();
     }
-    responder.accept(now, terms()).unwrap();
+    responder.accept(now, channel_params()).unwrap();
     pipe.write_from(|| responder.poll_output(), TIMEOUT).await.unwrap();
     // The message is larger than the socket buffers.
     let (od, md, pmo) = put_args("ORDERS", "QM2", PutOptions::NO_SYNCPOINT);

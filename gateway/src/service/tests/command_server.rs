@@ -130,7 +130,7 @@ async fn executes_pcf_commands_and_responds() {
             &fixture.service.core,
             &fixture.service.certificates,
             &request,
-            Actor::this_process(),
+            Actor::current_process(),
         )
         .await
         .unwrap();
@@ -175,7 +175,7 @@ async fn executes_pcf_commands_and_responds() {
         &fixture.service.core,
         &fixture.service.certificates,
         &"dis qmstatus cmdserv".into(),
-        Actor::this_process(),
+        Actor::current_process(),
     )
     .await
     .unwrap();
@@ -185,7 +185,7 @@ async fn executes_pcf_commands_and_responds() {
             &fixture.service.core,
             &fixture.service.certificates,
             &"start cmdserv".into(),
-            Actor::this_process()
+            Actor::current_process()
         )
         .await
         .unwrap()
@@ -256,7 +256,7 @@ async fn command_runs_with_sender_authority() {
             &fixture.service.core,
             &fixture.service.certificates,
             &command.into(),
-            Actor::this_process(),
+            Actor::current_process(),
         )
         .await
         .unwrap();

@@ -17,14 +17,14 @@ use crate::schema::{MessageQuery, Operation};
 const CONNECT: &[u8] = b"\x10\x10\0\x04MQTT\x04\0\0\0\0\x04DEV1";
 
 /// Runs `work` with disk syncs suspended, and asserts that it finishes only after they resume.
-async fn after_sync<T>(fixture: &TestService, label: &str, work: impl Future<Output = T>) -> T {
+async fn assert_waits_for_sync<T>(fixture: &TestService, label: &str, work: impl Future<Output = T>) -> T {
     poll_until(async || !fixture.disk.has_pending()).await;
-    fixture.disk.hold(true);
+    fixture.disk.set_sync_paused(true);
     let mut work = std::pin::pin!(work);
     tokio::select! {
         biased;
         _ = &mut work => panic!("{label} did not wait for the disk"),
-        () = until_blocked(fixture) => fixture.disk.hold(false),
+        () = wait_until_blocked(fixture) => fixture.disk.set_sync_paused(false),
     }
     tokio::time::timeout(TIMEOUT, work).await.expect(label)
 }
@@ -32,19 +32,19 @@ async fn after_sync<T>(fixture: &TestService, label: &str, work: impl Future<Out
 /// Runs `work`, syncing a batch only when nothing else can proceed. Returns the disk's contents when the work
 /// finishes. Work that writes several batches needs this, because the core submits no batch while an earlier
 /// one is pending.
-async fn on_disk_after(fixture: &TestService, work: impl Future<Output = ()>) -> Recovered {
-    fixture.disk.hold(true);
+async fn disk_state_after(fixture: &TestService, work: impl Future<Output = ()>) -> Recovered {
+    fixture.disk.set_sync_paused(true);
     let steps = async {
         loop {
-            until_blocked(fixture).await;
-            fixture.disk.hold(false);
+            wait_until_blocked(fixture).await;
+            fixture.disk.set_sync_paused(false);
             fixture.disk.sync();
-            fixture.disk.hold(true);
+            fixture.disk.set_sync_paused(true);
         }
     };
     tokio::select! {
         biased;
-        () = work => fixture.disk.hold(false),
+        () = work => fixture.disk.set_sync_paused(false),
         () = steps => {}
     }
     fixture.disk.recovered()
@@ -52,7 +52,7 @@ async fn on_disk_after(fixture: &TestService, work: impl Future<Output = ()>) ->
 
 /// Waits until a batch is pending, then runs all tasks that do not depend on it. Returning too early can only
 /// hide a bug, not cause a false failure.
-async fn until_blocked(fixture: &TestService) {
+async fn wait_until_blocked(fixture: &TestService) {
     poll_until(async || fixture.disk.has_pending()).await;
     // All tasks share this thread, so each iteration lets every ready task take a step.
     for _ in 0..300 {
@@ -61,7 +61,7 @@ async fn until_blocked(fixture: &TestService) {
     }
 }
 
-/// Waits for a condition without sleeping, so that it is noticed within one iteration of [`until_blocked`].
+/// Waits for a condition without sleeping, so that it is noticed within one iteration of [`wait_until_blocked`].
 async fn poll_until(condition: impl AsyncFn() -> bool) {
     let polling = async {
         while !condition().await {
@@ -87,7 +87,8 @@ async fn start_listening(set: impl FnOnce(&mut Config, SocketAddr)) -> (TestServ
 }
 
 async fn mqsc(fixture: &TestService, command: &str) -> String {
-    let answer = fixture.service.backend.mqsc(&command.into(), Actor::named("token", "test")).await.unwrap();
+    let answer =
+        fixture.service.backend.mqsc(&command.into(), Actor::with_name("token", "test")).await.unwrap();
     assert!(!answer.failed, "{command}: {}", answer.text);
     answer.text
 }
@@ -116,9 +117,9 @@ async fn put_for_device(fixture: &TestService) {
     put(fixture, "DEV.QUEUE.3", "", &mut 0).await;
 }
 
-/// Puts a message as soon as [`after_sync`] has suspended disk syncs.
-async fn put_once_held(fixture: &TestService, queue: &str, q_mgr: &str) {
-    poll_until(async || fixture.disk.is_held()).await;
+/// Puts a message as soon as [`assert_waits_for_sync`] has suspended disk syncs.
+async fn put_when_syncs_suspended(fixture: &TestService, queue: &str, q_mgr: &str) {
+    poll_until(async || fixture.disk.is_sync_paused()).await;
     put(fixture, queue, q_mgr, &mut 0).await;
 }
 
@@ -136,7 +137,7 @@ async fn mqtt_responses_wait_for_the_disk() {
     let (fixture, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
     let client = &mut TcpStream::connect(address).await.unwrap();
     let mut check = async |label, packet: &[u8], expected| {
-        let (first, body) = after_sync(&fixture, label, exchange(client, packet)).await;
+        let (first, body) = assert_waits_for_sync(&fixture, label, exchange(client, packet)).await;
         assert_eq!(first & 0xF0, expected, "{label}");
         body
     };
@@ -153,14 +154,16 @@ async fn mqtt_responses_wait_for_the_disk() {
     check("SUBACK", b"\x82\x16\0\x09\0\x11devices/DEV1/in/#\x02", 0x90).await;
     let (_, body) = exchange(client, b"").await;
     let id = &body[2 + usize::from(body[1])..][..2];
-    let (first, _) = after_sync(&fixture, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
+    let (first, _) =
+        assert_waits_for_sync(&fixture, "PUBREL", exchange(client, &[b"\x50\x02", id].concat())).await;
     assert_eq!(first, 0x62);
 
     let stored =
         |messages: &[RecoveredMessage]| messages.iter().filter(|message| message.owner.0 >> 63 == 1).count();
     let before = stored(&fixture.disk.messages());
-    let published = on_disk_after(&fixture, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
-    let (on_disk, ()) = tokio::join!(biased; published, put_once_held(&fixture, "ORDERS%DEV1", "GATE1"));
+    let published = disk_state_after(&fixture, async { assert_eq!(exchange(client, b"").await.0, 0x34) });
+    let (on_disk, ()) =
+        tokio::join!(biased; published, put_when_syncs_suspended(&fixture, "ORDERS%DEV1", "GATE1"));
     assert_eq!(stored(&on_disk.messages), before + 1, "PUBLISH did not wait for the disk");
     fixture.shut_down().await;
 }
@@ -180,10 +183,11 @@ async fn large_publish_waits_for_delivery_record() {
     poll_until(async || fixture.status().await.area.messages > 0).await;
 
     let resume = async {
-        poll_until(async || fixture.disk.is_held()).await;
+        poll_until(async || fixture.disk.is_sync_paused()).await;
         admin.operate(Operation::ResumeDevice { device: "DEV1".to_owned() }).await.unwrap();
     };
-    let (first, ()) = tokio::join!(biased; after_sync(&fixture, "PUBLISH", client.read_u8()), resume);
+    let (first, ()) =
+        tokio::join!(biased; assert_waits_for_sync(&fixture, "PUBLISH", client.read_u8()), resume);
     assert_eq!(first.unwrap(), 0x34);
     client.shutdown().await.unwrap();
     client.read_to_end(&mut Vec::new()).await.unwrap();
@@ -207,7 +211,7 @@ async fn http_responses_wait_for_the_disk() {
         String::from_utf8(response).unwrap()
     };
     let check = async |method: &str, path: &str, status: &str| {
-        let response = after_sync(&fixture, path, request(method, path)).await;
+        let response = assert_waits_for_sync(&fixture, path, request(method, path)).await;
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
         response
     };
@@ -230,7 +234,7 @@ async fn operations_wait_for_the_disk() {
     let fixture = TestService::start().await;
     let admin = &fixture.service.backend;
     let operate = async |operation: Operation| {
-        after_sync(&fixture, &format!("{operation:?}"), admin.operate(operation)).await.unwrap();
+        assert_waits_for_sync(&fixture, &format!("{operation:?}"), admin.operate(operation)).await.unwrap();
     };
     let device = || "DEV1".to_owned();
     operate(Operation::AddDevice { device: device() }).await;
@@ -247,10 +251,11 @@ async fn operations_wait_for_the_disk() {
     std::fs::write(fixture.folder.path().join(reload::FILE), "[devices]\nlisted = ['DEV2']\n").unwrap();
     operate(Operation::Reload { remove: None, dry_run: false }).await;
 
-    after_sync(&fixture, "DEFINE", mqsc(&fixture, "DEFINE QLOCAL(NEW)")).await;
+    assert_waits_for_sync(&fixture, "DEFINE", mqsc(&fixture, "DEFINE QLOCAL(NEW)")).await;
     let before = fixture.disk.messages();
-    let moved =
-        on_disk_after(&fixture, async { _ = mqsc(&fixture, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await });
+    let moved = disk_state_after(&fixture, async {
+        _ = mqsc(&fixture, "MOVE QLOCAL(DEV.QUEUE.3) TOQLOCAL(NEW)").await;
+    });
     assert_ne!(moved.await.messages, before, "MOVE did not wait for the disk");
     fixture.shut_down().await;
 }
@@ -258,12 +263,12 @@ async fn operations_wait_for_the_disk() {
 #[tokio::test]
 async fn display_shows_only_durable_changes() {
     let fixture = TestService::start().await;
-    let output = after_sync(&fixture, "DISPLAY", async {
+    let output = assert_waits_for_sync(&fixture, "DISPLAY", async {
         let command = Box::new(mqsc::read_command("DEFINE QLOCAL(NEW)").unwrap());
         fixture
             .service
             .core
-            .ask(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
+            .call(Lane::Control, |responder| Command::Object(ObjectCommand::Mqsc { command, responder }))
             .await
             .unwrap();
         mqsc(&fixture, "DISPLAY QLOCAL(NEW)").await
@@ -276,7 +281,7 @@ async fn display_shows_only_durable_changes() {
 async fn puts_and_gets_wait_for_the_disk() {
     let fixture = TestService::start().await;
     let mut device = open_device(&fixture).await;
-    let flushed = after_sync(&fixture, "a native put", async {
+    let flushed = assert_waits_for_sync(&fixture, "a native put", async {
         start_put(&device).await;
         device.flush(TIMEOUT).await.unwrap()
     });
@@ -284,18 +289,18 @@ async fn puts_and_gets_wait_for_the_disk() {
 
     let mut connection = Connection::connect(&fixture.mq()).await.unwrap();
     let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT);
-    after_sync(&fixture, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
+    assert_waits_for_sync(&fixture, "MQPUT1", connection.put1(od, md, pmo, Bytes::new())).await.unwrap();
     let (od, md, pmo) = put_args("DEV.QUEUE.1", "", PutOptions::NO_SYNCPOINT | PutOptions::ASYNC_RESPONSE);
-    let checked = after_sync(&fixture, "MQSTAT", async {
+    let checked = assert_waits_for_sync(&fixture, "MQSTAT", async {
         connection.put1(od, md, pmo, Bytes::new()).await?;
         connection.stat().await
     });
     checked.await.unwrap();
 
     let mut application =
-        Application::connect(&fixture.service.core, &Bodies::new(1 << 20), "test").await.unwrap();
+        Application::connect(&fixture.service.core, &BodyBudget::new(1 << 20), "test").await.unwrap();
     let handle = application.open(QName::new("DEV.QUEUE.1").unwrap(), Mqoo::INPUT_SHARED).await.unwrap();
-    after_sync(&fixture, "the service's own MQGET", application.get(handle, 100)).await.unwrap();
+    assert_waits_for_sync(&fixture, "the service's own MQGET", application.get(handle, 100)).await.unwrap();
     drop((application, connection, device));
     fixture.shut_down().await;
 }
@@ -307,21 +312,21 @@ async fn startup_scripts_and_replay_wait_for_disk() {
     let mut config = Config::default().queue_manager;
     config.mqsc = vec![folder.join("start.mqsc")];
     std::fs::write(&config.mqsc[0], "DEFINE QLOCAL(NEW)").unwrap();
-    after_sync(&fixture, "a script", objects::scripts::apply(core, &config)).await.unwrap();
+    assert_waits_for_sync(&fixture, "a script", objects::scripts::apply(core, &config)).await.unwrap();
 
     put_for_device(&fixture).await;
     crate::audit::replay::replace(folder, &[Operation::RevokeDevice { device: "DEV1".to_owned() }]).unwrap();
-    after_sync(&fixture, "a replay", startup::before_serving(&fixture.service.backend, folder))
+    assert_waits_for_sync(&fixture, "a replay", startup::finish_startup(&fixture.service.backend, folder))
         .await
         .unwrap();
     fixture.shut_down().await;
 }
 
 #[tokio::test]
-async fn login_refusal_waits_for_durable_disable() {
+async fn disabled_device_refusal_waits_for_sync() {
     let (fixture, address) = start_listening(|config, address| config.mqtt.listen = Some(address)).await;
     put_for_device(&fixture).await;
-    let (_, body) = after_sync(&fixture, "a refusal", async {
+    let (_, body) = assert_waits_for_sync(&fixture, "a refusal", async {
         let operation = Operation::DisableDevice { device: "DEV1".to_owned(), intake: Default::default() };
         api::operations::apply(&fixture.service.backend, operation).await.unwrap();
         exchange(&mut TcpStream::connect(address).await.unwrap(), CONNECT).await

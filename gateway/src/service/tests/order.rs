@@ -68,7 +68,7 @@ async fn slow_body_delays_later_responses() {
     wait_until(async || report().await.is_some_and(|device| device.in_doubt == 1)).await;
     // After this round trip, the core has also responded to the second request, which needs no body.
     let depths = |responder| Command::Outbox { command: OutboxCommand::Depths { responder } };
-    fixture.service.core.live_connection().await.unwrap().ask(Lane::Intake, depths).await.unwrap();
+    fixture.service.core.live_connection().await.unwrap().call(Lane::Request, depths).await.unwrap();
     drop(permits);
     let order = [frames.next().await, frames.next().await, frames.next().await];
     assert!(

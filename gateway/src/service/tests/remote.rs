@@ -33,7 +33,7 @@ pub(super) fn add_source(hq: &TestService) -> impl FnOnce(&mut Config, &Path) {
     }
 }
 
-pub(super) async fn until_running(gateway: &TestService) {
+pub(super) async fn wait_until_running(gateway: &TestService) {
     wait_until(async || {
         let status = gateway.status().await;
         let mut sources = status.sources.iter().filter(|source| source.name == "hq");
@@ -105,7 +105,7 @@ async fn assert_delivered_once(hq: &TestService, gateway: &TestService, label: &
 async fn remote_batch_arrives_once_despite_failures() {
     let hq = queue_manager().await;
     let gateway = TestService::start_with(add_source(&hq)).await;
-    until_running(&gateway).await;
+    wait_until_running(&gateway).await;
     let batches_before = gateway.disk.batches();
     put_batch(&hq).await;
     assert_delivered_once(&hq, &gateway, "no failure").await;
@@ -117,7 +117,7 @@ async fn remote_batch_arrives_once_despite_failures() {
     for fail_at in batches_before + 1..=total {
         let hq = queue_manager().await;
         let gateway = TestService::start_with(add_source(&hq)).await;
-        until_running(&gateway).await;
+        wait_until_running(&gateway).await;
         gateway.disk.fail_at([fail_at]);
         put_batch(&hq).await;
         assert_delivered_once(&hq, &gateway, &format!("failure at {fail_at}")).await;
@@ -135,8 +135,8 @@ async fn stop_backs_out_unsynced_batch() {
     for written in [true, false] {
         let hq = queue_manager().await;
         let gateway = TestService::start_with(add_source(&hq)).await;
-        until_running(&gateway).await;
-        gateway.disk.hold(true);
+        wait_until_running(&gateway).await;
+        gateway.disk.set_sync_paused(true);
         put_batch(&hq).await;
         // Wait until only MQCMIT remains: the unit holds four gets, a dead letter, and the replacement of the
         // sync message.
@@ -154,7 +154,7 @@ async fn stop_backs_out_unsynced_batch() {
         if !written {
             disk.fail_next();
         }
-        disk.hold(false);
+        disk.set_sync_paused(false);
         shutdown.await.unwrap();
         assert_eq!(close_store(core_task).await.is_ok(), written);
         drop(folder);

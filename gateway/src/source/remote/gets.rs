@@ -13,7 +13,7 @@ const COMMITS_BEFORE_PIPELINING: u32 = 1000;
 
 /// The buffer length and the pipeline window of one source. Survives reconnects.
 #[derive(Debug)]
-pub(super) struct GetSizes {
+pub(super) struct GetSizer {
     buffer_bytes: u32,
     /// The greatest length and the number of the messages seen since the buffer last shrank.
     recent: (u32, u32),
@@ -25,7 +25,7 @@ pub(super) struct GetSizes {
     has_backlog: bool,
 }
 
-impl GetSizes {
+impl GetSizer {
     pub(super) fn new(pipelines: bool) -> Self {
         Self {
             buffer_bytes: BUFFER_BYTES_MIN,
@@ -71,7 +71,7 @@ impl GetSizes {
         (self.fallback_commits, self.has_backlog) = (COMMITS_BEFORE_PIPELINING, false);
     }
 
-    pub(super) fn committed(&mut self) {
+    pub(super) fn record_commit(&mut self) {
         self.fallback_commits = self.fallback_commits.saturating_sub(1);
     }
 }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn buffer_tracks_longest_recent_message() {
-        let mut sizes = GetSizes::new(false);
+        let mut sizes = GetSizer::new(false);
         sizes.record_length(100_000);
         (1..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.record_length(5000));
         assert_eq!(sizes.buffer_bytes(), 100_000);
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn window_adapts_to_backlog_limits_and_errors() {
-        assert_eq!(GetSizes::new(false).window(false, 50, usize::MAX), 1);
-        let mut sizes = GetSizes::new(true);
+        assert_eq!(GetSizer::new(false).window(false, 50, usize::MAX), 1);
+        let mut sizes = GetSizer::new(true);
         assert_eq!([true, false].map(|is_first| sizes.window(is_first, 50, usize::MAX)), [1, 50]);
         assert_eq!(sizes.window(false, 50, 3 * 4096), 3);
         sizes.record_pipeline(50, 0);
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(sizes.window(true, 50, usize::MAX), 8);
         sizes.fall_back();
         assert_eq!(sizes.window(false, 50, usize::MAX), 1);
-        (0..COMMITS_BEFORE_PIPELINING).for_each(|_| sizes.committed());
+        (0..COMMITS_BEFORE_PIPELINING).for_each(|_| sizes.record_commit());
         assert_eq!(sizes.window(false, 50, usize::MAX), 8);
     }
 }

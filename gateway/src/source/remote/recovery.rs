@@ -28,10 +28,12 @@ impl RemoteQueue {
     ) -> Result<Option<SyncQueue>, Interruption> {
         let source = self.settings.name.clone();
         let state = core
-            .ask(Lane::Control, |responder| Command::Source(SourceCommand::RemoteState { source, responder }))
+            .call(Lane::Control, |responder| {
+                Command::Source(SourceCommand::RemoteState { source, responder })
+            })
             .await?;
         // Act only on state that is durable, so that it still holds after a crash.
-        core.durable(state.after_durable).await.map_err(|_| Interruption::Recovery)?;
+        core.wait_durable(state.after_durable).await.map_err(|_| Interruption::Recovery)?;
         let RemoteState { q_mgr_id, .. } = &state;
         if !q_mgr_id.is_empty() && *q_mgr_id != link.q_mgr_id {
             let name = &self.settings.name;
@@ -73,7 +75,7 @@ impl RemoteQueue {
                      remove the message"
                 )));
             }
-            SyncLookup::Unsettled => {
+            SyncLookup::UncommittedChanges => {
                 let detail =
                     format!("recovery is waiting for an earlier unit of work on {sync_queue} to finish");
                 return Err(Interruption::Retry { detail, after: self.backoff.next() });
@@ -112,7 +114,7 @@ impl RemoteQueue {
                 batch = number,
                 "the queue manager had committed the batch"
             );
-            self.decide(core, number, true).await
+            self.resolve_batch(core, number, true).await
         } else if number == state.committed {
             if let Some(dropped) = prepared {
                 tracing::info!(
@@ -120,7 +122,7 @@ impl RemoteQueue {
                     batch = dropped,
                     "the queue manager had not committed the batch"
                 );
-                self.decide(core, dropped, false).await?;
+                self.resolve_batch(core, dropped, false).await?;
             }
             if state.q_mgr_id.is_empty() {
                 // An earlier start wrote the sync message, but did not record the queue manager.
@@ -150,13 +152,13 @@ impl RemoteQueue {
             match is_on_queue(link, queue, *id).await {
                 Ok(false) => {}
                 Ok(true) => {
-                    self.decide(core, batch.number, false).await?;
+                    self.resolve_batch(core, batch.number, false).await?;
                     return Ok(state.committed);
                 }
                 Err(failure) => return Err(self.disconnect_and_retry(failure)),
             }
         }
-        self.decide(core, batch.number, true).await?;
+        self.resolve_batch(core, batch.number, true).await?;
         Ok(batch.number)
     }
 
@@ -165,8 +167,8 @@ impl RemoteQueue {
         let (source, q_mgr_id) = (self.settings.name.clone(), link.q_mgr_id.clone());
         let begin =
             |responder| Command::Source(SourceCommand::RemoteBegin { source, q_mgr_id, number, responder });
-        let after_durable = core.ask(Lane::Complete, begin).await?;
-        core.durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
+        let after_durable = core.call(Lane::Completion, begin).await?;
+        core.wait_durable(Some(after_durable)).await.map_err(|_| Interruption::Recovery)
     }
 }
 
@@ -174,7 +176,7 @@ impl RemoteQueue {
 async fn write_sync_message(sync: &mut SyncQueue, link: &mut Link, number: u64) -> Result<(), LinkError> {
     sync.replace(link, number, &[]).await?;
     link.connection.commit().await?;
-    sync.committed();
+    sync.record_commit();
     Ok(())
 }
 

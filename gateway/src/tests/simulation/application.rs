@@ -80,7 +80,7 @@ impl Application {
         let unsent =
             messages.filter(|message| !message.recipients().is_empty() && !self.run.is_sent(message.number));
         while let Some(first) = unsent.clone().next() {
-            self.run.until_due(first).await;
+            self.run.sleep_until_due(first).await;
             let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
             let mut events = Events::new();
             for message in unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize) {

@@ -39,19 +39,19 @@ pub(super) struct SendBuffer {
 #[derive(Debug, Clone, Copy)]
 struct FaultTrigger {
     link: (IpAddr, IpAddr),
-    target: Target,
+    target: TriggerFilter,
     sends: u64,
 }
 
 /// The kind of send that counts toward a fault trigger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum TriggerFilter {
     All,
     /// MQCMIT requests and their replies.
     Commits,
 }
 
-impl Target {
+impl TriggerFilter {
     fn matches(self, bytes: &[u8]) -> bool {
         let commits = [SegmentType::MQCMIT, SegmentType::MQCMIT_REPLY];
         // The type is the tenth byte of a segment header.
@@ -184,7 +184,7 @@ pub(super) fn link_break_count(a: IpAddr, b: IpAddr) -> u64 {
 }
 
 /// Arms the next fault to fire after `sends` matching sends on a link.
-pub(crate) fn arm_trigger(a: IpAddr, b: IpAddr, target: Target, sends: u64) {
+pub(crate) fn arm_trigger(a: IpAddr, b: IpAddr, target: TriggerFilter, sends: u64) {
     with_context(|context| context.trigger = Some(FaultTrigger { link: link(a, b), target, sends }));
 }
 

@@ -45,7 +45,7 @@ pub(super) struct Device {
 
 /// A message as a device receives it. A field is `None` if the protocol does not carry it.
 #[derive(Debug, Default)]
-struct Arrival<'a> {
+struct IncomingMessage<'a> {
     data: &'a [u8],
     property: Option<Option<String>>,
     has_expiry: Option<bool>,
@@ -117,12 +117,15 @@ impl Device {
     }
 
     /// Checks a message that has arrived, and decides what to do with it. Fails if the firmware crashes.
-    fn handle_arrival(&self, arrival: &Arrival<'_>) -> io::Result<(usize, Reaction)> {
+    fn handle_arrival(&self, arrival: &IncomingMessage<'_>) -> io::Result<(usize, Reaction)> {
         let (run, device) = (&self.run, self.index);
         let (number, _) = find_tag(arrival.data).expect("every message has a tag");
         let message = &run.scenario.messages[number];
-        let earlier =
-            run.history().events_of(number).filter(|event| **event == Event::Read { device }).count();
+        let earlier = run
+            .history()
+            .events_for_message(number)
+            .filter(|event| **event == Event::Read { device })
+            .count();
         run.record(number, Event::Read { device });
 
         run.require(message, arrival.data == message.changed_data(), "a device received other data");

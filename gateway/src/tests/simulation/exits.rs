@@ -19,7 +19,7 @@ use super::world::FAULT_PERIOD;
 const REPAIRED_AT: Duration = FAULT_PERIOD.saturating_add(Duration::from_secs(5));
 
 pub(super) fn registry(run: &Arc<Run>) -> Registry {
-    let (exit, mut registry) = (Arc::new(Scripted(Arc::clone(run))), Registry::with_shipped());
+    let (exit, mut registry) = (Arc::new(ScriptedExit(Arc::clone(run))), Registry::with_shipped());
     let rule = Arc::clone(&exit);
     registry.register("scripted", move |_| Ok(exit.clone()));
     registry.register_inline_rule("scripted", move |_| Ok(rule.clone()));
@@ -32,9 +32,9 @@ pub(super) fn final_action(message: &Message) -> UndeliveredAction {
         [message.number % 3]
 }
 
-struct Scripted(Arc<Run>);
+struct ScriptedExit(Arc<Run>);
 
-impl Scripted {
+impl ScriptedExit {
     fn planned_message(&self, message: &ExitMessage) -> &Message {
         &self.0.scenario.messages[find_tag(message.bytes()).expect("every message has a tag").0]
     }
@@ -45,7 +45,7 @@ impl Scripted {
         let earlier = self
             .0
             .history()
-            .events_of(message.number)
+            .events_for_message(message.number)
             .filter(|event| **event == Event::StoppedByExit)
             .count();
         let stops = earlier < attempts as usize && self.0.now() < REPAIRED_AT;
@@ -57,7 +57,7 @@ impl Scripted {
 }
 
 #[async_trait]
-impl ReceiveExit for Scripted {
+impl ReceiveExit for ScriptedExit {
     async fn receive(
         &self,
         _: &mut ExitContext,
@@ -93,7 +93,7 @@ impl ReceiveExit for Scripted {
 }
 
 #[async_trait]
-impl UndeliveredRule for Scripted {
+impl UndeliveredRule for ScriptedExit {
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
         let message = self.planned_message(&undelivered.message);
         let retries = message.number % 2 == 1 && undelivered.attempt < 3;

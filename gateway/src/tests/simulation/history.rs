@@ -25,7 +25,7 @@ pub(super) enum Event {
     /// The gateway refused a device's put.
     Refused,
     /// A device sent its put at QoS 0, which has no acknowledgement.
-    SentOnce,
+    SentAtQos0,
     /// The exit refused the message, failed or stalled.
     StoppedByExit,
     /// A device read the message. It may still release or reject it.
@@ -63,11 +63,11 @@ pub(super) enum Event {
         device: Option<usize>,
     },
     /// The operator asked that a device refuse new messages.
-    RefuseIntake {
+    RefuseNewMessages {
         device: usize,
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
-    PutAgain,
+    ParkedReleased,
     Note(String),
     Violation(String),
 }
@@ -108,7 +108,7 @@ impl History {
         self.entries.push(Entry { at: self.now, message, event });
     }
 
-    pub(super) fn events_of(&self, message: usize) -> impl Iterator<Item = &Event> {
+    pub(super) fn events_for_message(&self, message: usize) -> impl Iterator<Item = &Event> {
         self.entries.iter().filter(move |entry| entry.message == Some(message)).map(|entry| &entry.event)
     }
 

@@ -105,7 +105,7 @@ impl Host {
         let core = tokio::spawn(core.serve());
         service.start(&config).await?;
         service.set_serving(true);
-        let (admin, tasks) = service.controls();
+        let (admin, tasks) = service.backend_and_supervisor();
         let operator = Operator { host: self, admin };
         tokio::select! {
             biased;

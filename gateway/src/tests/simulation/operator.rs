@@ -99,7 +99,7 @@ impl Operator<'_> {
             2..=4 => Operation::ResumeDevice { device },
             5 => Operation::DisableDevice { device, intake: Intake::Keep },
             6 => {
-                run.record_global(Event::RefuseIntake { device: index });
+                run.record_global(Event::RefuseNewMessages { device: index });
                 Operation::DisableDevice { device, intake: Intake::Refuse }
             }
             7..=9 => Operation::EnableDevice { device },
@@ -155,7 +155,7 @@ impl Operator<'_> {
         for parked in self.admin.core.query(Core::parked_reports).await.unwrap_or_default() {
             if parked.device == status.report.gateway {
                 self.reload(None).await;
-                self.host.run.record_global(Event::PutAgain);
+                self.host.run.record_global(Event::ParkedReleased);
             }
             self.operate(Operation::Park { act: ParkAct::Release, device: Some(parked.device) }).await;
         }
@@ -201,7 +201,7 @@ impl Operator<'_> {
     async fn alter(&self, queue: &str, attributes: &str) -> bool {
         let command = format!("ALTER QLOCAL({queue}) {attributes}");
         self.host.run.record_global(Event::Note(format!("{}: {command}", self.host.name)));
-        let response = self.admin.mqsc(&command.as_str().into(), Actor::named("token", "operator")).await;
+        let response = self.admin.mqsc(&command.as_str().into(), Actor::with_name("token", "operator")).await;
         response.is_ok_and(|response| !response.failed)
     }
 }

@@ -58,7 +58,7 @@ pub(super) enum Session {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Device {
     pub(super) protocol: Protocol,
-    pub(super) also_http: SecondaryHttp,
+    pub(super) secondary_http: SecondaryHttp,
     /// The download rate in bytes per second, if the link is slow.
     pub(super) link_rate: Option<u64>,
 }
@@ -72,7 +72,7 @@ impl Device {
     }
 
     pub(super) fn has_two_receivers(&self) -> bool {
-        self.also_http == SecondaryHttp::PutsAndReceives
+        self.secondary_http == SecondaryHttp::PutsAndReceives
     }
 
     /// Returns `true` if the device's main protocol lets it reject or release a message.
@@ -215,16 +215,17 @@ impl Scenario {
                 _ => (Protocol::Http, Http),
             };
             self.features.insert(feature);
-            let also_http = match random_below(10) {
+            let secondary_http = match random_below(10) {
                 _ if feature == Http => SecondaryHttp::No,
                 0 => SecondaryHttp::Puts,
                 1 => SecondaryHttp::PutsAndReceives,
                 _ => SecondaryHttp::No,
             };
-            if also_http != SecondaryHttp::No {
+            if secondary_http != SecondaryHttp::No {
                 self.features
                     .extend([TwoProtocols, if feature == Mqtt { MqttAndHttp } else { NativeAndHttp }]);
-                self.features.extend((also_http == SecondaryHttp::PutsAndReceives).then_some(TwoReceivers));
+                self.features
+                    .extend((secondary_http == SecondaryHttp::PutsAndReceives).then_some(TwoReceivers));
             }
             if feature == Mqtt {
                 self.features.extend([
@@ -236,7 +237,7 @@ impl Scenario {
             let is_slow = self.has(SlowLink) && (device == 0 || chance(40));
             self.devices.push(Device {
                 protocol,
-                also_http,
+                secondary_http,
                 link_rate: is_slow.then(|| 2_000 + random_below(6_000)),
             });
         }

@@ -120,7 +120,7 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         let (due, favourite) = (random_duration(FAULT_PERIOD.as_millis() as u64), recipient(scenario));
         for _ in 0..=random_below(8) {
             let route = if chance(60) { favourite } else { recipient(scenario) };
-            messages.push(Message { route, due, ..to_device(scenario) });
+            messages.push(Message { route, due, ..random_device_message(scenario) });
         }
     }
     for (device, plan) in scenario.devices.iter().enumerate() {
@@ -128,7 +128,7 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
             let due = random_duration(FAULT_PERIOD.as_millis() as u64);
             for _ in 0..=random_below(3) {
                 let over_http =
-                    plan.protocol == Protocol::Http || plan.also_http != SecondaryHttp::No && chance(50);
+                    plan.protocol == Protocol::Http || plan.secondary_http != SecondaryHttp::No && chance(50);
                 let route = Route::FromDevice { device, over_http, to_unknown_queue: chance(5) };
                 messages.push(Message {
                     route,
@@ -172,7 +172,7 @@ fn recipient(scenario: &Scenario) -> Route {
     }
 }
 
-fn to_device(scenario: &Scenario) -> Message {
+fn random_device_message(scenario: &Scenario) -> Message {
     let sometimes = |feature, percent| scenario.has(feature) && chance(percent);
     let reaction = match () {
         () if sometimes(Rejections, 10) => Reaction::Reject,

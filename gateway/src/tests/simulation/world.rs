@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use turmoil::Sim;
 
 use super::application::Application;
-use super::context::{self, Target, chance, random_below, random_duration};
+use super::context::{self, TriggerFilter, chance, random_below, random_duration};
 use super::device::Device;
 use super::feature::Feature::*;
 use super::history::Event;
@@ -205,7 +205,7 @@ impl World<'_> {
     fn arm_fault(&mut self, server: usize, client: usize) {
         let is_mq_link = client <= self.services.len();
         let (target, sends_max) =
-            if is_mq_link && chance(50) { (Target::Commits, 4) } else { (Target::All, 12) };
+            if is_mq_link && chance(50) { (TriggerFilter::Commits, 4) } else { (TriggerFilter::All, 12) };
         context::arm_trigger(self.address(server), self.address(client), target, 1 + random_below(sends_max));
         self.armed_link = (server, client);
     }
@@ -290,7 +290,7 @@ impl World<'_> {
         // Attach the oldest message that is still on a disk, because its history probably explains the stall.
         let history = self.run.history();
         let oldest = (0..self.run.scenario.messages.len()).find(|number| {
-            let count = |is: fn(&&Event) -> bool| history.events_of(*number).filter(is).count();
+            let count = |is: fn(&&Event) -> bool| history.events_for_message(*number).filter(is).count();
             count(|event| matches!(event, Event::Written { .. }))
                 > count(|event| matches!(event, Event::Deleted { .. }))
         });

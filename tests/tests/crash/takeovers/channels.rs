@@ -26,7 +26,7 @@ fn channels_deliver_exactly_once_across_takeovers() {
     let mut rng = seed.rng();
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &format!("{CONFIG}[ha]\nlease_ms = {}\n", lease_ms()));
     let config = "[queue_manager]\nname = 'QM.ONE'\n[limits]\nhandshake_seconds_max = 2\n";
-    let mut one = Service::prepare(GATEWAY).named("QM.ONE", "GATE1").with_config(config);
+    let mut one = Service::prepare(GATEWAY).with_names("QM.ONE", "GATE1").with_config(config);
     let mut three = queue_manager(GATEWAY, "QM.THREE");
     one.restart();
     three.restart();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use integration_tests::postgres::{self, DATABASE, PASSWORD, USER, private_folder, unprivileged};
+use integration_tests::postgres::{self, DATABASE, PASSWORD, USER, private_folder, unprivileged_command};
 use integration_tests::process::Process;
 use integration_tests::seed::Seed;
 use integration_tests::service::free_address;
@@ -14,7 +14,7 @@ use integration_tests::{ha, tools, wait};
 use rustix::process::{Pid, Signal};
 
 use super::TIMEOUT;
-use super::load::Load;
+use super::load::BackgroundLoad;
 
 const SUPERUSER_PASSWORD: &str = "superuser-password";
 
@@ -30,7 +30,7 @@ impl Member {
     fn start(name: &str, patroni: &Path, programs: &Path, etcd: SocketAddr, folder: &Path) -> Self {
         let (directory, database, api) = (folder.join(name), free_address(), free_address());
         // If the test process exits, SIGTERM makes Patroni stop its server too.
-        let mut command = unprivileged("setpriv", folder);
+        let mut command = unprivileged_command("setpriv", folder);
         command.arg("--pdeathsig=TERM").arg(patroni);
         command.arg("patroni.yml").env("PATRONI_NAME", name).env("PATRONI_ETCD3_HOSTS", etcd.to_string());
         for (listener, address) in [("RESTAPI", api), ("POSTGRESQL", database)] {
@@ -92,7 +92,7 @@ fn fleet_survives_database_failover() {
     };
     let (seed, folder) = (Seed::new("takeovers_patroni"), private_folder());
     let (folder, clients, peers) = (folder.path(), free_address(), free_address());
-    let mut command = unprivileged(etcd, folder);
+    let mut command = unprivileged_command(etcd, folder);
     let line = format!(
         "--name one --data-dir etcd --listen-client-urls http://{clients} --advertise-client-urls http://{clients} \
          --listen-peer-urls http://{peers} --initial-advertise-peer-urls http://{peers} --initial-cluster one=http://{peers}"
@@ -115,10 +115,11 @@ fn fleet_survives_database_failover() {
         .env("PGPASSWORD", SUPERUSER_PASSWORD);
     psql.args(["-X", "-c", &format!("CREATE ROLE {USER} LOGIN PASSWORD '{PASSWORD}'")]);
     psql.args(["-c", &format!("CREATE DATABASE {DATABASE} OWNER {USER}")]);
-    Process::run("psql", psql, folder, TIMEOUT).succeeded();
+    Process::run("psql", psql, folder, TIMEOUT).assert_success();
 
     let ports: Vec<u16> = members.iter().map(|member| member.database.port()).collect();
-    let (mut load, mut nodes) = Load::start(&postgres::connection(&ports, false), 10_000, seed.number);
+    let (mut load, mut nodes) =
+        BackgroundLoad::start(&postgres::connection(&ports, false), 10_000, seed.number);
     for _ in 0..10 {
         load.wait_for_progress(&mut nodes);
     }

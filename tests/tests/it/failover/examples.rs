@@ -21,7 +21,7 @@ fn demo_fails_over_and_cleans_up() {
     let mut command = Command::new(ha::example("demo"));
     command.env("MQE_GATEWAY", GATEWAY).env("DEVICE_SIM", DEVICE_SIM).env("PG_BIN", programs);
     command.env("TMPDIR", temporary.path());
-    let output = Process::run("demo", command, logs.path(), TIMEOUT).succeeded().stdout;
+    let output = Process::run("demo", command, logs.path(), TIMEOUT).assert_success().stdout;
     assert!(
         output.contains("Node b took over") && output.ends_with("arrived, once and in order.\n"),
         "{output}"

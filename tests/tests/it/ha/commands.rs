@@ -63,14 +63,18 @@ fn roles_are_reported_and_switch_swaps_them() {
         assert_eq!(integration_tests::mq::reason(refusal), Reason(2543));
 
         let status: Value =
-            serde_json::from_str(&nodes[0].ha(&["status", "--json"]).succeeded().stdout).unwrap();
+            serde_json::from_str(&nodes[0].ha(&["status", "--json"]).assert_success().stdout).unwrap();
         assert_eq!(status["active"], first);
         assert_eq!(status["notes"], serde_json::json!(["nodes a and b differ in their admin token"]));
         assert_failed(&nodes[0].ha(&["switch", "--to", "nobody"]), "no standby named \"nobody\"");
         assert!(
-            nodes[0].ha(&["switch"]).succeeded().stdout.starts_with(&format!("node {second} has taken over"))
+            nodes[0]
+                .ha(&["switch"])
+                .assert_success()
+                .stdout
+                .starts_with(&format!("node {second} has taken over"))
         );
-        nodes[0].ha(&["status"]).succeeded();
+        nodes[0].ha(&["status"]).assert_success();
         nodes[standby].wait_until(Role::Active);
         nodes[active].wait_until(Role::Standby);
     }
@@ -78,8 +82,8 @@ fn roles_are_reported_and_switch_swaps_them() {
     let mut duplicate = node(&cluster, "a", "[ha]\nlease_ms = 6000");
     duplicate.start();
     nodes[0].wait_until_problem("two nodes are named a");
-    duplicate.stop().succeeded();
-    nodes[1].stop().succeeded();
+    duplicate.stop().assert_success();
+    nodes[1].stop().assert_success();
     assert!(run_tool(&nodes[1], &["dspmq"]).contains("Ended normally"));
     nodes[0].wait_until_problem("no standby is running");
     let alone = nodes[0].ha(&["status"]);
@@ -160,7 +164,7 @@ fn refuses_unreplicated_database_and_foreign_schema() {
     strict.start();
     strict.wait_until(Role::Standby);
     wait_for_standby_problem(&strict, "synchronous_standby_names is empty");
-    strict.stop().succeeded();
+    strict.stop().assert_success();
     let _first = start(&cluster, 1, "");
     cluster.sql(0, "CREATE SCHEMA closed");
     assert_failed(
@@ -168,7 +172,7 @@ fn refuses_unreplicated_database_and_foreign_schema() {
         "the role must own the schema",
     );
     let config = "[gateway]\nname = 'GATE2'\n[ha]\nschema = 'mqe_gate1'";
-    let mut other = Node::new(Service::prepare(GATEWAY).named("QM1", "GATE2"), &cluster, "b", config);
+    let mut other = Node::new(Service::prepare(GATEWAY).with_names("QM1", "GATE2"), &cluster, "b", config);
     other.start();
     assert_failed(&other.wait_for_exit(), "belongs to gateway GATE1");
 }
@@ -210,8 +214,8 @@ fn import_and_export_are_crash_safe() {
     let mut first = Node::new(Service::prepare(GATEWAY).with_data(alone.data()), &cluster, "a", LONG_LEASE);
     assert_failed(&first.ha(&["import"]), "in use");
     assert_failed(&first.ha(&["import", "--dry-run"]), "in use");
-    alone.stop().succeeded();
-    let predicted = first.ha(&["import", "--dry-run"]).succeeded().stdout;
+    alone.stop().assert_success();
+    let predicted = first.ha(&["import", "--dry-run"]).assert_success().stdout;
     assert!(
         predicted.contains("would be imported") && !store::mirror::is_replica(&alone.data()),
         "{predicted}"
@@ -221,10 +225,10 @@ fn import_and_export_are_crash_safe() {
 
     // The test's triggers need an existing schema, so first fill it with the leftovers of another import.
     let mut scratch = Service::start(GATEWAY);
-    scratch.stop().succeeded();
+    scratch.stop().assert_success();
     Node::new(Service::prepare(GATEWAY).with_data(scratch.data()), &cluster, "x", "")
         .ha(&["import"])
-        .succeeded();
+        .assert_success();
     cluster.sql(0, "UPDATE mqe_gate1.head SET state = 'importing'");
     let is_live = || cluster.sql(0, "SELECT state FROM mqe_gate1.head") == "live";
     let can_start = |directory: &std::path::Path| {
@@ -246,8 +250,10 @@ fn import_and_export_are_crash_safe() {
     let out = second.folder().join("exported");
     let export = ["export", out.to_str().unwrap()];
     assert_failed(&second.ha(&export), "stop all nodes first");
-    second.stop().succeeded();
-    assert!(second.ha(&["export", "--dry-run", export[1]]).succeeded().stdout.contains("would be retired"));
+    second.stop().assert_success();
+    assert!(
+        second.ha(&["export", "--dry-run", export[1]]).assert_success().stdout.contains("would be retired")
+    );
     assert_failed(&second.ha(&["export", "--dry-run", second.folder().to_str().unwrap()]), "is not empty");
     assert!(is_live() && !out.exists());
     let short_lease = node(&cluster, "c", "[ha]\nlease_ms = 3000");

@@ -93,7 +93,7 @@ fn survives_loss_of_replica_or_primary() {
     cluster.promote(cluster.best_replica());
     assert!(pending.join().unwrap());
     assert_eq!(ha_report(&nodes[0])["epoch"], 1);
-    nodes[0].stop().succeeded();
+    nodes[0].stop().assert_success();
     nodes[1].wait_until(Role::Active);
     assert_eq!(drain(&nodes[1]), ["one replica", "no primary"]);
 }
@@ -146,7 +146,7 @@ fn promoting_lagging_replica_requires_import() {
     cluster.sql(2, "DROP SCHEMA mqe_gate1 CASCADE");
     nodes[0].start();
     assert_failed(&nodes[0].wait_for_exit(), "belongs to a different store");
-    assert!(nodes[0].ha(&["import"]).succeeded().stdout.contains("it takes a new identity"));
+    assert!(nodes[0].ha(&["import"]).assert_success().stdout.contains("it takes a new identity"));
     empty.start();
     empty.wait_until(Role::Active);
     assert_eq!(drain(&empty), ["on all", "lost by the database"]);
@@ -157,7 +157,7 @@ fn data_loss_is_recorded_despite_row_lock() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "lost by the database");
-    nodes[0].stop().succeeded();
+    nodes[0].stop().assert_success();
     cluster.sql(0, "UPDATE mqe_gate1.head SET seq = 0");
     // Lock the `head` row, as a commit that is waiting for a replica would.
     let _blocker = cluster.spawn_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
@@ -172,7 +172,7 @@ fn restored_database_is_refused_until_accepted() {
     let Some(mut cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "in the backup");
-    nodes[0].stop().succeeded();
+    nodes[0].stop().assert_success();
     cluster.stop_server(0);
     let backup = cluster.backup(0);
     cluster.start_server(0);
@@ -185,10 +185,10 @@ fn restored_database_is_refused_until_accepted() {
     cluster.restore(0, &backup);
     cluster.start_server(0);
     assert_failed(&nodes[0].wait_for_exit(), "ha restored");
-    let predicted = nodes[0].ha(&["restored", "--dry-run"]).succeeded().stdout;
+    let predicted = nodes[0].ha(&["restored", "--dry-run"]).assert_success().stdout;
     assert!(predicted.contains("so acknowledged changes would be lost"), "{predicted}");
     assert!(nodes[0].ha(&["status"]).stdout.contains("PROBLEM: the database has lost"));
-    nodes[0].ha(&["restored"]).succeeded();
+    nodes[0].ha(&["restored"]).assert_success();
     nodes[0].start();
     nodes[0].wait_until(Role::Active);
     assert_eq!(drain(&nodes[0]), ["in the backup"]);

@@ -90,7 +90,7 @@ fn lease_is_safe_under_clock_faults() {
     put(&nodes[0], "before");
     wait_until_caught_up(&cluster, &nodes[1]);
     assert_eq!(ha_report(&nodes[1])["epoch"], 1);
-    nodes[1].stop().succeeded();
+    nodes[1].stop().assert_success();
 
     // A lease that is shorter than the active node's heartbeat interval simulates a clock that runs fast.
     let (mut short_lease, mut old) = (node(&cluster, "c", "[ha]\nlease_ms = 3000"), app(&nodes[0]));
@@ -135,13 +135,13 @@ fn node_refetches_lost_data_directory() {
     std::fs::rename(nodes[0].data(), nodes[0].folder().join("gone")).unwrap();
     nodes[1].wait_until(Role::Active);
     nodes[0].wait_until(Role::Standby);
-    nodes[1].stop().succeeded();
+    nodes[1].stop().assert_success();
     nodes[0].wait_until(Role::Active);
     assert_eq!(drain(&nodes[0]), ["kept"]);
 }
 
 #[test]
-fn file_trimmed_during_fetch_is_dropped() {
+fn file_deleted_during_fetch_is_dropped() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, SMALL_SEGMENTS);
     (0..3).for_each(|_| put(&nodes[0], &padded("large", 2_000_000)));
@@ -186,7 +186,7 @@ fn reconnected_source_waits_for_lease_renewal() {
     let nodes = start(&cluster, 1, &config);
     // The second connection has nothing to record in the store, so only the lease check can delay it.
     nodes[0].wait_until_source("remote", "RUNNING");
-    hq.stop().succeeded();
+    hq.stop().assert_success();
     let breakpoint = Breakpoint::install(&cluster, "UPDATE ON head", "true");
     hq.restart();
     let readers = || hq.mqsc("DISPLAY QLOCAL(GATE1) IPPROCS");

@@ -38,10 +38,10 @@ fn mqtt_and_http_sessions_are_independent() {
     for _ in 0..2 {
         assert_eq!(numbered_put(&service, "DEV-1", &incarnation, "photo"), 201);
         assert_eq!(call(&service, "POST queues/DEV.QUEUE.3", &[], "log").status, 201);
-        assert_eq!(next(&service).status, 409);
+        assert_eq!(get_next_message(&service).status, 409);
         client.sync();
         kill_and_restart(&mut service);
-        assert_eq!(next(&service).status, 409, "the session holds a packet id");
+        assert_eq!(get_next_message(&service).status, 409, "the session holds a packet id");
         client = Client::connect(&service, connect("DEV-1", false), true);
         assert_eq!(client.expect_message("command").pkid, pkid);
         publish_until_pubrec(&mut client);
@@ -50,18 +50,18 @@ fn mqtt_and_http_sessions_are_independent() {
 }
 
 #[test]
-fn in_flight_message_stays_with_http() {
+fn http_in_flight_message_is_not_sent_over_mqtt() {
     let service = start("");
     send(&service, "DEV_1", &["one", "two"]);
     let mut client = Client::connect(&service, connect("DEV-1", true), false);
-    let first = next(&service);
+    let first = get_next_message(&service);
     client.subscribe("devices/DEV-1/in/#", QoS::ExactlyOnce);
     client.sync();
-    wait_until_shown(&service, "DEV-1", "sent over HTTP");
-    assert_eq!(next(&service).body, "one");
+    wait_for_device_details(&service, "DEV-1", "sent over HTTP");
+    assert_eq!(get_next_message(&service).body, "one");
     assert_eq!(call(&service, &format!("DELETE messages/{}", first.header("mq-uid")), &[], "").status, 204);
     client.expect_message("two");
-    assert_eq!(next(&service).status, 409);
+    assert_eq!(get_next_message(&service).status, 409);
 }
 
 #[test]

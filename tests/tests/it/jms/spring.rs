@@ -63,7 +63,7 @@ fn example_survives_crashes_and_shuts_down() {
     read_until(&mut application, ": reply: ", &mut replies, 20);
     service.kill();
     service.restart();
-    pushing.wait(TIMEOUT).succeeded();
+    pushing.wait(TIMEOUT).assert_success();
     read_until(&mut application, ": reply: ", &mut replies, ORDERS);
     assert_eq!(replies, sent);
 

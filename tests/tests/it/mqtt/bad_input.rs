@@ -12,14 +12,15 @@ use integration_tests::seed::Seed;
 use integration_tests::{expect, swarm, tools};
 use rand::RngExt;
 
-use super::{OUT, qos_1, send, start, wait_until_shown};
+use super::{OUT, qos_1, send, start, wait_for_device_details};
 
 #[test]
 fn first_packet_must_be_valid_connect() {
     let service = start("");
-    let connect_v3 = |level, flags, rest: &[u8]| v3(0x10, &[&string("MQTT"), &[level, flags, 0, 0], rest]);
+    let connect_v3 =
+        |level, flags, rest: &[u8]| encode_v3_packet(0x10, &[&string("MQTT"), &[level, flags, 0, 0], rest]);
     for (case, bytes, expected) in [
-        ("PUBLISH", v3(0x30, &[&string(OUT), b"x"]), &[][..]),
+        ("PUBLISH", encode_v3_packet(0x30, &[&string(OUT), b"x"]), &[][..]),
         ("HTTP", b"GET / HTTP/1.1\r\n\r\n".to_vec(), &[]),
         ("a length of five bytes", vec![0x10, 0xFF, 0xFF, 0xFF, 0xFF, 1], &[]),
         ("256 MiB", [&[0x10, 0xFF, 0xFF, 0xFF, 0x7F][..], &string("MQTT"), &[4, 2]].concat(), &[]),
@@ -42,12 +43,12 @@ fn first_packet_must_be_valid_connect() {
 #[test]
 fn malformed_packet_disconnects_after_earlier_puts() {
     let service = start("");
-    let publish_v5 = |first, topic: &str, rest: &[u8]| v3(first, &[&string(topic), rest]);
+    let publish_v5 = |first, topic: &str, rest: &[u8]| encode_v3_packet(first, &[&string(topic), rest]);
     let cases = [
         ("a wildcard", publish_v5(0x30, "devices/DEV1/out/#", &[0]), ProtocolError),
         ("an empty topic", publish_v5(0x30, "", &[0]), ProtocolError),
         ("U+0000", publish_v5(0x30, "a\0b", &[0]), MalformedPacket),
-        ("invalid UTF-8", v3(0x30, &[&[0, 1, 0xFF, 0]]), MalformedPacket),
+        ("invalid UTF-8", encode_v3_packet(0x30, &[&[0, 1, 0xFF, 0]]), MalformedPacket),
         ("DUP at QoS 0", publish_v5(0x38, OUT, &[0]), MalformedPacket),
         ("QoS 3", publish_v5(0x36, OUT, &[0, 1, 0]), MalformedPacket),
         ("packet id 0", publish_v5(0x32, OUT, &[0, 0, 0]), MalformedPacket),
@@ -65,10 +66,10 @@ fn malformed_packet_disconnects_after_earlier_puts() {
         assert_eq!(client.expect_disconnect(), *code, "{case}");
     }
     assert_eq!(service.depth("DEV.QUEUE.1"), cases.len() as u64);
-    wait_until_shown(&service, "DEV1", "exceeds the limit");
+    wait_for_device_details(&service, "DEV1", "exceeds the limit");
 
     let mut client = Client::connect_v3(&service, "DEV1");
-    client.send_bytes(&v3(0x82, &[&[0, 1], &string("devices/DEV1/in/#"), &[0x41]]));
+    client.send_bytes(&encode_v3_packet(0x82, &[&[0, 1], &string("devices/DEV1/in/#"), &[0x41]]));
     assert_eq!(client.read_to_end(), b"");
 }
 
@@ -130,7 +131,7 @@ fn client_that_never_acknowledges_is_disconnected() {
     client.expect_message("one");
     client.expect_message("two");
     assert_eq!(client.expect_disconnect(), UnspecifiedError);
-    wait_until_shown(&service, "DEV1", "ack_seconds_max");
+    wait_for_device_details(&service, "DEV1", "ack_seconds_max");
     let device = service.device("DEV1").unwrap();
     assert_eq!([&device["in_doubt"], &device["waiting"]], [2, 1]);
 }
@@ -147,8 +148,11 @@ fn survives_idle_sockets_and_mutated_packets() {
     let seed = Seed::new("mqtt");
     let mut random = seed.rng();
     let valid = [
-        v3(0x32, &[&string("devices/DEV2/out/DEV.QUEUE.1"), &[0, 1, 5, 2, 0, 0, 0, 9], b"data"]),
-        v3(0x82, &[&[0, 1, 0], &string("devices/DEV2/in/#"), &[2]]),
+        encode_v3_packet(
+            0x32,
+            &[&string("devices/DEV2/out/DEV.QUEUE.1"), &[0, 1, 5, 2, 0, 0, 0, 9], b"data"],
+        ),
+        encode_v3_packet(0x82, &[&[0, 1, 0], &string("devices/DEV2/in/#"), &[2]]),
         vec![0x50, 2, 0, 1, 0x62, 2, 0, 1, 0x70, 2, 0, 1, 0xE0, 0],
     ];
     for _ in 0..200 {
@@ -179,5 +183,5 @@ fn will_is_validated_only_after_authentication() {
     let output = crate::run_tool(&service, &["devices", "show", "DEV1"]);
     assert!(output.contains("it sent no token") && !output.contains("planted"), "{output}");
     assert!(attempt("planted/text", &token).1.unwrap().contains("invalid will"));
-    wait_until_shown(&service, "DEV1", "invalid will");
+    wait_for_device_details(&service, "DEV1", "invalid will");
 }

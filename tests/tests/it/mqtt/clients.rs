@@ -27,7 +27,7 @@ fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
 
 #[track_caller]
 fn run(service: &Service, line: &str, extra_args: &[&str]) -> String {
-    spawn(service, line, extra_args).wait(TIMEOUT).succeeded().stdout
+    spawn(service, line, extra_args).wait(TIMEOUT).assert_success().stdout
 }
 
 fn has_paho() -> bool {
@@ -78,7 +78,7 @@ fn each_client_replies_to_java_request() {
     run(&service, &line, &[&format!("SHOP-4 got {text}")]);
     run(&service, &format!("{curl} -X DELETE {url}/messages/{uid}"), &[]);
 
-    let output = application.wait(TIMEOUT).succeeded().stdout;
+    let output = application.wait(TIMEOUT).assert_success().stdout;
     let mut replies: Vec<_> = output.lines().map(str::trim).collect();
     replies.sort_unstable();
     let correlated = |device| format!("SHOP-{device} got price? request{device:017}");

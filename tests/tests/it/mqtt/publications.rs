@@ -23,7 +23,7 @@ fn dead_letter_reasons(service: &Service, count: u64) -> Vec<Reason> {
 }
 
 #[test]
-fn unreportable_refusals_are_dead_lettered() {
+fn rejected_publish_is_dead_lettered_if_unreportable() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let topics = ["devices/DEV1/out/DEV.NONE", "debug/boot", "devices/DEV1/out/PAYROLL"];
     drop(connect_with_will(&service, topics[0], topics.map(|topic| qos_0(topic, "x")).into()));
@@ -36,7 +36,7 @@ fn v3_client_can_publish_after_refusal() {
     let service = start("[devices]\nmay_put = ['DEV.*']\n");
     let mut client = Client::connect_v3(&service, "DEV1");
     for topic in ["debug/boot", "devices/DEV1/out/PAYROLL", "devices/DEV2/out/DEV.QUEUE.1", OUT] {
-        client.send_bytes(&v3(0x32, &[&string(topic), &[0, 1], b"kept"]));
+        client.send_bytes(&encode_v3_packet(0x32, &[&string(topic), &[0, 1], b"kept"]));
         assert_eq!(client.receive_bytes(4), [0x40, 2, 0, 1], "{topic}");
     }
     let letters: Vec<_> = app(&service).drain("DEV.DEAD.LETTER.QUEUE").iter().map(dead_letter).collect();

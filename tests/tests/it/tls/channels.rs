@@ -1,6 +1,6 @@
 //! MQ clients and message channels over TLS, and the reloading of certificates.
 
-use integration_tests::linked::Pair;
+use integration_tests::linked::QueueManagerPair;
 use integration_tests::mq::Mq;
 use mq_client::{ClientError, TlsOptions};
 use mq_wire::StatusCode;
@@ -18,7 +18,7 @@ fn connect(service: &Service, connector: Option<&Connector>) -> Result<Mq, Clien
 fn channel_enforces_tls_attributes() {
     let pki = Pki::default();
     let service = start_with_tls(&pki, "");
-    let (anonymous, till) = (pki.anonymous(), pki.connector("till"));
+    let (anonymous, till) = (pki.anonymous_connector(), pki.connector("till"));
     let [cipher, certificate, name] =
         [StatusCode::CIPHER_SPEC, StatusCode::SSL_CLIENT_CERTIFICATE, StatusCode::PEER_NAME].map(Some);
     for (attributes, expected) in [
@@ -53,7 +53,7 @@ fn channel_enforces_tls_attributes() {
 fn tls_mismatch_is_explained() {
     let pki = Pki::default();
     let plain = Service::start(GATEWAY);
-    assert_contains(&connect(&plain, Some(&pki.anonymous())).unwrap_err().to_string(), "TLS");
+    assert_contains(&connect(&plain, Some(&pki.anonymous_connector())).unwrap_err().to_string(), "TLS");
     plain.wait_until_logged("[queue_manager] lacks tls = true");
 
     let config = format!("{}[queue_manager]\ntls = true\nrequire_tls = true\n", pki.config_section());
@@ -61,7 +61,7 @@ fn tls_mismatch_is_explained() {
     strict.restart();
     assert_eq!(connect(&strict, None).unwrap_err().status(), Some(StatusCode::CIPHER_SPEC));
     strict.wait_until_logged("require_tls = true");
-    connect(&strict, Some(&pki.anonymous())).unwrap();
+    connect(&strict, Some(&pki.anonymous_connector())).unwrap();
 }
 
 #[test]
@@ -69,19 +69,19 @@ fn sender_and_receiver_verify_each_other() {
     let pki = Pki::default();
     let [one, two] = ["QM.ONE", "QM.TWO"].map(|name| {
         let config = format!("{}[queue_manager]\nname = '{name}'\ntls = true\n", pki.config_section());
-        let mut service = Service::prepare(GATEWAY).named(name, "GATE1").with_config(&config);
+        let mut service = Service::prepare(GATEWAY).with_names(name, "GATE1").with_config(&config);
         service.restart();
         service
     });
-    Pair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
-    let pair = Pair { one, two };
+    QueueManagerPair::CHANNEL.define(&one, one.mq(), &two, two.mq(), "");
+    let pair = QueueManagerPair { one, two };
     let matching = "SSLCIPH(ECDHE_ECDSA_AES_256_GCM_SHA384) SSLPEER('CN=localhost')";
     for (sender, receiver, expected) in [
         ("SSLCIPH(' ')", matching, "AMQ9641"),
         ("SSLCIPH(ANY) SSLPEER('CN=other')", matching, "does not match CN=other"),
         (matching, "SSLPEER('CN=other')", "AMQ9643"),
     ] {
-        Pair::CHANNEL.alter(&pair.one, sender, &pair.two, receiver);
+        QueueManagerPair::CHANNEL.alter(&pair.one, sender, &pair.two, receiver);
         assert_contains(&pair.one.try_mqsc("PING CHANNEL(ONE.TWO)").0, expected);
     }
     pair.restart_channel_with(matching, matching);
@@ -100,7 +100,7 @@ fn reports_invalid_and_expiring_certificates() {
     let service = start_with_tls(&pki, "");
     let expiring = format!("mqe_certificate_expiring{{file=\"{}\"}}", pki.file("server.pem").display());
     assert_eq!((service.problems().as_str(), service.metric(&expiring)), ("", 0.0));
-    let mut app = connect(&service, Some(&pki.anonymous())).unwrap();
+    let mut app = connect(&service, Some(&pki.anonymous_connector())).unwrap();
 
     pki.ca.client("other").unwrap();
     std::fs::rename(pki.file("other.key"), pki.file("server.key")).unwrap();
@@ -109,7 +109,7 @@ fn reports_invalid_and_expiring_certificates() {
     for output in [text, expect_refusal(&service, &["reload"]), service.problems()] {
         assert_contains(&output, "server.key: the key does not match the certificate");
     }
-    connect(&service, Some(&pki.anonymous())).unwrap();
+    connect(&service, Some(&pki.anonymous_connector())).unwrap();
 
     pki.ca.issue("server", "renewed", vec!["127.0.0.1".to_owned()], 29).unwrap();
     service.mqsc("REFRESH SECURITY TYPE(SSL)");

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use integration_tests::linked::app;
 use integration_tests::swarm;
-use mqe_device::{AfterFailure, Device, DeviceOptions, Poller, Status};
+use mqe_device::{Device, DeviceOptions, PollFailurePolicy, Poller, Status};
 use mqe_tls::Connector;
 
 use super::*;
@@ -45,8 +45,8 @@ fn credentials_authenticate_only_their_device() {
     swarm::runtime().block_on(async {
         for (name, token, connector, expected) in [
             ("DEV1", "", pki.connector("DEV1"), "ready"),
-            ("DEV2", token, pki.anonymous(), "ready"),
-            ("DEV1", "", pki.anonymous(), "credentials are not valid"),
+            ("DEV2", token, pki.anonymous_connector(), "ready"),
+            ("DEV1", "", pki.anonymous_connector(), "credentials are not valid"),
             ("DEV2", token, pki.connector("DEV1"), "credentials are not valid"),
             ("DEV2", token, pki.connector("not a device"), "names no device"),
             ("PUMP1", "", pki.connector("PUMP1"), "is not known"),
@@ -62,7 +62,8 @@ fn poller_logs_in_with_certificate() {
     let service = start_with_tls(&pki, "require_certificate = true");
     let options = DeviceOptions::new(service.devices().to_string(), "DEV1".parse().unwrap());
     swarm::runtime().block_on(async {
-        let mut poller = Poller::new(options, TIMEOUT, AfterFailure::Stop).with_tls(pki.connector("DEV1"));
+        let mut poller =
+            Poller::new(options, TIMEOUT, PollFailurePolicy::Stop).with_tls(pki.connector("DEV1"));
         wait_for_status(&poller.poll().await.unwrap(), "ready").await;
     });
 }
@@ -77,7 +78,7 @@ fn subject_alternative_name_identifies_device() {
         for (name, connector, expected) in [
             ("DEV1", connector.clone(), "ready"),
             ("DEV2", connector, "credentials are not valid"),
-            ("DEV1", pki.anonymous(), "requires a client certificate"),
+            ("DEV1", pki.anonymous_connector(), "requires a client certificate"),
         ] {
             wait_for_status(&open(&service, name, "", Some(connector)).await, expected).await;
         }
@@ -122,7 +123,7 @@ fn rejects_plaintext_and_stalled_handshakes() {
         (start_with_tls(&pki, "[limits]\nhandshake_seconds_max = 1"), Service::start(GATEWAY));
     swarm::runtime().block_on(async {
         wait_for_status(&open(&service, "DEV1", "", None).await, "this port requires TLS").await;
-        wait_for_status(&open(&plain, "DEV1", "", Some(pki.anonymous())).await, "not TLS").await;
+        wait_for_status(&open(&plain, "DEV1", "", Some(pki.anonymous_connector())).await, "not TLS").await;
     });
     service.wait_until_logged("not TLS");
     plain.wait_until_logged("[devices] lacks tls = true");
@@ -149,7 +150,7 @@ fn device_moves_between_mutual_tls_gateways() {
     let (address_one, address_two) = (one.devices(), two.devices());
     let [one, two] = [(one, "GATE1", "GATE2", address_two), (two, "GATE2", "GATE1", address_one)].map(
         |(service, own, peer, peer_address)| {
-            let mut service = service.named("QM1", own).with_config(&format!(
+            let mut service = service.with_names("QM1", own).with_config(&format!(
                 "{}[gateway]\nname = '{own}'\n[devices]\ntls = true\nrequire_certificate = true\n\
              [[peer]]\nname = '{peer}'\naddress = '{peer_address}'\ntls = true\nsecret_file = '{}'",
                 pki.config_section(),
@@ -186,7 +187,7 @@ fn fleet_delivers_exactly_once_over_mtls() {
         service.devices(),
         service.server("DEV.APP.SVRCONN")
     );
-    pki.run(crate::DEVICE_SIM, &args).succeeded();
+    pki.run(crate::DEVICE_SIM, &args).assert_success();
     let report: serde_json::Value =
         serde_json::from_slice(&std::fs::read(pki.file("fleet.json")).unwrap()).unwrap();
     assert_eq!(report["exact"], true);

@@ -35,7 +35,7 @@ fn add_self_signed(pki: &Pki, name: &str, string_mask: &str, options: &str) {
         "openssl",
         &format!("req -x509 -config req.cnf -days 99 {key} {names} -out {name}.pem {options}"),
     )
-    .succeeded();
+    .assert_success();
     let joined =
         ["ca.pem".to_owned(), format!("{name}.pem")].map(|file| std::fs::read(pki.file(&file)).unwrap());
     std::fs::write(pki.file("ca.pem"), joined.concat()).unwrap();
@@ -102,7 +102,7 @@ fn sender_presents_only_client_certificates() {
     pki.ca.client("sender").unwrap();
     let start = |name: &'static str, tls: &str| {
         let config = format!("{tls}[queue_manager]\nname = '{name}'\ntls = true\n");
-        let mut service = Service::prepare(GATEWAY).named(name, "GATE1").with_config(&config);
+        let mut service = Service::prepare(GATEWAY).with_names(name, "GATE1").with_config(&config);
         service.restart();
         service
     };
@@ -134,7 +134,7 @@ fn accepts_ec_key_store_from_keytool() {
     let Some(_) = tools::program("keytool") else { return };
     let pki = Pki::default();
     let key = "-genkeypair -keyalg EC -alias app -dname CN=app";
-    pki.run("keytool", &format!("{key} -keystore app.p12 -storepass {PASSWORD}")).succeeded();
+    pki.run("keytool", &format!("{key} -keystore app.p12 -storepass {PASSWORD}")).assert_success();
     std::fs::write(pki.file("password"), PASSWORD).unwrap();
     let (store, password) = (pki.file("app.p12"), pki.file("password"));
     let mut service = Service::prepare(GATEWAY).with_config(&format!(

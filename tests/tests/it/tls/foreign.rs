@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::process::Command;
 
-use integration_tests::linked::{self, Pair};
+use integration_tests::linked::{self, QueueManagerPair};
 use integration_tests::process::Process;
 use integration_tests::service::free_address;
 use integration_tests::tls::PASSWORD;
@@ -84,14 +84,14 @@ fn tools_channels_and_devices_connect_to_stunnel() {
     backend.restart();
     pki.ca.client("app").unwrap();
     pki.run("openssl", "req -x509 -newkey rsa:2048 -nodes -subj /CN=qm2 -keyout qm2.key -out qm2.pem")
-        .succeeded();
+        .assert_success();
     pki.run(
         "openssl",
         &format!(
             "pkcs12 -export -in app.pem -inkey app.key -certfile ca.pem -out app.p12 -passout pass:{PASSWORD}"
         ),
     )
-    .succeeded();
+    .assert_success();
     std::fs::write(pki.file("password"), format!("{PASSWORD}\n")).unwrap();
     let (front, nowhere) = (free_address(), free_address());
     let mut config = format!(
@@ -152,9 +152,15 @@ fn tools_channels_and_devices_connect_to_stunnel() {
     let section = pki.config_section().replace("/ca.pem'\ncrl", "/qm2.pem'\ncrl");
     let mut sender = Service::prepare(GATEWAY).with_config(&section);
     sender.restart();
-    Pair::CHANNEL.define(&sender, sender.mq(), &backend, front, "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')");
-    Pair::CHANNEL.start(&sender, &backend);
-    let pair = Pair { one: sender, two: backend };
+    QueueManagerPair::CHANNEL.define(
+        &sender,
+        sender.mq(),
+        &backend,
+        front,
+        "SSLCIPH(ANY_TLS13) SSLPEER('CN=qm2')",
+    );
+    QueueManagerPair::CHANNEL.start(&sender, &backend);
+    let pair = QueueManagerPair { one: sender, two: backend };
     pair.send("DEV.QUEUE.1", "through the tunnel");
     pair.expect("DEV.QUEUE.1", &["through the tunnel"]);
 }

@@ -91,7 +91,7 @@ fn delivery_is_exactly_once_during_rotation() {
         .collect();
     let config =
         format!("{section}[queue_manager]\ntls = true\nrequire_tls = true\n[gateway]\nname = 'GATEHQ'\n");
-    let mut hq = Service::prepare(GATEWAY).named("QM1", "GATEHQ").with_config(&config);
+    let mut hq = Service::prepare(GATEWAY).with_names("QM1", "GATEHQ").with_config(&config);
     hq.restart();
     mqsc(&hq, remote::DEFINITIONS);
     alter_app_channel(&hq, "SSLCIPH(ANY_TLS13) SSLPEER('CN=java')");
@@ -129,10 +129,12 @@ fn delivery_is_exactly_once_during_rotation() {
         done.send(true).unwrap();
         new
     });
-    putter.wait(TIMEOUT).succeeded();
+    putter.wait(TIMEOUT).assert_success();
 
-    let replies =
-        fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000")).wait(TIMEOUT).succeeded().stdout;
+    let replies = fleet(&new, format!("answers {port} DEV.QUEUE.1 {MESSAGES} 60000"))
+        .wait(TIMEOUT)
+        .assert_success()
+        .stdout;
     let mut numbers: Vec<usize> = replies.lines().map(message_number).collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(0..MESSAGES));

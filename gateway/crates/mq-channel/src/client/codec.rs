@@ -14,7 +14,7 @@ use super::{ClientConfig, ReservedIds};
 use crate::characters;
 use crate::error::{PeerError, UsageError};
 use crate::link::{Frame, Message};
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
 use crate::request::Request;
 
@@ -33,9 +33,9 @@ pub(crate) struct PendingCall {
     /// For MQGET, the maximum length of the returned data.
     buffer_length: u32,
     /// For a waiting MQGET, the wait interval in milliseconds, or -1 for unlimited.
-    wait: Option<i32>,
+    wait_interval: Option<i32>,
     /// For MQINQ, the number of integers and characters that the reply must contain.
-    attributes: (u32, u32),
+    attribute_counts: (u32, u32),
 }
 
 /// Whether a put expects a reply, if asynchronous puts were negotiated.
@@ -48,7 +48,7 @@ pub(crate) enum PutReplyMode {
 impl PutReplyMode {
     /// Returns `options` with the matching response option set. Without SPIREQUEST every put gets a reply, so
     /// the options are unchanged.
-    fn apply(self, negotiated: Negotiated, options: PutOptions) -> PutOptions {
+    fn apply(self, negotiated: NegotiatedMqiParams, options: PutOptions) -> PutOptions {
         let both = PutOptions::ASYNC_RESPONSE | PutOptions::SYNC_RESPONSE;
         match self {
             _ if !negotiated.spi => options,
@@ -62,7 +62,7 @@ impl PutReplyMode {
 /// segment.
 pub(crate) fn encode_request(
     request: Request,
-    negotiated: Negotiated,
+    negotiated: NegotiatedMqiParams,
     reply_mode: PutReplyMode,
     limit: u32,
     out: Coding,
@@ -70,8 +70,8 @@ pub(crate) fn encode_request(
     let name = request.name();
     let mut handle = 0;
     let mut buffer_length = 0;
-    let mut wait = None;
-    let mut attributes = (0, 0);
+    let mut wait_interval = None;
+    let mut attribute_counts = (0, 0);
     let mut payload = Bytes::new();
     let (segment_type, call) = match request {
         Request::Connect(_) => {
@@ -109,13 +109,13 @@ pub(crate) fn encode_request(
             // No message can exceed the channel limit, so the queue manager need not allocate a larger
             // buffer.
             buffer_length = limit.min(negotiated.max_msg_length);
-            wait = gmo.options.contains(GetOptions::WAIT).then_some(gmo.wait_interval);
+            wait_interval = gmo.options.contains(GetOptions::WAIT).then_some(gmo.wait_interval);
             let gmo = translate_status(gmo, |status| characters::encode_byte(status, out.ccsid));
             (SegmentType::MQGET, Call::Get(Box::new(GetBody { md, gmo, buffer_length })))
         }
         Request::Inquire { handle: object, selectors, int_count, char_length } => {
             handle = object;
-            attributes = (int_count, char_length);
+            attribute_counts = (int_count, char_length);
             let body = InquireBody { int_attr_count: int_count, char_attr_length: char_length, selectors };
             (SegmentType::MQINQ, Call::Inquire(body))
         }
@@ -141,11 +141,13 @@ pub(crate) fn encode_request(
             (SegmentType::MQSTAT, Call::Stat(Box::new(body)))
         }
     };
-    let pending = PendingCall { segment_type, name, buffer_length, wait, attributes };
+    let pending = PendingCall { segment_type, name, buffer_length, wait_interval, attribute_counts };
     let length = payload.len();
     // The reply to MQINQ is the request plus the values. IBM's client announces one extra byte.
     let extra_reply_bytes = match segment_type {
-        SegmentType::MQINQ => attributes.0.saturating_mul(4).saturating_add(attributes.1).saturating_add(1),
+        SegmentType::MQINQ => {
+            attribute_counts.0.saturating_mul(4).saturating_add(attribute_counts.1).saturating_add(1)
+        }
         _ => buffer_length,
     };
     let (message, bytes) = encode_call(segment_type, handle, &call, payload, extra_reply_bytes, out);
@@ -160,7 +162,7 @@ pub(crate) fn encode_request(
 }
 
 /// Encodes MQCONN for the negotiated FAP level.
-pub(crate) fn encode_connect(config: &ClientConfig, negotiated: Negotiated, out: Coding) -> Message {
+pub(crate) fn encode_connect(config: &ClientConfig, negotiated: NegotiatedMqiParams, out: Coding) -> Message {
     let fcno = match negotiated.fap_level {
         ..=6 => None,
         7..=11 => Some((1, 0)),
@@ -198,13 +200,13 @@ impl PendingCall {
     }
 
     /// Returns `true` for an MQGET that waits for a message.
-    pub(crate) fn waits(&self) -> bool {
-        self.wait.is_some()
+    pub(crate) fn is_waiting_get(&self) -> bool {
+        self.wait_interval.is_some()
     }
 
     /// Returns the time limit for the reply, or `None` for an MQGET with an unlimited wait.
     pub(crate) fn timeout(&self, reply_timeout: Duration) -> Option<Duration> {
-        match self.wait {
+        match self.wait_interval {
             None => Some(reply_timeout),
             Some(milliseconds) => {
                 let milliseconds = u64::try_from(milliseconds).ok()?;
@@ -275,7 +277,7 @@ impl PendingCall {
                 Reply::Get { cc, reason, md: body.md, gmo, total_length: body.data_length, data }
             }
             (SegmentType::MQINQ, Call::Attributes(body)) => {
-                let (ints, chars) = self.attributes;
+                let (ints, chars) = self.attribute_counts;
                 if body.int_attrs.len() != ints as usize || body.char_attrs.len() != chars as usize {
                     let state = "with attribute lengths that differ from those requested";
                     return Err(PeerError::Unexpected { segment: SegmentType::MQINQ_REPLY, state });
@@ -319,7 +321,7 @@ fn put_body(
     md: Mqmd,
     pmo: Mqpmo,
     data: &Bytes,
-    negotiated: Negotiated,
+    negotiated: NegotiatedMqiParams,
     reply_mode: PutReplyMode,
 ) -> Result<PutBody, UsageError> {
     if data.len() > negotiated.max_msg_length as usize {

@@ -9,12 +9,12 @@ use mq_wire::{
 };
 
 use super::codec::{self, PendingCall};
-use super::{ClientConfig, ClientEvent, END_FLAGS, Shared};
+use super::{ClientConfig, ClientEvent, ConnectionCore, END_FLAGS};
 use crate::characters::{encode_credential, password_ccsid};
 use crate::error::{ConnectionError, PeerError};
 use crate::event::CallId;
 use crate::link::{Address, Frame, Outbound};
-use crate::negotiate::{self, Negotiated};
+use crate::negotiate::{self, NegotiatedMqiParams};
 
 /// The maximum number of negotiation rounds. Queue managers have been observed to need two.
 const ROUNDS_MAX: u32 = 4;
@@ -32,22 +32,22 @@ pub(crate) enum State {
     /// The user id and password were sent.
     Authenticating {
         /// The negotiated parameters.
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
     },
     /// MQCONN was sent.
     Connecting {
         /// The negotiated parameters.
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
     },
     /// No call is in progress.
     Connected {
         /// The negotiated parameters.
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
     },
     /// A call is in progress.
     Calling {
         /// The negotiated parameters.
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
         call: CallId,
         /// The details needed to decode the reply.
         pending: PendingCall,
@@ -71,7 +71,7 @@ impl State {
 
     /// Builds the client's first proposal.
     pub(crate) fn proposal(config: &ClientConfig) -> InitialData {
-        let mut proposal = negotiate::propose(config);
+        let mut proposal = negotiate::build_proposal(config);
         proposal.cap_flags_2.set(CapFlags2::SPIREQUEST, config.offers_unanswered_puts);
         proposal
     }
@@ -84,7 +84,7 @@ impl State {
     }
 
     /// Processes a control segment or a reassembled reply, and returns the next state.
-    pub(crate) fn handle(self, frame: &Frame, shared: &mut Shared) -> Result<Self, ConnectionError> {
+    pub(crate) fn handle(self, frame: &Frame, shared: &mut ConnectionCore) -> Result<Self, ConnectionError> {
         let header = &frame.header;
         let segment = header.segment_type;
         match (self, segment) {
@@ -152,7 +152,7 @@ impl State {
         rounds: u32,
         response: &InitialData,
         header: &SegmentHeader,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Self, ConnectionError> {
         let peer_coding = header.coding();
         let mut coding = shared.outbound.coding();
@@ -162,7 +162,7 @@ impl State {
             coding.ccsid = peer_coding.ccsid;
         }
         shared.outbound.set_coding(coding);
-        let id = negotiate::adopt(proposal, response)?;
+        let id = negotiate::merge_response(proposal, response)?;
         if header.control_flags_1.contains(ControlFlags1::ERROR) {
             if rounds == ROUNDS_MAX {
                 return Err(ConnectionError::Negotiation {
@@ -174,7 +174,7 @@ impl State {
             Self::propose(&id, &mut shared.outbound);
             return Ok(Self::Proposing { proposal: Box::new(id), rounds: rounds + 1 });
         }
-        let negotiated = Negotiated::from(&id);
+        let negotiated = NegotiatedMqiParams::from(&id);
         shared.heartbeat_s = negotiated.heartbeat_s;
         shared.splits_messages = id.cap_flags_1.contains(CapFlags1::SPLIT_MESSAGE);
         shared.outbound.set_segment_limit(negotiated.segment_bytes_max);
@@ -215,16 +215,19 @@ impl State {
         Ok(Self::Authenticating { negotiated })
     }
 
-    fn send_connect(negotiated: Negotiated, shared: &mut Shared) -> Result<Self, ConnectionError> {
+    fn send_connect(
+        negotiated: NegotiatedMqiParams,
+        shared: &mut ConnectionCore,
+    ) -> Result<Self, ConnectionError> {
         let message = codec::encode_connect(&shared.config, negotiated, shared.outbound.coding());
         shared.outbound.send_call(Address::UNSHARED, &message);
         Ok(Self::Connecting { negotiated })
     }
 
     fn handle_connect_reply(
-        negotiated: Negotiated,
+        negotiated: NegotiatedMqiParams,
         frame: &Frame,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Self, ConnectionError> {
         let header = corrected_connect_header(frame);
         let Body::Call(api, call) = decode_as(&header, frame)? else {

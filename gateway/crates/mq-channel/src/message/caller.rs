@@ -7,9 +7,9 @@ use bytes::Bytes;
 use mq_wire::{Body, ControlFlags1, InitialData, QMgrName, SegmentType, StatusCode};
 
 use super::error::{MessageError, unexpected};
-use super::terms::{Partner, adopt, is_accepted, negotiated_terms, propose};
-use super::wire::{self, PeerStatus, Wire};
-use super::{AgreedTerms, MessageTerms, OpenChannel};
+use super::terms::{Partner, build_proposal, is_accepted, merge_response, negotiated_terms};
+use super::wire::{self, FramedBuffers, PeerStatus};
+use super::{MessageChannelConfig, NegotiatedChannelParams, OpenChannel};
 
 /// The maximum number of proposals before negotiation fails.
 const ROUNDS_MAX: u32 = 4;
@@ -22,27 +22,35 @@ const HANDSHAKE_FLAGS: ControlFlags1 = ControlFlags1::CONFIRM_REQUEST;
 ///             INITIAL_DATA with ERROR: retry with the peer's values
 ///               ┌──────┐
 ///               v      │        INITIAL_DATA
-///   new ───> Proposed ─┴──────────────────────> Agreed
+///   new ───> Proposed ─┴──────────────────────> Negotiated
 ///               │
-///               └─ the peer closes (requesters only) ──> CallsBack
+///               └─ the peer closes (requesters only) ──> AwaitingCallback
 /// ```
 ///
-/// With a security exit, the `Securing` state precedes `Agreed` and lasts until the peer ends the exchange
+/// With a security exit, the `SecurityExchange` state precedes `Negotiated` and lasts until the peer ends the exchange
 /// with a STATUS.
 #[derive(Debug)]
-pub struct Caller {
-    wire: Wire,
-    terms: MessageTerms,
-    sends: bool,
+pub struct ChannelCaller {
+    wire: FramedBuffers,
+    terms: MessageChannelConfig,
+    is_sender: bool,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
-    Proposed { proposal: Box<InitialData>, rounds: u32, deadline: Instant },
-    Securing { terms: Box<AgreedTerms>, input: Option<SecurityExitInput>, deadline: Instant },
-    Agreed(Box<AgreedTerms>),
-    CallsBack,
+    Proposed {
+        proposal: Box<InitialData>,
+        rounds: u32,
+        deadline: Instant,
+    },
+    SecurityExchange {
+        terms: Box<NegotiatedChannelParams>,
+        input: Option<SecurityExitInput>,
+        deadline: Instant,
+    },
+    Negotiated(Box<NegotiatedChannelParams>),
+    AwaitingCallback,
     Failed,
 }
 
@@ -59,29 +67,29 @@ pub enum SecurityExitInput {
 #[derive(Debug)]
 pub enum HandshakeOutcome {
     /// The handshake is still in progress.
-    Goes(Caller),
+    Goes(ChannelCaller),
     /// The channel is open.
     Opened(OpenChannel),
     /// The peer will call the requester back on a new connection.
     CallsBack,
 }
 
-impl Caller {
+impl ChannelCaller {
     /// Starts the handshake with `terms` from the channel's definition. Negotiation must complete within
     /// `timeout`.
-    pub fn new(terms: MessageTerms, sends: bool, now: Instant, timeout: Duration) -> Self {
-        let mut wire = Wire::new(now);
-        let proposal = propose(&terms, sends);
+    pub fn new(terms: MessageChannelConfig, is_sender: bool, now: Instant, timeout: Duration) -> Self {
+        let mut wire = FramedBuffers::new(now);
+        let proposal = build_proposal(&terms, is_sender);
         wire.queue_initial_data(now, HANDSHAKE_FLAGS, proposal.clone());
         let state = State::Proposed { proposal: Box::new(proposal), rounds: 1, deadline: now + timeout };
-        Self { wire, terms, sends, state }
+        Self { wire, terms, is_sender, state }
     }
 
     /// Processes bytes read from the socket.
     pub fn handle_bytes(&mut self, now: Instant, bytes: &[u8]) -> Result<(), MessageError> {
         self.wire.push(now, bytes);
         // Bytes that follow the handshake stay buffered for the sending or receiving end.
-        while let State::Proposed { .. } | State::Securing { .. } = self.state {
+        while let State::Proposed { .. } | State::SecurityExchange { .. } = self.state {
             let frame = match self.wire.next(now) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
@@ -91,7 +99,7 @@ impl Caller {
                 State::Proposed { proposal, rounds, deadline } => {
                     self.handle_response(now, &frame, proposal, rounds, deadline)
                 }
-                State::Securing { terms, input: None, deadline } => {
+                State::SecurityExchange { terms, input: None, deadline } => {
                     handle_security_frame(&frame, terms, deadline)
                 }
                 _ => Err(unexpected(
@@ -120,7 +128,7 @@ impl Caller {
                 let Body::InitialData(response) = wire::decode(frame)? else {
                     return Err(unexpected(SegmentType::INITIAL_DATA, "of an unknown form"));
                 };
-                let adopted = adopt(&proposal, &response, &self.terms)?;
+                let adopted = merge_response(&proposal, &response, &self.terms)?;
                 let refused = frame.header.control_flags_1.contains(ControlFlags1::ERROR);
                 if !refused && is_accepted(&response) {
                     let terms =
@@ -128,9 +136,9 @@ impl Caller {
                     self.wire.set_segment_limit(terms.segment_bytes_max);
                     if self.terms.secures {
                         let input = Some(SecurityExitInput::Begin(terms.partner.qmgr_name));
-                        return Ok(State::Securing { terms: Box::new(terms), input, deadline });
+                        return Ok(State::SecurityExchange { terms: Box::new(terms), input, deadline });
                     }
-                    return Ok(State::Agreed(Box::new(terms)));
+                    return Ok(State::Negotiated(Box::new(terms)));
                 }
                 if rounds == ROUNDS_MAX {
                     let (local, remote) = (i64::from(rounds), i64::from(response.err_flags_1.bits()));
@@ -145,7 +153,7 @@ impl Caller {
             }
             SegmentType::STATUS => match wire::decode_status(frame)? {
                 PeerStatus::Error { code, value } => Err(MessageError::Refused { code, value }),
-                PeerStatus::Ok if !self.sends => Ok(State::CallsBack),
+                PeerStatus::Ok if !self.is_sender => Ok(State::AwaitingCallback),
                 PeerStatus::Ok => Err(MessageError::Closed("before the channel was open")),
             },
             other => Err(unexpected(other, "before the channel was open")),
@@ -155,7 +163,7 @@ impl Caller {
     /// Returns the input for the security exit, if it must be invoked. Respond with [`Self::security_reply`]
     /// or [`Self::refuse`].
     pub fn poll_security(&mut self) -> Option<SecurityExitInput> {
-        let State::Securing { input, .. } = &mut self.state else { return None };
+        let State::SecurityExchange { input, .. } = &mut self.state else { return None };
         input.take()
     }
 
@@ -174,11 +182,11 @@ impl Caller {
     /// call back.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         match self.state {
-            State::Proposed { .. } if !self.sends && !self.wire.is_partial() => {
-                self.state = State::CallsBack;
+            State::Proposed { .. } if !self.is_sender && !self.wire.is_partial() => {
+                self.state = State::AwaitingCallback;
                 Ok(())
             }
-            State::CallsBack | State::Agreed(_) => Ok(()),
+            State::AwaitingCallback | State::Negotiated(_) => Ok(()),
             _ => Err(MessageError::Closed("before the channel was open")),
         }
     }
@@ -186,7 +194,7 @@ impl Caller {
     /// Returns the time at which [`Self::handle_timeout`] must be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Proposed { deadline, .. } | State::Securing { deadline, .. } => Some(deadline),
+            State::Proposed { deadline, .. } | State::SecurityExchange { deadline, .. } => Some(deadline),
             _ => None,
         }
     }
@@ -207,10 +215,12 @@ impl Caller {
     /// Returns the outcome of the handshake so far. Send all pending output first.
     pub fn outcome(self) -> HandshakeOutcome {
         match self.state {
-            State::Agreed(terms) => {
-                HandshakeOutcome::Opened(OpenChannel { wire: self.wire, terms: *terms, sends: self.sends })
-            }
-            State::CallsBack => HandshakeOutcome::CallsBack,
+            State::Negotiated(terms) => HandshakeOutcome::Opened(OpenChannel {
+                wire: self.wire,
+                terms: *terms,
+                sends: self.is_sender,
+            }),
+            State::AwaitingCallback => HandshakeOutcome::CallsBack,
             state => HandshakeOutcome::Goes(Self { state, ..self }),
         }
     }
@@ -223,20 +233,20 @@ impl Caller {
 
 fn handle_security_frame(
     frame: &crate::link::Frame,
-    terms: Box<AgreedTerms>,
+    terms: Box<NegotiatedChannelParams>,
     deadline: Instant,
 ) -> Result<State, MessageError> {
     match frame.header.segment_type {
         SegmentType::SECURITY => {
             let input = Some(SecurityExitInput::Message(crate::security::decode(frame)?));
-            Ok(State::Securing { terms, input, deadline })
+            Ok(State::SecurityExchange { terms, input, deadline })
         }
         SegmentType::STATUS => match wire::decode_status(frame)? {
             PeerStatus::Error { code, value } => Err(MessageError::Refused { code, value }),
             PeerStatus::Ok if wire::is_normal_close(frame) => {
                 Err(MessageError::Closed("in the security exchange"))
             }
-            PeerStatus::Ok => Ok(State::Agreed(terms)),
+            PeerStatus::Ok => Ok(State::Negotiated(terms)),
         },
         other => Err(unexpected(other, "in the security exchange")),
     }

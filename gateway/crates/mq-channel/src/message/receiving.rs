@@ -9,8 +9,8 @@ use mq_wire::{
 };
 
 use super::error::{ChannelEnd, MessageError, unexpected};
-use super::wire::{self, PeerStatus, Wire};
-use super::{AgreedTerms, LastBatch, OpenChannel, next_sequence, silence_max};
+use super::wire::{self, FramedBuffers, PeerStatus};
+use super::{LastBatch, NegotiatedChannelParams, OpenChannel, next_sequence, silence_max};
 use crate::error::PeerError;
 use crate::link::Frame;
 use crate::reassembly::ReassemblyBuffer;
@@ -31,24 +31,24 @@ const HEADER_BYTES: u32 = (Mqxqh::LENGTH + 72) as u32;
 /// No input is processed while the caller commits a batch, because the sender is waiting too.
 #[derive(Debug)]
 pub struct ReceivingEnd {
-    wire: Wire,
-    terms: AgreedTerms,
+    wire: FramedBuffers,
+    terms: NegotiatedChannelParams,
     state: State,
     events: VecDeque<ReceivingEvent>,
     /// The last committed batch.
-    last: LastBatch,
+    last_batch: LastBatch,
     /// The expected sequence number of the next message.
-    expected: u32,
-    latest: u32,
+    expected_sequence: u32,
+    last_sequence: u32,
     /// The expected sequence number if the peer also numbers the non-persistent messages that it sends
     /// outside batches (NPMSPEED(FAST)).
-    expected_with_fast: u32,
+    expected_sequence_with_fast: u32,
     /// The LUWID of the messages received since the last confirmation, if any.
-    unit: Option<Luwid>,
+    batch_luwid: Option<Luwid>,
     /// The number of messages in the current batch.
-    messages: u16,
+    batch_message_count: u16,
     /// Whether the caller has requested a stop.
-    stopping: bool,
+    stop_requested: bool,
 }
 
 #[derive(Debug)]
@@ -99,29 +99,29 @@ pub struct ReceivedMessage {
 }
 
 impl ReceivingEnd {
-    /// Creates the receiving end of a channel, or returns `None` if this end sends. `last` is the last
+    /// Creates the receiving end of a channel, or returns `None` if this end sends. `last_batch` is the last
     /// committed batch. `expected` is the next sequence number, if an operator has reset it.
-    pub fn new(opened: OpenChannel, last: LastBatch, expected: Option<u32>) -> Option<Self> {
+    pub fn new(opened: OpenChannel, last_batch: LastBatch, expected: Option<u32>) -> Option<Self> {
         let OpenChannel { wire, terms, sends } = opened;
-        let expected = expected.unwrap_or_else(|| next_sequence(last.sequence, terms.wrap));
+        let expected = expected.unwrap_or_else(|| next_sequence(last_batch.sequence, terms.wrap));
         let (state, events) = (State::Idle, VecDeque::new());
         (!sends).then_some(Self {
             wire,
             terms,
             state,
             events,
-            last,
-            expected,
-            latest: last.sequence,
-            expected_with_fast: expected,
-            unit: None,
-            messages: 0,
-            stopping: false,
+            last_batch,
+            expected_sequence: expected,
+            last_sequence: last_batch.sequence,
+            expected_sequence_with_fast: expected,
+            batch_luwid: None,
+            batch_message_count: 0,
+            stop_requested: false,
         })
     }
 
     /// Returns the negotiated parameters.
-    pub fn terms(&self) -> &AgreedTerms {
+    pub fn terms(&self) -> &NegotiatedChannelParams {
         &self.terms
     }
 
@@ -144,7 +144,7 @@ impl ReceivingEnd {
 
     /// Requests a stop. The next response asks the peer to close the channel.
     pub fn stop(&mut self) {
-        self.stopping = true;
+        self.stop_requested = true;
     }
 
     /// Processes bytes read from the socket.
@@ -177,7 +177,7 @@ impl ReceivingEnd {
             }
             (SegmentType::RESYNC, State::Idle) => {
                 // Respond in the format of the request. The LUWID is in either the header or the body.
-                let LastBatch { luwid, sequence } = self.last;
+                let LastBatch { luwid, sequence } = self.last_batch;
                 let response = match wire::decode(&frame)? {
                     Body::Resync(Resync::Whole(..)) => Resync::Whole(luwid, sequence),
                     Body::Resync(Resync::Bare) => Resync::Bare,
@@ -189,7 +189,7 @@ impl ReceivingEnd {
                 let Body::Reset(reset) = wire::decode(&frame)? else {
                     return Err(unexpected(SegmentType::RESET, "of an unknown form"));
                 };
-                (self.expected, self.expected_with_fast) = (reset.sequence, reset.sequence);
+                (self.expected_sequence, self.expected_sequence_with_fast) = (reset.sequence, reset.sequence);
                 self.events.push_back(ReceivingEvent::Reset { sequence: reset.sequence });
                 if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
                     self.acknowledge(now);
@@ -207,10 +207,10 @@ impl ReceivingEnd {
         }
         // A sender with a batch interval requests confirmation after it has sent its last message.
         if frame.header.control_flags_1.contains(ControlFlags1::CONFIRM_REQUEST) {
-            match (&self.state, self.unit) {
+            match (&self.state, self.batch_luwid) {
                 (State::Idle, Some(unit)) => {
                     let header_luwid = Luwid(frame.header.luwid);
-                    self.end_batch(if header_luwid == Luwid::NONE { unit } else { header_luwid });
+                    self.request_commit(if header_luwid == Luwid::NONE { unit } else { header_luwid });
                     return Ok(());
                 }
                 (State::Idle, None) => self.acknowledge(now),
@@ -227,13 +227,17 @@ impl ReceivingEnd {
     /// Responds to a request that commits nothing. The response names the last committed batch, never an
     /// uncommitted one.
     fn acknowledge(&mut self, now: Instant) {
-        self.wire.acknowledge(now, ControlFlags1::REQUEST_ACCEPTED | self.stop_flags(), self.last.luwid);
+        self.wire.acknowledge(
+            now,
+            ControlFlags1::REQUEST_ACCEPTED | self.stop_flags(),
+            self.last_batch.luwid,
+        );
     }
 
     /// Ends the batch, and asks the caller to commit it.
-    fn end_batch(&mut self, luwid: Luwid) {
-        let batch = LastBatch { luwid, sequence: self.latest };
-        self.unit = None;
+    fn request_commit(&mut self, luwid: Luwid) {
+        let batch = LastBatch { luwid, sequence: self.last_sequence };
+        self.batch_luwid = None;
         self.events.push_back(ReceivingEvent::Confirm(batch));
         self.state = State::Committing(batch);
     }
@@ -292,30 +296,31 @@ impl ReceivingEnd {
         let persistent = header.msg_desc.persistence == Persistence::PERSISTENT;
         let in_batch = persistent || !self.terms.fast;
         if in_batch {
-            let (found, expected) = (msh.seq_number, self.expected);
-            if found != expected && found != self.expected_with_fast {
+            let (found, expected) = (msh.seq_number, self.expected_sequence);
+            if found != expected && found != self.expected_sequence_with_fast {
                 return Err(MessageError::Sequence { found, expected });
             }
-            if self.messages >= self.terms.batch_messages {
+            if self.batch_message_count >= self.terms.batch_messages {
                 return Err(unexpected(
                     SegmentType::MESSAGE,
                     "in a batch that has reached the negotiated size",
                 ));
             }
-            self.messages += 1;
-            (self.latest, self.expected) = (found, next_sequence(found, self.terms.wrap));
-            self.expected_with_fast = self.expected;
+            self.batch_message_count += 1;
+            (self.last_sequence, self.expected_sequence) = (found, next_sequence(found, self.terms.wrap));
+            self.expected_sequence_with_fast = self.expected_sequence;
         } else {
-            self.expected_with_fast = next_sequence(self.expected_with_fast, self.terms.wrap);
+            self.expected_sequence_with_fast =
+                next_sequence(self.expected_sequence_with_fast, self.terms.wrap);
         }
         let data = data.slice(Mqxqh::LENGTH..);
         self.events.push_back(ReceivingEvent::Message(ReceivedMessage { in_batch, header, data }));
         self.state = State::Idle;
         let luwid = Luwid(last.header.luwid);
         if flags.contains(ControlFlags1::CONFIRM_REQUEST) {
-            self.end_batch(luwid);
-        } else if in_batch || self.unit.is_none() {
-            self.unit = Some(luwid);
+            self.request_commit(luwid);
+        } else if in_batch || self.batch_luwid.is_none() {
+            self.batch_luwid = Some(luwid);
         }
         Ok(())
     }
@@ -339,7 +344,7 @@ impl ReceivingEnd {
     /// Confirms to the peer that the batch is durable, so that the peer can delete it.
     pub fn committed(&mut self, now: Instant, dead_letters: bool) -> Result<(), MessageError> {
         let State::Committing(batch) = self.state else { return Ok(()) };
-        (self.last, self.messages) = (batch, 0);
+        (self.last_batch, self.batch_message_count) = (batch, 0);
         self.state = State::Idle;
         let mut flags = ControlFlags1::REQUEST_ACCEPTED | self.stop_flags();
         flags.set(ControlFlags1::DLQ_USED, dead_letters);
@@ -393,7 +398,7 @@ impl ReceivingEnd {
 
     /// Returns the flags to add to a response: REQUEST_CLOSE if a stop was requested.
     fn stop_flags(&self) -> ControlFlags1 {
-        if self.stopping { ControlFlags1::REQUEST_CLOSE } else { ControlFlags1::empty() }
+        if self.stop_requested { ControlFlags1::REQUEST_CLOSE } else { ControlFlags1::empty() }
     }
 
     fn fail(&mut self, now: Instant, error: MessageError) -> MessageError {

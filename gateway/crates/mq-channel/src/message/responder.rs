@@ -9,24 +9,24 @@ use mq_wire::{
 
 use super::error::{MessageError, unexpected};
 use super::terms::{Partner, build_response, is_accepted, negotiated_terms};
-use super::wire::{self, PeerStatus, Wire};
-use super::{AgreedTerms, MessageTerms, OpenChannel};
+use super::wire::{self, FramedBuffers, PeerStatus};
+use super::{MessageChannelConfig, NegotiatedChannelParams, OpenChannel};
 use crate::error::PeerError;
 
 /// The responder's state machine, from an accepted connection until negotiation completes.
 ///
 /// ```text
-///         INITIAL_DATA             accept              INITIAL_DATA
-///   new ───────────────> Deciding ────────> Agreeing ───────────────> Agreed
-///                           │      └─ proposal accepted unchanged ───────^
+///         INITIAL_DATA                   accept                 INITIAL_DATA
+///   new ───────────────> AwaitingAccept ────────> Negotiating ───────────────> Negotiated
+///                           │            └─ proposal accepted unchanged ───────────^
 ///                           └ refuse, call_back ──> Closed
 /// ```
 ///
-/// If the peer has a security exit, the `Securing` state precedes `Agreed` and lasts until
+/// If the peer has a security exit, the `SecurityExchange` state precedes `Negotiated` and lasts until
 /// [`ChannelResponder::secured`] is called.
 #[derive(Debug)]
 pub struct ChannelResponder {
-    wire: Wire,
+    wire: FramedBuffers,
     deadline: Instant,
     state: State,
 }
@@ -34,16 +34,16 @@ pub struct ChannelResponder {
 #[derive(Debug)]
 enum State {
     Waiting,
-    Deciding { proposal: Box<InitialData>, partner: Partner },
-    Agreeing { terms: Box<MessageTerms>, first: Box<InitialData> },
-    Securing { terms: Box<AgreedTerms>, sends: bool, security_data: Option<Bytes> },
-    Agreed { terms: Box<AgreedTerms>, sends: bool },
+    AwaitingAccept { proposal: Box<InitialData>, partner: Partner },
+    Negotiating { terms: Box<MessageChannelConfig>, first: Box<InitialData> },
+    SecurityExchange { terms: Box<NegotiatedChannelParams>, sends: bool, security_data: Option<Bytes> },
+    Negotiated { terms: Box<NegotiatedChannelParams>, sends: bool },
     Closed,
 }
 
 /// A peer's request to start a message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChannelCall {
+pub struct ChannelStartRequest {
     /// The name of the requested channel.
     pub channel: ChannelName,
     /// The peer that made the request.
@@ -60,7 +60,7 @@ impl ChannelResponder {
     /// Creates the state machine for a newly accepted connection. Negotiation must complete within
     /// `timeout`.
     pub fn new(now: Instant, timeout: Duration) -> Self {
-        Self { wire: Wire::new(now), deadline: now + timeout, state: State::Waiting }
+        Self { wire: FramedBuffers::new(now), deadline: now + timeout, state: State::Waiting }
     }
 
     /// Processes bytes read from the socket.
@@ -94,9 +94,9 @@ impl ChannelResponder {
             return Err(MessageError::Refused { code, value });
         }
         if segment == SegmentType::SECURITY
-            && let State::Securing { terms, sends, security_data: None } = state
+            && let State::SecurityExchange { terms, sends, security_data: None } = state
         {
-            return Ok(State::Securing {
+            return Ok(State::SecurityExchange {
                 terms,
                 sends,
                 security_data: Some(crate::security::decode(frame)?),
@@ -107,26 +107,27 @@ impl ChannelResponder {
         };
         let partner = Partner::from_initial_data(&proposal, frame.header.order);
         match state {
-            State::Waiting => Ok(State::Deciding { proposal, partner }),
-            State::Agreeing { first, .. } if first.channel_name != proposal.channel_name => {
+            State::Waiting => Ok(State::AwaitingAccept { proposal, partner }),
+            State::Negotiating { first, .. } if first.channel_name != proposal.channel_name => {
                 Err(PeerError::OtherChannel.into())
             }
             // The channel was accepted based on the first proposal, so the peer must not change its name or
             // role.
-            State::Agreeing { first, .. } if peer_identity(&first) != peer_identity(&proposal) => {
+            State::Negotiating { first, .. } if peer_identity(&first) != peer_identity(&proposal) => {
                 Err(unexpected(segment, "from a different caller than before"))
             }
-            State::Agreeing { terms, .. } => self.respond(now, &proposal, partner, *terms),
-            State::Deciding { .. } | State::Securing { .. } | State::Agreed { .. } | State::Closed => {
-                Err(unexpected(segment, "after negotiation"))
-            }
+            State::Negotiating { terms, .. } => self.respond(now, &proposal, partner, *terms),
+            State::AwaitingAccept { .. }
+            | State::SecurityExchange { .. }
+            | State::Negotiated { .. }
+            | State::Closed => Err(unexpected(segment, "after negotiation")),
         }
     }
 
     /// Returns the peer's request while it is waiting to be accepted or refused.
-    pub fn call(&self) -> Option<ChannelCall> {
-        let State::Deciding { proposal, partner } = &self.state else { return None };
-        Some(ChannelCall {
+    pub fn call(&self) -> Option<ChannelStartRequest> {
+        let State::AwaitingAccept { proposal, partner } = &self.state else { return None };
+        Some(ChannelStartRequest {
             channel: proposal.channel_name,
             partner: partner.clone(),
             requests: proposal.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION),
@@ -136,8 +137,9 @@ impl ChannelResponder {
     }
 
     /// Accepts the request, with `terms` from the channel's definition.
-    pub fn accept(&mut self, now: Instant, terms: MessageTerms) -> Result<(), MessageError> {
-        let State::Deciding { proposal, partner } = std::mem::replace(&mut self.state, State::Closed) else {
+    pub fn accept(&mut self, now: Instant, terms: MessageChannelConfig) -> Result<(), MessageError> {
+        let State::AwaitingAccept { proposal, partner } = std::mem::replace(&mut self.state, State::Closed)
+        else {
             return Ok(());
         };
         match self.respond(now, &proposal, partner, terms) {
@@ -153,7 +155,7 @@ impl ChannelResponder {
     /// Returns data from the peer's security exit. Respond with [`Self::security_reply`], [`Self::secured`]
     /// or [`Self::refuse`].
     pub fn poll_security(&mut self) -> Option<Bytes> {
-        let State::Securing { security_data, .. } = &mut self.state else { return None };
+        let State::SecurityExchange { security_data, .. } = &mut self.state else { return None };
         security_data.take()
     }
 
@@ -164,9 +166,11 @@ impl ChannelResponder {
 
     /// Completes the security exchange and admits the peer.
     pub fn secured(&mut self, now: Instant) {
-        if let State::Securing { terms, sends, .. } = std::mem::replace(&mut self.state, State::Closed) {
+        if let State::SecurityExchange { terms, sends, .. } =
+            std::mem::replace(&mut self.state, State::Closed)
+        {
             self.wire.acknowledge(now, ControlFlags1::empty(), Luwid::NONE);
-            self.state = State::Agreed { terms, sends };
+            self.state = State::Negotiated { terms, sends };
         }
     }
 
@@ -187,7 +191,7 @@ impl ChannelResponder {
         now: Instant,
         proposal: &InitialData,
         partner: Partner,
-        terms: MessageTerms,
+        terms: MessageChannelConfig,
     ) -> Result<State, MessageError> {
         let response = build_response(proposal, &terms)?;
         let sends = proposal.cap_flags_1.contains(CapFlags1::REQUEST_INITIATION);
@@ -195,20 +199,20 @@ impl ChannelResponder {
         let flags = if accepted { ControlFlags1::empty() } else { ControlFlags1::ERROR };
         self.wire.queue_initial_data(now, flags, response.clone());
         if !accepted {
-            return Ok(State::Agreeing { terms: Box::new(terms), first: Box::new(proposal.clone()) });
+            return Ok(State::Negotiating { terms: Box::new(terms), first: Box::new(proposal.clone()) });
         }
         let terms = negotiated_terms(&response, partner);
         self.wire.set_segment_limit(terms.segment_bytes_max);
         if proposal.cap_flags_1.contains(CapFlags1::REQUEST_SECURITY) {
-            return Ok(State::Securing { terms: Box::new(terms), sends, security_data: None });
+            return Ok(State::SecurityExchange { terms: Box::new(terms), sends, security_data: None });
         }
-        Ok(State::Agreed { terms: Box::new(terms), sends })
+        Ok(State::Negotiated { terms: Box::new(terms), sends })
     }
 
     /// Handles the peer closing its half of the socket.
     pub fn handle_end_of_stream(&mut self) -> Result<(), MessageError> {
         match self.state {
-            State::Closed | State::Agreed { .. } => Ok(()),
+            State::Closed | State::Negotiated { .. } => Ok(()),
             _ => Err(MessageError::Closed("before the channel was open")),
         }
     }
@@ -233,7 +237,7 @@ impl ChannelResponder {
 
     /// Returns `true` if negotiation is complete.
     pub fn is_agreed(&self) -> bool {
-        matches!(self.state, State::Agreed { .. })
+        matches!(self.state, State::Negotiated { .. })
     }
 
     /// Returns `true` if the handshake ended without opening the channel.
@@ -243,12 +247,12 @@ impl ChannelResponder {
 
     /// Returns the open channel if negotiation is complete. Send all pending output first.
     pub fn opened(self) -> Option<OpenChannel> {
-        let State::Agreed { terms, sends } = self.state else { return None };
+        let State::Negotiated { terms, sends } = self.state else { return None };
         Some(OpenChannel { wire: self.wire, terms: *terms, sends })
     }
 
     fn is_waiting_for_peer(&self) -> bool {
-        matches!(self.state, State::Waiting | State::Agreeing { .. } | State::Securing { .. })
+        matches!(self.state, State::Waiting | State::Negotiating { .. } | State::SecurityExchange { .. })
     }
 
     fn fail(&mut self, now: Instant, error: MessageError) -> MessageError {

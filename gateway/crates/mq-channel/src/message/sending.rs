@@ -7,8 +7,8 @@ use bytes::Bytes;
 use mq_wire::{Body, ControlFlags1, Luwid, Ping, Resync, SegmentType, StatusCode};
 
 use super::error::{MessageError, unexpected};
-use super::wire::{self, OutMessage, PeerStatus, Wire};
-use super::{AgreedTerms, LastBatch, OpenChannel, silence_max};
+use super::wire::{self, FramedBuffers, OutMessage, PeerStatus};
+use super::{LastBatch, NegotiatedChannelParams, OpenChannel, silence_max};
 use crate::link::Frame;
 
 /// The error text for a response that does not identify the batch in doubt. Deleting the batch after such a
@@ -25,7 +25,7 @@ const BATCH_NOT_IDENTIFIED: &str = "that does not name the batch in doubt";
 ///            │                                                 ^      │
 ///            │                                     confirm     │      └ a STATUS that reports a backout: Idle
 ///            └─ send ──────> Batch ────────────────────────────┤
-///                               └ confirm, peer silent ─> Checking (until the heartbeat response)
+///                               └ confirm, peer silent ─> AwaitingHeartbeat (until the heartbeat response)
 /// ```
 ///
 /// The most recent message is held back until it is known whether another follows, because the last segment
@@ -33,12 +33,12 @@ const BATCH_NOT_IDENTIFIED: &str = "that does not name the batch in doubt";
 /// response. [`Self::is_in_doubt`] remains true after the channel ends only if it ended in that interval.
 #[derive(Debug)]
 pub struct SendingEnd {
-    wire: Wire,
-    terms: AgreedTerms,
+    wire: FramedBuffers,
+    terms: NegotiatedChannelParams,
     state: State,
     events: VecDeque<SendingEvent>,
     /// The deadline for the response to a heartbeat.
-    probe: Option<Instant>,
+    heartbeat_probe: Option<Instant>,
     in_doubt: bool,
     /// Whether a RESET was sent and may still get a response. Some peers respond with a STATUS.
     reset_pending: bool,
@@ -48,7 +48,7 @@ pub struct SendingEnd {
 enum State {
     Idle,
     Batch { last: OutMessage },
-    Checking { last: OutMessage },
+    AwaitingHeartbeat { last: OutMessage },
     Confirming { requested: Luwid, deadline: Option<Instant> },
     Resolving { requested: LastBatch, deadline: Option<Instant> },
     Pinging { deadline: Option<Instant> },
@@ -89,14 +89,14 @@ impl SendingEnd {
             terms,
             state,
             events,
-            probe: None,
+            heartbeat_probe: None,
             in_doubt: false,
             reset_pending: false,
         })
     }
 
     /// Returns the negotiated parameters.
-    pub fn terms(&self) -> &AgreedTerms {
+    pub fn terms(&self) -> &NegotiatedChannelParams {
         &self.terms
     }
 
@@ -155,8 +155,8 @@ impl SendingEnd {
             State::Batch { last }
                 if check_after.is_some_and(|after| self.wire.last_received + after <= now) =>
             {
-                self.probe(now);
-                self.state = State::Checking { last };
+                self.heartbeat_probe(now);
+                self.state = State::AwaitingHeartbeat { last };
             }
             State::Batch { last } => self.request_confirmation(now, last),
             other => self.state = other,
@@ -247,9 +247,9 @@ impl SendingEnd {
             self.wire.queue_heartbeat(now, ControlFlags1::empty());
             return state;
         }
-        self.probe = None;
+        self.heartbeat_probe = None;
         match state {
-            State::Checking { last } => {
+            State::AwaitingHeartbeat { last } => {
                 self.request_confirmation(now, last);
                 std::mem::replace(&mut self.state, State::Closed)
             }
@@ -290,18 +290,20 @@ impl SendingEnd {
                 Err(unexpected(SegmentType::STATUS, BATCH_NOT_IDENTIFIED))
             }
             (PeerStatus::Error { code, .. }, State::Resolving { requested, .. })
-                if header_luwid == requested.luwid && means_not_committed(code) =>
+                if header_luwid == requested.luwid && is_not_committed_status(code) =>
             {
                 Ok(self.finish_resync(false))
             }
-            (PeerStatus::Error { code, value: None }, State::Confirming { .. }) if means_backed_out(code) => {
+            (PeerStatus::Error { code, value: None }, State::Confirming { .. })
+                if is_backout_status(code) =>
+            {
                 self.in_doubt = false;
                 self.events.push_back(SendingEvent::BackedOut { code });
                 Ok(State::Idle)
             }
             (PeerStatus::Error { code, value }, state) => {
                 // A peer that rejects a message has backed out the whole batch.
-                self.in_doubt &= !(matches!(state, State::Confirming { .. }) && means_backed_out(code));
+                self.in_doubt &= !(matches!(state, State::Confirming { .. }) && is_backout_status(code));
                 Err(MessageError::Refused { code, value })
             }
             (PeerStatus::Ok, state) => Ok(state),
@@ -328,8 +330,8 @@ impl SendingEnd {
             State::Confirming { deadline, .. }
             | State::Resolving { deadline, .. }
             | State::Pinging { deadline } => *deadline,
-            State::Checking { .. } => self.probe,
-            State::Idle | State::Batch { .. } => self.probe.or_else(|| self.next_heartbeat_at()),
+            State::AwaitingHeartbeat { .. } => self.heartbeat_probe,
+            State::Idle | State::Batch { .. } => self.heartbeat_probe.or_else(|| self.next_heartbeat_at()),
             State::Closed => None,
         }
     }
@@ -339,8 +341,8 @@ impl SendingEnd {
         if self.poll_timeout().is_none_or(|at| at > now) {
             return Ok(());
         }
-        if matches!(self.state, State::Idle | State::Batch { .. }) && self.probe.is_none() {
-            self.probe(now);
+        if matches!(self.state, State::Idle | State::Batch { .. }) && self.heartbeat_probe.is_none() {
+            self.heartbeat_probe(now);
             return Ok(());
         }
         let name = self.state.name();
@@ -357,10 +359,10 @@ impl SendingEnd {
         self.wire.poll_output()
     }
 
-    fn probe(&mut self, now: Instant) {
+    fn heartbeat_probe(&mut self, now: Instant) {
         self.wire.queue_heartbeat(now, ControlFlags1::CONFIRM_REQUEST);
         // If heartbeats are disabled, no response time was negotiated, so allow one minute.
-        self.probe = Some(self.response_deadline(now).unwrap_or(now + Duration::from_secs(60)));
+        self.heartbeat_probe = Some(self.response_deadline(now).unwrap_or(now + Duration::from_secs(60)));
     }
 
     /// Returns the time at which a heartbeat is due if there is no traffic in either direction.
@@ -385,7 +387,7 @@ impl State {
         match self {
             Self::Idle => "between batches",
             Self::Batch { .. } => "in a batch",
-            Self::Checking { .. } => "when a heartbeat was due",
+            Self::AwaitingHeartbeat { .. } => "when a heartbeat was due",
             Self::Confirming { .. } => "when the confirmation of a batch was due",
             Self::Resolving { .. } => "when the outcome of a batch was due",
             Self::Pinging { .. } => "when a ping response was due",
@@ -396,7 +398,7 @@ impl State {
 
 /// Returns `true` if `code`, in response to a confirmation request, means that the peer backed out the batch.
 /// Any other code leaves the batch in doubt, because the peer may have committed it before failing.
-fn means_backed_out(code: StatusCode) -> bool {
+fn is_backout_status(code: StatusCode) -> bool {
     matches!(
         code,
         StatusCode::MSG_SEQUENCE_ERROR
@@ -409,6 +411,6 @@ fn means_backed_out(code: StatusCode) -> bool {
 }
 
 /// Returns `true` if `code`, in response to a RESYNC, means that the peer did not commit the batch.
-fn means_not_committed(code: StatusCode) -> bool {
+fn is_not_committed_status(code: StatusCode) -> bool {
     matches!(code, StatusCode::MSG_SEQUENCE_ERROR | StatusCode::BATCH_FAILURE)
 }

@@ -31,7 +31,7 @@ const CAP_3: CapFlags3 = CapFlags3::empty();
 
 /// The settings from one end's channel definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MessageTerms {
+pub struct MessageChannelConfig {
     /// The channel name.
     pub channel: ChannelName,
     /// The local queue manager's name.
@@ -60,7 +60,7 @@ pub struct MessageTerms {
 
 /// The negotiated parameters of a message channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AgreedTerms {
+pub struct NegotiatedChannelParams {
     /// The protocol level.
     pub fap_level: u8,
     /// The maximum number of messages in a batch.
@@ -106,7 +106,7 @@ impl Partner {
     }
 }
 
-impl AgreedTerms {
+impl NegotiatedChannelParams {
     fn from_initial_data(id: &InitialData, partner: Partner) -> Self {
         Self {
             fap_level: id.fap_level,
@@ -122,7 +122,7 @@ impl AgreedTerms {
 }
 
 /// Builds the calling end's first proposal.
-pub(crate) fn propose(terms: &MessageTerms, sends: bool) -> InitialData {
+pub(crate) fn build_proposal(terms: &MessageChannelConfig, sends: bool) -> InitialData {
     let mut id = InitialData {
         fap_level: FAP_LEVEL,
         cap_flags_1: if sends { SENDER_CAPS } else { CapFlags1::REQUEST_INITIATION },
@@ -147,7 +147,7 @@ const EFL_LENGTH: u16 = (InitialData::WHOLE - 102) as u16;
 /// value differs, the peer must resend its proposal with the new values.
 pub(crate) fn build_response(
     proposal: &InitialData,
-    terms: &MessageTerms,
+    terms: &MessageChannelConfig,
 ) -> Result<InitialData, MessageError> {
     check_compatible(proposal, terms)?;
     let mut cap_2 = local_cap_flags_2(terms);
@@ -195,10 +195,10 @@ pub(crate) fn is_accepted(response: &InitialData) -> bool {
 }
 
 /// Merges the acceptable values of a response into the calling end's proposal.
-pub(crate) fn adopt(
+pub(crate) fn merge_response(
     proposed: &InitialData,
     response: &InitialData,
-    terms: &MessageTerms,
+    terms: &MessageChannelConfig,
 ) -> Result<InitialData, MessageError> {
     check_compatible(response, terms)?;
     if let Some(remote) = selected_compression(response) {
@@ -223,19 +223,19 @@ pub(crate) fn adopt(
 }
 
 /// Returns the parameters in the initial data that both ends have accepted.
-pub(crate) fn negotiated_terms(id: &InitialData, partner: Partner) -> AgreedTerms {
-    AgreedTerms::from_initial_data(id, partner)
+pub(crate) fn negotiated_terms(id: &InitialData, partner: Partner) -> NegotiatedChannelParams {
+    NegotiatedChannelParams::from_initial_data(id, partner)
 }
 
 /// Returns `true` if the peer is this product, which sends no process id. Fast messages are sent only to such
 /// peers. It is unknown how IBM MQ numbers them, and an incorrect number would stop the channel at the next
 /// persistent message.
-fn is_gateway(remote: &InitialData, terms: &MessageTerms) -> bool {
+fn is_gateway(remote: &InitialData, terms: &MessageChannelConfig) -> bool {
     remote.product_id == terms.product_id && remote.process_id == 0
 }
 
 /// Checks the values that cannot be negotiated by taking the lower one.
-fn check_compatible(remote: &InitialData, terms: &MessageTerms) -> Result<(), MessageError> {
+fn check_compatible(remote: &InitialData, terms: &MessageChannelConfig) -> Result<(), MessageError> {
     let refuse = |attribute, local: u32, remote: u32| {
         Err(MessageError::Negotiation { what: attribute, ours: local.into(), theirs: remote.into() })
     };
@@ -279,12 +279,12 @@ fn negotiate_heartbeat(one: u32, other: u32) -> u32 {
     if one == 0 || other == 0 { 0 } else { one.max(other) }
 }
 
-fn local_cap_flags_2(terms: &MessageTerms) -> CapFlags2 {
+fn local_cap_flags_2(terms: &MessageChannelConfig) -> CapFlags2 {
     if terms.fast { CAP_2 } else { CAP_2 - CapFlags2::FAST_MESSAGES_REQUIRED }
 }
 
 /// Fills in the fields that identify this end.
-fn set_identity(id: &mut InitialData, terms: &MessageTerms) {
+fn set_identity(id: &mut InitialData, terms: &MessageChannelConfig) {
     id.channel_name = terms.channel;
     id.ccsid = u16::try_from(terms.ccsid.0).unwrap_or_default();
     id.q_mgr_name = terms.qmgr_name;
@@ -300,8 +300,8 @@ fn set_identity(id: &mut InitialData, terms: &MessageTerms) {
 mod tests {
     use super::*;
 
-    fn terms() -> MessageTerms {
-        MessageTerms {
+    fn terms() -> MessageChannelConfig {
+        MessageChannelConfig {
             channel: ChannelName::new("QM1.TO.QM2").unwrap(),
             qmgr_name: QMgrName::new("QM1").unwrap(),
             qmgr_id: Chars::truncated("QM1_2026"),
@@ -318,26 +318,27 @@ mod tests {
 
     #[test]
     fn negotiates_lower_limits_and_slower_heartbeat() {
-        let check = |local: MessageTerms, remote: MessageTerms, expected: (u16, u32, u32, bool)| {
-            let mut proposal = propose(&local, true);
-            let mut rounds = 0;
-            let agreed = loop {
-                rounds += 1;
-                let response = build_response(&proposal, &remote).unwrap();
-                let adopted = adopt(&proposal, &response, &local).unwrap();
-                if is_accepted(&response) {
-                    break negotiated_terms(
-                        &adopted,
-                        Partner::from_initial_data(&response, ByteOrder::Little),
-                    );
-                }
-                proposal = adopted;
+        let check =
+            |local: MessageChannelConfig, remote: MessageChannelConfig, expected: (u16, u32, u32, bool)| {
+                let mut proposal = build_proposal(&local, true);
+                let mut rounds = 0;
+                let agreed = loop {
+                    rounds += 1;
+                    let response = build_response(&proposal, &remote).unwrap();
+                    let adopted = merge_response(&proposal, &response, &local).unwrap();
+                    if is_accepted(&response) {
+                        break negotiated_terms(
+                            &adopted,
+                            Partner::from_initial_data(&response, ByteOrder::Little),
+                        );
+                    }
+                    proposal = adopted;
+                };
+                assert!(rounds <= 2, "{rounds} rounds");
+                let found = (agreed.batch_messages, agreed.max_msg_length, agreed.heartbeat_s, agreed.fast);
+                assert_eq!(found, expected);
             };
-            assert!(rounds <= 2, "{rounds} rounds");
-            let found = (agreed.batch_messages, agreed.max_msg_length, agreed.heartbeat_s, agreed.fast);
-            assert_eq!(found, expected);
-        };
-        let small = MessageTerms {
+        let small = MessageChannelConfig {
             batch_messages: 10,
             max_msg_length: 1_000,
             heartbeat_s: 5,
@@ -347,26 +348,29 @@ mod tests {
         check(terms(), terms(), (50, 4_194_304, 300, true));
         check(terms(), small.clone(), (10, 1_000, 300, false));
         check(small.clone(), terms(), (10, 1_000, 300, false));
-        check(terms(), MessageTerms { heartbeat_s: 0, ..small }, (10, 1_000, 0, false));
+        check(terms(), MessageChannelConfig { heartbeat_s: 0, ..small }, (10, 1_000, 0, false));
     }
 
     #[test]
     fn compression_is_never_negotiated() {
-        let proposal = InitialData { msg_comp_list: [2; 16], ..propose(&terms(), true) };
+        let proposal = InitialData { msg_comp_list: [2; 16], ..build_proposal(&terms(), true) };
         let response = build_response(&proposal, &terms()).unwrap();
         assert_eq!(
             (is_accepted(&response), response.err_flags_2.bits(), selected_compression(&response)),
             (false, 2, None)
         );
-        assert!(adopt(&propose(&terms(), true), &proposal, &terms()).is_err());
+        assert!(merge_response(&build_proposal(&terms(), true), &proposal, &terms()).is_err());
     }
 
     #[test]
     fn sends_fast_messages_only_to_gateways() {
         let is_fast = |id: InitialData| id.cap_flags_2.contains(CapFlags2::FAST_MESSAGES_REQUIRED);
         for (process_id, fast) in [(0, true), (4321, false)] {
-            let partner = |sends| InitialData { process_id, ..propose(&terms(), sends) };
-            assert_eq!(is_fast(adopt(&propose(&terms(), true), &partner(true), &terms()).unwrap()), fast);
+            let partner = |sends| InitialData { process_id, ..build_proposal(&terms(), sends) };
+            assert_eq!(
+                is_fast(merge_response(&build_proposal(&terms(), true), &partner(true), &terms()).unwrap()),
+                fast
+            );
             assert_eq!(is_fast(build_response(&partner(false), &terms()).unwrap()), fast);
             assert!(
                 is_fast(build_response(&partner(true), &terms()).unwrap()),
@@ -377,16 +381,16 @@ mod tests {
 
     #[test]
     fn both_ends_reject_seqwrap_mismatch() {
-        let other = MessageTerms { wrap: 1_000, ..terms() };
+        let other = MessageChannelConfig { wrap: 1_000, ..terms() };
         let refused = MessageError::Negotiation { what: WRAP, ours: 1_000, theirs: 999_999_999 };
-        let proposal = propose(&terms(), true);
+        let proposal = build_proposal(&terms(), true);
         assert_eq!(build_response(&proposal, &other), Err(refused.clone()));
-        assert_eq!(adopt(&propose(&other, true), &proposal, &other), Err(refused));
+        assert_eq!(merge_response(&build_proposal(&other, true), &proposal, &other), Err(refused));
     }
 
     #[test]
     fn non_splitting_peer_is_limited_to_one_segment() {
-        let mut proposal = propose(&terms(), true);
+        let mut proposal = build_proposal(&terms(), true);
         proposal.cap_flags_1 = CapFlags1::MSG_SEQ;
         assert_eq!(build_response(&proposal, &terms()).unwrap().max_msg_size, 32_748 - 476);
     }

@@ -21,7 +21,7 @@ const HEADER_BYTES: usize = SegmentKind::Tsh.header_length();
 
 /// The input and output buffers of a channel, and the time of the last traffic in each direction.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(crate) struct FramedBuffers {
     inbound: Inbound,
     coding: Coding,
     segment_bytes_max: usize,
@@ -57,7 +57,7 @@ impl OutMessage {
     }
 }
 
-impl Wire {
+impl FramedBuffers {
     /// Creates the buffers. Output uses the native coding, in which the embedded queue manager stores
     /// headers.
     pub(crate) fn new(now: Instant) -> Self {

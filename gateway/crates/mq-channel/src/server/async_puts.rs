@@ -19,7 +19,7 @@ pub(super) struct AsyncPutBatch {
     /// The puts in call order, each with its outcome once it is known.
     puts: Vec<(CallId, ReplyFormat, Option<Outcome>)>,
     bytes: usize,
-    replies: usize,
+    reply_count: usize,
 }
 
 impl AsyncPutBatch {
@@ -40,8 +40,8 @@ impl AsyncPutBatch {
             return Err(UsageError::NoSuchCall);
         };
         *slot = Some(outcome);
-        self.replies += 1;
-        Ok(self.replies == self.puts.len())
+        self.reply_count += 1;
+        Ok(self.reply_count == self.puts.len())
     }
 
     /// Returns the outcomes in call order, because MQSTAT reports the first failure.

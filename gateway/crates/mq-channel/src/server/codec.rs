@@ -14,7 +14,7 @@ use mq_wire::{
 
 use crate::event::CallDetails;
 use crate::link::Message;
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::request::Request;
 
 pub(crate) use decode::decode_call;
@@ -51,7 +51,7 @@ pub(crate) struct ReplyFormat {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AsyncPut {
     /// Whether the put is part of the unit of work.
-    pub(crate) in_unit: bool,
+    pub(crate) in_unit_of_work: bool,
 }
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ enum ReplyFormatKind {
         gmo: i32,
         buffer_length: u32,
         /// For an unlock, which returns no message, the structures to echo in the reply.
-        unlocks: Option<Box<(Mqmd, Mqgmo)>>,
+        unlock_structures: Option<Box<(Mqmd, Mqgmo)>>,
     },
     Inquire(InquireBody),
     Stat(Box<StatBody>),
@@ -155,8 +155,8 @@ impl ReplyFormat {
 }
 
 impl AsyncPut {
-    fn from_options(negotiated: &Negotiated, options: PutOptions) -> Option<Self> {
+    fn from_options(negotiated: &NegotiatedMqiParams, options: PutOptions) -> Option<Self> {
         let is_async = negotiated.spi && options.contains(PutOptions::ASYNC_RESPONSE);
-        is_async.then_some(Self { in_unit: options.contains(PutOptions::SYNCPOINT) })
+        is_async.then_some(Self { in_unit_of_work: options.contains(PutOptions::SYNCPOINT) })
     }
 }

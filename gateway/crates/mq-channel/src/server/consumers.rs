@@ -21,7 +21,7 @@ use mq_wire::{
     NotificationCode, Persistence, Reason, RequestFlags, RequestMessages, SegmentType, Writer,
 };
 
-use super::Shared;
+use super::ConnectionCore;
 use super::conversation::ConnectionContext;
 use crate::event::{CallDetails, CallId, ServerEvent};
 use crate::link::Address;
@@ -46,19 +46,19 @@ pub(super) struct Consumers {
     abandoned: BTreeSet<CallId>,
     /// The index of the last message sent on this conversation.
     global_index: u32,
-    listeners: Listeners,
+    listeners: ListenerScheduler,
 }
 
 /// The state that the listeners of a conversation share.
 #[derive(Debug, Default)]
-struct Listeners {
+struct ListenerScheduler {
     started: bool,
     round: u64,
     /// Whether one of the gets that the listeners issued together (a round) has been served or cancelled. The
     /// next round starts when all of those gets have returned.
     round_is_ending: bool,
     /// The listener that is processing a message under syncpoint.
-    busy: Option<i32>,
+    busy_listener: Option<i32>,
     /// The handle of the listener that was served most recently. Its next get is issued after those of the
     /// other listeners.
     last_served: i32,
@@ -69,18 +69,18 @@ struct Listeners {
 #[derive(Debug, Default)]
 struct Consumer {
     selection: MessageSelection,
-    demand: Option<Demand>,
+    demand: Option<MessageRequest>,
     get: Option<PendingGet>,
     /// The time at which a listener may retry after a failed get.
     retry_at: Option<Instant>,
     index: u32,
     /// The global index and cost of each message that the client may not have seen yet.
-    unseen: VecDeque<(u32, u32)>,
+    in_flight: VecDeque<(u32, u32)>,
 }
 
 /// The unfulfilled part of a REQUEST_MSGS segment.
 #[derive(Debug, Clone, Copy)]
-struct Demand {
+struct MessageRequest {
     options: GetOptions,
     wait_interval: i32,
     buffer_length: u32,
@@ -96,7 +96,7 @@ struct Demand {
 #[derive(Debug)]
 struct PendingGet {
     call: CallId,
-    demand: Demand,
+    demand: MessageRequest,
     selection_index: u16,
     md_version: i32,
     /// Whether the request was replaced, withdrawn or suspended. If so, only a reply with a message is
@@ -111,12 +111,12 @@ impl Consumers {
 
     /// Returns `true` if `call` is a get that was issued for a consumer.
     pub(super) fn owns(&self, call: CallId) -> bool {
-        self.abandoned.contains(&call) || self.gets().any(|get| get.call == call)
+        self.abandoned.contains(&call) || self.pending_gets().any(|get| get.call == call)
     }
 
     /// Returns `true` if no get is pending or scheduled for retry.
     pub(super) fn is_idle(&self) -> bool {
-        self.gets().next().is_none() && self.poll_timeout().is_none()
+        self.pending_gets().next().is_none() && self.poll_timeout().is_none()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -133,9 +133,9 @@ impl Consumers {
     /// Removes the consumer of a closed handle.
     pub(super) fn close(&mut self, handle: i32, cx: &mut ConnectionContext<'_>) {
         let Some(mut consumer) = self.by_handle.remove(&handle) else { return };
-        consumer.end_demand(handle, cx.shared);
+        consumer.complete_request(handle, cx.shared);
         self.abandoned.extend(consumer.get.map(|get| get.call));
-        self.listeners.busy.take_if(|busy| *busy == handle);
+        self.listeners.busy_listener.take_if(|busy| *busy == handle);
         self.advance(cx);
     }
 
@@ -151,7 +151,7 @@ impl Consumers {
         request: &RequestMessages,
         confirm: Option<Address>,
         reason: Reason,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) {
         let known = self.by_handle.get(&request.handle).map(|consumer| &consumer.selection);
         let selection = request.selection.as_ref().or(known).cloned().unwrap_or_default();
@@ -182,17 +182,17 @@ impl Consumers {
             options.remove(if is_listener { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT });
         }
         let consumer = self.by_handle.entry(handle).or_default();
-        consumer.withdraw(handle, cx.shared);
+        consumer.cancel_request(handle, cx.shared);
         if let Some(selection) = request.selection {
             consumer.selection = selection;
         }
         // The indexes wrap around.
-        consumer.unseen.retain(|(index, _)| index.wrapping_sub(global_index).cast_signed() > 0);
-        let in_flight = consumer.unseen.iter().fold(0_u32, |sum, (_, cost)| sum.saturating_add(*cost));
+        consumer.in_flight.retain(|(index, _)| index.wrapping_sub(global_index).cast_signed() > 0);
+        let in_flight = consumer.in_flight.iter().fold(0_u32, |sum, (_, cost)| sum.saturating_add(*cost));
         let is_waiting = in_flight == 0
             && (flags.intersects(RequestFlags::GET | RequestFlags::LISTENER_IDLE)
                 || options.contains(GetOptions::WAIT));
-        consumer.demand = Some(Demand {
+        consumer.demand = Some(MessageRequest {
             options,
             wait_interval: request.wait_interval,
             buffer_length: request.max_msg_length.min(cx.negotiated.max_msg_length),
@@ -201,7 +201,7 @@ impl Consumers {
             is_read_ahead: requested_bytes > 1 && !is_waiting && !options.intersects(BROWSE),
             confirm_to,
         });
-        self.listeners.busy.take_if(|busy| *busy == handle && in_flight == 0);
+        self.listeners.busy_listener.take_if(|busy| *busy == handle && in_flight == 0);
         self.advance(cx);
     }
 
@@ -225,12 +225,12 @@ impl Consumers {
             }
             NotificationCode::Q_STATE => {
                 for (handle, consumer) in listening.filter(|(handle, _)| **handle == notification.handle) {
-                    consumer.withdraw(*handle, cx.shared);
+                    consumer.cancel_request(*handle, cx.shared);
                 }
                 NotificationCode::Q_STATE_REPLY
             }
             NotificationCode::TXN_ALLOWED if notification.value == self.global_index => {
-                self.listeners.busy = None;
+                self.listeners.busy_listener = None;
                 notification.code
             }
             // Other notifications, such as the end of a reconnection, are informational.
@@ -253,7 +253,7 @@ impl Consumers {
         });
         let Some((handle, get, consumer)) = found else { return };
         let (mut head, data) = to_async_message(reply, &get);
-        let Demand { is_listener, is_read_ahead, options, .. } = get.demand;
+        let MessageRequest { is_listener, is_read_ahead, options, .. } = get.demand;
         let is_message = data.is_some();
         let is_whole = is_message && head.reason != Reason::TRUNCATED_MSG_FAILED;
         let lost_turn = is_listener && head.reason == Reason::XWAIT_CANCELED && !get.is_cancelled;
@@ -282,26 +282,26 @@ impl Consumers {
                         && head.md.persistence == Persistence::PERSISTENT);
             if is_listener {
                 self.listeners.last_served = handle;
-                self.listeners.busy = in_unit.then_some(handle).or(self.listeners.busy);
+                self.listeners.busy_listener = in_unit.then_some(handle).or(self.listeners.busy_listener);
             }
             let cost = (data.len() + Mqmd::length(head.md.version)) as u32;
             consumer.record_sent(self.global_index.wrapping_add(1), cost, is_whole && !in_unit);
             (head.handle, head.index) = (handle, consumer.index);
             self.send(head, &data, cx.shared);
         } else if !get.is_cancelled && !lost_turn {
-            consumer.end_demand(handle, cx.shared);
+            consumer.complete_request(handle, cx.shared);
         }
         self.advance(cx);
     }
 
-    fn gets(&self) -> impl Iterator<Item = &PendingGet> {
+    fn pending_gets(&self) -> impl Iterator<Item = &PendingGet> {
         self.by_handle.values().filter_map(|consumer| consumer.get.as_ref())
     }
 
     /// Completes exhausted requests, and starts every get that is allowed to run.
     fn advance(&mut self, cx: &mut ConnectionContext<'_>) {
-        let is_listening = self.gets().any(|get| get.demand.is_listener);
-        let is_cancelling = self.gets().any(|get| get.is_cancelled && get.demand.is_listener);
+        let is_listening = self.pending_gets().any(|get| get.demand.is_listener);
+        let is_cancelling = self.pending_gets().any(|get| get.is_cancelled && get.demand.is_listener);
         let listeners = &mut self.listeners;
         if let Some((to, notification)) = listeners.pending_reply.take_if(|_| !is_cancelling) {
             notify(to, notification, cx.shared);
@@ -309,7 +309,7 @@ impl Consumers {
         if listeners.round_is_ending && !is_listening {
             (listeners.round, listeners.round_is_ending) = (listeners.round + 1, false);
         }
-        let may_listen = listeners.started && !listeners.round_is_ending && listeners.busy.is_none();
+        let may_listen = listeners.started && !listeners.round_is_ending && listeners.busy_listener.is_none();
         let mut waiting: Vec<_> =
             self.by_handle.iter_mut().filter(|(_, found)| found.get.is_none()).collect();
         let served = waiting.partition_point(|(handle, _)| **handle <= listeners.last_served);
@@ -319,7 +319,7 @@ impl Consumers {
             let is_exhausted = demand.credit == 0
                 || (demand.is_read_ahead && demand.options.contains(GetOptions::SYNCPOINT));
             if is_exhausted {
-                consumer.end_demand(*handle, cx.shared);
+                consumer.complete_request(*handle, cx.shared);
             } else if !demand.is_listener || (may_listen && consumer.retry_at.is_none()) {
                 let details = CallDetails {
                     listener_round: demand.is_listener.then_some(listeners.round),
@@ -342,7 +342,7 @@ impl Consumers {
     }
 
     /// Sends a message in as many segments as it needs. Each is padded to a multiple of four bytes.
-    fn send(&mut self, mut head: AsyncMessage, mut data: &[u8], shared: &mut Shared) {
+    fn send(&mut self, mut head: AsyncMessage, mut data: &[u8], shared: &mut ConnectionCore) {
         self.global_index = self.global_index.wrapping_add(1);
         head.global_index = self.global_index;
         let to = Address::conversation(self.conversation, ASYNC_REQUEST_ID);
@@ -372,19 +372,19 @@ impl Consumer {
     }
 
     /// Ends the current request, and cancels its get.
-    fn withdraw(&mut self, handle: i32, shared: &mut Shared) {
-        self.end_demand(handle, shared);
+    fn cancel_request(&mut self, handle: i32, shared: &mut ConnectionCore) {
+        self.complete_request(handle, shared);
         self.cancel_get(shared);
     }
 
-    fn cancel_get(&mut self, shared: &mut Shared) {
+    fn cancel_get(&mut self, shared: &mut ConnectionCore) {
         if let Some(get) = self.get.as_mut().filter(|get| !get.is_cancelled) {
             get.is_cancelled = true;
             shared.events.push_back(ServerEvent::CancelGet { call: get.call });
         }
     }
 
-    fn end_demand(&mut self, handle: i32, shared: &mut Shared) {
+    fn complete_request(&mut self, handle: i32, shared: &mut ConnectionCore) {
         notify_complete(handle, self.demand.take().and_then(|demand| demand.confirm_to), shared);
     }
 
@@ -392,7 +392,7 @@ impl Consumer {
     fn record_sent(&mut self, global_index: u32, cost: u32, more_may_follow: bool) {
         self.index = self.index.wrapping_add(1);
         let cost = if more_may_follow { cost } else { u32::MAX };
-        self.unseen.push_back((global_index, cost));
+        self.in_flight.push_back((global_index, cost));
         if let Some(demand) = &mut self.demand {
             demand.credit = demand.credit.saturating_sub(cost);
             demand.is_read_ahead = !demand.options.intersects(BROWSE);
@@ -405,7 +405,7 @@ impl Consumer {
     }
 }
 
-impl Demand {
+impl MessageRequest {
     fn get_request(&self, handle: i32, selection: &MessageSelection) -> Request {
         let mut gmo = Mqgmo {
             version: 3,
@@ -442,13 +442,13 @@ fn to_async_message(reply: Reply, get: &PendingGet) -> (AsyncMessage, Option<Byt
 }
 
 /// Notifies the client that its request is complete, if it asked for confirmation.
-fn notify_complete(handle: i32, confirm: Option<Address>, shared: &mut Shared) {
+fn notify_complete(handle: i32, confirm: Option<Address>, shared: &mut ConnectionCore) {
     if let Some(to) = confirm {
         notify(to, Notification { handle, code: NotificationCode::CHECK_MSG, value: 0 }, shared);
     }
 }
 
-fn notify(to: Address, notification: Notification, shared: &mut Shared) {
+fn notify(to: Address, notification: Notification, shared: &mut ConnectionCore) {
     let mut body = BytesMut::new();
     notification.encode(&mut Writer::new(&mut body, shared.outbound.coding()));
     shared.outbound.send_control(to, SegmentType::NOTIFICATION, ControlFlags1::FIRST, &body);

@@ -1,15 +1,15 @@
 //! One conversation, from the credentials that precede MQCONN to MQDISC.
 //!
 //! ```text
-//!                                    reply: failed
-//!   Identifying ──MQCONN──> Calling ───────────────> Disconnected <──┐
-//!     │     ^                │   ^                                   │ reply to MQDISC
-//!     └─────┘          reply │   │ a call                            │
-//!   USERID, CONAUTH_INFO     v   │                                   │
-//!                          Connected ──DISCINT──> Abandoned     (Calling)
+//!                                        reply: failed
+//!   AwaitingConnect ──MQCONN──> Calling ───────────────> Disconnected <──┐
+//!     │     ^                    │   ^                                   │ reply to MQDISC
+//!     └─────┘              reply │   │ a call                            │
+//!   USERID, CONAUTH_INFO         v   │                                   │
+//!                              Connected ──DISCINT──> Abandoned     (Calling)
 //! ```
 //!
-//! At any time, either one call (`Calling`) or several asynchronous puts (`Putting`) can be in progress.
+//! At any time, either one call (`Calling`) or several asynchronous puts (`AsyncPutsInProgress`) can be in progress.
 //! Calls that follow asynchronous puts are queued until the puts have completed and their outcomes are
 //! recorded. The gets of [`Consumers`] run concurrently with all of these.
 
@@ -25,20 +25,20 @@ use super::async_puts::AsyncPutBatch;
 use super::codec::{self, DecodedCall, ReplyFormat};
 use super::consumers::Consumers;
 use super::heartbeat::Heartbeat;
-use super::identity::{Identity, is_identity};
-use super::{Shared, xa};
+use super::identity::{Identity, is_credentials_segment};
+use super::{ConnectionCore, xa};
 use crate::error::{ConnectionError, PeerError, UsageError};
 use crate::event::{CallDetails, CallId, ServerEvent};
 use crate::link::{Address, CALL_OVERHEAD_BYTES, Frame, Message};
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::reply::{AsyncPuts, PutObject, Reply};
 use crate::request::Request;
 
 /// The connection state that a conversation has access to.
 pub(crate) struct ConnectionContext<'a> {
-    pub(crate) negotiated: &'a Negotiated,
+    pub(crate) negotiated: &'a NegotiatedMqiParams,
     pub(crate) now: Instant,
-    pub(crate) shared: &'a mut Shared,
+    pub(crate) shared: &'a mut ConnectionCore,
 }
 
 /// One conversation. An unshared connection has exactly one.
@@ -51,7 +51,7 @@ pub(crate) struct Conversation {
     /// The outcomes of asynchronous puts, for MQSTAT.
     puts: AsyncPuts,
     /// Whether an asynchronous put failed in the current unit of work, which therefore cannot be committed.
-    unit_failed: bool,
+    unit_of_work_failed: bool,
     /// The objects that are open for output, by handle, for MQSTAT.
     objects: BTreeMap<i32, PutObject>,
     /// All open handles.
@@ -65,11 +65,11 @@ pub(crate) struct Conversation {
 #[derive(Debug)]
 enum State {
     /// The client may send credentials, until it sends MQCONN.
-    Identifying(Identity),
+    AwaitingConnect(Identity),
     /// A call is in progress.
     Calling(Box<Calling>),
     /// Asynchronous puts are in progress.
-    Putting(AsyncPutBatch),
+    AsyncPutsInProgress(AsyncPutBatch),
     /// The client is connected, and no call is in progress.
     Connected {
         /// The time of the last activity.
@@ -85,12 +85,12 @@ enum State {
 struct Calling {
     call: CallId,
     /// The address to which the reply is sent.
-    to: Address,
+    reply_address: Address,
     format: ReplyFormat,
     /// The heartbeat state, for a waiting MQGET on an unshared connection.
     heartbeat: Option<Heartbeat>,
     /// The progress of a forced backout, if this call would commit a failed unit of work.
-    backing_out: Option<BackingOut>,
+    backout_step: Option<BackoutStep>,
     /// Whether the call is a non-waiting MQGET, after which the client may send further gets before the
     /// reply.
     may_pipeline: bool,
@@ -98,7 +98,7 @@ struct Calling {
 
 /// A step in backing out a unit of work in which an asynchronous put has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BackingOut {
+enum BackoutStep {
     /// The unit of work is being backed out instead of committed by MQCMIT.
     Commit,
     /// The unit of work is being backed out before MQDISC.
@@ -112,10 +112,10 @@ impl Conversation {
     pub(crate) fn new(id: u32, identity: Identity, deadline: Instant) -> Self {
         Self {
             id,
-            state: State::Identifying(identity),
+            state: State::AwaitingConnect(identity),
             queued: VecDeque::new(),
             puts: AsyncPuts::default(),
-            unit_failed: false,
+            unit_of_work_failed: false,
             objects: BTreeMap::new(),
             handles: BTreeSet::new(),
             consumers: Consumers::new(id),
@@ -126,8 +126,8 @@ impl Conversation {
     /// Returns a phrase that describes the state, for use at the end of an error message.
     pub(crate) fn name(&self) -> &'static str {
         match &self.state {
-            State::Identifying(_) => "before MQCONN",
-            State::Calling(_) | State::Putting(_) => "while a call is in progress",
+            State::AwaitingConnect(_) => "before MQCONN",
+            State::Calling(_) | State::AsyncPutsInProgress(_) => "while a call is in progress",
             State::Connected { .. } => "between two calls",
             State::Disconnected => "after MQDISC",
             State::Abandoned(_) => "after it was abandoned",
@@ -135,10 +135,12 @@ impl Conversation {
     }
 
     /// Returns the maximum size of a call. The limit is small unless the client is connected.
-    pub(crate) fn call_bytes_max(&self, negotiated: &Negotiated) -> usize {
+    pub(crate) fn call_bytes_max(&self, negotiated: &NegotiatedMqiParams) -> usize {
         match self.state {
-            State::Identifying(_) | State::Disconnected | State::Abandoned(_) => CALL_OVERHEAD_BYTES,
-            State::Calling(_) | State::Putting(_) | State::Connected { .. } => negotiated.call_bytes_max(),
+            State::AwaitingConnect(_) | State::Disconnected | State::Abandoned(_) => CALL_OVERHEAD_BYTES,
+            State::Calling(_) | State::AsyncPutsInProgress(_) | State::Connected { .. } => {
+                negotiated.call_bytes_max()
+            }
         }
     }
 
@@ -170,14 +172,14 @@ impl Conversation {
             && cx.negotiated.is_shared()
             && matches!(segment_type, SegmentType::REQUEST_MSGS | SegmentType::NOTIFICATION);
         match &mut self.state {
-            State::Identifying(identity) if !is_call => {
+            State::AwaitingConnect(identity) if !is_call => {
                 if identity.handle(&frame, cx)? {
                     *socket_identity = identity.clone();
                 }
                 Ok(())
             }
-            State::Identifying(_) | State::Connected { .. } if is_call => self.start_call(&frame, cx),
-            State::Putting(_) if is_call || is_for_consumers => {
+            State::AwaitingConnect(_) | State::Connected { .. } if is_call => self.start_call(&frame, cx),
+            State::AsyncPutsInProgress(_) if is_call || is_for_consumers => {
                 self.queued.push_back(frame);
                 if self.queued.len() == 1 {
                     self.start_queued_puts(cx);
@@ -204,7 +206,7 @@ impl Conversation {
             }
             // Process and discard late credentials for an abandoned conversation, so that the shared socket
             // stays open.
-            State::Abandoned(_) if is_identity(segment_type) => {
+            State::Abandoned(_) if is_credentials_segment(segment_type) => {
                 Identity::default().handle(&frame, cx)?;
                 Ok(())
             }
@@ -239,9 +241,9 @@ impl Conversation {
         }
         match std::mem::replace(&mut self.state, State::Disconnected) {
             State::Calling(calling) if calling.call == call => self.finish_call(*calling, reply, cx)?,
-            State::Putting(mut puts) => {
+            State::AsyncPutsInProgress(mut puts) => {
                 if !puts.reply(call, reply.outcome())? {
-                    self.state = State::Putting(puts);
+                    self.state = State::AsyncPutsInProgress(puts);
                     return Ok(());
                 }
                 for (format, (cc, reason)) in puts.outcomes() {
@@ -269,15 +271,15 @@ impl Conversation {
 
     /// Returns `true` if the client is waiting for the reply to `call`.
     pub(crate) fn is_reply_awaited(&self, call: CallId) -> bool {
-        !matches!(self.state, State::Putting(_)) || self.consumers.owns(call)
+        !matches!(self.state, State::AsyncPutsInProgress(_)) || self.consumers.owns(call)
     }
 
     /// Abandons the conversation after a protocol violation, and fails the calls that the client is waiting
     /// for.
-    pub(crate) fn fail(&mut self, violation: &SegmentHeader, shared: &mut Shared) {
+    pub(crate) fn fail(&mut self, violation: &SegmentHeader, shared: &mut ConnectionCore) {
         let (reason, out) = (Reason::CONNECTION_BROKEN, shared.outbound.coding());
         if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Abandoned(reason)) {
-            shared.outbound.send_call(calling.to, &calling.format.encode_failure(reason, out));
+            shared.outbound.send_call(calling.reply_address, &calling.format.encode_failure(reason, out));
         }
         if violation.segment_type.is_call() && !violation.segment_type.is_reply() {
             shared.outbound.send_call(
@@ -299,13 +301,13 @@ impl Conversation {
 
     /// Handles a queue manager shutdown. Fails a pending get, and returns `true` if there was one. Other
     /// pending calls get no reply, because they may have taken effect.
-    pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
+    pub(crate) fn stop(&mut self, shared: &mut ConnectionCore) -> bool {
         if let State::Calling(calling) = std::mem::replace(&mut self.state, State::Disconnected)
             && calling.format.is_get()
         {
-            let Calling { to, format, .. } = *calling;
+            let Calling { reply_address, format, .. } = *calling;
             let message = format.encode_failure(Reason::Q_MGR_STOPPING, shared.outbound.coding());
-            shared.outbound.send_call(to, &message);
+            shared.outbound.send_call(reply_address, &message);
             return true;
         }
         false
@@ -399,7 +401,7 @@ impl Conversation {
         let segment_type = frame.header.segment_type;
         // MQCONN must be the first call, and cannot be repeated.
         let identity = match &mut self.state {
-            State::Identifying(identity) => Some(std::mem::take(identity)),
+            State::AwaitingConnect(identity) => Some(std::mem::take(identity)),
             _ => None,
         };
         if identity.is_some() != (segment_type == SegmentType::MQCONN) {
@@ -428,19 +430,19 @@ impl Conversation {
         if format.async_put().is_some() {
             let mut puts = AsyncPutBatch::default();
             puts.add(cx.shared.emit_call(self.id, request, details), format, frame.body.len());
-            self.state = State::Putting(puts);
+            self.state = State::AsyncPutsInProgress(puts);
             self.start_queued_puts(cx);
             return Ok(());
         }
-        let mut backing_out = None;
+        let mut backout_step = None;
         if let (Request::Connect(connect), Some(identity)) = (&mut request, identity) {
             connect.user = identity.user;
             connect.password = identity.password;
             self.deadline = None;
-        } else if self.unit_failed && (format.is_commit() || format.is_disconnect()) {
-            backing_out = Some(match format.is_commit() {
-                true => BackingOut::Commit,
-                false => BackingOut::BeforeDisconnect,
+        } else if self.unit_of_work_failed && (format.is_commit() || format.is_disconnect()) {
+            backout_step = Some(match format.is_commit() {
+                true => BackoutStep::Commit,
+                false => BackoutStep::BeforeDisconnect,
             });
             request = Request::Back;
         }
@@ -455,9 +457,15 @@ impl Conversation {
         let may_pipeline = !cx.negotiated.is_shared()
             && matches!(&request, Request::Get { gmo, .. } if !gmo.options.contains(GetOptions::WAIT));
         let call = cx.shared.emit_call(self.id, request, details);
-        let to = Address::from_header(&frame.header);
-        self.state =
-            State::Calling(Box::new(Calling { call, to, format, heartbeat, backing_out, may_pipeline }));
+        let reply_address = Address::from_header(&frame.header);
+        self.state = State::Calling(Box::new(Calling {
+            call,
+            reply_address,
+            format,
+            heartbeat,
+            backout_step,
+            may_pipeline,
+        }));
         Ok(())
     }
 
@@ -466,12 +474,12 @@ impl Conversation {
     fn start_queued_puts(&mut self, cx: &mut ConnectionContext<'_>) {
         while let Some(next) = self.queued.front()
             && matches!(next.header.segment_type, SegmentType::MQPUT | SegmentType::MQPUT1)
-            && matches!(&self.state, State::Putting(puts) if puts.has_capacity_for(next.body.len()))
+            && matches!(&self.state, State::AsyncPutsInProgress(puts) if puts.has_capacity_for(next.body.len()))
             && let Ok(DecodedCall::Dispatch(request, format)) = self.decode_call(next, cx)
             && format.async_put().is_some()
         {
             let call = cx.shared.emit_call(self.id, request, CallDetails::default());
-            if let State::Putting(puts) = &mut self.state {
+            if let State::AsyncPutsInProgress(puts) = &mut self.state {
                 puts.add(call, format, next.body.len());
             }
             self.queued.pop_front();
@@ -526,28 +534,28 @@ impl Conversation {
         reply: Reply,
         cx: &mut ConnectionContext<'_>,
     ) -> Result<(), ConnectionError> {
-        let Calling { to, format, backing_out, .. } = calling;
+        let Calling { reply_address, format, backout_step, .. } = calling;
         let succeeded = reply.outcome().0 != CompCode::FAILED;
-        if backing_out == Some(BackingOut::BeforeDisconnect) && succeeded {
+        if backout_step == Some(BackoutStep::BeforeDisconnect) && succeeded {
             let call = cx.shared.emit_call(self.id, Request::Disconnect, CallDetails::default());
-            let backing_out = Some(BackingOut::Disconnect);
+            let backout_step = Some(BackoutStep::Disconnect);
             self.state = State::Calling(Box::new(Calling {
                 call,
-                to,
+                reply_address,
                 format,
                 heartbeat: None,
-                backing_out,
+                backout_step,
                 may_pipeline: false,
             }));
             return Ok(());
         }
         let ends_conversation = (format.is_disconnect() && succeeded) || (format.is_connect() && !succeeded);
         if format.is_commit() || format.is_back() || format.is_disconnect() {
-            self.unit_failed &= !succeeded;
+            self.unit_of_work_failed &= !succeeded;
         }
         self.track_handles(&format, &reply, cx);
-        let message = self.encode_reply(format, backing_out.is_some(), reply, cx)?;
-        cx.shared.outbound.send_call(to, &message);
+        let message = self.encode_reply(format, backout_step.is_some(), reply, cx)?;
+        cx.shared.outbound.send_call(reply_address, &message);
         if ends_conversation {
             self.set_disconnected(cx);
         } else {
@@ -602,8 +610,8 @@ impl Conversation {
             Ok(od) => PutObject::new(od, None),
             Err(handle) => objects.get(&handle).cloned().unwrap_or_default(),
         });
-        let in_unit = format.async_put().is_some_and(|async_put| async_put.in_unit);
-        self.unit_failed |= in_unit && cc == CompCode::FAILED;
+        let in_unit = format.async_put().is_some_and(|async_put| async_put.in_unit_of_work);
+        self.unit_of_work_failed |= in_unit && cc == CompCode::FAILED;
     }
 
     fn set_disconnected(&mut self, cx: &ConnectionContext<'_>) {

@@ -82,6 +82,6 @@ impl Identity {
 }
 
 /// Returns `true` for the segment types that carry credentials.
-pub(super) fn is_identity(segment: SegmentType) -> bool {
+pub(super) fn is_credentials_segment(segment: SegmentType) -> bool {
     matches!(segment, SegmentType::USERID | SegmentType::CONAUTH_INFO)
 }

@@ -12,14 +12,14 @@ use mq_wire::{
     Body, ControlFlags1, Reason, SegmentKind, SegmentType, SocketAction, SocketActionType, Writer,
 };
 
-use super::Shared;
+use super::ConnectionCore;
 use super::conversation::{ConnectionContext, Conversation, unexpected};
 use super::heartbeat::SocketHeartbeat;
 use super::identity::Identity;
 use crate::error::{ConnectionError, PeerError};
-use crate::event::{CallId, ChannelTerms, Event, ServerEvent};
+use crate::event::{CallId, Event, ServerChannelConfig, ServerEvent};
 use crate::link::{Address, Frame};
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::reply::Reply;
 
 /// Whether the channel stays open after an event.
@@ -32,8 +32,8 @@ pub(crate) enum Flow {
 
 /// The state of an open channel.
 #[derive(Debug)]
-pub(crate) struct Open {
-    negotiated: Negotiated,
+pub(crate) struct OpenMqiChannel {
+    negotiated: NegotiatedMqiParams,
     /// The disconnect interval (DISCINT).
     idle_timeout: Option<Duration>,
     /// The default credentials for conversations that do not send their own.
@@ -44,9 +44,14 @@ pub(crate) struct Open {
     deadline: Option<Instant>,
 }
 
-impl Open {
+impl OpenMqiChannel {
     /// Creates the channel with its first conversation.
-    pub(crate) fn new(negotiated: Negotiated, terms: &ChannelTerms, first: u32, deadline: Instant) -> Self {
+    pub(crate) fn new(
+        negotiated: NegotiatedMqiParams,
+        terms: &ServerChannelConfig,
+        first: u32,
+        deadline: Instant,
+    ) -> Self {
         let conversation = Conversation::new(first, Identity::default(), deadline);
         let heartbeat =
             if negotiated.is_shared() { SocketHeartbeat::new(negotiated.heartbeat_s) } else { None };
@@ -90,7 +95,7 @@ impl Open {
         &mut self,
         frame: Frame,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Flow, ConnectionError> {
         let (kind, segment_type) = (frame.header.kind, frame.header.segment_type);
         if (kind == SegmentKind::Tsh) == self.negotiated.is_shared() {
@@ -109,7 +114,12 @@ impl Open {
 
     /// Passes a segment to its conversation. With JMS, a protocol violation ends only that conversation if
     /// others share the socket.
-    fn dispatch(&mut self, frame: Frame, now: Instant, shared: &mut Shared) -> Result<(), ConnectionError> {
+    fn dispatch(
+        &mut self,
+        frame: Frame,
+        now: Instant,
+        shared: &mut ConnectionCore,
+    ) -> Result<(), ConnectionError> {
         let header = frame.header;
         let id = header.conversation_id;
         let isolate_violations = shared.jms
@@ -139,7 +149,7 @@ impl Open {
         call: CallId,
         reply: Reply,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<(), ConnectionError> {
         // The conversation may have ended before the caller replied.
         let Some(conversation) = self.conversations.get_mut(&call.conversation) else { return Ok(()) };
@@ -154,7 +164,7 @@ impl Open {
 
     /// Handles a queue manager shutdown. Returns whether a STATUS should follow. It must not on an unshared
     /// socket whose get was just failed, because the client would mistake it for the reply.
-    pub(crate) fn stop(&mut self, shared: &mut Shared) -> bool {
+    pub(crate) fn stop(&mut self, shared: &mut ConnectionCore) -> bool {
         let mut get_failed = false;
         for conversation in self.conversations.values_mut() {
             get_failed |= conversation.stop(shared);
@@ -181,7 +191,7 @@ impl Open {
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Flow, ConnectionError> {
         let expired = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         let last_received = shared.last_received;
@@ -234,7 +244,7 @@ impl Open {
         Ok(Flow::Continue)
     }
 
-    fn heartbeat(&mut self, frame: &Frame, shared: &mut Shared) -> Result<(), ConnectionError> {
+    fn heartbeat(&mut self, frame: &Frame, shared: &mut ConnectionCore) -> Result<(), ConnectionError> {
         // On an unshared socket, heartbeats belong to an MQGET. On a shared socket, the client may send them
         // at any time.
         let starting = self.conversations.values().all(|conversation| conversation.deadline().is_some());
@@ -255,7 +265,7 @@ impl Open {
         &mut self,
         frame: &Frame,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Flow, ConnectionError> {
         let segment = frame.header.segment_type;
         let action = match Body::decode(&frame.header, &frame.body, self.negotiated.fap_level) {

@@ -7,13 +7,13 @@ use mq_wire::{
     Body, Coding, ControlFlags1, InitialData, SegmentKind, SegmentType, Status, StatusCode, Writer,
 };
 
-use super::Shared;
+use super::ConnectionCore;
 use super::conversation::unexpected;
-use super::open::{Flow, Open};
+use super::open::{Flow, OpenMqiChannel};
 use crate::error::{ConnectionError, PeerError};
-use crate::event::{ChannelRequest, ChannelTerms, Event};
+use crate::event::{ChannelRequest, Event, ServerChannelConfig};
 use crate::link::{Address, CALL_OVERHEAD_BYTES, Frame};
-use crate::negotiate::{self, Negotiated};
+use crate::negotiate::{self, NegotiatedMqiParams};
 
 /// The state of a server connection.
 #[derive(Debug)]
@@ -21,19 +21,19 @@ pub(crate) enum State {
     /// No segment has been received yet.
     Start,
     /// The caller is looking up the requested channel.
-    Deciding {
+    AwaitingAccept {
         /// The client's first initial data.
         proposal: Box<InitialData>,
     },
     /// Waiting for the client to resend its initial data with the offered values.
-    Agreeing {
+    Negotiating {
         /// The server's first response.
         offer: Box<InitialData>,
         /// The channel's limits and options.
-        terms: ChannelTerms,
+        terms: ServerChannelConfig,
     },
     /// The channel has started.
-    Open(Box<Open>),
+    Open(Box<OpenMqiChannel>),
     /// Further input is ignored, and only the remaining output is sent.
     Closed,
 }
@@ -43,8 +43,8 @@ impl State {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Start => "before the first initial data",
-            Self::Deciding { .. } => "while the channel is looked up",
-            Self::Agreeing { .. } => "before the second initial data",
+            Self::AwaitingAccept { .. } => "while the channel is looked up",
+            Self::Negotiating { .. } => "before the second initial data",
             Self::Open(open) => open.name(),
             Self::Closed => "after the end",
         }
@@ -63,11 +63,11 @@ impl State {
         self,
         frame: Frame,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Self, ConnectionError> {
         match (self, frame.header.segment_type) {
             (Self::Start, SegmentType::INITIAL_DATA) => Self::handle_first_proposal(&frame, shared),
-            (Self::Agreeing { offer, terms }, SegmentType::INITIAL_DATA) => {
+            (Self::Negotiating { offer, terms }, SegmentType::INITIAL_DATA) => {
                 Self::handle_second_proposal(&offer, &terms, &frame, now, shared)
             }
             (Self::Open(mut open), _) => Ok(match open.handle(frame, now, shared)? {
@@ -83,14 +83,18 @@ impl State {
     }
 
     /// Closes the connection after the client has disconnected normally.
-    pub(crate) fn finish(shared: &mut Shared) -> Self {
+    pub(crate) fn finish(shared: &mut ConnectionCore) -> Self {
         shared.deadline = None;
         shared.events.push_back(Event::Ended.into());
         Self::Closed
     }
 
     /// Sends the first negotiation response after the caller has accepted the channel.
-    pub(crate) fn accept(proposal: &InitialData, terms: ChannelTerms, shared: &mut Shared) -> Self {
+    pub(crate) fn accept(
+        proposal: &InitialData,
+        terms: ServerChannelConfig,
+        shared: &mut ConnectionCore,
+    ) -> Self {
         if let Some(ccsid) = terms.ccsid {
             let coding = Coding { ccsid, ..shared.outbound.coding() };
             shared.outbound.set_coding(coding);
@@ -105,10 +109,10 @@ impl State {
             ControlFlags1::ERROR,
             &body,
         );
-        Self::Agreeing { offer: Box::new(offer), terms }
+        Self::Negotiating { offer: Box::new(offer), terms }
     }
 
-    fn handle_first_proposal(frame: &Frame, shared: &mut Shared) -> Result<Self, ConnectionError> {
+    fn handle_first_proposal(frame: &Frame, shared: &mut ConnectionCore) -> Result<Self, ConnectionError> {
         let proposal = initial_data(frame)?;
         negotiate::check_initiator(&proposal)?;
         shared.events.push_back(
@@ -120,19 +124,19 @@ impl State {
             })
             .into(),
         );
-        Ok(Self::Deciding { proposal })
+        Ok(Self::AwaitingAccept { proposal })
     }
 
     fn handle_second_proposal(
         offer: &InitialData,
-        terms: &ChannelTerms,
+        terms: &ServerChannelConfig,
         frame: &Frame,
         now: Instant,
-        shared: &mut Shared,
+        shared: &mut ConnectionCore,
     ) -> Result<Self, ConnectionError> {
         let second_proposal = initial_data(frame)?;
         let response = negotiate::second_response(offer, &second_proposal, &shared.config)?;
-        let negotiated = Negotiated::from(&response);
+        let negotiated = NegotiatedMqiParams::from(&response);
         let kind = if negotiated.is_shared() { SegmentKind::Tshm } else { SegmentKind::Tsh };
         if frame.header.kind != kind {
             return Err(PeerError::HeaderKind.into());
@@ -151,11 +155,11 @@ impl State {
         let deadline = shared.deadline.take().unwrap_or(now + shared.config.handshake_timeout);
         shared.is_shared = negotiated.is_shared();
         let first = frame.header.conversation_id;
-        Ok(Self::Open(Box::new(Open::new(negotiated, terms, first, deadline))))
+        Ok(Self::Open(Box::new(OpenMqiChannel::new(negotiated, terms, first, deadline))))
     }
 }
 
-impl Shared {
+impl ConnectionCore {
     /// Sends a STATUS that ends the channel. Clients ignore it unless CLOSE_CHANNEL is set. On a shared
     /// socket it is addressed to the socket, because clients do not notice one addressed to a conversation.
     pub(crate) fn refuse(&mut self, code: StatusCode) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mq_channel::{
-    ChannelTerms, ClientConnection, ClientEvent, ConnectionError, Event, PeerError, Reply, Request,
+    ClientConnection, ClientEvent, ConnectionError, Event, PeerError, Reply, Request, ServerChannelConfig,
     ServerConnection,
 };
 use mq_wire::{
@@ -30,7 +30,7 @@ fn servers_in_every_state() -> Vec<(&'static str, Pair)> {
         };
         send_initial_data(&mut pair);
         pair.server.poll_event();
-        pair.server.channel_accepted(ChannelTerms::default()).unwrap();
+        pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
         let response = pair.server.poll_output().unwrap();
         pair.client.handle_bytes(pair.time, &response).unwrap();
         send_initial_data(&mut pair);
@@ -228,7 +228,7 @@ fn feed(server: &mut ServerConnection, now: Instant, bytes: &[u8]) -> Result<(),
     while let Some(event) = server.poll_event() {
         match event {
             Event::Security(_) => panic!("the channel has no exits"),
-            Event::ChannelRequested(_) => server.channel_accepted(ChannelTerms::default()),
+            Event::ChannelRequested(_) => server.channel_accepted(ServerChannelConfig::default()),
             Event::Call { call, request: Request::Connect(_), .. } => {
                 server.reply(now, call, connect_reply())
             }
@@ -269,7 +269,9 @@ fn feed_pair(pair: &mut Pair, bytes: &[u8]) {
     while let Some(event) = pair.server.poll_event() {
         match event {
             Event::Security(_) => panic!("the channel has no exits"),
-            Event::ChannelRequested(_) => pair.server.channel_accepted(ChannelTerms::default()).unwrap(),
+            Event::ChannelRequested(_) => {
+                pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
+            }
             Event::Call { call, request: Request::Connect(_), .. } => pair.reply(call, connect_reply()),
             Event::Call { call, request: Request::Disconnect, .. } => pair.reply(call, Reply::DONE),
             Event::Call { call, .. } => pair.reply(call, Reply::failed(Reason::HOBJ_ERROR)),

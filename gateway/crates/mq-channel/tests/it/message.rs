@@ -9,4 +9,4 @@ mod randomized;
 mod security;
 mod violations;
 
-use mq_channel::message::MessageTerms;
+use mq_channel::message::MessageChannelConfig;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mq_channel::{ChannelTerms, Event, Request, ServerConfig, ServerConnection};
+use mq_channel::{Event, Request, ServerChannelConfig, ServerConfig, ServerConnection};
 
-use crate::recorded::{describe_and_reply, is_unsplit, lines, recorded_config};
+use crate::recorded::{describe_and_reply, is_unsplit, load_recording, recorded_config};
 
 const FILES: [&str; 6] = [
     "base-fap12-tsh.jsonl",
@@ -19,7 +19,7 @@ const FILES: [&str; 6] = [
 
 /// Returns the segments that the client sent in a recording.
 fn client_segments(file: &str) -> Vec<Vec<u8>> {
-    let lines = lines(file);
+    let lines = load_recording(file);
     lines
         .into_iter()
         .filter(|line| line.from_client && is_unsplit(&line.bytes))
@@ -40,7 +40,7 @@ fn feed<'a>(config: &Arc<ServerConfig>, segments: impl IntoIterator<Item = &'a [
         while let Some(event) = server.poll_event() {
             let result = match event {
                 Event::Security(_) => panic!("the channel has no exits"),
-                Event::ChannelRequested(_) => server.channel_accepted(ChannelTerms::default()),
+                Event::ChannelRequested(_) => server.channel_accepted(ServerChannelConfig::default()),
                 Event::Call { call, request, .. } => match request {
                     Request::Set { .. } => server.reply(now, call, mq_channel::Reply::DONE),
                     request => server.reply(now, call, describe_and_reply(&request).1),

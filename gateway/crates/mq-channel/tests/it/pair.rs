@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use mq_channel::{
-    CallId, ChannelTerms, ClientConfig, ClientConnection, ClientEvent, ConnectionError, Event, Reply,
-    Request, ServerConfig, ServerConnection,
+    CallId, ClientConfig, ClientConnection, ClientEvent, ConnectionError, Event, Reply, Request,
+    ServerChannelConfig, ServerConfig, ServerConnection,
 };
 use mq_wire::{
     Body, Chars, CompCode, ControlFlags1, Reason, SegmentHeader, SegmentKind, SegmentType, Writer,
@@ -59,11 +59,11 @@ impl Pair {
 
     /// Creates a pair that has completed MQCONN.
     pub(crate) fn connected() -> Self {
-        Self::new().connect(ChannelTerms::default())
+        Self::new().connect(ServerChannelConfig::default())
     }
 
     /// Runs the channel handshake and MQCONN.
-    pub(crate) fn connect(mut self, terms: ChannelTerms) -> Self {
+    pub(crate) fn connect(mut self, terms: ServerChannelConfig) -> Self {
         self.drive();
         let Some(Event::ChannelRequested(_)) = self.server.poll_event() else {
             panic!("no channel was requested")

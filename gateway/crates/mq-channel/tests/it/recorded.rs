@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mq_channel::{ChannelTerms, Event, OpenDefaults, Reply, Request, ServerConfig, ServerConnection};
+use mq_channel::{Event, OpenDefaults, Reply, Request, ServerChannelConfig, ServerConfig, ServerConnection};
 use mq_wire::{
     Ccsid, Coding, CompCode, ControlFlags1, GetOptions, MsgId, OpenOptions, PutOptions, Reason,
     SegmentHeader, SegmentType, Selector,
@@ -12,13 +12,13 @@ use mq_wire::{
 
 use crate::pair::{connect_reply, server_config};
 
-pub(crate) struct Line {
-    n: u64,
+pub(crate) struct RecordedSegment {
+    line_number: u64,
     pub(crate) from_client: bool,
     pub(crate) bytes: Vec<u8>,
 }
 
-pub(crate) fn lines(file: &str) -> Vec<Line> {
+pub(crate) fn load_recording(file: &str) -> Vec<RecordedSegment> {
     let path = format!("{}/../../../tests/golden/wire/{file}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).unwrap();
     text.lines()
@@ -26,8 +26,8 @@ pub(crate) fn lines(file: &str) -> Vec<Line> {
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             let hex = line["hex"].as_str().unwrap();
             let byte = |i: usize| u8::from_str_radix(&hex[i..i + 2], 16).unwrap();
-            Line {
-                n: line["n"].as_u64().unwrap(),
+            RecordedSegment {
+                line_number: line["n"].as_u64().unwrap(),
                 from_client: line["dir"] == "c>s",
                 bytes: (0..hex.len()).step_by(2).map(byte).collect(),
             }
@@ -97,7 +97,7 @@ pub(crate) fn describe_and_reply(request: &Request) -> (String, Reply) {
 
 /// Returns a configuration with the FAP level and coding of the queue manager in a recording.
 pub(crate) fn recorded_config(file: &str) -> ServerConfig {
-    let lines = lines(file);
+    let lines = load_recording(file);
     let response = lines.iter().find(|line| !line.from_client).unwrap();
     let (header, _) = SegmentHeader::peek(&response.bytes, 40_000).unwrap().unwrap();
     let coding = Coding { order: header.order, ccsid: Ccsid(header.ccsid.into()) };
@@ -110,10 +110,12 @@ fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
     let now = Instant::now();
     let mut server = ServerConnection::new(Arc::new(recorded_config(file)), now);
     let (mut events, mut replies) = (Vec::new(), Vec::new());
-    for line in lines(file).iter().filter(|line| line.from_client && is_unsplit(&line.bytes)) {
+    for line in load_recording(file).iter().filter(|line| line.from_client && is_unsplit(&line.bytes)) {
         // Deliver the segment in chunks, as a socket might.
         for piece in line.bytes.chunks(100) {
-            server.handle_bytes(now, piece).unwrap_or_else(|error| panic!("line {}: {error}", line.n));
+            server
+                .handle_bytes(now, piece)
+                .unwrap_or_else(|error| panic!("line {}: {error}", line.line_number));
         }
         while let Some(event) = server.poll_event() {
             match event {
@@ -121,7 +123,11 @@ fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
                 Event::ChannelRequested(request) => {
                     events.push(format!("channel {} {}", request.channel, request.product_id));
                     let max_msg_length = 104_857_600;
-                    let terms = ChannelTerms { max_msg_length, heartbeat_s: 300, ..ChannelTerms::default() };
+                    let terms = ServerChannelConfig {
+                        max_msg_length,
+                        heartbeat_s: 300,
+                        ..ServerChannelConfig::default()
+                    };
                     server.channel_accepted(terms).unwrap();
                 }
                 Event::Call { call, request, .. } => {
@@ -134,7 +140,7 @@ fn replay(file: &str) -> (Vec<String>, Vec<(u64, Vec<u8>)>) {
             }
         }
         while let Some(bytes) = server.poll_output() {
-            replies.push((line.n, bytes.to_vec()));
+            replies.push((line.line_number, bytes.to_vec()));
         }
     }
     assert!(server.is_finished());
@@ -193,12 +199,13 @@ fn replies_match_recorded_format() {
 }
 
 fn compare_replies(file: &str) {
-    let recorded = lines(file);
+    let recorded = load_recording(file);
     let (_, replies) = replay(file);
     let mut compared = 0;
     for (n, response) in replies {
         // The reply that the client accepted is on the line after the request.
-        let Some(accepted) = recorded.iter().find(|line| line.n == n + 1 && !line.from_client) else {
+        let Some(accepted) = recorded.iter().find(|line| line.line_number == n + 1 && !line.from_client)
+        else {
             continue;
         };
         let (actual_header, actual_length) = SegmentHeader::peek(&response, 40_000).unwrap().unwrap();

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_channel::{
-    CallId, ChannelTerms, ConnectionError, Event, HELD_BYTES_MAX, OpenDefaults, PeerError, Reply, Request,
-    ServerConnection, UNANSWERED_BYTES_MAX,
+    CallId, ConnectionError, Event, HELD_BYTES_MAX, OpenDefaults, PeerError, Reply, Request,
+    ServerChannelConfig, ServerConnection, UNANSWERED_BYTES_MAX,
 };
 use mq_wire::{
     ApiHeader, Body, Call, CapFlags1, CapFlags2, CapFlags3, CompCode, ConnAuth, ConnectBody, GetBody,
@@ -32,14 +32,14 @@ type SentSegment = (SegmentHeader, Body);
 
 impl Socket {
     /// Creates a socket on which conversation 1 is connected.
-    fn connected(terms: ChannelTerms) -> Self {
+    fn connected(terms: ServerChannelConfig) -> Self {
         let mut socket = Self::negotiated(terms);
         socket.connect(1);
         socket
     }
 
     /// Creates a socket that has completed negotiation, but not MQCONN.
-    fn negotiated(terms: ChannelTerms) -> Self {
+    fn negotiated(terms: ServerChannelConfig) -> Self {
         let time = Instant::now();
         let mut socket = Self { time, server: ServerConnection::new(Arc::new(server_config()), time) };
         let first = InitialData {
@@ -124,7 +124,7 @@ impl Socket {
         (header.segment_type, api.comp_code, api.reason, call)
     }
 
-    fn is_silent(&mut self) -> bool {
+    fn has_no_output(&mut self) -> bool {
         self.server.poll_output().is_none()
     }
 
@@ -203,7 +203,7 @@ fn stat(kind: u32) -> Call {
 
 #[test]
 fn waiting_get_blocks_only_its_conversation() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     let pending_get = socket.waiting_get(1);
     for conversation in [3, 5] {
         socket.start(conversation);
@@ -225,7 +225,7 @@ fn waiting_get_blocks_only_its_conversation() {
 
 #[test]
 fn split_calls_may_be_interleaved() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.start(3);
     socket.connect(3);
     let parts: Vec<Vec<Vec<u8>>> = [1_u32, 3]
@@ -269,15 +269,15 @@ fn split_calls_may_be_interleaved() {
 
 #[test]
 fn conversations_end_independently() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.start(3);
     socket.connect(3);
     let pending_get = socket.waiting_get(3);
     socket.send_action(3, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 3 }));
-    assert!(socket.is_silent(), "ending a conversation gets no response");
+    assert!(socket.has_no_output(), "ending a conversation gets no response");
     socket.reply(pending_get, Reply::failed(Reason::NO_MSG_AVAILABLE));
-    assert!(socket.is_silent(), "a late reply is discarded");
+    assert!(socket.has_no_output(), "a late reply is discarded");
     // The conversation id can be reused.
     socket.start(3);
     socket.connect(3);
@@ -289,7 +289,7 @@ fn conversations_end_independently() {
 
 #[test]
 fn socket_closes_after_last_conversation() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.call(1, SegmentType::MQDISC, Call::Empty);
     let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Disconnect);
@@ -302,7 +302,7 @@ fn socket_closes_after_last_conversation() {
     assert!(socket.server.is_finished());
 
     // A client that does not announce the close has some time to start another conversation.
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.send_action(1, SocketActionType::END).unwrap();
     assert_eq!(socket.server.poll_event(), Some(Event::ConversationEnded { conversation: 1 }));
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + server_config().handshake_timeout));
@@ -318,7 +318,8 @@ fn socket_closes_after_last_conversation() {
 #[test]
 fn invalid_conversation_use_closes_connection() {
     let check = |violate: fn(&mut Socket) -> Result<(), ConnectionError>, expected: PeerError| {
-        let mut socket = Socket::connected(ChannelTerms { conversations: 2, ..ChannelTerms::default() });
+        let mut socket =
+            Socket::connected(ServerChannelConfig { conversations: 2, ..ServerChannelConfig::default() });
         let error = violate(&mut socket).unwrap_err();
         assert_eq!(error, ConnectionError::Peer(expected));
         let (status, _) = socket.next_segment();
@@ -355,14 +356,16 @@ fn invalid_conversation_use_closes_connection() {
 
 #[test]
 fn heartbeats_apply_to_whole_socket() {
-    let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
+    let mut socket =
+        Socket::connected(ServerChannelConfig { heartbeat_s: 20, ..ServerChannelConfig::default() });
     let header = SegmentHeader::new(SegmentKind::Tshc, SegmentType::HEARTBEAT);
     socket.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
     let (response, _) = socket.next_segment();
     assert_eq!((response.kind, response.segment_type), (SegmentKind::Tshc, SegmentType::HEARTBEAT));
     assert_eq!(response.control_flags_1.bits(), 0x30);
     // A socket without conversations also gets heartbeat responses.
-    let mut empty_socket = Socket::connected(ChannelTerms { heartbeat_s: 20, ..ChannelTerms::default() });
+    let mut empty_socket =
+        Socket::connected(ServerChannelConfig { heartbeat_s: 20, ..ServerChannelConfig::default() });
     empty_socket.send_action(1, SocketActionType::END).unwrap();
     empty_socket.send(&segment_with(header, 0x31, &Body::Status(None))).unwrap();
     assert_eq!(empty_socket.next_segment().0.segment_type, SegmentType::HEARTBEAT);
@@ -375,7 +378,7 @@ fn heartbeats_apply_to_whole_socket() {
     // A response resets the timer.
     socket.advance_time(1);
     socket.send(&segment_with(header, 0x30, &Body::Status(None))).unwrap();
-    assert!(socket.is_silent(), "a heartbeat response gets no response");
+    assert!(socket.has_no_output(), "a heartbeat response gets no response");
     assert_eq!(socket.server.poll_timeout(), Some(socket.time + Duration::from_secs(25)));
     // Without a response, the connection times out.
     socket.advance_time(25);
@@ -387,13 +390,13 @@ fn heartbeats_apply_to_whole_socket() {
 
 #[test]
 fn zero_interval_disables_heartbeats() {
-    let socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let socket = Socket::connected(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     assert_eq!(socket.server.poll_timeout(), None);
 }
 
 #[test]
 fn disconnect_interval_ends_idle_conversations() {
-    let terms = ChannelTerms { heartbeat_s: 0, idle_s: 10, ..ChannelTerms::default() };
+    let terms = ServerChannelConfig { heartbeat_s: 0, idle_s: 10, ..ServerChannelConfig::default() };
     let mut socket = Socket::connected(terms);
     socket.start(3);
     socket.connect(3);
@@ -410,14 +413,14 @@ fn disconnect_interval_ends_idle_conversations() {
     socket.advance_time(10);
     assert_eq!(socket.server.handle_timeout(socket.time), Err(ConnectionError::Idle));
     assert!(
-        socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.is_silent(),
+        socket.expect_reply(3).0 == SegmentType::MQGET_REPLY && socket.has_no_output(),
         "the socket closes without a STATUS"
     );
 }
 
 #[test]
 fn conversation_user_defaults_to_socket_user() {
-    let mut socket = Socket::negotiated(ChannelTerms::default());
+    let mut socket = Socket::negotiated(ServerChannelConfig::default());
     let uid = UserIdData { user_id: mq_wire::Chars::truncated("APP"), ..UserIdData::default() };
     socket.send_segment(1, SegmentType::USERID, &Body::UserId(Box::new(uid))).unwrap();
     let user = |socket: &mut Socket, conversation| {
@@ -446,7 +449,7 @@ fn conversation_user_defaults_to_socket_user() {
 
 #[test]
 fn xa_calls_get_error_replies() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     for code in 0xA1..=0xAA_u8 {
         let fields: [u8; 20] = [0, 0, 0, 48, 0, 0, 0, 0, 0, 0, 0, 4, 7, 0, 0, 0, 3, b'Q', b'M', b'1'];
         let body = Body::Opaque(Bytes::copy_from_slice(&fields));
@@ -464,7 +467,7 @@ fn xa_calls_get_error_replies() {
 
 #[test]
 fn unsupported_calls_get_error_replies() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     for segment_type in [SegmentType::MQSUB, SegmentType::MQSUBRQ] {
         socket.call(1, segment_type, Call::Opaque(Bytes::from_static(&[0; 400])));
         let (reply_type, cc, reason, _) = socket.expect_reply(1);
@@ -482,7 +485,7 @@ fn unsupported_calls_get_error_replies() {
 
 #[test]
 fn padding_is_excluded_from_message_data() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     let header =
         SegmentHeader { conversation_id: 1, ..SegmentHeader::new(SegmentKind::Tshm, SegmentType::MQPUT) };
     let put = PutBody { data: Bytes::from_static(b"abc"), ..PutBody::default() };
@@ -497,7 +500,7 @@ fn padding_is_excluded_from_message_data() {
 
 #[test]
 fn shutdown_fails_waiting_gets() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.waiting_get(1);
     socket.start(3);
     socket.connect(3);
@@ -513,7 +516,7 @@ fn shutdown_fails_waiting_gets() {
 
 #[test]
 fn lost_socket_ends_all_conversations() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.start(3);
     socket.connect(3);
     assert!(matches!(socket.server.handle_end_of_stream(), Err(ConnectionError::Closed(_))));

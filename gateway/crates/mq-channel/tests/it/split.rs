@@ -1,7 +1,7 @@
 //! Tests of calls and replies that are longer than a segment.
 
 use bytes::Bytes;
-use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, PeerError, Reply, Request, UsageError};
+use mq_channel::{ClientEvent, ConnectionError, PeerError, Reply, Request, ServerChannelConfig, UsageError};
 use mq_wire::{CompCode, ControlFlags1, Mqgmo, Mqmd, Mqpmo, Reason, SegmentType};
 
 use crate::pair::{Pair, SegmentInfo, client_config, server_config};
@@ -51,7 +51,8 @@ fn splits_messages_at_segment_boundaries() {
         ] {
             let mut server = server_config();
             server.max_transmission = segment_bytes;
-            let mut pair = Pair::with_configs(server, client_config()).connect(ChannelTerms::default());
+            let mut pair =
+                Pair::with_configs(server, client_config()).connect(ServerChannelConfig::default());
             let (seen, reply) = pair.round_trip(put(data(length)), put_reply());
             assert_eq!((seen, reply), (put(data(length)), put_reply()), "{length} in {segment_bytes}");
             assert_split(&pair.to_server, SegmentType::MQPUT, segment_bytes as usize);
@@ -64,7 +65,7 @@ fn splits_messages_at_segment_boundaries() {
 #[test]
 fn large_message_survives_any_read_size() {
     for chunk_size in [0, 1000, 65_536] {
-        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ChannelTerms::default());
+        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ServerChannelConfig::default());
         let length = 4 * 1024 * 1024;
         let (seen, _) = pair.round_trip(put(data(length)), put_reply());
         assert_eq!(seen, put(data(length)));
@@ -83,7 +84,8 @@ fn get_round_trip(pair: &mut Pair, length: usize) {
 
 #[test]
 fn client_rejects_oversized_message() {
-    let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
+    let terms =
+        ServerChannelConfig { max_msg_length: 1000, heartbeat_s: 0, ..ServerChannelConfig::default() };
     let mut pair = Pair::new().connect(terms);
     let error = pair.client.call(pair.time, put(data(1001))).unwrap_err();
     assert_eq!(error, UsageError::MessageLength { length: 1001, max: 1000 });
@@ -91,7 +93,7 @@ fn client_rejects_oversized_message() {
 }
 
 #[test]
-fn partial_put_can_be_measured_and_refused() {
+fn partial_put_reports_size_and_can_be_rejected() {
     let (md, pmo) = (Mqmd::default(), Mqpmo::default());
     for request in [put(data(500_000)), Request::Put1 { od: Box::default(), md, pmo, data: data(500_000) }] {
         let mut pair = Pair::connected();
@@ -115,7 +117,8 @@ fn server_rejects_oversized_message() {
     for length in [1001, 9000, 1_000_000] {
         let mut pair = Pair::connected();
         // Send from a client that has not negotiated the 1000-byte limit to a server that has.
-        let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
+        let terms =
+            ServerChannelConfig { max_msg_length: 1000, heartbeat_s: 0, ..ServerChannelConfig::default() };
         let mut small = Pair::new().connect(terms);
         let mut refused = |request: Request| {
             pair.client.call(pair.time, request).unwrap();
@@ -143,7 +146,8 @@ fn server_rejects_oversized_message() {
 #[test]
 fn oversized_non_put_call_closes_connection() {
     let mut pair = Pair::connected();
-    let terms = ChannelTerms { max_msg_length: 1000, heartbeat_s: 0, ..ChannelTerms::default() };
+    let terms =
+        ServerChannelConfig { max_msg_length: 1000, heartbeat_s: 0, ..ServerChannelConfig::default() };
     let mut small = Pair::new().connect(terms);
     let request = Request::Set { handle: 1, selectors: vec![], ints: vec![7; 10_000], chars: vec![] };
     pair.client.call(pair.time, request).unwrap();

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mq_channel::{
-    ChannelTerms, ClientConfig, ClientEvent, ConnectionError, Event, Password, PeerError, Reply, Request,
-    ServerConfig, ServerConnection,
+    ClientConfig, ClientEvent, ConnectionError, Event, Password, PeerError, Reply, Request,
+    ServerChannelConfig, ServerConfig, ServerConnection,
 };
 use mq_wire::{
     Body, ByteOrder, CapFlags1, CapFlags2, CapFlags3, Ccsid, Coding, Encoding, ErrFlags1, GetOptions,
@@ -22,7 +22,11 @@ fn negotiation_takes_two_rounds() {
     assert_eq!(request.channel.to_string(), "DEV.APP.SVRCONN");
     assert_eq!(request.fap_level, 12);
     pair.server
-        .channel_accepted(ChannelTerms { max_msg_length: 1000, heartbeat_s: 300, ..ChannelTerms::default() })
+        .channel_accepted(ServerChannelConfig {
+            max_msg_length: 1000,
+            heartbeat_s: 300,
+            ..ServerChannelConfig::default()
+        })
         .unwrap();
     pair.drive();
     let flags: Vec<_> = pair
@@ -55,7 +59,7 @@ fn mqconn_reply_reports_password_failure() {
     let mut pair = Pair::with_configs(server_config(), client);
     pair.drive();
     pair.server.poll_event();
-    pair.server.channel_accepted(ChannelTerms::default()).unwrap();
+    pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
     pair.drive();
     let (status, length) = pair.to_client.last().unwrap();
     assert_eq!((status.segment_type, status.control_flags_1.bits(), *length), (SegmentType::STATUS, 0, 28));
@@ -97,7 +101,7 @@ fn unknown_queue_manager_fails_mqconn() {
     let mut pair = Pair::new();
     pair.drive();
     pair.server.poll_event();
-    pair.server.channel_accepted(ChannelTerms::default()).unwrap();
+    pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
     pair.drive();
     let (call, _) = pair.expect_call();
     pair.reply(call, Reply::failed(Reason::Q_MGR_NAME_ERROR));
@@ -110,7 +114,7 @@ fn both_ends_use_server_byte_order() {
     for (order, encoding) in [(ByteOrder::Big, Encoding::BIG), (ByteOrder::Little, Encoding::LITTLE)] {
         let coding = Coding { order, ccsid: Ccsid(437) };
         let mut pair = Pair::with_configs(ServerConfig { coding, ..server_config() }, client_config())
-            .connect(ChannelTerms::default());
+            .connect(ServerChannelConfig::default());
         let (_, reply) = pair.round_trip(Request::Commit, Reply::DONE);
         assert_eq!(reply, Reply::DONE);
         for (header, _) in pair.to_client.iter().chain(&pair.to_server[1..]) {
@@ -122,7 +126,7 @@ fn both_ends_use_server_byte_order() {
 #[test]
 fn read_size_does_not_affect_conversation() {
     for chunk_size in [1, 2, 3, 7, 28, 29, 100] {
-        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ChannelTerms::default());
+        let mut pair = Pair { chunk_size, ..Pair::new() }.connect(ServerChannelConfig::default());
         assert_eq!(pair.round_trip(Request::Back, Reply::DONE), (Request::Back, Reply::DONE), "{chunk_size}");
     }
 }
@@ -186,11 +190,14 @@ fn shutdown_fails_waiting_get() {
 
 /// Sends hand-built proposals to a server on an unshared channel, and returns its responses.
 fn negotiate(proposals: &[InitialData]) -> Result<Vec<InitialData>, ConnectionError> {
-    negotiate_with_terms(ChannelTerms { conversations: 0, ..ChannelTerms::default() }, proposals)
+    negotiate_with_terms(
+        ServerChannelConfig { conversations: 0, ..ServerChannelConfig::default() },
+        proposals,
+    )
 }
 
 fn negotiate_with_terms(
-    terms: ChannelTerms,
+    terms: ServerChannelConfig,
     proposals: &[InitialData],
 ) -> Result<Vec<InitialData>, ConnectionError> {
     let now = Instant::now();
@@ -238,7 +245,7 @@ fn java_proposal() -> InitialData {
 }
 
 #[test]
-fn server_adjusts_and_flags_unacceptable_values() {
+fn server_lowers_and_flags_unsupported_values() {
     let first = &negotiate(&[java_proposal()]).unwrap()[0];
     assert_eq!((first.fap_level, first.max_msg_size, first.heartbeat_interval), (12, 4_194_304, 300));
     assert_eq!((first.conv_per_socket, first.length), (0, 240));
@@ -259,7 +266,7 @@ fn server_adjusts_and_flags_unacceptable_values() {
 fn negotiates_sharing_and_related_options() {
     let algorithms = [1, 0, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF, 0xFFFF];
     let java = InitialData { password_algorithms: algorithms, random: [7; 12], ..java_proposal() };
-    let terms = ChannelTerms { conversations: 3, ..ChannelTerms::default() };
+    let terms = ServerChannelConfig { conversations: 3, ..ServerChannelConfig::default() };
     let first = negotiate_with_terms(terms, std::slice::from_ref(&java)).unwrap().remove(0);
     assert_eq!((first.fap_level, first.conv_per_socket), (14, 3));
     assert_eq!((first.cap_flags_3.bits(), first.ecap_flags_3.bits()), (0x08, 0));
@@ -289,7 +296,7 @@ fn negotiates_sharing_and_related_options() {
 }
 
 #[test]
-fn accepts_short_proposal_but_not_low_level() {
+fn accepts_short_initial_data_but_rejects_old_fap() {
     let short = InitialData { length: 44, fap_level: 4, ..java_proposal() };
     assert_eq!(negotiate(&[short]).unwrap()[0].length, 44);
     let old = InitialData { length: 44, fap_level: 1, ..java_proposal() };
@@ -300,7 +307,7 @@ fn accepts_short_proposal_but_not_low_level() {
 }
 
 #[test]
-fn rejects_second_proposal_exceeding_offer() {
+fn rejects_initial_data_above_server_limits() {
     let second_round = |change: fn(&mut InitialData)| {
         let mut second = negotiate(&[java_proposal()]).unwrap()[0].clone();
         change(&mut second);
@@ -398,7 +405,7 @@ fn debug_output_omits_passwords() {
             pair.server.handle_bytes(pair.time, second).unwrap();
         }
         if let Some(Event::ChannelRequested(_)) = pair.server.poll_event() {
-            pair.server.channel_accepted(ChannelTerms::default()).unwrap();
+            pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
         }
         while let Some(bytes) = pair.server.poll_output() {
             pair.client.handle_bytes(pair.time, &bytes).unwrap();

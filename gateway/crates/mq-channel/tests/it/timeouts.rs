@@ -1,7 +1,7 @@
 //! Tests of incomplete handshakes, stalled calls, heartbeats and silent peers.
 
 use bytes::Bytes;
-use mq_channel::{ChannelTerms, ClientEvent, ConnectionError, Event, Reply, Request};
+use mq_channel::{ClientEvent, ConnectionError, Event, Reply, Request, ServerChannelConfig};
 use mq_wire::{CompCode, GetOptions, Mqgmo, Mqmd, Mqpmo, Reason, SegmentType};
 
 use crate::pair::{Pair, client_config, server_config};
@@ -22,7 +22,7 @@ fn handshake_times_out_at_every_step() {
         |pair| {
             pair.drive();
             pair.server.poll_event();
-            pair.server.channel_accepted(ChannelTerms::default()).unwrap();
+            pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
         },
     ];
     for step in steps {
@@ -88,7 +88,8 @@ fn stalled_call_times_out() {
 
 #[test]
 fn heartbeats_are_sent_only_during_waiting_get() {
-    let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
+    let mut pair =
+        Pair::new().connect(ServerChannelConfig { heartbeat_s: 100, ..ServerChannelConfig::default() });
     pair.client.call(pair.time, Request::Commit).unwrap();
     pair.drive();
     assert_eq!(pair.server.poll_timeout(), None, "no heartbeat in MQCMIT");
@@ -125,7 +126,8 @@ fn heartbeats_are_sent_only_during_waiting_get() {
 
 #[test]
 fn unanswered_heartbeat_times_out_client() {
-    let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
+    let mut pair =
+        Pair::new().connect(ServerChannelConfig { heartbeat_s: 100, ..ServerChannelConfig::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     pair.drive();
     pair.advance_time(100);
@@ -137,20 +139,23 @@ fn unanswered_heartbeat_times_out_client() {
 
 #[test]
 fn get_deadline_includes_wait_interval() {
-    let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut pair =
+        Pair::new().connect(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     pair.client.call(pair.time, waiting_get(5000)).unwrap();
     let at = pair.client.poll_timeout().unwrap();
     assert_eq!(at, pair.time + std::time::Duration::from_secs(5) + client_config().reply_timeout);
     assert!(matches!(pair.client.handle_timeout(at), Err(ConnectionError::Silent("during the call"))));
 
-    let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut pair =
+        Pair::new().connect(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     assert_eq!(pair.client.poll_timeout(), None, "an unlimited wait has no deadline");
 }
 
 #[test]
 fn missing_heartbeats_time_out_queue_manager() {
-    let mut pair = Pair::new().connect(ChannelTerms { heartbeat_s: 100, ..ChannelTerms::default() });
+    let mut pair =
+        Pair::new().connect(ServerChannelConfig { heartbeat_s: 100, ..ServerChannelConfig::default() });
     pair.client.call(pair.time, waiting_get(-1)).unwrap();
     let at = pair.client.poll_timeout().unwrap();
     assert_eq!(at, pair.time + std::time::Duration::from_secs(160));

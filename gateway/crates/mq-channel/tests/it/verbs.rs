@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mq_channel::{
-    AsyncPuts, ChannelTerms, OpenDefaults, PutObject, Reply, Request, ServerConfig, UsageError,
+    AsyncPuts, OpenDefaults, PutObject, Reply, Request, ServerChannelConfig, ServerConfig, UsageError,
 };
 use mq_wire::{
     ApiHeader, Body, ByteOrder, Call, Ccsid, CloseOptions, Coding, CompCode, GetOptions, Lpoo, Mqgmo, Mqmd,
@@ -197,7 +197,7 @@ fn get_round_trips_in_request_version() {
 fn converts_status_and_attribute_characters() {
     let coding = Coding { order: ByteOrder::Big, ccsid: Ccsid(500) };
     let mut pair = Pair::with_configs(ServerConfig { coding, ..server_config() }, client_config())
-        .connect(ChannelTerms::default());
+        .connect(ServerChannelConfig::default());
     let (md, gmo) = (Mqmd::default(), Mqgmo { version: 2, ..Mqgmo::default() });
     let request = Request::Get { handle: 2, md: md.clone(), gmo: gmo.clone(), buffer_length: 10 };
     pair.client.call(pair.time, request).unwrap();

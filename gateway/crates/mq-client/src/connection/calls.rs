@@ -29,7 +29,7 @@ const INITIAL_BUFFER_BYTES: u32 = 4096;
 impl Connection {
     /// Opens an object (MQOPEN).
     pub async fn open(&mut self, od: Mqod, options: OpenOptions) -> Result<OpenResult, ClientError> {
-        let od = self.map_check_error("MQOPEN", check::od(od, self.terms.fap_level))?;
+        let od = self.map_check_error("MQOPEN", check::check_od(od, self.terms.fap_level))?;
         match self.call(Request::Open { od: Box::new(od), options }).await? {
             Reply::Open { reason, handle, od, defaults, .. } => {
                 Ok(OpenResult { handle, reason, od: *od, defaults })
@@ -67,7 +67,7 @@ impl Connection {
         pmo: Mqpmo,
         data: Bytes,
     ) -> Result<PutResult, ClientError> {
-        let od = self.map_check_error("MQPUT1", check::od(od, self.terms.fap_level))?;
+        let od = self.map_check_error("MQPUT1", check::check_od(od, self.terms.fap_level))?;
         self.put_inner(Some(Box::new(od)), 0, md, pmo, data).await
     }
 
@@ -84,7 +84,7 @@ impl Connection {
         gmo: Mqgmo,
         buffer_length: u32,
     ) -> Result<Option<GetResult>, ClientError> {
-        let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let gmo = self.map_check_error("MQGET", check::check_gmo(gmo, self.terms.fap_level))?;
         let md = with_client_ccsid(md);
         let reply = self.call(Request::Get { handle, md, gmo, buffer_length }).await;
         self.parse_get_reply(reply)
@@ -104,7 +104,7 @@ impl Connection {
         buffer_length: u32,
         count: usize,
     ) -> Result<Vec<Result<Option<GetResult>, ClientError>>, ClientError> {
-        let gmo = self.map_check_error("MQGET", check::gmo(gmo, self.terms.fap_level))?;
+        let gmo = self.map_check_error("MQGET", check::check_gmo(gmo, self.terms.fap_level))?;
         let request = Request::Get { handle, md: with_client_ccsid(md), gmo, buffer_length };
         let replies = self.pipeline(request, count).await?;
         Ok(replies.into_iter().map(|reply| self.parse_get_reply(reply)).collect())
@@ -253,7 +253,7 @@ impl Connection {
     ) -> Result<PutResult, ClientError> {
         let md = with_client_ccsid(md);
         let call = if od.is_some() { "MQPUT1" } else { "MQPUT" };
-        let pmo = self.map_check_error(call, check::pmo(pmo, self.terms.fap_level))?;
+        let pmo = self.map_check_error(call, check::check_pmo(pmo, self.terms.fap_level))?;
         if self.terms.unanswered_puts && check::can_put_async(&md, &pmo) {
             // Without reserved ids, wait for the reply, because the caller could not learn the ids otherwise.
             if let Some((md, pmo)) = self.assign_reserved_ids(&md, &pmo).await? {

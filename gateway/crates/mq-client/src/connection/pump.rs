@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time;
 
 use super::Connection;
-use crate::error::{BreakCause, ClientError};
+use crate::error::{ClientError, DisconnectCause};
 
 /// The time limit for flushing the final output when the connection closes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,7 +115,7 @@ impl Connection {
     }
 
     /// Reads and writes until the state machine has an event.
-    pub(super) async fn next_event(&mut self) -> Result<ClientEvent, BreakCause> {
+    pub(super) async fn next_event(&mut self) -> Result<ClientEvent, DisconnectCause> {
         loop {
             // Check for events before writing, so that a refusal is reported even if the final write would
             // fail.
@@ -178,7 +178,7 @@ impl Connection {
     }
 
     /// Reads and processes the available input without waiting.
-    async fn drain_input(&mut self) -> Result<(), BreakCause> {
+    async fn drain_input(&mut self) -> Result<(), DisconnectCause> {
         loop {
             let Some(length) = self.stream.read_available(&mut self.buffer).await? else { return Ok(()) };
             self.handle_read(length)?;
@@ -186,7 +186,7 @@ impl Connection {
     }
 
     /// Processes `length` bytes from the read buffer. A length of 0 means the end of the stream.
-    fn handle_read(&mut self, length: usize) -> Result<(), BreakCause> {
+    fn handle_read(&mut self, length: usize) -> Result<(), DisconnectCause> {
         if length == 0 {
             self.state_machine.handle_end_of_stream()?;
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -195,7 +195,7 @@ impl Connection {
     }
 
     /// Writes all pending output. Uses the state machine's deadline, or `fallback_deadline` if it has none.
-    async fn send(&mut self, fallback_deadline: Option<Instant>) -> Result<(), BreakCause> {
+    async fn send(&mut self, fallback_deadline: Option<Instant>) -> Result<(), DisconnectCause> {
         let mut buffered =
             (!self.write_buffer.is_empty()).then(|| std::mem::take(&mut self.write_buffer).into());
         while let Some(bytes) = buffered.take().or_else(|| self.state_machine.poll_output()) {

@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use crate::server::{Behaviour, Server};
 
-async fn refusal(change: impl FnOnce(&mut ConnectOptions)) -> (Reason, String) {
+async fn connect_error(change: impl FnOnce(&mut ConnectOptions)) -> (Reason, String) {
     let server = Server::start(Behaviour::Normal).await;
     let mut options = server.options();
     change(&mut options);
@@ -19,22 +19,22 @@ async fn refusal(change: impl FnOnce(&mut ConnectOptions)) -> (Reason, String) {
 
 #[tokio::test]
 async fn refusals_map_to_reason_codes() {
-    let (reason, text) = refusal(|options| options.channel = "NO.SUCH".parse().unwrap()).await;
+    let (reason, text) = connect_error(|options| options.channel = "NO.SUCH".parse().unwrap()).await;
     assert_eq!(reason, Reason::UNKNOWN_CHANNEL_NAME);
     assert!(text.contains("channel NO.SUCH") && text.contains("2540"), "{text}");
-    let (reason, text) = refusal(|options| options.qmgr_name = "QM2".parse().unwrap()).await;
+    let (reason, text) = connect_error(|options| options.qmgr_name = "QM2".parse().unwrap()).await;
     assert_eq!(reason, Reason::Q_MGR_NAME_ERROR);
     assert!(text.contains("QM2"), "{text}");
-    let (reason, text) = refusal(|options| {
+    let (reason, text) = connect_error(|options| {
         options.user = "app".to_owned();
         options.password = Some(Password::new("wrong"));
     })
     .await;
     assert_eq!(reason, Reason::NOT_AUTHORIZED);
     assert!(!text.contains("wrong"), "{text}");
-    let (reason, _) = refusal(|options| options.channel = "STOPPED".parse().unwrap()).await;
+    let (reason, _) = connect_error(|options| options.channel = "STOPPED".parse().unwrap()).await;
     assert_eq!(reason, Reason::Q_MGR_NOT_AVAILABLE);
-    let (reason, _) = refusal(|options| options.channel = "FULL".parse().unwrap()).await;
+    let (reason, _) = connect_error(|options| options.channel = "FULL".parse().unwrap()).await;
     assert_eq!(reason, Reason::MAX_CONNS_LIMIT_REACHED);
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mq_channel::{ChannelTerms, Event, OpenDefaults, Reply, Request, ServerConfig, ServerConnection};
+use mq_channel::{Event, OpenDefaults, Reply, Request, ServerChannelConfig, ServerConfig, ServerConnection};
 use mq_client::ConnectOptions;
 use mq_wire::{Chars, CompCode, GetOptions, Mqmd, MsgId, PutOptions, Reason, StatusCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +18,7 @@ type Message = (Mqmd, Bytes);
 #[derive(Default)]
 pub(crate) struct Queues {
     messages: Mutex<HashMap<String, VecDeque<Message>>>,
-    put: Notify,
+    put_notify: Notify,
 }
 
 /// How the test server responds to calls.
@@ -88,7 +88,7 @@ impl Session {
     /// Serves the connection, and returns `true` if the client disconnected normally.
     async fn run(mut self) -> bool {
         let ended = self.serve().await;
-        self.back();
+        self.rollback();
         ended.unwrap_or(false)
     }
 
@@ -99,7 +99,7 @@ impl Session {
                 match event {
                     Event::ChannelRequested(request) => match request.channel.to_string().as_str() {
                         "DEV.APP.SVRCONN" => {
-                            self.state_machine.channel_accepted(ChannelTerms::default()).unwrap();
+                            self.state_machine.channel_accepted(ServerChannelConfig::default()).unwrap();
                         }
                         "STOPPED" => self.state_machine.channel_refused(StatusCode::QM_UNAVAILABLE).unwrap(),
                         "FULL" => self.state_machine.channel_refused(StatusCode::CONNECTION_LIMIT).unwrap(),
@@ -214,7 +214,7 @@ impl Session {
                 Reply::DONE
             }
             Request::Back => {
-                self.back();
+                self.rollback();
                 Reply::DONE
             }
             _ => Reply::DONE,
@@ -226,12 +226,12 @@ impl Session {
             return self.puts.push((queue, message));
         }
         self.queues.messages.lock().unwrap().entry(queue).or_default().push_back(message);
-        self.queues.put.notify_waiters();
+        self.queues.put_notify.notify_waiters();
     }
 
     async fn peek_first(&self, queue: &str, waits: bool) -> Option<Message> {
         loop {
-            let put = self.queues.put.notified();
+            let put = self.queues.put_notify.notified();
             let first =
                 self.queues.messages.lock().unwrap().get(queue).and_then(|queue| queue.front().cloned());
             if first.is_some() || !waits {
@@ -241,7 +241,7 @@ impl Session {
         }
     }
 
-    fn back(&mut self) {
+    fn rollback(&mut self) {
         self.puts.clear();
         let mut messages = self.queues.messages.lock().unwrap();
         for (queue, message) in std::mem::take(&mut self.gets).into_iter().rev() {

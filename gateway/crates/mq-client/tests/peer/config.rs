@@ -14,9 +14,9 @@ pub(crate) struct PeerConfig {
     pub(crate) message_bytes_max: u32,
     pub(crate) heartbeat_seconds: u32,
     /// Whether the peer accepts the first proposal without a second round.
-    pub(crate) one_round: bool,
+    pub(crate) accepts_first_proposal: bool,
     /// Overrides the length of the MQCONN reply's body, in bytes.
-    pub(crate) connect_body: Option<usize>,
+    pub(crate) connect_body_length: Option<usize>,
     /// Overrides the length of the first negotiation response, in bytes.
     pub(crate) response_bytes: Option<usize>,
 }
@@ -37,8 +37,8 @@ impl Default for PeerConfig {
             transmission_bytes_max: 32748,
             message_bytes_max: 4_194_304,
             heartbeat_seconds: 300,
-            one_round: false,
-            connect_body: None,
+            accepts_first_proposal: false,
+            connect_body_length: None,
             response_bytes: None,
         }
     }

@@ -74,7 +74,7 @@ impl Peer {
 
     /// Accepts the next client, and completes the handshake and MQCONN.
     pub(crate) async fn accept_connected(&self) -> Conversation {
-        let mut conversation = self.accept_identified().await;
+        let mut conversation = self.accept_with_credentials().await;
         let call = conversation.expect_call(0x81).await;
         conversation.check_connect(&call);
         conversation.reply_to_connect(&call, 0, 0).await;
@@ -82,7 +82,7 @@ impl Peer {
     }
 
     /// Accepts the next client, and handles INITIAL_DATA, USERID and CONAUTH_INFO. MQCONN is next.
-    pub(crate) async fn accept_identified(&self) -> Conversation {
+    pub(crate) async fn accept_with_credentials(&self) -> Conversation {
         let mut conversation = self.accept_negotiated().await;
         conversation.read_credentials().await;
         conversation
@@ -101,7 +101,7 @@ impl Peer {
             header: Header::Tsh,
             coding: config.coding,
             segment_type: segment::INITIAL_DATA,
-            cf1: if changed && !config.one_round { 0x02 } else { 0x00 },
+            cf1: if changed && !config.accepts_first_proposal { 0x02 } else { 0x00 },
             cf2: 0,
             encoding: first.encoding,
             body: ID.write_truncated(&response, length, config.coding),
@@ -317,7 +317,7 @@ impl Conversation {
     /// Replies to MQCONN by echoing the request with the queue manager name and connection id filled in.
     pub(crate) async fn reply_to_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
-        body.resize(self.config.connect_body.unwrap_or(body.len()), 0);
+        body.resize(self.config.connect_body_length.unwrap_or(body.len()), 0);
         body[..48].copy_from_slice(&self.coding().chars(QUEUE_MANAGER, 48));
         if body.len() >= 120 + 12 + 24 {
             body[132..156].copy_from_slice(&CONNECTION_ID);

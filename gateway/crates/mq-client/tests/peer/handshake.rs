@@ -90,7 +90,7 @@ async fn mqconn_refusal_is_reported_with_any_body() {
             let set_qmgr_name =
                 |options: &mut ConnectOptions| options.qmgr_name = "QM.WANTED".parse().unwrap();
             let error = connect_error(PeerConfig::default().big_endian(), set_qmgr_name, |peer| async move {
-                let mut conversation = peer.accept_identified().await;
+                let mut conversation = peer.accept_with_credentials().await;
                 let call = conversation.expect_call(0x81).await;
                 conversation.check_connect(&call);
                 assert_eq!(call.coding.text(&call.body[..48]), "QM.WANTED");
@@ -122,7 +122,7 @@ async fn decodes_z_os_mqconn_reply() {
         let peer = Peer::listen(PeerConfig::default()).await;
         let options = options(&peer);
         let script = async {
-            let mut conversation = peer.accept_identified().await;
+            let mut conversation = peer.accept_with_credentials().await;
             let call = conversation.expect_call(0x81).await;
             let mut body = actual.chars("CSQ1", 48);
             body.extend(actual.chars("demo.Main", 28));
@@ -239,7 +239,7 @@ async fn unacceptable_response_fails_negotiation() {
 
 /// The client does not adopt values that are higher than those it proposed.
 #[tokio::test]
-async fn response_cannot_raise_proposed_limits() {
+async fn server_cannot_raise_client_limits() {
     let peer = Peer::listen(PeerConfig::default()).await;
     let options = ConnectOptions { max_msg_length: 5000, heartbeat_s: 1, ..options(&peer) };
     let script = async {
@@ -271,45 +271,45 @@ async fn response_cannot_raise_proposed_limits() {
 
 /// The point in the handshake at which a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Step {
+enum HandshakeStep {
     Accepted,
-    FirstRead,
+    InitialDataRead,
     PartialResponse,
     Negotiated,
-    User,
+    UserIdRead,
     Connecting,
     PartialConnectReply,
 }
 
-const STEPS: [Step; 7] = [
-    Step::Accepted,
-    Step::FirstRead,
-    Step::PartialResponse,
-    Step::Negotiated,
-    Step::User,
-    Step::Connecting,
-    Step::PartialConnectReply,
+const STEPS: [HandshakeStep; 7] = [
+    HandshakeStep::Accepted,
+    HandshakeStep::InitialDataRead,
+    HandshakeStep::PartialResponse,
+    HandshakeStep::Negotiated,
+    HandshakeStep::UserIdRead,
+    HandshakeStep::Connecting,
+    HandshakeStep::PartialConnectReply,
 ];
 
 /// Runs the handshake up to `step`, and returns the socket for the test to keep or close.
-async fn handshake_up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
-    if step <= Step::PartialResponse {
+async fn handshake_up_to(step: HandshakeStep, peer: &Peer) -> tokio::net::TcpStream {
+    if step <= HandshakeStep::PartialResponse {
         let mut socket = peer.accept_socket().await;
-        if step > Step::Accepted {
+        if step > HandshakeStep::Accepted {
             let first = Segment::read(&mut socket).await.unwrap();
-            if step == Step::PartialResponse {
+            if step == HandshakeStep::PartialResponse {
                 socket.write_all(&first.bytes()[..100]).await.unwrap();
             }
         }
         return socket;
     }
     let mut conversation = peer.accept_negotiated().await;
-    if step > Step::Negotiated {
+    if step > HandshakeStep::Negotiated {
         conversation.read_credentials().await;
     }
-    if step > Step::User {
+    if step > HandshakeStep::UserIdRead {
         let call = conversation.expect_call(0x81).await;
-        if step > Step::Connecting {
+        if step > HandshakeStep::Connecting {
             let bytes = conversation.reply_segments(&call, 0, 0, 0, &call.body.clone())[0].bytes();
             conversation.socket.write_all(&bytes[..200]).await.unwrap();
         }
@@ -317,8 +317,8 @@ async fn handshake_up_to(step: Step, peer: &Peer) -> tokio::net::TcpStream {
     conversation.socket
 }
 
-impl PartialOrd for Step {
-    fn partial_cmp(&self, other: &Step) -> Option<std::cmp::Ordering> {
+impl PartialOrd for HandshakeStep {
+    fn partial_cmp(&self, other: &HandshakeStep) -> Option<std::cmp::Ordering> {
         (*self as usize).partial_cmp(&(*other as usize))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::coding::Coding;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum FieldType {
     U8,
     U16,
     U32,
@@ -21,7 +21,7 @@ pub(crate) struct Layout {
     pub(crate) lengths: &'static [(u32, usize)],
     /// The name, offset and type of each field, except the identifier at offset 0 and the version at
     /// offset 4.
-    pub(crate) fields: &'static [(&'static str, usize, Kind)],
+    pub(crate) fields: &'static [(&'static str, usize, FieldType)],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,11 +125,11 @@ impl Layout {
             }
             let part = &bytes[*at..at + kind.length()];
             let value = match kind {
-                Kind::U8 => Value::Number(u32::from(part[0])),
-                Kind::U16 => Value::Number(u32::from(coding.read_u16(part))),
-                Kind::U32 => Value::Number(coding.read_u32(part)),
-                Kind::Chars(_) => Value::Text(coding.text(part)),
-                Kind::Bytes(_) => Value::Bytes(part.to_vec()),
+                FieldType::U8 => Value::Number(u32::from(part[0])),
+                FieldType::U16 => Value::Number(u32::from(coding.read_u16(part))),
+                FieldType::U32 => Value::Number(coding.read_u32(part)),
+                FieldType::Chars(_) => Value::Text(coding.text(part)),
+                FieldType::Bytes(_) => Value::Bytes(part.to_vec()),
             };
             fields.values.insert(name, value);
         }
@@ -156,15 +156,17 @@ impl Layout {
             }
             let part = &mut bytes[*at..end];
             match (kind, fields.values.get(name)) {
-                (Kind::Chars(width), None) => part.copy_from_slice(&coding.chars("", *width)),
+                (FieldType::Chars(width), None) => part.copy_from_slice(&coding.chars("", *width)),
                 (_, None) => (),
-                (Kind::U8, Some(Value::Number(number))) => part[0] = *number as u8,
-                (Kind::U16, Some(Value::Number(number))) => part.copy_from_slice(&coding.u16(*number as u16)),
-                (Kind::U32, Some(Value::Number(number))) => part.copy_from_slice(&coding.u32(*number)),
-                (Kind::Chars(width), Some(Value::Text(text))) => {
+                (FieldType::U8, Some(Value::Number(number))) => part[0] = *number as u8,
+                (FieldType::U16, Some(Value::Number(number))) => {
+                    part.copy_from_slice(&coding.u16(*number as u16));
+                }
+                (FieldType::U32, Some(Value::Number(number))) => part.copy_from_slice(&coding.u32(*number)),
+                (FieldType::Chars(width), Some(Value::Text(text))) => {
                     part.copy_from_slice(&coding.chars(text, *width));
                 }
-                (Kind::Bytes(width), Some(Value::Bytes(value))) => {
+                (FieldType::Bytes(width), Some(Value::Bytes(value))) => {
                     part[..value.len().min(*width)].copy_from_slice(value);
                 }
                 (kind, value) => panic!("{name} of {} is {kind:?}, not {value:?}", self.id),
@@ -177,13 +179,13 @@ impl Layout {
     }
 }
 
-impl Kind {
+impl FieldType {
     fn length(&self) -> usize {
         match self {
-            Kind::U8 => 1,
-            Kind::U16 => 2,
-            Kind::U32 => 4,
-            Kind::Chars(length) | Kind::Bytes(length) => *length,
+            FieldType::U8 => 1,
+            FieldType::U16 => 2,
+            FieldType::U32 => 4,
+            FieldType::Chars(length) | FieldType::Bytes(length) => *length,
         }
     }
 }

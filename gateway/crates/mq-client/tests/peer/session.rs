@@ -49,19 +49,19 @@ sessions! {
     no_heartbeats: peer().heartbeat(0);
     response_of_160_bytes: PeerConfig { response_bytes: Some(160), ..peer() };
     response_of_240_bytes: PeerConfig { response_bytes: Some(240), ..peer() };
-    connect_reply_of_112_bytes: PeerConfig { connect_body: Some(112), ..peer() };
-    connect_reply_of_120_bytes: PeerConfig { connect_body: Some(120), ..peer() };
-    connect_reply_of_260_bytes: PeerConfig { connect_body: Some(260), ..peer() };
-    connect_reply_of_460_bytes: PeerConfig { connect_body: Some(460), ..peer() };
-    connect_reply_of_472_bytes: PeerConfig { connect_body: Some(472), ..peer() };
-    single_negotiation_round: PeerConfig { one_round: true, message_bytes_max: u32::MAX, fap: 12, spi: true, ..peer() }.heartbeat(1);
+    connect_reply_of_112_bytes: PeerConfig { connect_body_length: Some(112), ..peer() };
+    connect_reply_of_120_bytes: PeerConfig { connect_body_length: Some(120), ..peer() };
+    connect_reply_of_260_bytes: PeerConfig { connect_body_length: Some(260), ..peer() };
+    connect_reply_of_460_bytes: PeerConfig { connect_body_length: Some(460), ..peer() };
+    connect_reply_of_472_bytes: PeerConfig { connect_body_length: Some(472), ..peer() };
+    single_negotiation_round: PeerConfig { accepts_first_proposal: true, message_bytes_max: u32::MAX, fap: 12, spi: true, ..peer() }.heartbeat(1);
 }
 
 /// Connects, opens, puts, gets, inquires, sets, commits, closes and disconnects.
 async fn run_session(config: PeerConfig) {
     let (mut connection, mut peer) = connected(config.clone()).await;
     assert_eq!(connection.qmgr_name().to_string(), QUEUE_MANAGER);
-    let has_connection_id = peer.config.connect_body.unwrap_or(260) >= 260 && peer.fap() >= 7;
+    let has_connection_id = peer.config.connect_body_length.unwrap_or(260) >= 260 && peer.fap() >= 7;
     assert_eq!(connection.connection_id(), if has_connection_id { CONNECTION_ID } else { [0; 24] });
     let terms = connection.terms();
     assert_eq!(u32::from(terms.fap_level), peer.accepted_data.number("FapLevel"));

@@ -1,6 +1,6 @@
 //! The field offsets of each structure.
 
-use crate::layout::Kind::{Bytes, Chars, U8, U16, U32};
+use crate::layout::FieldType::{Bytes, Chars, U8, U16, U32};
 use crate::layout::Layout;
 
 /// The initial data. Its length depends on the FAP level, so it is read and written truncated.

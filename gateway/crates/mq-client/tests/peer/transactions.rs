@@ -43,7 +43,7 @@ async fn completion_codes_map_to_results() {
 
 /// How the connection is lost during a commit.
 #[derive(Clone, Copy, Debug)]
-enum Loss {
+enum ConnectionLoss {
     Eof,
     PartialReply,
     Status(u32),
@@ -52,20 +52,26 @@ enum Loss {
 
 #[tokio::test]
 async fn interrupted_commit_is_in_doubt() {
-    for loss in [Loss::Eof, Loss::PartialReply, Loss::Status(0x05), Loss::Status(0x07), Loss::EmptyStatus] {
+    for loss in [
+        ConnectionLoss::Eof,
+        ConnectionLoss::PartialReply,
+        ConnectionLoss::Status(0x05),
+        ConnectionLoss::Status(0x07),
+        ConnectionLoss::EmptyStatus,
+    ] {
         for disconnects in [false, true] {
             let (mut connection, mut peer) = connected(PeerConfig::default()).await;
             let script = async {
                 let call = peer.expect_call(if disconnects { 0x82 } else { 0x8A }).await;
                 match loss {
-                    Loss::Eof => {}
-                    Loss::PartialReply => {
+                    ConnectionLoss::Eof => {}
+                    ConnectionLoss::PartialReply => {
                         let bytes = peer.reply_segments(&call, 0, 0, 0, &[])[0].bytes();
                         use tokio::io::AsyncWriteExt;
                         peer.socket.write_all(&bytes[..30]).await.unwrap();
                     }
-                    Loss::Status(code) => peer.send_status(code, 0x0A).await,
-                    Loss::EmptyStatus => peer.send_control(crate::segment::STATUS, 0x38, &[]).await,
+                    ConnectionLoss::Status(code) => peer.send_status(code, 0x0A).await,
+                    ConnectionLoss::EmptyStatus => peer.send_control(crate::segment::STATUS, 0x38, &[]).await,
                 }
                 peer.close().await;
             };
@@ -87,7 +93,7 @@ async fn interrupted_commit_is_in_doubt() {
             );
             assert!(error.is_broken() && error.is_in_doubt());
             assert_eq!(error.reason(), Reason::CONNECTION_BROKEN);
-            let code = if let Loss::Status(code) = loss { Some(StatusCode(code)) } else { None };
+            let code = if let ConnectionLoss::Status(code) = loss { Some(StatusCode(code)) } else { None };
             assert_eq!(error.status(), code, "{loss:?}");
             assert!(error.to_string().contains("may or may not"), "{error}");
         }

@@ -94,7 +94,7 @@ impl Converter {
     }
 
     /// Returns `true` if the source and target are the same character set.
-    pub fn is_identity(&self) -> bool {
+    pub fn is_credentials_segment(&self) -> bool {
         self.from == self.to
     }
 
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn converted(
+    fn convert_bytes(
         from: i32,
         to: i32,
         newline: EbcdicNewline,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn check(from: i32, to: i32, bytes: &[u8], expected: &[u8], substituted: usize) {
-        let found = converted(from, to, EbcdicNewline::NlToLf, bytes);
+        let found = convert_bytes(from, to, EbcdicNewline::NlToLf, bytes);
         assert_eq!(found, Ok((expected.to_vec(), substituted)), "{from} to {to}");
     }
 
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn invalid_text_reports_its_offset() {
         let offset =
-            |from, bytes: &[u8]| converted(from, 819, EbcdicNewline::NlToLf, bytes).unwrap_err().offset;
+            |from, bytes: &[u8]| convert_bytes(from, 819, EbcdicNewline::NlToLf, bytes).unwrap_err().offset;
         assert_eq!(offset(1208, b"ab\xC3"), 2);
         assert_eq!(offset(1208, b"a\xFFb"), 1);
         assert_eq!(offset(1200, b"\0a\0"), 2);
@@ -205,7 +205,7 @@ mod tests {
         use EbcdicNewline::{Iso, NlToLf, Table};
         let check = |from, to, newline, bytes: &[u8], expected: &[u8]| {
             assert_eq!(
-                converted(from, to, newline, bytes).unwrap().0,
+                convert_bytes(from, to, newline, bytes).unwrap().0,
                 expected,
                 "{from} to {to} {newline:?}"
             );
@@ -259,9 +259,9 @@ mod tests {
             one in prop::sample::select(vec![37, 273, 277, 278, 280, 284, 285, 297, 500, 871, 1047, 819]),
             other in prop::sample::select(vec![37, 273, 277, 278, 280, 284, 285, 297, 500, 871, 1047, 819]),
         ) {
-            let (middle, substituted) = converted(one, other, EbcdicNewline::Table, &bytes).unwrap();
+            let (middle, substituted) = convert_bytes(one, other, EbcdicNewline::Table, &bytes).unwrap();
             prop_assert_eq!(substituted, 0);
-            prop_assert_eq!(converted(other, one, EbcdicNewline::Table, &middle).unwrap().0, bytes);
+            prop_assert_eq!(convert_bytes(other, one, EbcdicNewline::Table, &middle).unwrap().0, bytes);
         }
 
         #[test]
@@ -270,7 +270,7 @@ mod tests {
             from in prop::sample::select(vec![367, 437, 819, 500, 1200, 1208, 13488, 17584]),
             to in prop::sample::select(vec![367, 437, 819, 500, 1200, 1208, 13488, 17584]),
         ) {
-            if let Err(error) = converted(from, to, EbcdicNewline::NlToLf, &bytes) {
+            if let Err(error) = convert_bytes(from, to, EbcdicNewline::NlToLf, &bytes) {
                 prop_assert!(error.offset < bytes.len());
             }
         }

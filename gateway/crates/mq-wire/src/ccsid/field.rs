@@ -20,7 +20,7 @@ pub fn decode_field(field: &mut [u8], ccsid: Ccsid) {
         && let Some(latin_1) = encode_text(text, Ccsid::LATIN_1).map(Cow::into_owned)
         && str::from_utf8(&latin_1).is_err()
     {
-        fill(field, &latin_1);
+        fill_padded(field, &latin_1);
     }
 }
 
@@ -32,7 +32,7 @@ pub fn encode_field(field: &mut [u8], ccsid: Ccsid) {
     } else if ccsid == Ccsid::UTF_8
         && let Cow::Owned(text) = field_text(field)
     {
-        fill(field, &text.as_bytes()[..text.floor_char_boundary(field.len())]);
+        fill_padded(field, &text.as_bytes()[..text.floor_char_boundary(field.len())]);
     }
 }
 
@@ -61,7 +61,7 @@ pub fn text_field(text: &str, length: usize, ccsid: Ccsid) -> Vec<u8> {
     field
 }
 
-fn fill(field: &mut [u8], text: &[u8]) {
+fn fill_padded(field: &mut [u8], text: &[u8]) {
     let (start, padding) = field.split_at_mut(text.len());
     start.copy_from_slice(text);
     padding.fill(b' ');
@@ -71,7 +71,7 @@ fn fill(field: &mut [u8], text: &[u8]) {
 mod tests {
     use super::*;
 
-    fn converted(field: &[u8], from: i32, to: i32) -> Vec<u8> {
+    fn convert_field(field: &[u8], from: i32, to: i32) -> Vec<u8> {
         let mut field = field.to_vec();
         decode_field(&mut field, Ccsid(from));
         encode_field(&mut field, Ccsid(to));
@@ -81,26 +81,26 @@ mod tests {
     #[test]
     fn converts_between_utf_8_and_code_pages() {
         for (ccsid, bytes) in [(819, b"Gr\xFCn  "), (850, b"Gr\x81n  "), (500, b"\xC7\x99\xDC\x95\x40\x40")] {
-            assert_eq!(converted("Grün ".as_bytes(), 1208, ccsid), bytes);
-            assert_eq!(converted(bytes, ccsid, 1208), "Grün ".as_bytes());
+            assert_eq!(convert_field("Grün ".as_bytes(), 1208, ccsid), bytes);
+            assert_eq!(convert_field(bytes, ccsid, 1208), "Grün ".as_bytes());
         }
     }
 
     #[test]
     fn any_utf_8_reaches_a_utf_8_peer_unchanged() {
         for text in ["plain", "Grün ", "東京 é", "Ã©"] {
-            assert_eq!(converted(text.as_bytes(), 1208, 1208), text.as_bytes());
+            assert_eq!(convert_field(text.as_bytes(), 1208, 1208), text.as_bytes());
         }
     }
 
     #[test]
     fn overlong_text_is_truncated_at_character_boundary() {
-        assert_eq!(converted(b"\xE4\xF6\xFC", 819, 1208), "ä ".as_bytes());
+        assert_eq!(convert_field(b"\xE4\xF6\xFC", 819, 1208), "ä ".as_bytes());
         assert_eq!(text_field("東京", 5, Ccsid::UTF_8), "東  ".as_bytes());
     }
 
     #[test]
-    fn characters_that_a_page_lacks_are_substituted() {
+    fn unmappable_characters_are_substituted() {
         for (ccsid, expected) in [(819, b"?\xF8 "), (1252, b"\x80\xF8 "), (437, b"?? ")] {
             let mut field = text_field("€ø", 3, Ccsid(ccsid));
             encode_field(&mut field, Ccsid(ccsid));

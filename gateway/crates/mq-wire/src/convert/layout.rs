@@ -9,7 +9,7 @@ use crate::{FormatName, Reason};
 
 /// A run of fields of the same type.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Fields {
+pub(super) enum FieldRun {
     /// A text field with this length in bytes.
     Text(usize),
     /// A run of four-byte integers, with their count.
@@ -18,9 +18,9 @@ pub(super) enum Fields {
     Bytes(usize),
 }
 
-use Fields::{Bytes, Integers, Text};
+use FieldRun::{Bytes, Integers, Text};
 
-impl Fields {
+impl FieldRun {
     const fn length(self) -> usize {
         match self {
             Text(length) | Bytes(length) => length,
@@ -41,19 +41,19 @@ pub(super) struct Header {
     /// Each version with the length of its fixed part.
     pub(super) versions: &'static [(i32, usize)],
     /// The fields of the newest version.
-    pub(super) fields: &'static [Fields],
+    pub(super) fields: &'static [FieldRun],
     /// The offset of the Encoding field, which is followed by CodedCharSetId and Format.
     pub(super) description_offset: usize,
     /// How the header's length is determined.
-    pub(super) length: Length,
+    pub(super) length: LengthRule,
     /// Whether the next part always has the header's own encoding and character set. The fields that would
     /// specify them are then reserved.
-    pub(super) data_inherits_form: bool,
+    pub(super) data_inherits_encoding: bool,
 }
 
 /// How a header's length is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Length {
+pub(super) enum LengthRule {
     /// The version determines the length. There is no StrucLength field.
     Version,
     /// The version determines the length, and StrucLength at offset 8 must match it.
@@ -82,7 +82,7 @@ pub(super) enum VariablePart {
 const COMMON_ENCODING_OFFSET: usize = 12;
 
 /// The fields of MQXQH, including its embedded version 1 MQMD.
-const XQH: &[Fields] = &[
+const XQH: &[FieldRun] = &[
     Text(4),
     Integers(1),
     Text(48),
@@ -109,7 +109,7 @@ const XQH: &[Fields] = &[
     Text(4),
 ];
 
-const DLH: &[Fields] = &[
+const DLH: &[FieldRun] = &[
     Text(4),
     Integers(2),
     Text(48),
@@ -122,9 +122,9 @@ const DLH: &[Fields] = &[
     Text(8),
 ];
 
-const MDE: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(1), Bytes(24), Integers(4)];
+const MDE: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(1), Bytes(24), Integers(4)];
 
-const IIH: &[Fields] = &[
+const IIH: &[FieldRun] = &[
     Text(4),
     Integers(4),
     Text(8),
@@ -142,7 +142,7 @@ const IIH: &[Fields] = &[
     Text(1),
 ];
 
-const CIH: &[Fields] = &[
+const CIH: &[FieldRun] = &[
     Text(4),
     Integers(4),
     Text(8),
@@ -170,21 +170,22 @@ const CIH: &[Fields] = &[
     Integers(4),
 ];
 
-const WIH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(1), Text(32), Text(8), Bytes(16), Text(32)];
+const WIH: &[FieldRun] =
+    &[Text(4), Integers(4), Text(8), Integers(1), Text(32), Text(8), Bytes(16), Text(32)];
 
-const RFH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(1)];
+const RFH: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(1)];
 
-const RFH2: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(2)];
+const RFH2: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(2)];
 
-const RMH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(1), Text(8), Bytes(24), Integers(11)];
+const RMH: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(1), Text(8), Bytes(24), Integers(11)];
 
-const DH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(5)];
+const DH: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(5)];
 
 /// The fields of MQEPH, including its embedded MQCFH.
-const EPH: &[Fields] = &[Text(4), Integers(4), Text(8), Integers(10)];
+const EPH: &[FieldRun] = &[Text(4), Integers(4), Text(8), Integers(10)];
 
 /// The fields of the trigger message. It is not a header, because no data follows it.
-pub(super) const TM: &[Fields] =
+pub(super) const TM: &[FieldRun] =
     &[Text(4), Integers(1), Text(48), Text(48), Text(64), Integers(1), Text(256), Text(128), Text(128)];
 
 /// The headers that a queue manager converts.
@@ -196,8 +197,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(2, 72)],
         fields: MDE,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Fixed,
-        data_inherits_form: false,
+        length: LengthRule::Fixed,
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::DEAD_LETTER_HEADER,
@@ -206,8 +207,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 172)],
         fields: DLH,
         description_offset: 108,
-        length: Length::Version,
-        data_inherits_form: false,
+        length: LengthRule::Version,
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::XMIT_Q_HEADER,
@@ -216,8 +217,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 428)],
         fields: XQH,
         description_offset: crate::Mqxqh::MSG_DESC_OFFSET + 24,
-        length: Length::Version,
-        data_inherits_form: false,
+        length: LengthRule::Version,
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::RF_HEADER,
@@ -226,8 +227,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 32)],
         fields: RFH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Variable(VariablePart::Rfh),
-        data_inherits_form: false,
+        length: LengthRule::Variable(VariablePart::Rfh),
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::RF_HEADER_2,
@@ -236,8 +237,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(2, 36)],
         fields: RFH2,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Variable(VariablePart::Rfh2),
-        data_inherits_form: false,
+        length: LengthRule::Variable(VariablePart::Rfh2),
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::IMS,
@@ -246,8 +247,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 84)],
         fields: IIH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Fixed,
-        data_inherits_form: true,
+        length: LengthRule::Fixed,
+        data_inherits_encoding: true,
     },
     Header {
         format: FormatName::CICS,
@@ -256,8 +257,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 164), (2, 180)],
         fields: CIH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Fixed,
-        data_inherits_form: true,
+        length: LengthRule::Fixed,
+        data_inherits_encoding: true,
     },
     Header {
         format: FormatName::WORK_INFO_HEADER,
@@ -266,8 +267,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 120)],
         fields: WIH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Fixed,
-        data_inherits_form: false,
+        length: LengthRule::Fixed,
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::REF_MSG_HEADER,
@@ -276,8 +277,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 108)],
         fields: RMH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Variable(VariablePart::Rmh),
-        data_inherits_form: false,
+        length: LengthRule::Variable(VariablePart::Rmh),
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::DIST_HEADER,
@@ -286,8 +287,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 48)],
         fields: DH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Variable(VariablePart::Dh),
-        data_inherits_form: false,
+        length: LengthRule::Variable(VariablePart::Dh),
+        data_inherits_encoding: false,
     },
     Header {
         format: FormatName::EMBEDDED_PCF,
@@ -296,8 +297,8 @@ pub(super) const HEADERS: &[Header] = &[
         versions: &[(1, 68)],
         fields: EPH,
         description_offset: COMMON_ENCODING_OFFSET,
-        length: Length::Variable(VariablePart::Eph),
-        data_inherits_form: false,
+        length: LengthRule::Variable(VariablePart::Eph),
+        data_inherits_encoding: false,
     },
 ];
 
@@ -305,7 +306,7 @@ pub(super) const HEADERS: &[Header] = &[
 /// of `bytes`.
 pub(super) fn convert(
     bytes: &[u8],
-    fields: &[Fields],
+    fields: &[FieldRun],
     transcoder: &Transcoder,
     out: &mut Vec<u8>,
 ) -> Result<(), Reason> {
@@ -327,7 +328,7 @@ mod tests {
     use super::*;
     use crate::{FieldInfo, Mqdlh, Mqmd, Mqmde, Mqtm, Mqxqh};
 
-    fn total(fields: &[Fields]) -> usize {
+    fn total(fields: &[FieldRun]) -> usize {
         fields.iter().map(|field| field.length()).sum()
     }
 
@@ -350,7 +351,7 @@ mod tests {
 
     /// Asserts that the table marks a structure's bytes as text exactly where they belong to StrucId or to a
     /// field named in `text`.
-    fn check(title: &str, fields: &[Fields], info: &[FieldInfo], shift: usize, text: &[&str]) {
+    fn check(title: &str, fields: &[FieldRun], info: &[FieldInfo], shift: usize, text: &[&str]) {
         let mut kinds = Vec::new();
         for field in fields {
             let is_text = matches!(field, Text(_));

@@ -14,7 +14,11 @@ const CFH_LENGTH: usize = 36;
 const PARAMETER_COUNT_OFFSET: usize = 32;
 
 /// Converts a complete PCF message.
-pub(super) fn convert_pcf(bytes: &[u8], strings: &Strings<'_>, out: &mut Vec<u8>) -> Result<(), Reason> {
+pub(super) fn convert_pcf(
+    bytes: &[u8],
+    strings: &PcfTranscoders<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Reason> {
     let base = strings.base;
     let header = bytes.get(..CFH_LENGTH).ok_or(Reason::PCF_ERROR)?;
     ensure(base.read_integer(bytes, 4) == Some(length_to_i32(CFH_LENGTH)), Reason::PCF_ERROR)?;
@@ -36,7 +40,7 @@ pub(super) fn convert_eph(
     /// MQEPH_CCSID_EMBEDDED: each string specifies its own character set.
     const CCSID_EMBEDDED: i32 = 1;
     let is_embedded = base.read_integer(bytes, 28).is_some_and(|flags| flags & CCSID_EMBEDDED != 0);
-    let strings = Strings { base, default: (!is_embedded).then_some(base) };
+    let strings = PcfTranscoders { base, default: (!is_embedded).then_some(base) };
     ensure(base.read_integer(bytes, CFH_OFFSET + 4) == Some(length_to_i32(CFH_LENGTH)), Reason::PCF_ERROR)?;
     let count = base.read_count(bytes, CFH_OFFSET + PARAMETER_COUNT_OFFSET).ok_or(Reason::PCF_ERROR)?;
     convert_parameters(&bytes[CFH_OFFSET + CFH_LENGTH..], count, &strings, out)?;
@@ -45,7 +49,7 @@ pub(super) fn convert_eph(
 
 /// The transcoders for one PCF message.
 #[derive(Debug)]
-pub(super) struct Strings<'a> {
+pub(super) struct PcfTranscoders<'a> {
     /// The transcoder for everything except strings.
     pub(super) base: &'a Transcoder,
     /// The transcoder for strings that specify no character set, or `None` if every string must specify one.
@@ -56,7 +60,7 @@ pub(super) struct Strings<'a> {
 fn convert_parameters(
     bytes: &[u8],
     count: usize,
-    strings: &Strings<'_>,
+    strings: &PcfTranscoders<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Reason> {
     let base = strings.base;
@@ -64,8 +68,8 @@ fn convert_parameters(
     while remaining > 0 {
         let length = base.read_count(rest, 4).ok_or(Reason::PCF_ERROR)?;
         let (parameter, tail) = rest.split_at_checked(length).ok_or(Reason::PCF_ERROR)?;
-        let kind =
-            Kind::from_type(base.read_integer(rest, 0).unwrap_or_default()).ok_or(Reason::PCF_ERROR)?;
+        let kind = ParameterLayout::from_type(base.read_integer(rest, 0).unwrap_or_default())
+            .ok_or(Reason::PCF_ERROR)?;
         ensure(length >= kind.fixed, Reason::PCF_ERROR)?;
         let start = out.len();
         base.convert_numbers(&parameter[..kind.integers], 4, out);
@@ -89,7 +93,7 @@ fn convert_parameters(
                 checked_length(base.read_count(parameter, kind.fixed - 4), length - kind.fixed)?;
                 out.extend_from_slice(&parameter[kind.fixed..]);
             }
-            Payload::String | Payload::Strings => {
+            Payload::String | Payload::PcfTranscoders => {
                 convert_strings(parameter, &kind, strings, &mut cached, out, start)?;
             }
         }
@@ -103,14 +107,14 @@ fn convert_parameters(
 /// parameter that specified its own character set.
 fn convert_strings(
     parameter: &[u8],
-    kind: &Kind,
-    strings: &Strings<'_>,
+    kind: &ParameterLayout,
+    strings: &PcfTranscoders<'_>,
     cached: &mut Option<Transcoder>,
     out: &mut Vec<u8>,
     start: usize,
 ) -> Result<(), Reason> {
     let base = strings.base;
-    let is_list = matches!(kind.payload, Payload::Strings);
+    let is_list = matches!(kind.payload, Payload::PcfTranscoders);
     let ccsid_at = kind.fixed - if is_list { 12 } else { 8 };
     let length_at = kind.fixed - 4;
     let count = if is_list { base.read_count(parameter, kind.fixed - 8) } else { Some(1) };
@@ -163,7 +167,7 @@ fn checked_length(length: Option<usize>, bytes: usize) -> Result<usize, Reason> 
 }
 
 /// The layout of a parameter type (MQCFT_*).
-struct Kind {
+struct ParameterLayout {
     /// The length of the fixed part.
     fixed: usize,
     /// The number of leading bytes that are 32-bit integers.
@@ -184,19 +188,19 @@ enum Payload {
     /// A string, preceded by its character set and length.
     String,
     /// Strings of equal length, preceded by their character set, count and length.
-    Strings,
+    PcfTranscoders,
     /// A group of parameters. The count is at offset 12.
     Group,
 }
 
-impl Kind {
+impl ParameterLayout {
     fn from_type(value: i32) -> Option<Self> {
         let (fixed, integers, payload) = match value {
             // MQCFIN, MQCFST, MQCFIL, MQCFSL.
             3 => (16, 16, Payload::Empty),
             4 => (20, 20, Payload::String),
             5 => (16, 16, Payload::List(4)),
-            6 => (24, 24, Payload::Strings),
+            6 => (24, 24, Payload::PcfTranscoders),
             // MQCFBS; MQCFIF, MQCFSF, MQCFBF, the filters.
             9 => (16, 16, Payload::Bytes),
             13 => (20, 20, Payload::Empty),

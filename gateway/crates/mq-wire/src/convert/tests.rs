@@ -29,7 +29,7 @@ fn options(encoding: Encoding, ccsid: Ccsid) -> ConvertOptions {
 }
 
 /// Converts `data` from big-endian EBCDIC to little-endian Latin-1.
-fn converted(format: FormatName, data: &[u8]) -> ConvertedMessage {
+fn convert_from_ebcdic(format: FormatName, data: &[u8]) -> ConvertedMessage {
     let source = description(format, BIG, EBCDIC);
     convert_message(source, &Bytes::copy_from_slice(data), &options(LITTLE, LATIN_1))
 }
@@ -79,7 +79,7 @@ use Part::{B, I, T};
 
 #[test]
 fn converts_string_message() {
-    let found = converted(FormatName::STRING, &ebcdic("Hallo, Welt!"));
+    let found = convert_from_ebcdic(FormatName::STRING, &ebcdic("Hallo, Welt!"));
     assert_eq!(found.data, &b"Hallo, Welt!"[..]);
     assert_eq!(
         (found.described, found.warning),

@@ -6,22 +6,22 @@ use crate::{ByteOrder, Ccsid, Coding, Converter, EbcdicNewline, Encoding, Field,
 
 /// A numeric encoding and a character set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Form {
+pub(super) struct DataEncoding {
     pub(super) encoding: Encoding,
     pub(super) ccsid: Ccsid,
 }
 
-impl Form {
+impl DataEncoding {
     pub(super) fn coding(self) -> Coding {
         Coding::new(self.encoding, self.ccsid)
     }
 }
 
-/// Converts integers and text from one [`Form`] to another.
+/// Converts integers and text from one [`DataEncoding`] to another.
 #[derive(Debug)]
 pub(super) struct Transcoder {
-    pub(super) from: Form,
-    pub(super) to: Form,
+    pub(super) from: DataEncoding,
+    pub(super) to: DataEncoding,
     newline: EbcdicNewline,
     /// The text converter, or `None` if text needs no conversion.
     text: Option<Converter>,
@@ -33,8 +33,8 @@ impl Transcoder {
     /// Creates a transcoder, or fails with a reason from 2111 to 2118 if an encoding or character set is
     /// unsupported. Set `has_integers` if the data contains integers.
     pub(super) fn new(
-        from: Form,
-        to: Form,
+        from: DataEncoding,
+        to: DataEncoding,
         newline: EbcdicNewline,
         has_integers: bool,
     ) -> Result<Self, Reason> {
@@ -50,13 +50,17 @@ impl Transcoder {
     }
 
     /// Creates a transcoder for data in which each string specifies its own character set.
-    pub(super) fn embedded(from: Form, to: Form, newline: EbcdicNewline) -> Result<Self, Reason> {
+    pub(super) fn for_embedded_ccsids(
+        from: DataEncoding,
+        to: DataEncoding,
+        newline: EbcdicNewline,
+    ) -> Result<Self, Reason> {
         check_encodings(from.encoding, to.encoding, true)?;
         Charset::lookup(to.ccsid, to.encoding).ok_or(Reason::TARGET_CCSID_ERROR)?;
-        Self::new(Form { ccsid: to.ccsid, ..from }, to, newline, true)
+        Self::new(DataEncoding { ccsid: to.ccsid, ..from }, to, newline, true)
     }
 
-    fn numbers_only(from: Form, to: Form, newline: EbcdicNewline) -> Self {
+    fn numbers_only(from: DataEncoding, to: DataEncoding, newline: EbcdicNewline) -> Self {
         Self { from, to, newline, text: None, blank: vec![b' '] }
     }
 
@@ -66,7 +70,7 @@ impl Transcoder {
         }
         let from = (ccsid, self.from.encoding);
         match Converter::new(from, (self.to.ccsid, self.to.encoding), self.newline) {
-            Ok(converter) => Ok(Some(converter).filter(|converter| !converter.is_identity())),
+            Ok(converter) => Ok(Some(converter).filter(|converter| !converter.is_credentials_segment())),
             Err(UnknownCcsid::Source(_)) => Err(Reason::SOURCE_CCSID_ERROR),
             Err(UnknownCcsid::Target(_)) => Err(Reason::TARGET_CCSID_ERROR),
         }
@@ -75,7 +79,7 @@ impl Transcoder {
     /// Returns a copy of this transcoder with a different source character set.
     pub(super) fn with_source(&self, ccsid: Ccsid) -> Result<Self, Reason> {
         Ok(Self {
-            from: Form { ccsid, ..self.from },
+            from: DataEncoding { ccsid, ..self.from },
             to: self.to,
             newline: self.newline,
             text: self.converter(ccsid)?,

@@ -9,7 +9,7 @@ use crate::{Ccsid, Reason};
 const STRUC_LENGTH_OFFSET: usize = 8;
 
 /// Converts the name/value string of an MQRFH, which is in the header's character set.
-pub(super) fn rfh(
+pub(super) fn convert_rfh(
     bytes: &[u8],
     transcoder: &Transcoder,
     out: &mut Vec<u8>,
@@ -24,7 +24,7 @@ pub(super) fn rfh(
 
 /// Converts the folders of an MQRFH2. They keep their own character set, but UTF-16 folders follow the byte
 /// order of the header's integers.
-pub(super) fn rfh2(bytes: &[u8], transcoder: &Transcoder, out: &mut Vec<u8>) -> Result<(), Reason> {
+pub(super) fn convert_rfh2(bytes: &[u8], transcoder: &Transcoder, out: &mut Vec<u8>) -> Result<(), Reason> {
     let is_utf_16 = transcoder.read_integer(bytes, 32).is_some_and(|ccsid| Ccsid(ccsid).is_utf_16());
     let mut at = 36;
     while at < bytes.len() {
@@ -45,7 +45,7 @@ pub(super) fn rfh2(bytes: &[u8], transcoder: &Transcoder, out: &mut Vec<u8>) -> 
 
 /// Converts the four strings of an MQRMH, which are located by length and offset fields. If any string
 /// changes length, all four are repacked after the fixed part.
-pub(super) fn rmh(
+pub(super) fn convert_rmh(
     bytes: &[u8],
     transcoder: &Transcoder,
     out: &mut Vec<u8>,
@@ -86,7 +86,7 @@ pub(super) fn rmh(
 
 /// Converts the object records (two names each) and put message records (laid out according to
 /// PutMsgRecFields) of an MQDH.
-pub(super) fn dh(
+pub(super) fn convert_dh(
     bytes: &[u8],
     transcoder: &Transcoder,
     out: &mut Vec<u8>,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::kind::Kind;
+use super::kind::ParameterLayout;
 use super::{
     CommandId, Control, Header, NESTING_MAX, Operator, Parameter, ParameterId, ParameterValue, PcfError, Type,
 };
@@ -96,7 +96,7 @@ impl<'a> Decoder<'a> {
         (self.structure, self.parameter) = ("parameter", None);
         let start = self.reader.position();
         let parameter_type: Type = self.next("Type")?;
-        let kind = Kind::for_type(parameter_type)
+        let kind = ParameterLayout::for_type(parameter_type)
             .ok_or_else(|| self.error(Reason::CCF_STRUCTURE_TYPE_ERROR, unknown_value(parameter_type.0)))?;
         self.structure = kind.title;
         let variable_length = self.struc_length(kind, start)?;
@@ -162,7 +162,7 @@ impl<'a> Decoder<'a> {
 
     /// Reads and validates StrucLength, and returns the length of the variable part. Fails unless the input
     /// contains the whole structure.
-    fn struc_length(&mut self, kind: &Kind, start: usize) -> Result<usize> {
+    fn struc_length(&mut self, kind: &ParameterLayout, start: usize) -> Result<usize> {
         let length: i32 = self.next("StrucLength")?;
         let (found, total) = (length, usize::try_from(length).unwrap_or_default());
         let max = if kind.has_variable_part { i64::from(i32::MAX) } else { kind.fixed as i64 };
@@ -218,7 +218,7 @@ impl<'a> Decoder<'a> {
         })?;
         // Some clients send zero-length strings. They consume no input, so limit their count to the
         // structure's length in bytes.
-        let max = Kind::STRING_LIST.fixed + variable_length;
+        let max = ParameterLayout::STRING_LIST.fixed + variable_length;
         if length == 0 && count > max {
             return Err(self.error_at(
                 count_field,

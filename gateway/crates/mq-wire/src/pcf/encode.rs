@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::decode::resolve_charset;
-use super::kind::Kind;
+use super::kind::ParameterLayout;
 use super::{Header, Parameter, ParameterValue};
 use crate::ccsid::{Charset, encode_with_charset};
 use crate::{Ccsid, Coding, Field};
@@ -43,7 +43,7 @@ impl Encoder {
     }
 
     fn parameter(&mut self, Parameter { id, value }: &Parameter) {
-        let (start, kind) = (self.out.len(), kind_of(value));
+        let (start, kind) = (self.out.len(), layout_for(value));
         self.put(&kind.for_type);
         self.length(kind.fixed);
         self.put(id);
@@ -171,19 +171,19 @@ impl StringCharset {
     }
 }
 
-fn kind_of(value: &ParameterValue) -> &'static Kind {
+fn layout_for(value: &ParameterValue) -> &'static ParameterLayout {
     match value {
-        ParameterValue::Int(_) => &Kind::INTEGER,
-        ParameterValue::IntList(_) => &Kind::INTEGER_LIST,
-        ParameterValue::Int64(_) => &Kind::INTEGER64,
-        ParameterValue::Int64List(_) => &Kind::INTEGER64_LIST,
-        ParameterValue::Text { .. } => &Kind::STRING,
-        ParameterValue::TextList { .. } => &Kind::STRING_LIST,
-        ParameterValue::Bytes(_) => &Kind::BYTES,
-        ParameterValue::Group(_) => &Kind::GROUP,
-        ParameterValue::IntFilter { .. } => &Kind::INTEGER_FILTER,
-        ParameterValue::TextFilter { .. } => &Kind::STRING_FILTER,
-        ParameterValue::BytesFilter { .. } => &Kind::BYTES_FILTER,
+        ParameterValue::Int(_) => &ParameterLayout::INTEGER,
+        ParameterValue::IntList(_) => &ParameterLayout::INTEGER_LIST,
+        ParameterValue::Int64(_) => &ParameterLayout::INTEGER64,
+        ParameterValue::Int64List(_) => &ParameterLayout::INTEGER64_LIST,
+        ParameterValue::Text { .. } => &ParameterLayout::STRING,
+        ParameterValue::TextList { .. } => &ParameterLayout::STRING_LIST,
+        ParameterValue::Bytes(_) => &ParameterLayout::BYTES,
+        ParameterValue::Group(_) => &ParameterLayout::GROUP,
+        ParameterValue::IntFilter { .. } => &ParameterLayout::INTEGER_FILTER,
+        ParameterValue::TextFilter { .. } => &ParameterLayout::STRING_FILTER,
+        ParameterValue::BytesFilter { .. } => &ParameterLayout::BYTES_FILTER,
     }
 }
 

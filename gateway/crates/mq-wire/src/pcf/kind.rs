@@ -36,13 +36,13 @@ constants! {
 impl Type {
     /// Returns `true` if this can be a message type. Unknown positive types are accepted.
     pub fn is_message(self) -> bool {
-        self.0 > 0 && Kind::for_type(self).is_none()
+        self.0 > 0 && ParameterLayout::for_type(self).is_none()
     }
 }
 
 /// The layout that all parameters of one type share.
 #[derive(Debug)]
-pub(super) struct Kind {
+pub(super) struct ParameterLayout {
     pub(super) for_type: Type,
     /// The structure's name in the IBM MQ reference.
     pub(super) title: &'static str,
@@ -54,7 +54,7 @@ pub(super) struct Kind {
     pub(super) length_error: Reason,
 }
 
-impl Kind {
+impl ParameterLayout {
     pub(super) const INTEGER: Self = Self::fixed(Type::INTEGER, "MQCFIN", 16, Reason::CCF_CFIN_LENGTH_ERROR);
     pub(super) const STRING: Self = Self::variable(Type::STRING, "MQCFST", 20, Reason::CCF_CFST_LENGTH_ERROR);
     pub(super) const INTEGER_LIST: Self =

@@ -583,7 +583,7 @@ proptest! {
     }
 
     #[test]
-    fn changed_words_never_panic(
+    fn corrupted_fields_never_panic(
         message in message(),
         changes in prop::collection::vec((any::<prop::sample::Index>(), -2..60_i32), 1..4),
     ) {

@@ -154,7 +154,7 @@ fn walk<'a>(
             }
             (Event::Text(characters), Some(element)) => element.text.push_str(&characters),
             (Event::GeneralRef(reference), Some(element)) => {
-                element.text.push(resolve(&reference).ok_or(error("unknown reference"))?);
+                element.text.push(resolve_entity(&reference).ok_or(error("unknown reference"))?);
             }
             (Event::End(_), Some(&mut Element { name, has_properties, .. })) => {
                 if let Some(value) = leaf_value(&open, &mut names_left, offset)? {
@@ -235,10 +235,11 @@ impl<'a> Element<'a> {
     /// Parses a start tag. `source` starts at the tag, so that the name can be borrowed from the folder's
     /// text.
     fn new(tag: &BytesStart<'_>, source: &'a str) -> Option<Self> {
-        let name = source.get(1..=tag.name().0.len()).filter(|name| is_name(name))?;
+        let name = source.get(1..=tag.name().0.len()).filter(|name| is_valid_xml_name(name))?;
         let mut element = Self { name, ..Self::default() };
         for attribute in tag.attributes().with_checks(false) {
-            let attribute = attribute.ok().filter(|it| is_name(it.key.0) && !it.value.contains('<'))?;
+            let attribute =
+                attribute.ok().filter(|it| is_valid_xml_name(it.key.0) && !it.value.contains('<'))?;
             match attribute.key.0 {
                 "dt" => element.dt = attribute.value.into_owned(),
                 "content" => element.has_properties = attribute.value == "properties",
@@ -252,12 +253,12 @@ impl<'a> Element<'a> {
 
 /// Validates an XML name, because quick-xml does not. A dot is invalid because it separates the parts of a
 /// property name.
-fn is_name(name: &str) -> bool {
+fn is_valid_xml_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit() && c != '-')
         && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "<>/='\"&!?.;,()[]{}".contains(c))
 }
 
-fn resolve(reference: &BytesRef<'_>) -> Option<char> {
+fn resolve_entity(reference: &BytesRef<'_>) -> Option<char> {
     match reference.resolve_char_ref() {
         Ok(None) => resolve_xml_entity(reference)?.chars().next(),
         Ok(character) => character,

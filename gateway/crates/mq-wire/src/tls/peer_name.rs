@@ -33,7 +33,7 @@ const TYPES: [&str; 16] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerName {
     text: String,
-    attributes: Vec<Attribute>,
+    parse_attributes: Vec<Attribute>,
 }
 
 /// An invalid pattern.
@@ -53,9 +53,9 @@ struct Attribute {
 impl PeerName {
     /// Returns whether a certificate's distinguished name matches.
     pub fn matches(&self, name: &str) -> bool {
-        let Ok(name) = attributes(name) else { return false };
+        let Ok(name) = parse_attributes(name) else { return false };
         TYPES.iter().all(|kind| {
-            let [expected, found] = [&self.attributes, &name]
+            let [expected, found] = [&self.parse_attributes, &name]
                 .map(|all| all.iter().filter(|attribute| attribute.kind == *kind).collect::<Vec<_>>());
             let counts_fit =
                 if is_repeatable(kind) { found.len() >= expected.len() } else { found.len() == 1 };
@@ -68,7 +68,7 @@ impl PeerName {
     /// Returns whether the pattern has a serial number, which the name of an issuer never has.
     #[doc(hidden)]
     pub fn has_serial_number(&self) -> bool {
-        self.attributes.iter().any(|attribute| attribute.kind == SERIAL_NUMBER)
+        self.parse_attributes.iter().any(|attribute| attribute.kind == SERIAL_NUMBER)
     }
 
     /// Returns a key that is greater for a more specific pattern. Attributes are compared in order of their
@@ -77,8 +77,9 @@ impl PeerName {
         let rank = |attribute: &Attribute| {
             (!attribute.leading_wildcard && !attribute.trailing_wildcard, attribute.value.len())
         };
-        let of_kind =
-            |kind| self.attributes.iter().filter(|attribute| attribute.kind == kind).map(rank).collect();
+        let of_kind = |kind| {
+            self.parse_attributes.iter().filter(|attribute| attribute.kind == kind).map(rank).collect()
+        };
         TYPES.into_iter().map(of_kind).collect()
     }
 }
@@ -87,7 +88,7 @@ impl FromStr for PeerName {
     type Err = PeerNameError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let attributes = if text.trim() == "*" { Vec::new() } else { attributes(text)? };
+        let attributes = if text.trim() == "*" { Vec::new() } else { parse_attributes(text)? };
         for (index, Attribute { kind, value, leading_wildcard, .. }) in attributes.iter().enumerate() {
             if kind == SERIAL_NUMBER
                 && (value.is_empty() && !leading_wildcard || value.contains(|c: char| !c.is_ascii_hexdigit()))
@@ -101,7 +102,7 @@ impl FromStr for PeerName {
                 return Err(PeerNameError(format!("{kind} occurs twice")));
             }
         }
-        Ok(Self { text: text.trim().to_owned(), attributes })
+        Ok(Self { text: text.trim().to_owned(), parse_attributes: attributes })
     }
 }
 
@@ -160,7 +161,7 @@ fn is_repeatable(kind: &str) -> bool {
     matches!(kind, "OU" | "DC")
 }
 
-fn attributes(text: &str) -> Result<Vec<Attribute>, PeerNameError> {
+fn parse_attributes(text: &str) -> Result<Vec<Attribute>, PeerNameError> {
     let (mut attributes, mut current, mut is_quoted) = (Vec::new(), Vec::new(), false);
     let mut characters = text.chars();
     while let Some(character) = characters.next() {

@@ -19,7 +19,7 @@ fn every_sample_round_trips() {
 }
 
 #[test]
-fn truncated_samples_are_rejected_unless_legal() {
+fn invalid_truncations_are_rejected() {
     for Sample { name, bytes, coding, decode, legal_at } in all_samples() {
         for length in 0..bytes.len() {
             match decode(&bytes[..length], coding) {
@@ -96,7 +96,7 @@ fn converting_truncated_messages_never_panics() {
 }
 
 /// Generates a sample with a few bytes changed, removed or appended.
-fn mutated() -> impl Strategy<Value = Vec<u8>> {
+fn mutated_sample() -> impl Strategy<Value = Vec<u8>> {
     let samples = all_samples();
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8);
     (0..samples.len(), changes, any::<prop::sample::Index>(), prop::collection::vec(any::<u8>(), 0..8))
@@ -113,7 +113,7 @@ fn mutated() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Generates a message with a chain of headers and a few bytes changed.
-fn chain() -> impl Strategy<Value = Vec<u8>> {
+fn header_chain() -> impl Strategy<Value = Vec<u8>> {
     let messages = fuzz::messages();
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
     (prop::collection::vec(0..messages.len(), 1..4), changes).prop_map(move |(chosen, changes)| {
@@ -177,7 +177,7 @@ fn folder() -> impl Strategy<Value = Vec<u8>> {
 /// Generates a complete segment of any type. The body is random or a mutated sample, optionally after an API
 /// header.
 fn segment() -> impl Strategy<Value = Vec<u8>> {
-    let body = prop_oneof![prop::collection::vec(any::<u8>(), 0..600), mutated()];
+    let body = prop_oneof![prop::collection::vec(any::<u8>(), 0..600), mutated_sample()];
     (any::<u8>(), 1..3_u8, any::<bool>(), body).prop_map(|(segment_type, order, call, body)| {
         let mut bytes = b"TSH \0\0\0\0".to_vec();
         bytes.extend([order, segment_type, 0x30, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x22, 2, 0, 0, 0x33, 3, 0, 0]);
@@ -203,14 +203,14 @@ proptest! {
     }
 
     #[test]
-    fn changed_samples_never_panic(bytes in mutated()) {
+    fn mutated_samples_never_panic(bytes in mutated_sample()) {
         fuzz::segment(&bytes);
         fuzz::structures(&bytes);
         fuzz::commands(&bytes);
     }
 
     #[test]
-    fn arbitrary_header_chains_never_panic(bytes in chain()) {
+    fn arbitrary_header_chains_never_panic(bytes in header_chain()) {
         fuzz::conversion(&bytes);
         fuzz::properties(&bytes);
     }

@@ -20,7 +20,7 @@ fn queue() -> QName {
     "Q".parse().unwrap()
 }
 
-fn noted(number: u64, payload: &[u8]) -> Vec<Entry> {
+fn received_message_entries(number: u64, payload: &[u8]) -> Vec<Entry> {
     let message = DeviceMessage::new(queue(), payload.to_vec().into());
     let (envelope, payload) = (message.envelope(), message.payload);
     let record = DeviceRecord::Noted { uid: uid(number), envelope, payload };
@@ -42,17 +42,17 @@ fn sample_writes() -> Vec<Vec<Entry>> {
     let resuming = DeviceRecord::Resuming { incarnation: Incarnation(1), session: SessionId(9) };
     vec![
         vec![Entry::Record(resuming)],
-        [noted(1, b"one"), noted(2, b"two")].concat(),
+        [received_message_entries(1, b"one"), received_message_entries(2, b"two")].concat(),
         vec![put(1, b"up"), put(2, b"and up"), Entry::Used(vec![uid(1)])],
         vec![Entry::Record(DeviceRecord::Forgotten(vec![uid(1), uid(2)]))],
-        noted(3, b"three"),
+        received_message_entries(3, b"three"),
         vec![Entry::Record(DeviceRecord::Refused { uid: uid(4), refusal: Refusal::Released })],
         vec![Entry::Record(DeviceRecord::PutDecided { sequence: Sequence(1) }), Entry::Used(vec![uid(2)])],
     ]
 }
 
-fn content(writes: &[Vec<Entry>]) -> Content {
-    let mut content = Content::default();
+fn content(writes: &[Vec<Entry>]) -> StoreContent {
+    let mut content = StoreContent::default();
     writes.iter().flatten().for_each(|entry| content.apply(entry));
     content
 }
@@ -65,8 +65,8 @@ async fn write_all(directory: &Path, writes: &[Vec<Entry>]) -> FileStore {
     store
 }
 
-/// Returns the observable part of a `Content`, without its internal positions.
-fn observable(content: &Content) -> (mqe::device_end::DeviceState, Vec<crate::StoredMessage>) {
+/// Returns the observable part of a `StoreContent`, without its internal positions.
+fn observable(content: &StoreContent) -> (mqe::device_end::DeviceState, Vec<crate::StoredMessage>) {
     (content.state.clone(), content.unused().cloned().collect())
 }
 
@@ -103,7 +103,7 @@ async fn truncated_file_keeps_complete_writes() {
         assert_eq!(*store.content(), content(&history[..writes]), "truncated at {length}");
         assert_eq!(store.length(), ends[writes], "truncated at {length}");
         // The store accepts further writes after recovery.
-        store.write(noted(99, b"later")).await.unwrap();
+        store.write(received_message_entries(99, b"later")).await.unwrap();
         let expected = observable(store.content());
         drop(store);
         let store = FileStore::open(directory.path(), device()).unwrap();
@@ -144,7 +144,7 @@ async fn large_file_is_compacted() {
     let mut store = write_all(directory.path(), &sample_writes()).await;
     let payload = vec![b'x'; 100_000];
     for number in 100..150 {
-        store.write(noted(number, &payload)).await.unwrap();
+        store.write(received_message_entries(number, &payload)).await.unwrap();
         let uids = vec![uid(number)];
         store
             .write(vec![Entry::Record(DeviceRecord::Forgotten(uids.clone())), Entry::Used(uids)])
@@ -156,7 +156,7 @@ async fn large_file_is_compacted() {
     drop(store);
     let mut store = FileStore::open(directory.path(), device()).unwrap();
     assert_eq!(observable(store.content()), expected);
-    store.write(noted(200, b"more")).await.unwrap();
+    store.write(received_message_entries(200, b"more")).await.unwrap();
     let expected = observable(store.content());
     drop(store);
     // A crash during compaction leaves a partial new file, which must be ignored.
@@ -167,7 +167,7 @@ async fn large_file_is_compacted() {
 
 fn entry() -> impl Strategy<Value = Vec<Entry>> {
     prop_oneof![
-        (1_u64..20).prop_map(|number| noted(number, b"payload")),
+        (1_u64..20).prop_map(|number| received_message_entries(number, b"payload")),
         (1_u64..20).prop_map(|number| vec![Entry::Record(DeviceRecord::Forgotten(vec![uid(number)]))]),
         (1_u64..20).prop_map(|number| vec![Entry::Used(vec![uid(number)])]),
         (1_u64..20).prop_map(|sequence| vec![put(sequence, b"up")]),

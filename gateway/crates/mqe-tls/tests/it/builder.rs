@@ -168,14 +168,14 @@ pub(crate) fn resign_as_version_1(signed: &[u8], key: &KeyPair) -> Vec<u8> {
 
 impl Pki {
     /// Returns the files for an endpoint that presents `chain` and trusts the default test CA.
-    pub(crate) fn presenting(&self, chain: &[&Cert]) -> Files {
+    pub(crate) fn files_with_chain(&self, chain: &[&Cert]) -> Files {
         let (cert, key) =
             (self.write("own.pem", bundle(chain)), self.write("own.key", chain[0].key.serialize_pem()));
         self.server.clone().with_identity(cert, key)
     }
 
     /// Returns the files for an endpoint that has the default test certificate and trusts `trusted`.
-    pub(crate) fn trusting(&self, trusted: &[&Cert], crls: &str) -> Files {
+    pub(crate) fn files_with_trusted(&self, trusted: &[&Cert], crls: &str) -> Files {
         let mut files = self.server.clone().with_ca(self.write("trusted.pem", bundle(trusted)));
         files.crl = (!crls.is_empty()).then(|| self.write("lists.pem", crls));
         files
@@ -216,7 +216,9 @@ impl Side {
         trusted: &[&Cert],
         crls: &str,
     ) -> io::Result<()> {
-        self.connect(&self.pair(pki.presenting(chain), pki.trusting(trusted, crls))).await.map(drop)
+        self.connect(&self.pair(pki.files_with_chain(chain), pki.files_with_trusted(trusted, crls)))
+            .await
+            .map(drop)
     }
 }
 

@@ -43,7 +43,7 @@ fn constraints(is_permitted: bool, subtree: GeneralSubtree) -> Option<NameConstr
 }
 
 /// Randomly changes about one in three certificates. The change may or may not be a defect.
-fn vary(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
+fn mutate_randomly(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
     let is_ca = params.is_ca != IsCa::ExplicitNoCa;
     match rng.random_range(0..48) {
         0 => params.not_after = days(-2),
@@ -79,7 +79,7 @@ fn vary(rng: &mut StdRng, params: &mut CertificateParams, is_in_file: bool) {
 }
 
 /// Reissues a CA certificate with its name in a different string type and letter case.
-fn respelled(cert: &Cert, common_name: &str) -> Cert {
+fn with_reencoded_name(cert: &Cert, common_name: &str) -> Cert {
     let value = DnValue::BmpString(common_name.to_uppercase().try_into().unwrap());
     cert.reissue(
         with(cert.params.clone(), |params| params.distinguished_name = name("Example", Some(value))),
@@ -97,12 +97,12 @@ async fn compare(pki: &Pki, openssl: &Path, seed: u64) -> [io::Result<()>; 2] {
     let (mut chain, mut is_respelled) = (Vec::<Cert>::new(), false);
     for index in 0..length {
         let mut params = if index + 1 == length { leaf("end") } else { ca(&format!("ca {index}")) };
-        vary(rng, &mut params, (first..=last).contains(&index));
+        mutate_randomly(rng, &mut params, (first..=last).contains(&index));
         let algorithms =
             [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519];
         let key = KeyPair::generate_for(algorithms[rng.random_range(0..3)]).unwrap();
         let other = (index == last + 1 && rng.random_bool(0.1))
-            .then(|| respelled(&chain[last], &format!("ca {last}")));
+            .then(|| with_reencoded_name(&chain[last], &format!("ca {last}")));
         is_respelled |= other.is_some();
         let issuer = other.as_ref().or(chain.last());
         let cert = Cert::with_key(params, key, issuer);
@@ -222,7 +222,7 @@ async fn known_openssl_differences_still_hold() {
     check("version 1", false, [&[&old], &[&root]], "", "").await;
     let authority = root.issue(with(ca("end"), |params| params.key_usages.clear()));
     check("a CA certificate used as the end entity", false, [&[&authority], &[&root]], "", "").await;
-    let other_spelling = respelled(&issuing, "issuing").issue(leaf("end"));
+    let other_spelling = with_reencoded_name(&issuing, "issuing").issue(leaf("end"));
     check("a differently encoded name of a sent CA", false, [&[&other_spelling, &issuing], &[&root]], "", "")
         .await;
     let subjects = constraints(true, GeneralSubtree::DirectoryName(name("Example", None)));

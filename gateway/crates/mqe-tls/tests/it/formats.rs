@@ -19,7 +19,7 @@ async fn concatenated_files_are_fully_read() {
         (format!("{first}{commented}").into_bytes(), false),
     ] {
         let verifier = pki.server.clone().with_ca(pki.write("joined", content));
-        let pair = Side::Client.pair(pki.presenting(&[&end_entity]), verifier);
+        let pair = Side::Client.pair(pki.files_with_chain(&[&end_entity]), verifier);
         assert_eq!(Side::Client.connect(&pair).await.is_ok(), is_trusted);
         assert_eq!(pair.0.findings(), []);
     }
@@ -38,9 +38,9 @@ async fn ec_key_loads_without_public_key() {
         for key in
             [pem("PRIVATE KEY", &as_java_writes), pem("EC PRIVATE KEY", &sec1), pem("PRIVATE KEY", &sec1)]
         {
-            let files = pki.presenting(&[&end_entity]);
+            let files = pki.files_with_chain(&[&end_entity]);
             pki.write("own.key", &key);
-            let pair = Side::Server.pair(files, pki.trusting(&[&root], ""));
+            let pair = Side::Server.pair(files, pki.files_with_trusted(&[&root], ""));
             Side::Server.connect(&pair).await.unwrap();
             pki.write("own.pem", bundle(&[&other]));
             assert!(pair.0.reload().unwrap_err().to_string().contains("does not match"));
@@ -57,7 +57,7 @@ async fn reads_openssl_bundles_and_keys() {
     pki.write("chain.pem", bundle(&[&issuing, &end_entity]));
     pki.write("root.pem", bundle(&[&root]));
     for (form, key_options) in [("PEM", "-param_enc explicit"), ("DER", "-conv_form compressed")] {
-        let (mut presenter, mut verifier) = (pki.presenting(&[&end_entity]), pki.server.clone());
+        let (mut presenter, mut verifier) = (pki.files_with_chain(&[&end_entity]), pki.server.clone());
         for args in [
             "crl2pkcs7 -nocrl -certfile chain.pem -out chain.p7b",
             "crl2pkcs7 -nocrl -certfile root.pem -out root.p7b",

@@ -39,7 +39,7 @@ fn reload_rejects_unusable_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let issuing = root.issue(ca("issuing"));
     let end_entity = issuing.issue(leaf("end"));
-    let files = pki.presenting(&[&end_entity, &issuing]);
+    let files = pki.files_with_chain(&[&end_entity, &issuing]);
     let renewed = |params| end_entity.reissue(params, Some(&issuing));
     let for_clients = |params: &mut rcgen::CertificateParams| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -79,7 +79,7 @@ fn leaf_for_host(host: &str) -> rcgen::CertificateParams {
 fn renewal_accepts_wildcard_and_leftover_certificate() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let (end_entity, old) = (root.issue(leaf_for_host("gate.example.com")), root.issue(expired(leaf("old"))));
-    let running = start(&pki.presenting(&[&end_entity, &root]));
+    let running = start(&pki.files_with_chain(&[&end_entity, &root]));
     for host in ["*.example.com", "other.example.com"] {
         pki.write("own.pem", bundle(&[&old, &end_entity.reissue(leaf_for_host(host), Some(&root)), &root]));
         assert_eq!(running.reload(), Ok(true));
@@ -91,7 +91,7 @@ fn renewal_accepts_wildcard_and_leftover_certificate() {
 fn leaf_marked_as_ca_is_reported() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
     let device = Cert::new(with(ca("DEV1"), |params| params.key_usages.clear()), None);
-    let findings = start(&pki.trusting(&[&root, &device], "")).findings();
+    let findings = start(&pki.files_with_trusted(&[&root, &device], "")).findings();
     assert!(
         matches!(&findings[..], [one] if one.text.contains("DEV1,O=Example is marked as a CA")),
         "{findings:?}"
@@ -103,8 +103,10 @@ async fn missing_or_older_crl_keeps_revocations() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
     let end_entity = one.issue(leaf("end"));
     let older = pem("X509 CRL", &one.crl_between(days(-9), days(9), &[]));
-    let pair = Side::Client
-        .pair(pki.presenting(&[&end_entity]), pki.trusting(&[&one, &two], &one.crl(&[&end_entity])));
+    let pair = Side::Client.pair(
+        pki.files_with_chain(&[&end_entity]),
+        pki.files_with_trusted(&[&one, &two], &one.crl(&[&end_entity])),
+    );
     for crls in [two.crl(&[]), older] {
         pki.write("lists.pem", crls);
         assert_eq!(pair.0.reload(), Ok(true));
@@ -120,7 +122,7 @@ async fn missing_or_older_crl_keeps_revocations() {
 #[test]
 fn reload_rejects_unusable_ca() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
-    let (files, old) = (pki.trusting(&[&one, &two], ""), Cert::new(expired(ca("two")), None));
+    let (files, old) = (pki.files_with_trusted(&[&one, &two], ""), Cert::new(expired(ca("two")), None));
     for (content, expected, at_start) in [
         (bundle(&[&old]), "CN=two,O=Example expired on", Some(Severity::Fault)),
         (bundle(&[&one, &old]), "CN=two,O=Example expired on", Some(Severity::Warning)),
@@ -140,7 +142,7 @@ fn reload_rejects_unusable_ca() {
 #[test]
 fn skipped_file_content_is_reported() {
     let (pki, one, two) = (Pki::new(), Cert::new(ca("one"), None), Cert::new(ca("two"), None));
-    let (files, first, second) = (pki.trusting(&[&one], ""), bundle(&[&one]), bundle(&[&two]));
+    let (files, first, second) = (pki.files_with_trusted(&[&one], ""), bundle(&[&one]), bundle(&[&two]));
     for (rest, expected) in [
         (second.replacen("-----", "----", 1), "outside a PEM section"),
         (second.replace("-----", "—–"), "outside a PEM section"),
@@ -162,7 +164,7 @@ fn skipped_file_content_is_reported() {
 #[test]
 fn reload_rejects_unusable_crl() {
     let (pki, root) = (Pki::new(), Cert::new(ca("root"), None));
-    let files = pki.trusting(&[&root], &root.crl(&[]));
+    let files = pki.files_with_trusted(&[&root], &root.crl(&[]));
     let old = pem("X509 CRL", &resign_as_version_1(&root.crl_until(days(9), &[]), &root.key));
     check(&pki, &files, "lists.pem", &old, "is version 1", None);
     let Some(openssl) = openssl() else { return };
@@ -183,7 +185,8 @@ async fn crl_applies_while_key_is_invalid() {
         [|key: &std::path::Path| std::fs::write(key, ""), |key: &std::path::Path| std::fs::remove_file(key)]
     {
         let key = pki.ca.server(&[]).unwrap().key.unwrap();
-        let pair = Side::Client.pair(pki.presenting(&[&end_entity]), pki.trusting(&[&root], &root.crl(&[])));
+        let pair = Side::Client
+            .pair(pki.files_with_chain(&[&end_entity]), pki.files_with_trusted(&[&root], &root.crl(&[])));
         break_key(&key).unwrap();
         assert!(pair.0.reload().is_err() && Side::Client.connect(&pair).await.is_ok());
         pki.write("lists.pem", root.crl(&[&end_entity]));
@@ -198,7 +201,8 @@ fn existing_fault_does_not_block_reload() {
     for (end_entity, expected) in
         [(root.issue(expired(leaf("end"))), "expired on"), (root.issue(leaf("end")), "is revoked")]
     {
-        let running = start(&pki.presenting(&[&end_entity]).with_crl(pki.write("lists.pem", root.crl(&[]))));
+        let running =
+            start(&pki.files_with_chain(&[&end_entity]).with_crl(pki.write("lists.pem", root.crl(&[]))));
         pki.write("lists.pem", root.crl(&[&end_entity]));
         assert_eq!(running.reload(), Ok(true));
         assert!(running.findings()[0].text.contains(expected), "{:?}", running.findings());

@@ -113,7 +113,7 @@ async fn revoking_trusted_certificate_closes_connections() {
     ] {
         for side in Side::BOTH {
             let pair: (Acceptor, Connector) =
-                side.pair(pki.presenting(&chain), pki.trusting(&trusted, &signer.crl(&[])));
+                side.pair(pki.files_with_chain(&chain), pki.files_with_trusted(&trusted, &signer.crl(&[])));
             let connections = [side.connect(&pair).await.unwrap(), side.connect(&pair).await.unwrap()];
             assert!(connections[1].0.is_resumed());
             pki.write("lists.pem", signer.crl(&[revoked]));
@@ -140,7 +140,8 @@ async fn names_are_decoded_by_string_type() {
         (DnValue::Ia5String("PUMP_7".try_into().unwrap()), "PUMP_7"),
     ] {
         let end_entity = Cert::new(leaf(value), None);
-        let pair = Side::Client.pair(pki.presenting(&[&end_entity]), pki.trusting(&[&end_entity], ""));
+        let pair = Side::Client
+            .pair(pki.files_with_chain(&[&end_entity]), pki.files_with_trusted(&[&end_entity], ""));
         let peer = Side::Client.connect(&pair).await.unwrap().0.peer().unwrap();
         assert_eq!(peer.common_names, [expected]);
         assert_eq!([peer.subject, peer.issuer], [(); 2].map(|()| format!("CN={expected},O=Example")));
@@ -159,10 +160,12 @@ async fn optional_certificate_needs_client_usage() {
     let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let end_entity = root.issue(with(leaf("end"), |params| params.extended_key_usages = usages));
     for (is_optional, expected) in [(true, "none was sent"), (false, "extended key usage clientAuth")] {
-        let mut files = pki.presenting(&[&end_entity]);
+        let mut files = pki.files_with_chain(&[&end_entity]);
         files.is_cert_optional = is_optional;
-        let error =
-            Side::Client.connect(&Side::Client.pair(files, pki.trusting(&[&root], ""))).await.unwrap_err();
+        let error = Side::Client
+            .connect(&Side::Client.pair(files, pki.files_with_trusted(&[&root], "")))
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
 }

@@ -168,7 +168,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
         let (number, state) = self.access_state(device)?;
-        let (credential, former) = (Credential::Token(token), self.former_tokens.get(&number).copied());
+        let (credential, former) = (Credential::Token(token), self.previous_tokens.get(&number).copied());
         let kept = match state.credential {
             Credential::Token(old) if overlap => former.or(Some(old)).filter(|old| *old != token),
             _ => None,
@@ -207,7 +207,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
         let (number, state) = self.access_state(device)?;
-        let former = self.former_tokens.get(&number).copied();
+        let former = self.previous_tokens.get(&number).copied();
         self.store_access_state(number, AccessState { access, ..state }, former, batch);
         if !access.may_connect() {
             self.disconnect(number, ErrorCode::DISABLED, "an operator has disabled the device", out);
@@ -225,7 +225,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
         let (number, state) = self.access_state(device)?;
-        let former = self.former_tokens.get(&number).copied();
+        let former = self.previous_tokens.get(&number).copied();
         self.store_access_state(number, AccessState { paused, ..state }, former, batch);
         if !self.serve_waiting_get(number, now, batch, out) {
             self.wake(number, out);
@@ -237,7 +237,7 @@ impl Area {
     pub fn export_access_state(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
         self.devices.get(number).map(Device::access_state).unwrap_or_default().write(&mut out);
-        out.extend(self.former_tokens.get(&number).iter().flat_map(|former| former.0));
+        out.extend(self.previous_tokens.get(&number).iter().flat_map(|former| former.0));
         out
     }
 
@@ -265,7 +265,7 @@ impl Area {
 
     /// Returns the number and access state of a device that this gateway serves.
     pub fn access_state(&self, device: &DeviceName) -> Result<(u32, AccessState), OnboardError> {
-        let number = self.served_number(device)?;
+        let number = self.served_device_number(device)?;
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
         Ok((number, found.access_state()))
     }
@@ -295,12 +295,12 @@ impl Area {
         self.last_access_change = None;
         device.set_access_state(state);
         device.save_record(commit);
-        self.retiring.set(number, state.access.is_retiring());
+        self.pending_removals.set(number, state.access.is_retiring());
         if let Some(former) = former {
-            self.former_tokens.insert(number, former);
-            commit.set(keys::former_token(number), former.0.to_vec());
-        } else if self.former_tokens.remove(&number).is_some() {
-            commit.remove(keys::former_token(number));
+            self.previous_tokens.insert(number, former);
+            commit.set(keys::previous_token(number), former.0.to_vec());
+        } else if self.previous_tokens.remove(&number).is_some() {
+            commit.remove(keys::previous_token(number));
         }
     }
 

@@ -9,7 +9,7 @@ use crate::DeviceName;
 
 /// The handling of a new message when the device's queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WhenFull {
+pub enum QueueFullPolicy {
     /// Delete expired messages to free space, and refuse the new message if there are none.
     ExpiredFirst,
     /// Refuse the new message.
@@ -26,7 +26,7 @@ pub struct Policy {
     /// The maximum total size of the messages, in bytes.
     pub bytes_max: u64,
     /// The behaviour when `messages_max` or `bytes_max` is reached.
-    pub when_full: WhenFull,
+    pub when_full: QueueFullPolicy,
     /// The maximum age of a message, measured from when it was accepted. An older message expires.
     pub age_max: Option<Duration>,
     /// The maximum time that a message may stay in doubt before it is forcibly removed
@@ -47,7 +47,7 @@ impl Default for Policy {
         Self {
             messages_max: 100_000,
             bytes_max: 1 << 30,
-            when_full: WhenFull::ExpiredFirst,
+            when_full: QueueFullPolicy::ExpiredFirst,
             age_max: None,
             in_doubt_age_max: Some(Duration::from_secs(7 * 24 * 60 * 60)),
             releases_max: 10,
@@ -89,7 +89,7 @@ impl Classes {
     }
 
     /// Returns the class of a device.
-    pub fn of(&self, device: &DeviceName) -> Option<&Class> {
+    pub fn class_for(&self, device: &DeviceName) -> Option<&Class> {
         self.named.get(self.index_of(device)?)
     }
 
@@ -100,7 +100,7 @@ impl Classes {
             // out or be dropped.
             return Policy { fifo: true, ..Policy::default() };
         }
-        self.of(device).map_or(self.default, |class| class.policy)
+        self.class_for(device).map_or(self.default, |class| class.policy)
     }
 
     /// Returns the index in [`Self::named`] of the class with this address.

@@ -22,7 +22,7 @@ const STEP_MAX: usize = 1_000;
 
 /// The scope of a purge, determined when it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cleared {
+pub struct PurgeSummary {
     /// The number of messages that will be deleted. They are already invisible.
     pub messages: usize,
     /// The total size of the messages that will be deleted.
@@ -33,19 +33,19 @@ pub struct Cleared {
 
 /// A purge in progress.
 #[derive(Debug, Default)]
-pub(super) struct Clearing {
+pub(super) struct PendingPurge {
     /// The highest id that the purge covers.
-    upto: Option<Id>,
-    except: BTreeSet<Id>,
+    highest_id: Option<Id>,
+    excluded_ids: BTreeSet<Id>,
     /// The messages that remain to be deleted. Each purge command adds one queue.
     remaining: Vec<SubQueue>,
     bytes: u64,
 }
 
-impl Clearing {
+impl PendingPurge {
     /// Returns whether the purge covers a recovered message.
     pub(super) fn covers(&self, id: Id) -> bool {
-        self.upto.is_some_and(|upto| id <= upto) && !self.except.contains(&id)
+        self.highest_id.is_some_and(|upto| id <= upto) && !self.excluded_ids.contains(&id)
     }
 
     /// Adds a recovered message to the purge.
@@ -70,7 +70,7 @@ impl Clearing {
     }
 
     /// Adds a reloaded message whose size is already included in `bytes`.
-    pub(super) fn insert_counted(&mut self, entry: Entry) {
+    pub(super) fn insert_reloaded(&mut self, entry: Entry) {
         self.insert(entry);
         self.bytes -= u64::from(entry.length());
     }
@@ -95,8 +95,8 @@ impl Clearing {
 
     /// Encodes the highest covered id, followed by the ids of the exceptions.
     fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(8 * (1 + self.except.len()));
-        for id in self.upto.iter().chain(&self.except) {
+        let mut out = Vec::with_capacity(8 * (1 + self.excluded_ids.len()));
+        for id in self.highest_id.iter().chain(&self.excluded_ids) {
             out.put_u64(id.as_u64());
         }
         out
@@ -105,9 +105,9 @@ impl Clearing {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         const WHAT: &str = "purge";
         let mut cursor = Cursor::new(bytes);
-        let mut clearing = Self { upto: Some(Id::from_u64(cursor.u64(WHAT)?)), ..Self::default() };
+        let mut clearing = Self { highest_id: Some(Id::from_u64(cursor.u64(WHAT)?)), ..Self::default() };
         while cursor.remaining() > 0 {
-            clearing.except.insert(Id::from_u64(cursor.u64(WHAT)?));
+            clearing.excluded_ids.insert(Id::from_u64(cursor.u64(WHAT)?));
         }
         Ok(clearing)
     }
@@ -116,9 +116,9 @@ impl Clearing {
 impl Area {
     /// Starts a purge of a device's waiting messages, which [`Area::handle_timeout`] carries out in steps.
     /// Messages that are in doubt or not yet committed are kept.
-    pub fn clear(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<Cleared, OnboardError> {
-        let (cleared, number) = (self.may_clear(device)?, self.deletable_number(device)?);
-        let except = self.kept_by_purge(number).map(|entry| entry.id).collect();
+    pub fn clear(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<PurgeSummary, OnboardError> {
+        let (cleared, number) = (self.may_clear(device)?, self.deletable_device_number(device)?);
+        let except = self.purge_exempt_entries(number).map(|entry| entry.id).collect();
         let Some(found) = self.devices.get_mut(number) else { return Ok(cleared) };
         let Some(last) = found.queue.last_id().max(self.offloaded.last_id(number)) else {
             return Ok(cleared);
@@ -127,35 +127,35 @@ impl Area {
         let queue = std::mem::take(&mut found.queue);
         found.bytes -= cleared.bytes;
         self.index.on_dequeue(found, before);
-        let clearing = found.active().clearing.get_or_insert_default();
+        let clearing = found.active().purge.get_or_insert_default();
         // Messages left by an earlier purge are older and not among the exceptions, so they stay covered.
-        (clearing.upto, clearing.except) = (clearing.upto.max(Some(last)), except);
+        (clearing.highest_id, clearing.excluded_ids) = (clearing.highest_id.max(Some(last)), except);
         clearing.remaining.push(queue);
         clearing.bytes += cleared.bytes;
         let mut commit = Commit::default();
-        commit.set(keys::clearing(number), clearing.to_bytes());
+        commit.set(keys::purge(number), clearing.to_bytes());
         found.commit(commit, batch, &mut self.last_change);
-        self.clearing.insert(number);
+        self.purging_devices.insert(number);
         // Offloaded entries are loaded first, and purged afterwards.
-        self.offloaded.clear(number);
+        self.offloaded.start_purge(number);
         self.set_timer(number);
         Ok(cleared)
     }
 
     /// Returns what [`Area::clear`] would do.
     #[doc(hidden)]
-    pub fn may_clear(&self, device: &DeviceName) -> Result<Cleared, OnboardError> {
-        let number = self.deletable_number(device)?;
+    pub fn may_clear(&self, device: &DeviceName) -> Result<PurgeSummary, OnboardError> {
+        let number = self.deletable_device_number(device)?;
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device: *device })?;
-        let kept_bytes: u64 = self.kept_by_purge(number).map(|entry| u64::from(entry.length())).sum();
-        let messages = found.queue.len() + self.offloaded.waiting(number);
+        let kept_bytes: u64 = self.purge_exempt_entries(number).map(|entry| u64::from(entry.length())).sum();
+        let messages = found.queue.len() + self.offloaded.waiting_count(number);
         let bytes = if messages == 0 { 0 } else { found.bytes - kept_bytes };
-        Ok(Cleared { messages, bytes, kept: found.messages() - found.queue.len() })
+        Ok(PurgeSummary { messages, bytes, kept: found.message_count() - found.queue.len() })
     }
 
     /// Returns a device's messages that are in open units or in doubt.
-    fn kept_by_purge(&self, number: u32) -> impl Iterator<Item = &Entry> {
-        let stored = self.units.values().flat_map(|unit| &unit.stored);
+    fn purge_exempt_entries(&self, number: u32) -> impl Iterator<Item = &Entry> {
+        let stored = self.open_units.values().flat_map(|unit| &unit.stored);
         let stored = stored.filter(move |stored| stored.number == number).map(|stored| &stored.entry);
         let active = self.devices.get(number).and_then(|device| device.active.as_deref());
         stored.chain(active.into_iter().flat_map(|active| active.in_doubt.values()).map(|doubt| &doubt.entry))
@@ -168,7 +168,7 @@ impl Area {
         id: Id,
         batch: &mut Batch,
     ) -> Result<bool, OnboardError> {
-        let number = self.deletable_number(device)?;
+        let number = self.deletable_device_number(device)?;
         let Some(found) = self.devices.get_mut(number) else { return Ok(false) };
         let Some(entry) = found.take(id, &mut self.index) else { return Ok(false) };
         let mut commit = Commit::default();
@@ -182,17 +182,17 @@ impl Area {
     /// Performs the next step of the purges in progress.
     pub(super) fn continue_purges(&mut self, batch: &mut Batch) {
         let mut left = STEP_MAX;
-        while let Some(number) = self.clearing.first().copied()
+        while let Some(number) = self.purging_devices.first().copied()
             && left > 0
         {
             let Some(device) = self.devices.get_mut(number) else {
-                self.clearing.remove(&number);
+                self.purging_devices.remove(&number);
                 continue;
             };
             let mut commit = Commit::default();
             let mut deleted = 0;
             let mut is_done = true;
-            if let Some(clearing) = &mut device.active().clearing {
+            if let Some(clearing) = &mut device.active().purge {
                 while deleted < left
                     && let Some(entry) = clearing.pop()
                 {
@@ -209,11 +209,11 @@ impl Area {
             }
             if is_done && self.offloaded.contains(number) {
                 // The purge continues once the offloaded entries are loaded.
-                self.clearing.remove(&number);
+                self.purging_devices.remove(&number);
             } else if is_done {
-                commit.remove(keys::clearing(number));
-                device.active().clearing = None;
-                self.clearing.remove(&number);
+                commit.remove(keys::purge(number));
+                device.active().purge = None;
+                self.purging_devices.remove(&number);
             }
             device.commit(commit, batch, &mut self.last_change);
             self.shrink_if_idle(number);

@@ -123,8 +123,8 @@ pub struct DeferredRefusals(pub(super) Vec<(Option<u32>, Counter)>);
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {
     delivered: u32,
-    put_taken: u32,
-    /// The other nonzero counters, and any overflow of `delivered` and `put_taken`.
+    puts_accepted: u32,
+    /// The other nonzero counters, and any overflow of `delivered` and `puts_accepted`.
     sparse: Option<Box<SparseCounts>>,
 }
 
@@ -135,7 +135,7 @@ impl Counts {
     pub(super) fn get(&self) -> Counters {
         let mut counters = Counters::default();
         counters.0[Counter::Delivered as usize] = u64::from(self.delivered);
-        counters.0[Counter::PutTaken as usize] = u64::from(self.put_taken);
+        counters.0[Counter::PutTaken as usize] = u64::from(self.puts_accepted);
         for (counter, count) in self.sparse.iter().flat_map(|sparse| &sparse.0) {
             counters.0[*counter as usize] += count;
         }
@@ -145,7 +145,7 @@ impl Counts {
     pub(super) fn add(&mut self, counter: Counter, count: u64) {
         let small = match counter {
             Counter::Delivered => Some(&mut self.delivered),
-            Counter::PutTaken => Some(&mut self.put_taken),
+            Counter::PutTaken => Some(&mut self.puts_accepted),
             _ => None,
         };
         let sum = small.as_deref().and_then(|small| u32::try_from(u64::from(*small) + count).ok());
@@ -213,7 +213,7 @@ pub(super) struct OrphanCounters {
     pub(super) counts: Counts,
     /// The number of times that counts were transferred here from a device, or from an unknown name to its
     /// newly enrolled device.
-    pub(super) moves: u64,
+    pub(super) transfer_count: u64,
 }
 
 impl OrphanCounters {
@@ -221,7 +221,7 @@ impl OrphanCounters {
     pub(super) fn add(&mut self, counts: &Counts, commit: &mut Commit) {
         self.counts.add_all(counts);
         commit.set(keys::ORPHAN_COUNTERS, self.counts.to_bytes());
-        self.moves += 1;
+        self.transfer_count += 1;
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use store::{Batch, Commit};
 
 use super::counters::Counter;
-use super::device::{InDoubt, Link, WaitingGet};
+use super::device::{InDoubtMessage, Link, WaitingGet};
 use super::history::TraceEventKind;
 use super::poison::is_suspect;
 use super::queue::Entry;
@@ -32,7 +32,7 @@ struct GetResult {
     sent: u32,
     /// Whether the search stopped at [`EXPIRED_MAX`], so that deliverable messages may remain and the device
     /// should ask again.
-    more: bool,
+    has_more: bool,
 }
 
 impl Area {
@@ -69,12 +69,12 @@ impl Area {
         let limits = &self.settings.limits;
         let messages = messages.clamp(1, limits.window_messages_max);
         let bytes = bytes.min(limits.window_bytes_max);
-        let GetResult { sent, more } =
+        let GetResult { sent, has_more } =
             self.deliver_window(number, now, Window { request, messages, bytes }, batch, out);
-        if sent > 0 || more || wait.is_zero() {
-            self.push_end(number, request, sent, out);
+        if sent > 0 || has_more || wait.is_zero() {
+            self.push_end_frame(number, request, sent, out);
         } else if let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_mut()) {
-            link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
+            link.waiting_get = Some(WaitingGet { request, messages, bytes, deadline: now.instant + wait });
         }
         self.set_timer(number);
     }
@@ -90,18 +90,18 @@ impl Area {
     ) -> bool {
         self.select_receiver(number, batch, out);
         let link = self.devices.get_mut(number).and_then(|device| device.link_mut());
-        let Some(WaitingGet { request, messages, bytes, .. }) = link.and_then(|link| link.get) else {
+        let Some(WaitingGet { request, messages, bytes, .. }) = link.and_then(|link| link.waiting_get) else {
             return false;
         };
         let window = Window { request, messages, bytes };
-        let GetResult { sent, more } = self.deliver_window(number, now, window, batch, out);
-        if sent == 0 && !more {
+        let GetResult { sent, has_more } = self.deliver_window(number, now, window, batch, out);
+        if sent == 0 && !has_more {
             return false;
         }
         if let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_mut()) {
-            link.get = None;
+            link.waiting_get = None;
         }
-        self.push_end(number, request, sent, out);
+        self.push_end_frame(number, request, sent, out);
         self.set_timer(number);
         true
     }
@@ -109,8 +109,8 @@ impl Area {
     /// Completes a waiting GET with no messages.
     pub(super) fn finish_waiting_get(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let link = self.devices.get_mut(number).and_then(|device| device.link_mut());
-        if let Some(get) = link.and_then(|link| link.get.take()) {
-            self.push_end(number, get.request, 0, out);
+        if let Some(get) = link.and_then(|link| link.waiting_get.take()) {
+            self.push_end_frame(number, get.request, 0, out);
         }
     }
 
@@ -125,7 +125,7 @@ impl Area {
         let device = self.devices.get(number).filter(|device| !device.access_state().paused);
         let Some(link) = device.and_then(|device| device.link()) else { return GetResult::default() };
         let (conn, is_hosted) = (link.conn, link.protocol.is_some());
-        let repeated = if is_hosted { self.resend_slots(number, now, out) } else { 0 };
+        let repeated = if is_hosted { self.resend_in_flight(number, now, out) } else { 0 };
         let capacity = self.in_doubt_capacity(number);
         let Some(device) = self.devices.get_mut(number) else { return GetResult::default() };
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
@@ -164,33 +164,37 @@ impl Area {
             delivered.push(entry);
             self.history.record(number, entry.id, TraceEventKind::HandedOut);
             let active = device.active();
-            raised |= active.mark.raise(entry.priority, entry.id);
+            raised |= active.delivery_mark.raise(entry.priority, entry.id);
             // Update the time even if the mark already covers the message, because after a restart the
             // in-doubt age is measured from it.
-            raised |= active.mark.when_ms != now.wall_ms;
+            raised |= active.delivery_mark.last_delivery_ms != now.wall_ms;
             // MQTT and HTTP sessions get no resend timer, because MQTT allows a resend only on a new
             // connection.
-            let sent = (!is_hosted).then_some(now.instant);
-            let time_left =
-                self.attempts.get_mut(&(number, entry.id)).and_then(|attempts| attempts.time_left.take());
+            let sent_at = (!is_hosted).then_some(now.instant);
+            let time_left = self
+                .attempts
+                .get_mut(&(number, entry.id))
+                .and_then(|attempts| attempts.remaining_time.take());
             let deadline = age_max.map(|limit| now.instant + time_left.unwrap_or(limit));
-            active.in_doubt.insert(entry.id, InDoubt { entry, sent, deadline, rejected: None });
+            active
+                .in_doubt
+                .insert(entry.id, InDoubtMessage { entry, sent_at, deadline, reject_reason: None });
             if let Some(link) =
                 active.link.as_mut().filter(|_| is_suspect(&self.attempts, number, &entry, is_hosted))
             {
-                link.suspect = Some(entry.id);
+                link.suspected_poison = Some(entry.id);
                 break;
             }
         }
         self.index.on_dequeue(device, waiting_bytes);
         if raised {
             let active = device.active();
-            active.mark.when_ms = now.wall_ms;
-            commit.set(keys::mark(number), keys::encode_mark(&active.mark));
+            active.delivery_mark.last_delivery_ms = now.wall_ms;
+            commit.set(keys::delivery_mark(number), keys::encode_delivery_mark(&active.delivery_mark));
         }
         let mut requests = vec![window.request; delivered.len()];
         if let Some(session) =
-            self.hosted.sessions.get_mut(&number).filter(|_| is_hosted && !delivered.is_empty())
+            self.hosted_sessions.sessions.get_mut(&number).filter(|_| is_hosted && !delivered.is_empty())
         {
             requests = delivered.iter().map(|entry| session.add_slot(entry.id)).collect();
             session.save(number, &mut commit);
@@ -202,17 +206,17 @@ impl Area {
             let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        GetResult { sent: repeated + delivered.len() as u32, more: expired == EXPIRED_MAX }
+        GetResult { sent: repeated + delivered.len() as u32, has_more: expired == EXPIRED_MAX }
     }
 
     /// Returns how many more messages the device's connection may have in doubt.
     pub(super) fn in_doubt_capacity(&self, number: u32) -> u32 {
         let Some(device) = self.devices.get(number) else { return 0 };
-        let capacity = self.settings.in_doubt_max.saturating_sub(device.in_doubt() as u32);
+        let capacity = self.settings.in_doubt_max.saturating_sub(device.in_doubt_count() as u32);
         match device.link() {
-            Some(link) if link.suspect.is_some_and(|id| device.is_unsettled(id)) => 0,
+            Some(link) if link.suspected_poison.is_some_and(|id| device.is_unsettled(id)) => 0,
             Some(Link { protocol: Some(protocol), .. }) => {
-                capacity.min(self.hosted_capacity(device, *protocol))
+                capacity.min(self.receive_window_capacity(device, *protocol))
             }
             _ => capacity,
         }
@@ -229,11 +233,11 @@ impl Area {
         let (mut messages, mut bytes) = (0, 0u64);
         let mut resends = Vec::new();
         for doubt in device.active().in_doubt.values_mut() {
-            if doubt.sent.is_none_or(|sent| sent + self.settings.resend_after > now.instant) {
+            if doubt.sent_at.is_none_or(|sent| sent + self.settings.resend_after > now.instant) {
                 continue;
             }
-            if let Some(reason) = doubt.rejected {
-                doubt.sent = Some(now.instant);
+            if let Some(reason) = doubt.reject_reason {
+                doubt.sent_at = Some(now.instant);
                 let (uid, place) = (uid_for(&self.identities, doubt.entry.id), doubt.entry.location);
                 out.push(AreaEffect::DeadLetter { device: name, uid, place, reason });
                 continue;
@@ -248,7 +252,7 @@ impl Area {
                 break;
             }
             messages += 1;
-            doubt.sent = Some(now.instant);
+            doubt.sent_at = Some(now.instant);
             doubt.entry.count_delivery();
             resends.push(doubt.entry);
             self.history.record(number, doubt.entry.id, TraceEventKind::HandedOut);
@@ -257,7 +261,7 @@ impl Area {
         if let Some(link) = device.link_mut().filter(|_| !resends.is_empty()) {
             // The connection stayed open despite the suspected message, so stop withholding the messages
             // after it.
-            link.suspect = None;
+            link.suspected_poison = None;
         }
         // Resend in the original delivery order.
         resends.sort_by_key(|entry| (std::cmp::Reverse(entry.priority), entry.id));
@@ -268,11 +272,11 @@ impl Area {
         }
     }
 
-    fn push_end(&self, number: u32, request: RequestId, delivered: u32, out: &mut Vec<AreaEffect>) {
+    fn push_end_frame(&self, number: u32, request: RequestId, delivered: u32, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get(number) else { return };
         let Some(link) = device.link() else { return };
         let waiting = u32::try_from(self.delays.ready_count(device)).unwrap_or(u32::MAX);
-        let in_doubt = u32::try_from(device.in_doubt()).unwrap_or(u32::MAX);
+        let in_doubt = u32::try_from(device.in_doubt_count()).unwrap_or(u32::MAX);
         let frame = Frame::End { given: delivered, waiting, in_doubt };
         out.push(AreaEffect::Frame { conn: link.conn, needs: Some(device.last_change()), request, frame });
     }

@@ -8,7 +8,7 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id, OwnerId, Position};
 
 use super::access::{Access, AccessState, Credential};
-use super::clear::Clearing;
+use super::clear::PendingPurge;
 use super::counters::{Counter, Counters, Counts};
 use super::history::Completion;
 use super::hosted::Protocol;
@@ -28,11 +28,11 @@ pub fn owner(number: u32) -> OwnerId {
 }
 
 /// Returns the device number in an owner id, or `None` if the id is not a device's.
-pub fn number_of(owner: OwnerId) -> Option<u32> {
+pub fn owner_device_number(owner: OwnerId) -> Option<u32> {
     if owner.0 & DEVICE_BIT == 0 { None } else { u32::try_from(owner.0 & !DEVICE_BIT).ok() }
 }
 
-/// The state that every device has, 152 bytes in size. A device that has put messages uses 32 more in `puts`.
+/// The state that every device has, 152 bytes in size. A device that has put messages uses 32 more in `put_histories`.
 #[derive(Debug)]
 pub(super) struct Device {
     pub(super) name: DeviceName,
@@ -52,7 +52,7 @@ pub(super) struct Device {
     pub(super) access: Access,
     pub(super) queue: SubQueue,
     /// The put histories of the most recent incarnations, oldest first.
-    pub(super) puts: Box<[(Incarnation, PutHistory)]>,
+    pub(super) put_histories: Box<[(Incarnation, PutHistory)]>,
     pub(super) active: Option<Box<ActiveState>>,
     /// The time at which the expiry sweep next visits the device, in seconds since the Unix epoch (see
     /// [`Index`]).
@@ -107,8 +107,8 @@ impl Flags {
 /// The state that only a connected or unsettled device needs.
 #[derive(Debug, Default)]
 pub(super) struct ActiveState {
-    pub(super) in_doubt: BTreeMap<Id, InDoubt>,
-    pub(super) mark: DeliveryMark,
+    pub(super) in_doubt: BTreeMap<Id, InDoubtMessage>,
+    pub(super) delivery_mark: DeliveryMark,
     pub(super) tombstones: BTreeSet<Id>,
     /// The connection that messages are delivered to.
     pub(super) link: Option<Link>,
@@ -116,7 +116,7 @@ pub(super) struct ActiveState {
     /// connections is HTTP.
     pub(super) second_link: Option<Box<Link>>,
     pub(super) timer: Option<Instant>,
-    pub(super) clearing: Option<Box<Clearing>>,
+    pub(super) purge: Option<Box<PendingPurge>>,
 }
 
 impl ActiveState {
@@ -132,14 +132,14 @@ impl ActiveState {
 
     /// Removes the connection that matches.
     pub(super) fn detach(&mut self, matches: impl Fn(&Link) -> bool) -> Option<Link> {
-        self.prefer(&matches);
+        self.set_primary_link(&matches);
         let removed = self.link.take_if(|link| matches(link))?;
         self.link = self.second_link.take().map(|link| *link);
         Some(removed)
     }
 
     /// Makes the matching connection the one that messages are delivered to.
-    pub(super) fn prefer(&mut self, matches: impl Fn(&Link) -> bool) {
+    pub(super) fn set_primary_link(&mut self, matches: impl Fn(&Link) -> bool) {
         if let Some((link, second)) = self.link.as_mut().zip(self.second_link.as_deref_mut())
             && matches(second)
         {
@@ -150,45 +150,45 @@ impl ActiveState {
 
 /// A message that was sent to the device and is not settled yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct InDoubt {
+pub(super) struct InDoubtMessage {
     pub(super) entry: Entry,
     /// When the message was last sent, or `None` if no resend timer is running, as after a restart.
-    pub(super) sent: Option<Instant>,
+    pub(super) sent_at: Option<Instant>,
     /// When the message reaches the in-doubt age limit and is forcibly removed.
     pub(super) deadline: Option<Instant>,
     /// The reason, if the device has rejected the message and it is not on the dead-letter queue yet.
-    pub(super) rejected: Option<Reason>,
+    pub(super) reject_reason: Option<Reason>,
 }
 
 /// The delivery mark: for each priority, the highest order key sent since the last RESUME, plus the time of
 /// the last delivery (exactly-once.md#gateway-to-device).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct DeliveryMark {
-    pub(super) when_ms: u64,
-    pub(super) orders: Vec<(u8, u64)>,
+    pub(super) last_delivery_ms: u64,
+    pub(super) highest_by_priority: Vec<(u8, u64)>,
     /// Messages below the delivery mark that were never sent, because their transaction committed after a
     /// newer message was sent.
-    pub(super) except: BTreeSet<Id>,
+    pub(super) unsent_ids: BTreeSet<Id>,
 }
 
 impl DeliveryMark {
     pub(super) fn covers(&self, priority: u8, id: Id) -> bool {
-        let below = self.orders.iter().any(|(p, order)| *p == priority && id.as_u64() <= *order);
-        below && !self.except.contains(&id)
+        let below = self.highest_by_priority.iter().any(|(p, order)| *p == priority && id.as_u64() <= *order);
+        below && !self.unsent_ids.contains(&id)
     }
 
     /// Raises the mark to cover a message. Returns whether the mark changed.
     pub(super) fn raise(&mut self, priority: u8, id: Id) -> bool {
         let order = id.as_u64();
-        let excepted = self.except.remove(&id);
-        match self.orders.iter_mut().find(|(p, _)| *p == priority) {
+        let excepted = self.unsent_ids.remove(&id);
+        match self.highest_by_priority.iter_mut().find(|(p, _)| *p == priority) {
             Some((_, highest)) if *highest >= order => excepted,
             Some((_, highest)) => {
                 *highest = order;
                 true
             }
             None => {
-                self.orders.push((priority, order));
+                self.highest_by_priority.push((priority, order));
                 true
             }
         }
@@ -206,15 +206,15 @@ pub(super) struct Link {
     /// native protocol.
     pub(super) protocol: Option<Protocol>,
     /// A message that was sent repeatedly and never settled. No further message is sent while it is in doubt.
-    pub(super) suspect: Option<Id>,
-    pub(super) get: Option<WaitingGet>,
+    pub(super) suspected_poison: Option<Id>,
+    pub(super) waiting_get: Option<WaitingGet>,
     /// The put that got a BUSY response and has not been repeated yet.
-    pub(super) busy: Option<Sequence>,
+    pub(super) busy_sequence: Option<Sequence>,
     /// The number of admitted puts that have no response yet.
     pub(super) puts_in_flight: u32,
     /// The in-flight puts that wait for their outbox entry to complete, each with its request id and
     /// deadline.
-    pub(super) put_waits: BTreeMap<Sequence, (RequestId, Instant)>,
+    pub(super) deferred_puts: BTreeMap<Sequence, (RequestId, Instant)>,
     /// The journal position of the most recent change to the device. Responses such as "already gone" and
     /// "none" wait until it is durable (exactly-once.md#general-rules).
     pub(super) last_change: Position,
@@ -232,7 +232,7 @@ pub(super) struct WaitingGet {
     pub(super) request: RequestId,
     pub(super) messages: u32,
     pub(super) bytes: u32,
-    pub(super) until: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Device {
@@ -249,7 +249,7 @@ impl Device {
             credential: Credential::None,
             access: Access::Enabled,
             queue: SubQueue::default(),
-            puts: Box::default(),
+            put_histories: Box::default(),
             sweep_due_s: NEVER,
             flags: Flags::default(),
             active: None,
@@ -292,10 +292,10 @@ impl Device {
         self.active
             .as_ref()
             .and_then(|active| active.in_doubt.get(&id))
-            .is_some_and(|doubt| doubt.rejected.is_none())
+            .is_some_and(|doubt| doubt.reject_reason.is_none())
     }
 
-    pub(super) fn in_doubt(&self) -> usize {
+    pub(super) fn in_doubt_count(&self) -> usize {
         self.active.as_ref().map_or(0, |active| active.in_doubt.len())
     }
 
@@ -324,21 +324,20 @@ impl Device {
     }
 
     /// Returns the number of messages that are waiting, in doubt or in open units.
-    pub(super) fn messages(&self) -> usize {
-        self.queue.len() + self.in_doubt() + self.uncommitted as usize
+    pub(super) fn message_count(&self) -> usize {
+        self.queue.len() + self.in_doubt_count() + self.uncommitted as usize
     }
 
     /// Returns the number of invisible messages that a purge has yet to delete.
-    pub(super) fn clearing(&self) -> usize {
-        let clearing = self.active.as_deref().and_then(|active| active.clearing.as_deref());
-        clearing.map_or(0, Clearing::len)
+    pub(super) fn purging_count(&self) -> usize {
+        let clearing = self.active.as_deref().and_then(|active| active.purge.as_deref());
+        clearing.map_or(0, PendingPurge::len)
     }
 
     /// Finds a message that is waiting, or that a purge has yet to delete.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
-        let clearing = || {
-            self.active.as_deref()?.clearing.as_deref()?.remaining().iter().find_map(|queue| queue.find(id))
-        };
+        let clearing =
+            || self.active.as_deref()?.purge.as_deref()?.remaining().iter().find_map(|queue| queue.find(id));
         self.queue.find(id).or_else(clearing)
     }
 
@@ -349,16 +348,16 @@ impl Device {
             index.on_dequeue(self, before);
             return Some(entry);
         }
-        let entry = self.active.as_deref_mut()?.clearing.as_deref_mut()?.remove(id)?;
+        let entry = self.active.as_deref_mut()?.purge.as_deref_mut()?.remove(id)?;
         self.bytes += u64::from(entry.length());
         Some(entry)
     }
 
     /// Returns the device's counters, given that `offloaded` of its messages are offloaded.
     pub(super) fn counters(&self, offloaded: usize) -> Counters {
-        self.counts
-            .get()
-            .with_accepted((self.queue.len() + self.in_doubt() + self.clearing() + offloaded) as u64)
+        self.counts.get().with_accepted(
+            (self.queue.len() + self.in_doubt_count() + self.purging_count() + offloaded) as u64,
+        )
     }
 
     pub(super) fn count(&mut self, counter: Counter, count: u64) {
@@ -386,20 +385,22 @@ impl Device {
             active.in_doubt.is_empty()
                 && active.tombstones.is_empty()
                 && active.link.is_none()
-                && active.mark.orders.is_empty()
-                && active.clearing.is_none()
+                && active.delivery_mark.highest_by_priority.is_empty()
+                && active.purge.is_none()
         });
         if settled {
             self.active = None;
         }
-        self.has_idle_mark()
+        self.has_obsolete_delivery_mark()
     }
 
     /// Returns whether the device has a delivery mark that is obsolete, because it is disconnected and has
     /// nothing in doubt.
-    pub(super) fn has_idle_mark(&self) -> bool {
+    pub(super) fn has_obsolete_delivery_mark(&self) -> bool {
         let idle = |active: &ActiveState| {
-            active.in_doubt.is_empty() && active.link.is_none() && !active.mark.orders.is_empty()
+            active.in_doubt.is_empty()
+                && active.link.is_none()
+                && !active.delivery_mark.highest_by_priority.is_empty()
         };
         self.active.as_deref().is_some_and(idle)
     }

@@ -31,7 +31,7 @@ pub(super) struct Devices {
 #[derive(Debug)]
 struct NamePage {
     /// A lower bound for the names in this page.
-    from: DeviceName,
+    lower_bound: DeviceName,
     /// Device numbers, sorted by name. Never empty.
     numbers: Vec<u32>,
 }
@@ -43,9 +43,9 @@ impl Devices {
 
     /// Recomputes the usage totals for a new set of classes. `evicted` returns the number of a device's
     /// offloaded entries.
-    pub(super) fn regroup(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
+    pub(super) fn recompute_usage(&mut self, classes: &Classes, evicted: impl Fn(u32) -> usize) {
         let mut totals = UsageTotals::new(classes);
-        for device in self.starting_at(0) {
+        for device in self.iter_from(0) {
             totals.add(device);
             totals.add_offloaded(&device.name, evicted(device.number));
         }
@@ -120,7 +120,7 @@ impl Devices {
     }
 
     /// Iterates in name order over the devices whose names sort after `name`.
-    pub(super) fn after(&self, name: Option<&DeviceName>) -> impl Iterator<Item = &Device> + use<'_> {
+    pub(super) fn iter_after(&self, name: Option<&DeviceName>) -> impl Iterator<Item = &Device> + use<'_> {
         let (page, at) = match name.map(|name| self.find(name)) {
             None => (0, 0),
             Some(Ok((page, at))) => (page, at + 1),
@@ -132,7 +132,7 @@ impl Devices {
     }
 
     /// Iterates in numeric order over the devices from `number` upwards.
-    pub(super) fn starting_at(&self, number: u32) -> impl Iterator<Item = &Device> {
+    pub(super) fn iter_from(&self, number: u32) -> impl Iterator<Item = &Device> {
         let chunks = self.chunks.range(number / CHUNK..).flat_map(|(_, chunk)| chunk.iter().flatten());
         chunks.filter(move |device| device.number >= number)
     }
@@ -145,7 +145,7 @@ impl Devices {
 
     /// Returns the page and index of a name, or as the error, where it would be inserted.
     fn find(&self, name: &DeviceName) -> Result<(usize, usize), (usize, usize)> {
-        let page = self.names.partition_point(|page| page.from <= *name).saturating_sub(1);
+        let page = self.names.partition_point(|page| page.lower_bound <= *name).saturating_sub(1);
         let numbers = self.names.get(page).map_or(&[][..], |page| &page.numbers);
         let found = numbers.binary_search_by(|number| {
             // Every number in the name index refers to an existing device.
@@ -160,22 +160,22 @@ impl Devices {
         if full && last && self.names.get(page).is_none_or(|found| at == found.numbers.len()) {
             // Start a new page instead of splitting, so that names inserted in order fill their pages
             // completely.
-            self.names.push(NamePage { from: name, numbers: vec![number] });
+            self.names.push(NamePage { lower_bound: name, numbers: vec![number] });
             return;
         }
         if full {
             let middle = PAGE_MAX / 2;
             let following = self.names[page].numbers.split_off(middle);
             self.names[page].numbers.shrink_to_fit();
-            let from =
+            let lower_bound =
                 following.first().and_then(|number| self.get(*number)).map_or(name, |device| device.name);
-            self.names.insert(page + 1, NamePage { from, numbers: following });
+            self.names.insert(page + 1, NamePage { lower_bound, numbers: following });
             if at > middle {
                 (page, at) = (page + 1, at - middle);
             }
         }
-        let NamePage { from, numbers } = &mut self.names[page];
-        *from = (*from).min(name);
+        let NamePage { lower_bound, numbers } = &mut self.names[page];
+        *lower_bound = (*lower_bound).min(name);
         if numbers.len() == numbers.capacity() {
             numbers.reserve_exact(1 + numbers.len() / 8);
         }
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(devices.len(), expected.len());
         assert!(
             devices
-                .after(None)
+                .iter_after(None)
                 .map(|device| (device.name, device.number))
                 .eq(expected.iter().map(|(a, b)| (*a, *b)))
         );
@@ -226,7 +226,7 @@ mod tests {
                 expected.range((std::ops::Bound::Excluded(name(after)), std::ops::Bound::Unbounded));
             assert!(
                 devices
-                    .after(Some(&name(after)))
+                    .iter_after(Some(&name(after)))
                     .map(|device| device.name)
                     .eq(following.map(|(name, _)| *name))
             );

@@ -5,8 +5,8 @@
 //! or purge waits until the entries are loaded.
 //!
 //! With `offload` enabled, the store's index holds the entries. Otherwise they are passed to the caller when
-//! they exceed the memory budget. The caller gets work from [`Area::poll_cold`]. It responds to
-//! [`ColdWork::Evict`] with [`Area::evicted`] or [`Area::not_evicted`], and to [`ColdWork::Load`] with
+//! they exceed the memory budget. The caller gets work from [`Area::poll_offload_request`]. It responds to
+//! [`OffloadRequest::Evict`] with [`Area::evicted`] or [`Area::eviction_failed`], and to [`OffloadRequest::Load`] with
 //! [`Area::loaded`] or [`Area::load_failed`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,9 +40,9 @@ const SWEEP_LOADS_MAX: usize = 16;
 
 /// A request to the caller to store or load index entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ColdWork {
+pub enum OffloadRequest {
     /// Store `entries` under this device number and part, then call [`Area::evicted`], or
-    /// [`Area::not_evicted`] on failure.
+    /// [`Area::eviction_failed`] on failure.
     Evict {
         /// The device's number.
         number: u32,
@@ -53,7 +53,7 @@ pub enum ColdWork {
     },
     /// Concatenate all parts in order and pass them to [`Area::loaded`], after which they can be discarded.
     ///
-    /// If the parts are missing, rebuild the entries from the store with [`cold_entries`]. If the store has
+    /// If the parts are missing, rebuild the entries from the store with [`rebuild_offloaded_entries`]. If the store has
     /// lost them too, call [`Area::load_failed`].
     Load {
         /// The device's number.
@@ -69,8 +69,8 @@ pub enum ColdWork {
 }
 
 /// Builds the input for [`Area::loaded`] from all of a device's messages in the store. `last` and `ended` are
-/// those of the [`ColdWork::Load`].
-pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Vec<u8> {
+/// those of the [`OffloadRequest::Load`].
+pub fn rebuild_offloaded_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Vec<u8> {
     let selected = messages.iter().filter(|message| message.id <= last && !ended.contains(&message.id));
     let entries: Vec<Entry> = selected.map(recovered_entry).collect();
     encode_entries(entries.len(), entries.into_iter())
@@ -81,7 +81,7 @@ pub fn cold_entries(messages: &[RecoveredMessage], last: Id, ended: &[Id]) -> Ve
 #[error(
     "the index entries of device number {number} do not match what was stored; the derived index must be rebuilt"
 )]
-pub struct ColdError {
+pub struct OffloadIndexError {
     /// The device's number.
     pub number: u32,
 }
@@ -93,9 +93,9 @@ pub(super) struct OffloadedQueues {
     /// Evictions awaiting the caller's response, at most one per device.
     evicting: BTreeMap<u32, PendingEviction>,
     evicting_bytes: u64,
-    work: VecDeque<ColdWork>,
+    work: VecDeque<OffloadRequest>,
     /// HELLOs that wait for their device's entries to be loaded, by device number.
-    hellos: BTreeMap<u32, Vec<(ConnId, RequestId, Hello)>>,
+    pending_hellos: BTreeMap<u32, Vec<(ConnId, RequestId, Hello)>>,
     /// The device number of each connection in `hellos`.
     hello_conns: BTreeMap<ConnId, u32>,
     /// The number of outstanding loads.
@@ -109,7 +109,7 @@ pub(super) struct OffloadedQueues {
     /// The number of devices examined since the last eviction.
     misses: usize,
     /// The earliest time for the next eviction step.
-    next: Instant,
+    next_eviction_at: Instant,
 }
 
 /// An eviction in progress. Its entries are still in memory.
@@ -130,7 +130,7 @@ struct OffloadedQueue {
     /// The earliest expiry time among the entries.
     next_expiry_ms: Option<u64>,
     /// Whether the entries are being purged.
-    clearing: bool,
+    is_purging: bool,
     loading: bool,
 }
 
@@ -141,14 +141,14 @@ impl OffloadedQueues {
             evicting: BTreeMap::new(),
             evicting_bytes: 0,
             work: VecDeque::new(),
-            hellos: BTreeMap::new(),
+            pending_hellos: BTreeMap::new(),
             hello_conns: BTreeMap::new(),
             loading: 0,
             expired: BTreeSet::new(),
             deliveries: BTreeMap::new(),
             cursor: 0,
             misses: 0,
-            next: now.instant,
+            next_eviction_at: now.instant,
         }
     }
 
@@ -168,26 +168,26 @@ impl OffloadedQueues {
     }
 
     /// Returns the number of offloaded messages, or 0 if they are being purged.
-    pub(super) fn waiting(&self, number: u32) -> usize {
+    pub(super) fn waiting_count(&self, number: u32) -> usize {
         self.queues
             .get(&number)
-            .filter(|offloaded| !offloaded.clearing)
+            .filter(|offloaded| !offloaded.is_purging)
             .map_or(0, |offloaded| offloaded.count)
     }
 
     /// Returns the number of offloaded messages that are being purged.
-    pub(super) fn clearing(&self, number: u32) -> usize {
-        self.count(number) - self.waiting(number)
+    pub(super) fn purging_count(&self, number: u32) -> usize {
+        self.count(number) - self.waiting_count(number)
     }
 
     /// Returns the lowest offloaded id, unless the messages are being purged.
     pub(super) fn first_id(&self, number: u32) -> Option<Id> {
-        self.queues.get(&number).filter(|offloaded| !offloaded.clearing).map(|offloaded| offloaded.first)
+        self.queues.get(&number).filter(|offloaded| !offloaded.is_purging).map(|offloaded| offloaded.first)
     }
 
     /// Returns the highest offloaded id, unless the messages are being purged.
     pub(super) fn last_id(&self, number: u32) -> Option<Id> {
-        self.queues.get(&number).filter(|offloaded| !offloaded.clearing).map(|offloaded| offloaded.last)
+        self.queues.get(&number).filter(|offloaded| !offloaded.is_purging).map(|offloaded| offloaded.last)
     }
 
     /// Returns the earliest expiry time of the offloaded messages. If it has passed, queues the device for
@@ -220,7 +220,7 @@ impl OffloadedQueues {
                 first,
                 last,
                 next_expiry_ms: next_ms,
-                clearing: false,
+                is_purging: false,
                 loading: false,
             },
         );
@@ -238,7 +238,7 @@ impl OffloadedQueues {
     }
 
     fn take_hellos(&mut self, number: u32) -> Vec<(ConnId, RequestId, Hello)> {
-        let hellos = self.hellos.remove(&number).unwrap_or_default();
+        let hellos = self.pending_hellos.remove(&number).unwrap_or_default();
         for (conn, ..) in &hellos {
             self.hello_conns.remove(conn);
         }
@@ -246,9 +246,9 @@ impl OffloadedQueues {
     }
 
     /// Marks a device's offloaded messages as being purged, and requests their entries.
-    pub(super) fn clear(&mut self, number: u32) {
+    pub(super) fn start_purge(&mut self, number: u32) {
         if let Some(offloaded) = self.queues.get_mut(&number) {
-            offloaded.clearing = true;
+            offloaded.is_purging = true;
             self.request_load(number);
         }
     }
@@ -260,11 +260,13 @@ impl OffloadedQueues {
 
     /// Returns the connections whose HELLO is waiting for this device's entries.
     pub(super) fn waiting_conns(&self, number: u32) -> Vec<ConnId> {
-        self.hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
+        self.pending_hellos.get(&number).into_iter().flatten().map(|(conn, ..)| *conn).collect()
     }
 
     pub(super) fn on_close(&mut self, conn: ConnId) {
-        if let Some(hellos) = self.hello_conns.remove(&conn).and_then(|number| self.hellos.get_mut(&number)) {
+        if let Some(hellos) =
+            self.hello_conns.remove(&conn).and_then(|number| self.pending_hellos.get_mut(&number))
+        {
             hellos.retain(|(other, ..)| *other != conn);
         }
     }
@@ -275,9 +277,9 @@ impl OffloadedQueues {
             offloaded.loading = true;
             self.loading += 1;
             self.expired.remove(&number);
-            // `poll_cold` fills in the completed messages.
+            // `poll_offload_request` fills in the completed messages.
             let ended = Vec::new();
-            self.work.push_back(ColdWork::Load {
+            self.work.push_back(OffloadRequest::Load {
                 number,
                 parts: offloaded.parts,
                 last: offloaded.last,
@@ -289,7 +291,7 @@ impl OffloadedQueues {
 
 impl Area {
     /// Returns the next eviction or load. The caller must perform them in order.
-    pub fn poll_cold(&mut self) -> Option<ColdWork> {
+    pub fn poll_offload_request(&mut self) -> Option<OffloadRequest> {
         if self.offloaded.work.is_empty()
             && self.offloaded.loading < SWEEP_LOADS_MAX
             && (self.offloaded.loading == 0 || !self.is_over_budget())
@@ -298,7 +300,7 @@ impl Area {
             self.offloaded.request_load(number);
         }
         let mut work = self.offloaded.work.pop_front();
-        if let Some(ColdWork::Load { number, ended, .. }) = &mut work
+        if let Some(OffloadRequest::Load { number, ended, .. }) = &mut work
             && let Some(device) = self.devices.get(*number)
         {
             *ended = self.pending_reports.for_device(&device.name);
@@ -309,7 +311,7 @@ impl Area {
     /// Reports that the caller has stored the evicted entries. Returns whether they were dropped from memory.
     ///
     /// Entries that changed in the meantime stay in memory. The stored part is then stale, and the next
-    /// [`ColdWork::Evict`] replaces it.
+    /// [`OffloadRequest::Evict`] replaces it.
     pub fn evicted(&mut self, number: u32) -> bool {
         let Some(PendingEviction { bytes, checksum }) = self.offloaded.evicting.remove(&number) else {
             return false;
@@ -345,7 +347,7 @@ impl Area {
             first,
             last,
             next_expiry_ms: None,
-            clearing: false,
+            is_purging: false,
             loading: false,
         };
         let offloaded = self.offloaded.queues.entry(number).or_insert(empty);
@@ -359,10 +361,10 @@ impl Area {
 
     /// Reports that the caller could not store the evicted entries. They stay in memory, and eviction pauses
     /// for a while.
-    pub fn not_evicted(&mut self, number: u32) {
+    pub fn eviction_failed(&mut self, number: u32) {
         if let Some(PendingEviction { bytes, .. }) = self.offloaded.evicting.remove(&number) {
             self.offloaded.evicting_bytes -= bytes as u64;
-            self.offloaded.next = self.offloaded.next.max(self.now + FAILURE_DELAY);
+            self.offloaded.next_eviction_at = self.offloaded.next_eviction_at.max(self.now + FAILURE_DELAY);
         }
     }
 
@@ -374,14 +376,14 @@ impl Area {
         entries: &[u8],
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Result<(), ColdError> {
+    ) -> Result<(), OffloadIndexError> {
         let Some(offloaded) = self.offloaded.queues.get(&number).filter(|offloaded| offloaded.loading) else {
             return Ok(());
         };
-        let (count, clearing) = (offloaded.count, offloaded.clearing);
+        let (count, clearing) = (offloaded.count, offloaded.is_purging);
         let has_expired = offloaded.next_expiry_ms.is_some_and(|at_ms| at_ms <= self.history.now_ms);
         let entries = decode_entries(entries).filter(|entries| entries.len() == count);
-        let Some(entries) = entries else { return Err(ColdError { number }) };
+        let Some(entries) = entries else { return Err(OffloadIndexError { number }) };
         self.offloaded.queues.remove(&number);
         self.offloaded.loading -= 1;
         if has_expired && self.offload.is_some() {
@@ -393,22 +395,22 @@ impl Area {
         }
         if let Some(device) = self.devices.get_mut(number) {
             device.flags.set(Flags::RECENT, true);
-            self.index.note_resident(device);
+            self.index.mark_resident(device);
             for entry in entries {
                 let deliveries = self.offloaded.deliveries.remove(&(number, entry.id));
                 let entry = deliveries.map_or(entry, |deliveries| entry.with_deliveries(deliveries));
                 if clearing {
-                    device.active().clearing.get_or_insert_default().insert_counted(entry);
+                    device.active().purge.get_or_insert_default().insert_reloaded(entry);
                 } else {
                     device.enqueue(entry, &mut self.index);
                 }
             }
             if clearing {
-                self.clearing.insert(number);
+                self.purging_devices.insert(number);
             }
             let name = device.name;
             self.devices.totals.subtract_offloaded(&name, count);
-            self.displace(number, batch);
+            self.drop_oldest_over_limit(number, batch);
         }
         for (conn, request, hello) in self.offloaded.take_hellos(number) {
             self.hello(conn, request, &hello, batch, out);
@@ -431,15 +433,15 @@ impl Area {
     }
 
     /// Returns whether all of a device's entries are in memory, and requests a load if they are not.
-    pub fn warm(&mut self, device: &DeviceName) -> Result<bool, OnboardError> {
+    pub fn ensure_loaded(&mut self, device: &DeviceName) -> Result<bool, OnboardError> {
         let number = self.number(device)?;
         self.offloaded.request_load(number);
         Ok(!self.offloaded.contains(number))
     }
 
-    /// Like [`Area::warm`], for an unknown device whose messages are parked. Returns `None` if there is no
+    /// Like [`Area::ensure_loaded`], for an unknown device whose messages are parked. Returns `None` if there is no
     /// park record with this name.
-    pub fn warm_parked(&mut self, device: &DeviceName) -> Option<bool> {
+    pub fn ensure_parked_loaded(&mut self, device: &DeviceName) -> Option<bool> {
         let number = self.devices.number(device).filter(|number| self.is_parked(*number))?;
         self.offloaded.request_load(number);
         Some(!self.offloaded.contains(number))
@@ -472,7 +474,7 @@ impl Area {
         let waits = self.offloaded.contains(number);
         if waits {
             self.offloaded.request_load(number);
-            self.offloaded.hellos.entry(number).or_default().push((conn, request, hello.clone()));
+            self.offloaded.pending_hellos.entry(number).or_default().push((conn, request, hello.clone()));
             self.offloaded.hello_conns.insert(conn, number);
         }
         waits
@@ -480,13 +482,13 @@ impl Area {
 
     /// Returns when the next eviction step is due.
     pub(super) fn next_eviction(&self) -> Option<Instant> {
-        self.may_evict().then_some(self.offloaded.next)
+        self.may_evict().then_some(self.offloaded.next_eviction_at)
     }
 
     /// Evicts idle devices in round-robin order. A device that was active since the previous pass is skipped
     /// once.
     pub(super) fn evict_idle_devices(&mut self, now: Now) {
-        if self.offloaded.next > now.instant {
+        if self.offloaded.next_eviction_at > now.instant {
             return;
         }
         for _ in 0..STEP_MAX {
@@ -495,17 +497,17 @@ impl Area {
             }
             if self.offloaded.misses > 2 * self.devices.len() {
                 self.offloaded.misses = 0;
-                self.offloaded.next = now.instant + RETRY_DELAY;
+                self.offloaded.next_eviction_at = now.instant + RETRY_DELAY;
                 return;
             }
             self.offloaded.misses += 1;
-            let number = self.devices.starting_at(self.offloaded.cursor).next().map(|device| device.number);
+            let number = self.devices.iter_from(self.offloaded.cursor).next().map(|device| device.number);
             self.offloaded.cursor = number.map_or(0, |number| number.saturating_add(1));
             if let Some(number) = number {
                 self.evict(number);
             }
         }
-        self.offloaded.next = now.instant;
+        self.offloaded.next_eviction_at = now.instant;
     }
 
     fn evict(&mut self, number: u32) {
@@ -526,7 +528,7 @@ impl Area {
         cold.evicting_bytes += bytes as u64;
         cold.misses = 0;
         let part = cold.queues.get(&number).map_or(0, |offloaded| offloaded.parts);
-        cold.work.push_back(ColdWork::Evict { number, part, entries: entries.into() });
+        cold.work.push_back(OffloadRequest::Evict { number, part, entries: entries.into() });
     }
 
     /// Returns whether memory exceeds the budget even after the pending evictions, and the caller can accept

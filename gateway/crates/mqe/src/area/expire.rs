@@ -6,7 +6,7 @@ use store::{Batch, Commit};
 
 use super::counters::Counter;
 use super::device::Flags;
-use super::queue::Expired;
+use super::queue::ExpiredEntries;
 use super::{Area, AreaEffect};
 use crate::Now;
 
@@ -24,22 +24,22 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The schedule of the expiry sweep, and the state for detecting clock jumps.
 #[derive(Debug)]
-pub(super) struct Sweep {
+pub(super) struct ExpirySweep {
     /// The earliest time for the next sweep.
     next: Instant,
     /// The time at which the clocks were last compared.
-    last: Now,
+    last_clock_check: Now,
     paused_until: Option<Instant>,
     /// The number of devices examined.
     #[cfg(test)]
     pub(super) examined: usize,
 }
 
-impl Sweep {
+impl ExpirySweep {
     pub(super) fn new(now: Now, every: Duration) -> Self {
         Self {
             next: now.instant + every,
-            last: now,
+            last_clock_check: now,
             paused_until: None,
             #[cfg(test)]
             examined: 0,
@@ -55,10 +55,14 @@ impl Area {
         let background = self.has_background_work().then_some(self.now);
         // While the sweep is paused, parked messages do not time out either.
         let paused_until = self.sweep.paused_until;
-        let parked = (!self.parked_numbers.is_empty()).then(|| self.parked.next_check());
+        let parked = (!self.placeholder_numbers.is_empty()).then(|| self.parked.next_check());
         let parked = parked.map(|at| paused_until.map_or(at, |until| at.max(until)));
-        let others =
-            [self.next_eviction(), self.pending_reports.next_due(), parked, self.retiring.next_check()];
+        let others = [
+            self.next_eviction(),
+            self.pending_reports.next_due(),
+            parked,
+            self.pending_removals.next_check(),
+        ];
         [timer, sweep, background, self.delays.next_deadline(), self.next_move_check()]
             .into_iter()
             .chain(others)
@@ -84,22 +88,24 @@ impl Area {
             // batch.
             self.serve_waiting_get(number, now, batch, out);
             let Some(device) = self.devices.get(number) else { continue };
-            let has_timed_out =
-                device.link().and_then(|link| link.get).is_some_and(|get| get.until <= now.instant);
+            let has_timed_out = device
+                .link()
+                .and_then(|link| link.waiting_get)
+                .is_some_and(|get| get.deadline <= now.instant);
             if has_timed_out {
                 self.finish_waiting_get(number, out);
             }
-            self.expire_put_waits(number, now.instant, out);
+            self.expire_deferred_puts(number, now.instant, out);
             self.resend(number, now, out);
             self.set_timer_after(number, Some(now.instant));
         }
         self.expire_delays(now, batch, out);
         self.sweep(now, batch);
         self.continue_purges(batch);
-        self.continue_displacement(batch);
+        self.continue_dropping_oldest(batch);
         self.continue_removals(now, batch, out);
         self.begin_fan_outs(now, batch);
-        self.remove_idle_marks(batch);
+        self.remove_obsolete_delivery_marks(batch);
         self.save_disconnect_times(batch);
         self.evict_idle_devices(now);
         if self.sweep.paused_until.is_none() {
@@ -133,7 +139,7 @@ impl Area {
         }
         let mut commit = Commit::default();
         let before = device.queue.bytes();
-        let Expired { entries, next_expiry_ms } = device.queue.take_expired(now.wall_ms, max);
+        let ExpiredEntries { entries, next_expiry_ms } = device.queue.take_expired(now.wall_ms, max);
         self.index.on_resize(before, &device.queue);
         for entry in &entries {
             self.bytes -= u64::from(entry.length());
@@ -172,7 +178,7 @@ impl Area {
                 return;
             }
             devices += 1;
-            scanned += self.devices.get(number).map_or(0, |device| device.queue.expiring());
+            scanned += self.devices.get(number).map_or(0, |device| device.queue.expiring_count());
             expired += self.expire_messages(number, STEP_MAX - expired, now, batch);
             #[cfg(test)]
             {
@@ -184,16 +190,18 @@ impl Area {
     /// Returns when the sweep should run next, given that the first message expires at wall-clock time
     /// `at_ms`.
     fn next_sweep(&self, at_ms: u64) -> Instant {
-        let Sweep { next, last, paused_until, .. } = &self.sweep;
-        let clock_check = last.instant + CLOCK_CHECK_INTERVAL;
+        let ExpirySweep { next, last_clock_check, paused_until, .. } = &self.sweep;
+        let clock_check = last_clock_check.instant + CLOCK_CHECK_INTERVAL;
         // An expiry too distant for an `Instant` is checked again at the next clock comparison.
-        let first = last.instant.checked_add(Duration::from_millis(at_ms.saturating_sub(last.wall_ms)));
+        let first = last_clock_check
+            .instant
+            .checked_add(Duration::from_millis(at_ms.saturating_sub(last_clock_check.wall_ms)));
         let first = first.map_or(clock_check, |first| first.max(*next));
         paused_until.map_or(first, |until| until.max(first)).min(clock_check.max(*next))
     }
 
     fn detect_clock_jump(&mut self, now: Now) {
-        let last = std::mem::replace(&mut self.sweep.last, now);
+        let last = std::mem::replace(&mut self.sweep.last_clock_check, now);
         let elapsed = u64::try_from(now.instant.saturating_duration_since(last.instant).as_millis());
         let expected = last.wall_ms.saturating_add(elapsed.unwrap_or(u64::MAX));
         if now.wall_ms.abs_diff(expected) > JUMP_MS {
@@ -218,14 +226,14 @@ impl Area {
         let waiting = self.delays.ready_count(device) > 0;
         let Some(active) = device.active.as_mut() else { return };
         let servable = waiting && has_capacity;
-        let wait = active.link.as_ref().and_then(|link| link.get).map(|get| get.until);
+        let wait = active.link.as_ref().and_then(|link| link.waiting_get).map(|get| get.deadline);
         let wait = wait.map(|until| if servable { until.min(self.now) } else { until });
         let resumed = active.link.as_ref().is_some_and(|link| link.resumed);
         // A dead letter is retried whether or not the device is connected.
-        let resend = active.in_doubt.values().filter(|doubt| resumed || doubt.rejected.is_some());
-        let resend = resend.filter_map(|doubt| doubt.sent).min().map(|sent| sent + resend_after);
+        let resend = active.in_doubt.values().filter(|doubt| resumed || doubt.reject_reason.is_some());
+        let resend = resend.filter_map(|doubt| doubt.sent_at).min().map(|sent| sent + resend_after);
         let links = active.link.iter().chain(active.second_link.as_deref());
-        let put = links.flat_map(|link| link.put_waits.values()).map(|(_, until)| *until).min();
+        let put = links.flat_map(|link| link.deferred_puts.values()).map(|(_, until)| *until).min();
         let overdue = active.in_doubt.values().filter_map(|doubt| doubt.deadline).min();
         let overdue = overdue.filter(|_| !device.flags.contains(Flags::HELD));
         let at = [wait, resend, put, overdue].into_iter().flatten().min();

@@ -17,7 +17,7 @@ use super::counters::Counter;
 use super::device::Flags;
 use super::history::TraceEventKind;
 use super::intake::Recipient;
-use super::{Area, AreaEffect, PendingReport, Undelivered, Usage, keys};
+use super::{Area, AreaEffect, EnqueueError, PendingReport, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
 
@@ -27,10 +27,10 @@ const STEP_DEVICES_MAX: usize = 500;
 const STEP_BYTES_MAX: usize = 1 << 20;
 
 /// The progress of the message that is being copied, by the number of each class's hidden record.
-pub(super) type FanOuts = BTreeMap<u32, Option<Progress>>;
+pub(super) type FanOuts = BTreeMap<u32, Option<FanOutProgress>>;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Progress {
+pub(super) struct FanOutProgress {
     id: Id,
     /// The first device number assigned after the copying began. Devices from this number on get no copy.
     first_excluded: u32,
@@ -38,7 +38,7 @@ pub(super) struct Progress {
     last: Option<DeviceName>,
 }
 
-impl Progress {
+impl FanOutProgress {
     fn to_bytes(self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_u64(self.id.as_u64());
@@ -86,7 +86,7 @@ impl Area {
                 break;
             }
             if let Some(member) = member {
-                let copy = copy_for(message, &address, &name);
+                let copy = copy_for_device(message, &address, &name);
                 let to = Recipient { number: member, device: &name };
                 let Some(length) = self.write_copy(now, to, &copy, unit, &mut commit, batch) else {
                     (more, waits) = (true, true);
@@ -150,8 +150,8 @@ impl Area {
         &mut self,
         address: DeviceName,
         batch: &mut Batch,
-    ) -> Result<u32, Undelivered> {
-        self.classes().index_of_address(&address).ok_or(Undelivered::UnknownClass { address })?;
+    ) -> Result<u32, EnqueueError> {
+        self.classes().index_of_address(&address).ok_or(EnqueueError::UnknownClass { address })?;
         let number =
             self.devices.number(&address).unwrap_or_else(|| self.create_with(address, Flags::LISTED, batch));
         self.fan_outs.entry(number).or_default();
@@ -182,7 +182,8 @@ impl Area {
                 now.instant,
                 &mut commit,
             );
-            let progress = Progress { id: entry.id, first_excluded: self.next_number, copies: 0, last: None };
+            let progress =
+                FanOutProgress { id: entry.id, first_excluded: self.next_number, copies: 0, last: None };
             commit.set(keys::fan_out(number), progress.to_bytes());
             self.fan_outs.insert(number, Some(progress));
             self.commit(commit, batch);
@@ -201,18 +202,18 @@ impl Area {
 
     /// Returns the next names that start with the literal prefix of the class's pattern, each with its device
     /// number if it gets a copy.
-    fn next_members(&self, class: usize, progress: &Progress) -> Vec<(DeviceName, Option<u32>)> {
+    fn next_members(&self, class: usize, progress: &FanOutProgress) -> Vec<(DeviceName, Option<u32>)> {
         let prefix = self.classes().named[class].pattern.split('*').next().unwrap_or_default();
         let first = DeviceName::new(prefix).ok().filter(|first| Some(*first) > progress.last);
         let exact = first.and_then(|first| self.devices.get(self.devices.number(&first)?));
-        let names = exact.into_iter().chain(self.devices.after(first.or(progress.last).as_ref()));
+        let names = exact.into_iter().chain(self.devices.iter_after(first.or(progress.last).as_ref()));
         names
             .take_while(|device| device.name.trimmed().starts_with(prefix.as_bytes()))
             .take(STEP_DEVICES_MAX)
             .map(|device| {
                 let member = device.is_known()
                     && device.number < progress.first_excluded
-                    && !self.moves.role(device.number).is_elsewhere()
+                    && !self.moves.role(device.number).belongs_to_peer()
                     && !device.access.is_retiring()
                     && self.classes().index_of(&device.name) == Some(class);
                 (device.name, member.then_some(device.number))
@@ -238,7 +239,7 @@ impl Area {
         // need.
         let mut originals = Usage::default();
         for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
-            originals.messages += record.messages() as u64;
+            originals.messages += record.message_count() as u64;
             originals.bytes += record.bytes;
         }
         let checked = self.check_message(name, copy);
@@ -278,7 +279,7 @@ impl Area {
 
 /// Returns a copy that is addressed to one device, so that re-driving it from the dead-letter queue does not
 /// reach the whole class.
-fn copy_for(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
+fn copy_for_device(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
     let via = message.via_queue.to_string().replace('@', "/");
     let device_queue =
         via.strip_suffix(&address.to_string()).and_then(|queue| QName::new(&format!("{queue}{device}")).ok());

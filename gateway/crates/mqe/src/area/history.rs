@@ -140,10 +140,10 @@ impl HistorySearch {
 
     /// Adds an event from [`Area::take_history`] to the results if it matches.
     pub fn offer(&mut self, event: &StoredEvent) {
-        Event::from_stored(event).into_iter().for_each(|event| self.consider(event));
+        Event::from_stored(event).into_iter().for_each(|event| self.add_if_matches(event));
     }
 
-    fn consider(&mut self, event: Event) {
+    fn add_if_matches(&mut self, event: Event) {
         let is_tagged = Some(event.tag) == self.tag;
         if is_tagged {
             self.ids.insert(event.id);
@@ -201,7 +201,7 @@ impl History {
     }
 
     fn search(&self, mut search: HistorySearch) -> HistorySearch {
-        self.events.iter().for_each(|event| search.consider(*event));
+        self.events.iter().for_each(|event| search.add_if_matches(*event));
         search
     }
 }

@@ -2,14 +2,14 @@
 //! (exactly-once.md#mqtt-and-http).
 //!
 //! A native device reports in RESUME which messages it has stored. MQTT and HTTP devices cannot, so each
-//! message sent to them gets a durable [`Slot`] with a packet id. The message stays in doubt across
+//! message sent to them gets a durable [`InFlightSlot`] with a packet id. The message stays in doubt across
 //! connections and restarts, and is resent with the same packet id.
 //!
 //! MQTT and HTTP have separate state, and a device can have one connection of each. `receiver` decides which
 //! of them gets the messages.
 //!
-//! The caller calls [`Area::login`], [`Area::introduce`] and [`Area::hello`], then [`Area::take_joined`] on
-//! WELCOME, and [`Area::steps`] from then on. Puts take the native path, with sequence numbers that the
+//! The caller calls [`Area::login`], [`Area::set_login_params`] and [`Area::hello`], then [`Area::take_session_snapshot`] on
+//! WELCOME, and [`Area::apply_session_actions`] from then on. Puts take the native path, with sequence numbers that the
 //! caller assigns.
 
 mod receiver;
@@ -29,8 +29,8 @@ use crate::frame::Put;
 use crate::{ConnId, DeviceId, DeviceName, Incarnation, Sequence, Uid};
 
 pub(super) use session::Session;
-pub use session::{CORRELATIONS_MAX, Claim, Filters, Protocol, Slot};
-pub use steps::Step;
+pub use session::{CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol};
+pub use steps::SessionAction;
 pub use wills::WillId;
 
 /// The incarnation of HTTP puts that the device does not number. It is never issued.
@@ -41,7 +41,7 @@ const STEP_MAX: usize = 1_000;
 /// The parameters with which a device opens a hosted session.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
-pub struct Join {
+pub struct SessionParams {
     /// The device's protocol. The other fields apply only to MQTT.
     pub protocol: Protocol,
     /// Whether to discard the stored session. Waiting messages are not part of it.
@@ -57,15 +57,15 @@ pub struct Join {
 /// The state of a hosted session at the start of a connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Joined {
+pub struct SessionSnapshot {
     /// Whether a stored session continues.
     pub resumed: bool,
     /// The subscriptions.
     pub filters: Filters,
     /// The messages in flight, in the order in which they were sent.
-    pub slots: Vec<(Slot, Uid)>,
+    pub slots: Vec<(InFlightSlot, Uid)>,
     /// The device's QoS 2 puts that it has not released, by packet id.
-    pub claims: BTreeMap<u16, Claim>,
+    pub claims: BTreeMap<u16, PacketIdClaim>,
     /// Correlation data of recent requests, oldest first.
     pub correlations: Vec<Bytes>,
     /// The sequence number for the next put.
@@ -80,9 +80,9 @@ pub struct Joined {
 pub(super) struct HostedSessions {
     pub(super) sessions: BTreeMap<u32, Session>,
     pub(super) wills: wills::Wills,
-    /// The arguments of [`Area::introduce`], for each connection whose HELLO has no response yet.
-    pub(super) introduced: BTreeMap<ConnId, (DeviceId, Option<Box<Join>>)>,
-    pub(super) joined: BTreeMap<ConnId, Joined>,
+    /// The arguments of [`Area::set_login_params`], for each connection whose HELLO has no response yet.
+    pub(super) pending_logins: BTreeMap<ConnId, (DeviceId, Option<Box<SessionParams>>)>,
+    pub(super) opened_sessions: BTreeMap<ConnId, SessionSnapshot>,
     /// Sessions whose stored state lacks the time at which their connection ended.
     pub(super) unsaved: BTreeSet<u32>,
 }
@@ -91,8 +91,8 @@ impl HostedSessions {
     /// Starts the expiry of the recovered sessions that were connected when the gateway stopped.
     pub(super) fn start_expiry(&mut self, now_ms: u64) {
         for (number, session) in &mut self.sessions {
-            if session.can_expire() && session.ended_ms.is_none() {
-                session.ended_ms = Some(now_ms);
+            if session.can_expire() && session.disconnected_at_ms.is_none() {
+                session.disconnected_at_ms = Some(now_ms);
                 self.unsaved.insert(*number);
             }
         }
@@ -102,28 +102,34 @@ impl HostedSessions {
 impl Area {
     /// Supplies the device id and, for a hosted session, the session parameters for the next HELLO on this
     /// connection.
-    pub fn introduce(&mut self, conn: ConnId, id: DeviceId, join: Option<Box<Join>>) {
+    pub fn set_login_params(&mut self, conn: ConnId, id: DeviceId, join: Option<Box<SessionParams>>) {
         if join.is_some() || id != id.name().into() {
-            self.hosted.introduced.insert(conn, (id, join));
+            self.hosted_sessions.pending_logins.insert(conn, (id, join));
         }
     }
 
     /// Returns the hosted session for which this connection was sent WELCOME.
-    pub fn take_joined(&mut self, conn: ConnId) -> Option<Joined> {
-        self.hosted.joined.remove(&conn)
+    pub fn take_session_snapshot(&mut self, conn: ConnId) -> Option<SessionSnapshot> {
+        self.hosted_sessions.opened_sessions.remove(&conn)
     }
 
     /// Returns the hosted protocol that a device uses, and whether its connection has asked for messages.
     pub fn hosted_session(&self, device: &DeviceName) -> Option<(Protocol, bool)> {
         let number = self.number(device).ok()?;
-        let session = self.hosted.sessions.get(&number)?;
+        let session = self.hosted_sessions.sessions.get(&number)?;
         let protocol = self.devices.get(number)?.link().map_or(session.receiver, |link| link.protocol)?;
         Some((protocol, protocol == Protocol::Http || session.qos.is_some()))
     }
 
     /// Opens or resumes the session of a connection that has just become one of the device's links.
-    pub(super) fn open_hosted_session(&mut self, number: u32, conn: ConnId, join: Join, batch: &mut Batch) {
-        let (mut commit, stored) = (Commit::default(), self.hosted.sessions.remove(&number));
+    pub(super) fn open_hosted_session(
+        &mut self,
+        number: u32,
+        conn: ConnId,
+        join: SessionParams,
+        batch: &mut Batch,
+    ) {
+        let (mut commit, stored) = (Commit::default(), self.hosted_sessions.sessions.remove(&number));
         let (is_new, is_mqtt) = (stored.is_none(), join.protocol == Protocol::Mqtt);
         let mut session = stored.unwrap_or_default();
         let resumed =
@@ -149,10 +155,10 @@ impl Area {
         }
         let incarnation = if is_mqtt { device.active_incarnation } else { UNNUMBERED };
         let last_put = device
-            .puts
+            .put_histories
             .iter()
             .find(|(other, _)| *other == incarnation)
-            .map_or(0, |(_, history)| history.high());
+            .map_or(0, |(_, history)| history.highest_sequence());
         let Some(link) = device.link_for_mut(conn) else { return };
         (link.incarnation, link.resumed) = (incarnation, true);
         let will = WillId(number, link.session.0);
@@ -166,27 +172,31 @@ impl Area {
             if !resumed {
                 session.clear(number, &mut commit);
             }
-            (session.has_mqtt, session.expiry_s, session.ended_ms) = (true, join.expiry_s, None);
+            (session.has_mqtt, session.expiry_s, session.disconnected_at_ms) = (true, join.expiry_s, None);
             (session.window, session.qos) = (join.window, None);
-            owes_wills =
-                self.hosted.wills.device_reconnected(number, resumed, self.history.now_ms, &mut commit);
+            owes_wills = self.hosted_sessions.wills.device_reconnected(
+                number,
+                resumed,
+                self.history.now_ms,
+                &mut commit,
+            );
             if let Some((put, delay_s)) = join.will {
-                self.hosted.wills.add(will, put, delay_s, &mut commit);
+                self.hosted_sessions.wills.add(will, put, delay_s, &mut commit);
             }
         }
         session.save(number, &mut commit);
         let slots = session.slots.iter().filter(|_| receives);
-        let joined = Joined {
+        let joined = SessionSnapshot {
             resumed,
             filters: session.filters,
-            slots: slots.map(|slot| (*slot, self.known_uid(number, slot.id))).collect(),
+            slots: slots.map(|slot| (*slot, self.device_visible_uid(number, slot.id))).collect(),
             claims: session.claims.clone(),
             correlations: session.correlations.values().cloned().collect(),
             next_put: Sequence(last_put + 1),
             owes_wills,
         };
-        self.hosted.joined.insert(conn, joined);
-        self.hosted.sessions.insert(number, session);
+        self.hosted_sessions.opened_sessions.insert(conn, joined);
+        self.hosted_sessions.sessions.insert(number, session);
         if let Some(device) = self.devices.get_mut(number) {
             device.commit(commit, batch, &mut self.last_change);
         }
@@ -195,7 +205,8 @@ impl Area {
     /// Returns whether there is no MQTT session to resume. The device must have no other MQTT connection.
     fn session_has_expired(&self, number: u32, session: &Session) -> bool {
         // After a move only the last-seen time is available, which is rounded down to seconds.
-        let ended_ms = session.ended_ms.or_else(|| self.last_seen.get(number)).unwrap_or(self.history.now_ms);
+        let ended_ms =
+            session.disconnected_at_ms.or_else(|| self.last_seen.get(number)).unwrap_or(self.history.now_ms);
         let absent_s = self.history.now_ms.saturating_sub(ended_ms) / 1_000;
         session.expiry_s == 0 || absent_s > session.expiry_s.into()
     }
@@ -207,7 +218,7 @@ impl Area {
         if discard {
             session.slots.clear();
         }
-        self.requeue_unslotted(number, session, discard, commit);
+        self.requeue_without_packet_id(number, session, discard, commit);
         self.prune_attempts(number, usize::MAX, commit);
         self.finish_resume_after_move(number, commit);
     }
@@ -232,16 +243,23 @@ impl Area {
     }
 
     /// Requeues the in-doubt messages that have no packet id in the session.
-    fn requeue_unslotted(&mut self, number: u32, session: &Session, is_new: bool, commit: &mut Commit) {
+    fn requeue_without_packet_id(
+        &mut self,
+        number: u32,
+        session: &Session,
+        is_new: bool,
+        commit: &mut Commit,
+    ) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let has_slot = |id: &Id| session.slots.iter().any(|slot| slot.id == *id);
         let active = device.active();
         for id in active.tombstones.extract_if(.., |id| !has_slot(id)) {
             commit.remove(keys::tombstone(number, id));
         }
-        let unsettled = active.in_doubt.extract_if(.., |id, doubt| doubt.rejected.is_none() && !has_slot(id));
+        let unsettled =
+            active.in_doubt.extract_if(.., |id, doubt| doubt.reject_reason.is_none() && !has_slot(id));
         let unsettled: Vec<_> = unsettled.collect();
-        self.keep_time_in_doubt(number, &unsettled, true);
+        self.save_in_doubt_timeouts(number, &unsettled, true);
         self.requeue(number, unsettled, is_new);
     }
 
@@ -259,13 +277,13 @@ impl Area {
         active.is_some_and(|active| active.in_doubt.contains_key(&id))
     }
 
-    fn known_uid(&self, number: u32, id: Id) -> Uid {
+    fn device_visible_uid(&self, number: u32, id: Id) -> Uid {
         self.moves.device_uid(number, self.uid(id))
     }
 
     /// Discards a device's hosted session, if it has one.
     pub(super) fn discard_hosted_session(&mut self, number: u32, commit: &mut Commit) {
-        if let Some(mut session) = self.hosted.sessions.remove(&number) {
+        if let Some(mut session) = self.hosted_sessions.sessions.remove(&number) {
             session.clear(number, commit);
             session.correlations.keys().for_each(|serial| commit.remove(keys::correlation(number, *serial)));
             commit.remove(keys::session(number));
@@ -274,21 +292,21 @@ impl Area {
 
     /// Starts the session's expiry and the will's delay, if the closed connection was an MQTT one.
     pub(super) fn on_link_closed(&mut self, number: u32, link: &Link) {
-        let session = self.hosted.sessions.get_mut(&number);
+        let session = self.hosted_sessions.sessions.get_mut(&number);
         let Some(session) = session.filter(|_| link.protocol == Some(Protocol::Mqtt)) else { return };
         session.qos = None;
-        self.hosted.wills.connection_lost(number, session.expiry_s, self.history.now_ms);
+        self.hosted_sessions.wills.connection_lost(number, session.expiry_s, self.history.now_ms);
         if !std::mem::take(&mut session.is_stopping) && session.can_expire() {
-            session.ended_ms = Some(self.history.now_ms);
-            self.hosted.unsaved.insert(number);
+            session.disconnected_at_ms = Some(self.history.now_ms);
+            self.hosted_sessions.unsaved.insert(number);
         }
     }
 
     /// Stores when MQTT connections ended, so that a restart does not revive expired sessions.
     pub(super) fn save_disconnect_times(&mut self, batch: &mut Batch) {
         let mut commit = Commit::default();
-        for number in std::iter::from_fn(|| self.hosted.unsaved.pop_first()).take(STEP_MAX) {
-            if let Some(session) = self.hosted.sessions.get(&number) {
+        for number in std::iter::from_fn(|| self.hosted_sessions.unsaved.pop_first()).take(STEP_MAX) {
+            if let Some(session) = self.hosted_sessions.sessions.get(&number) {
                 session.save(number, &mut commit);
             }
         }

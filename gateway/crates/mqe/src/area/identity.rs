@@ -31,16 +31,16 @@ impl Area {
 
     pub(super) fn set_id(&mut self, number: u32, id: Option<DeviceId>, commit: &mut Commit) {
         if let Some(id) = id {
-            self.ids.insert(number, id);
+            self.bound_ids.insert(number, id);
             commit.set(keys::id(number), id.as_str().as_bytes().to_vec());
-        } else if self.ids.remove(&number).is_some() {
+        } else if self.bound_ids.remove(&number).is_some() {
             commit.remove(keys::id(number));
         }
     }
 
     fn bound_id(&self, number: u32) -> Option<DeviceId> {
         let device = self.devices.get(number)?;
-        self.ids
+        self.bound_ids
             .get(&number)
             .copied()
             .or_else(|| (device.highest_incarnation.0 > 0).then(|| device.name.into()))

@@ -16,9 +16,9 @@ const STEP_MAX: usize = 1_000;
 impl Area {
     /// Returns whether there is background work that can run immediately.
     pub(super) fn has_background_work(&self) -> bool {
-        !self.idle_marks.is_empty()
-            || !self.hosted.unsaved.is_empty()
-            || !self.clearing.is_empty()
+        !self.obsolete_delivery_marks.is_empty()
+            || !self.hosted_sessions.unsaved.is_empty()
+            || !self.purging_devices.is_empty()
             || !self.limit_state.over_limit.is_empty()
             || self.next_fan_out().is_some()
     }
@@ -26,7 +26,7 @@ impl Area {
     /// Frees a device's active state if it is idle, and schedules the removal of an obsolete delivery mark.
     pub(super) fn shrink_if_idle(&mut self, number: u32) {
         if self.devices.get_mut(number).is_some_and(Device::shrink_if_idle) {
-            self.idle_marks.insert(number);
+            self.obsolete_delivery_marks.insert(number);
         }
     }
 
@@ -39,14 +39,16 @@ impl Area {
     }
 
     /// Removes obsolete delivery marks.
-    pub(super) fn remove_idle_marks(&mut self, batch: &mut Batch) {
+    pub(super) fn remove_obsolete_delivery_marks(&mut self, batch: &mut Batch) {
         let mut commit = Commit::default();
-        while let Some(number) = self.idle_marks.pop_first() {
+        while let Some(number) = self.obsolete_delivery_marks.pop_first() {
             // The device may have reconnected in the meantime.
-            if let Some(device) = self.devices.get_mut(number).filter(|device| device.has_idle_mark()) {
-                device.active().mark = Default::default();
+            if let Some(device) =
+                self.devices.get_mut(number).filter(|device| device.has_obsolete_delivery_mark())
+            {
+                device.active().delivery_mark = Default::default();
                 device.shrink_if_idle();
-                commit.remove(keys::mark(number));
+                commit.remove(keys::delivery_mark(number));
                 if commit.changes.len() >= STEP_MAX {
                     break;
                 }

@@ -22,7 +22,7 @@ pub(super) struct Index {
     /// The approximate memory use of all queues.
     bytes: u64,
     /// The devices whose entries were added to memory since the last offloading pass.
-    pub(super) residents: Vec<u32>,
+    pub(super) resident_devices: Vec<u32>,
 }
 
 /// Returns the first whole second at which a message has expired.
@@ -48,9 +48,9 @@ impl Index {
     }
 
     /// Records that the device has, or is about to have, entries in memory.
-    pub(super) fn note_resident(&mut self, device: &mut Device) {
+    pub(super) fn mark_resident(&mut self, device: &mut Device) {
         if !device.flags.set(Flags::RESIDENT, true) {
-            self.residents.push(device.number);
+            self.resident_devices.push(device.number);
         }
     }
 
@@ -70,7 +70,7 @@ impl Index {
     /// `before` bytes.
     pub(super) fn on_dequeue(&mut self, device: &mut Device, before: u64) {
         self.on_resize(before, &device.queue);
-        if device.sweep_due_s != NEVER && device.queue.expiring() == 0 {
+        if device.sweep_due_s != NEVER && device.queue.expiring_count() == 0 {
             self.set(device, NEVER);
         }
     }

@@ -22,7 +22,7 @@ const MESSAGE_HEAD_BYTES: usize = HEAD_BYTES + Uid::LENGTH + 1 + 1 + 8 + 4;
 
 /// The result of accepting a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Accepted {
+pub enum EnqueueOutcome {
     /// The message was written, and becomes visible when its unit commits.
     Stored(Uid),
     /// The message had already expired. Its unit counts it as accepted and expired.
@@ -32,7 +32,7 @@ pub enum Accepted {
 /// The reason why a message was refused. The undelivered rule decides what happens to the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Undelivered {
+pub enum EnqueueError {
     /// The device is unknown and may not enrol automatically.
     #[error("device {device} is not known and matches no onboarding pattern")]
     UnknownDevice {
@@ -128,7 +128,7 @@ pub enum Undelivered {
     },
 }
 
-impl Undelivered {
+impl EnqueueError {
     /// Returns the reason code for the dead-letter header.
     pub fn reason(&self) -> Reason {
         match self {
@@ -189,7 +189,7 @@ impl Area {
         message: &DeviceMessage,
         unit: UnitId,
         batch: &mut Batch,
-    ) -> Result<Accepted, Undelivered> {
+    ) -> Result<EnqueueOutcome, EnqueueError> {
         let device = *device;
         let envelope = self.check_message(&device, message)?;
         if device.is_class() {
@@ -205,8 +205,8 @@ impl Area {
         }
         self.login_period.advance(now.instant);
         let number = self.find_or_enrol(&device, batch).map_err(|refusal| match refusal {
-            EnrolError::Unknown | EnrolError::RateLimited => Undelivered::UnknownDevice { device },
-            EnrolError::NoDiskSpace => Undelivered::NoRoom { device },
+            EnrolError::Unknown | EnrolError::RateLimited => EnqueueError::UnknownDevice { device },
+            EnrolError::NoDiskSpace => EnqueueError::NoRoom { device },
         })?;
         self.write_ahead(now, Recipient { number, device: &device }, message, envelope, unit, batch)
     }
@@ -216,15 +216,15 @@ impl Area {
         &self,
         device: &DeviceName,
         message: &DeviceMessage,
-    ) -> Result<Bytes, Undelivered> {
+    ) -> Result<Bytes, EnqueueError> {
         let device = *device;
         if self.is_low_on_disk() {
             // Check this first, because a permanent refusal needs disk space for its dead letter.
-            return Err(Undelivered::NoRoom { device });
+            return Err(EnqueueError::NoRoom { device });
         }
         if message.queue.is_blank() || !message.queue.is_valid() {
             let name = message.queue.to_string();
-            return Err(Undelivered::BadQueueName { device, name });
+            return Err(EnqueueError::BadQueueName { device, name });
         }
         let envelope = message.envelope();
         let bytes = envelope.len() + message.payload.len();
@@ -232,10 +232,14 @@ impl Area {
             (self.settings.limits.frame_bytes_max as usize).saturating_sub(MESSAGE_HEAD_BYTES);
         let max = frame_capacity.min(LENGTH_MAX as usize);
         if message.payload.len() > self.settings.message_bytes_max as usize {
-            return Err(Undelivered::TooBig { device, bytes, max: self.settings.message_bytes_max as usize });
+            return Err(EnqueueError::TooBig {
+                device,
+                bytes,
+                max: self.settings.message_bytes_max as usize,
+            });
         }
         if envelope.len() > ENVELOPE_BYTES_MAX || bytes > max {
-            return Err(Undelivered::TooBig { device, bytes, max });
+            return Err(EnqueueError::TooBig { device, bytes, max });
         }
         Ok(envelope)
     }
@@ -249,17 +253,17 @@ impl Area {
         envelope: Bytes,
         unit: UnitId,
         batch: &mut Batch,
-    ) -> Result<Accepted, Undelivered> {
+    ) -> Result<EnqueueOutcome, EnqueueError> {
         let bytes = envelope.len() + message.payload.len();
         let expiry_ms = message.expiry_ms.unwrap_or(0);
         if expiry_ms != 0 && expiry_ms <= now.wall_ms {
-            self.units.entry(unit).or_default().expired.push(number);
+            self.open_units.entry(unit).or_default().expired.push(number);
             self.note_undelivered(&message.descriptor.msg_id, TraceEventKind::Ended(Counter::Expired, None));
-            return Ok(Accepted::Expired);
+            return Ok(EnqueueOutcome::Expired);
         }
         self.ensure_capacity(number, now, bytes as u64, *device, batch)?;
         self.check_total_capacity(bytes as u64, Usage::default())?;
-        Ok(Accepted::Stored(self.add_to_unit(
+        Ok(EnqueueOutcome::Stored(self.add_to_unit(
             now,
             Recipient { number, device },
             message,
@@ -287,7 +291,7 @@ impl Area {
         }
         self.bytes += u64::from(entry.length());
         self.limit_state.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
-        self.units.entry(unit).or_default().stored.push(UncommittedMessage { number, entry });
+        self.open_units.entry(unit).or_default().stored.push(UncommittedMessage { number, entry });
         self.uid(entry.id)
     }
 
@@ -323,7 +327,7 @@ impl Area {
             file: message.file.clone().filter(|file| file.length() <= message.payload.len() as u64),
         });
         self.arrivals.record(stored.id, now.wall_ms);
-        self.note_resident(number);
+        self.mark_resident(number);
         let event = if self.is_parked(number) { TraceEventKind::Parked } else { TraceEventKind::Stored };
         self.history.record_first(number, stored.id, &message.descriptor.msg_id, event);
         Entry::new(stored.id, stored.place, priority, bytes as u32, expiry_ms, persistent)
@@ -333,36 +337,38 @@ impl Area {
     /// Returns the device number of each message in a unit that had already expired, for storing with the
     /// unit when it is prepared.
     pub fn unit_expired(&self, unit: UnitId) -> Vec<u32> {
-        self.units.get(&unit).map(|unit| unit.expired.clone()).unwrap_or_default()
+        self.open_units.get(&unit).map(|unit| unit.expired.clone()).unwrap_or_default()
     }
 
     /// Restores the list from [`Area::unit_expired`] that was stored with a prepared unit.
     pub fn adopt_expired(&mut self, unit: UnitId, expired: Vec<u32>) {
-        self.units.entry(unit).or_default().expired = expired;
+        self.open_units.entry(unit).or_default().expired = expired;
     }
 
     /// Adds the unit's bookkeeping to its commit: the counts of expired messages, and the times at which
     /// messages were parked. Call it once, in the same turn, just before the commit is added to the batch.
     pub fn seal_unit(&mut self, now: Now, unit: UnitId, commit: &mut Commit) {
-        let Some(OpenUnit { stored, expired }) = self.units.get(&unit) else { return };
+        let Some(OpenUnit { stored, expired }) = self.open_units.get(&unit) else { return };
         self.arrivals.save(commit);
         let mut marks = BTreeSet::new();
         for UncommittedMessage { number, entry } in stored {
             let active = self.devices.get_mut(*number).and_then(|device| device.active.as_deref_mut());
-            if let Some(active) = active.filter(|active| active.mark.covers(entry.priority, entry.id)) {
+            if let Some(active) =
+                active.filter(|active| active.delivery_mark.covers(entry.priority, entry.id))
+            {
                 // A newer message was sent while the unit was open. Exclude this one from the mark, so that
                 // it does not appear sent after a restart (exactly-once.md#gateway-to-device).
-                active.mark.except.insert(entry.id);
+                active.delivery_mark.unsent_ids.insert(entry.id);
                 marks.insert(*number);
             }
-            if self.parked_numbers.contains(number) {
+            if self.placeholder_numbers.contains(number) {
                 commit.set(keys::parked(*number, entry.id), now.wall_ms.to_be_bytes().to_vec());
                 self.parked.add(*number, entry.id, now.wall_ms);
             }
         }
         for number in marks {
             if let Some(active) = self.devices.get(number).and_then(|device| device.active.as_deref()) {
-                commit.set(keys::mark(number), keys::encode_mark(&active.mark));
+                commit.set(keys::delivery_mark(number), keys::encode_delivery_mark(&active.delivery_mark));
             }
         }
         for number in expired {
@@ -380,7 +386,7 @@ impl Area {
     /// Makes a unit's messages visible, and delivers them to waiting devices. Call it after the unit's commit
     /// was added to the batch.
     pub fn on_commit(&mut self, now: Now, unit: UnitId, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
-        let Some(OpenUnit { stored, expired }) = self.units.remove(&unit) else { return };
+        let Some(OpenUnit { stored, expired }) = self.open_units.remove(&unit) else { return };
         for number in expired {
             if let Some(device) = self.devices.get_mut(number) {
                 device.record_change(batch.position(), &mut self.last_change);
@@ -399,7 +405,7 @@ impl Area {
             device.enqueue(entry, &mut self.index);
         }
         for (number, was_empty) in touched {
-            self.displace(number, batch);
+            self.drop_oldest_over_limit(number, batch);
             self.moves.schedule_forwarding(number, now.instant);
             if !self.serve_waiting_get(number, now, batch, out) && was_empty {
                 self.wake(number, out);
@@ -411,7 +417,7 @@ impl Area {
     /// the store.
     pub fn on_rollback(&mut self, unit: UnitId) -> Vec<Deletion> {
         let mut deletions = Vec::new();
-        for UncommittedMessage { number, entry } in self.units.remove(&unit).unwrap_or_default().stored {
+        for UncommittedMessage { number, entry } in self.open_units.remove(&unit).unwrap_or_default().stored {
             let Some(device) = self.devices.get_mut(number) else { continue };
             device.uncommitted -= 1;
             device.bytes -= u64::from(entry.length());
@@ -425,7 +431,9 @@ impl Area {
 
     pub(super) fn wake(&mut self, number: u32, out: &mut Vec<AreaEffect>) {
         let Some(device) = self.devices.get(number) else { return };
-        let Some(link) = device.link().filter(|link| link.resumed && link.get.is_none()) else { return };
+        let Some(link) = device.link().filter(|link| link.resumed && link.waiting_get.is_none()) else {
+            return;
+        };
         let waiting = u32::try_from(self.delays.ready_count(device)).unwrap_or(u32::MAX);
         if waiting > 0 {
             let (conn, needs) = (link.conn, Some(device.last_change()));

@@ -38,7 +38,7 @@ use crate::{DeviceId, DeviceName, Incarnation, SessionId, StoreIdentity};
 
 pub(super) const AREA: u8 = b'd';
 pub(super) const DEVICE: &[u8] = b"dD";
-pub(super) const FORMER_TOKEN: &[u8] = b"dA";
+pub(super) const PREVIOUS_TOKEN: &[u8] = b"dA";
 pub(super) const FAN_OUT: &[u8] = b"dB";
 pub(super) const RELEASES: &[u8] = b"dH";
 pub(super) const MARK: &[u8] = b"dM";
@@ -47,12 +47,12 @@ pub(super) const LAST_SEEN: &[u8] = b"dL";
 pub(super) const COUNTERS: &[u8] = b"dC";
 pub(super) const PUTS: &[u8] = b"dP";
 pub(super) const TOMBSTONE: &[u8] = b"dT";
-pub(super) const CLEARING: &[u8] = b"dX";
+pub(super) const PURGE: &[u8] = b"dX";
 pub(super) const PENDING_REPORT: &[u8] = b"dO";
 pub(super) const PARKED: &[u8] = b"dK";
 pub(super) const MOVE_STATE: &[u8] = b"dV";
 pub(super) const ALIAS: &[u8] = b"dW";
-pub(super) const ENDED_MOVES: &[u8] = b"dG";
+pub(super) const COMPLETED_MOVES: &[u8] = b"dG";
 pub(super) const ID: &[u8] = b"dU";
 pub(super) const SESSION: &[u8] = b"dQ";
 pub(super) const CLAIM: &[u8] = b"dR";
@@ -68,19 +68,19 @@ pub(super) fn device(name: &DeviceName) -> Vec<u8> {
     [DEVICE, name.trimmed()].concat()
 }
 
-pub(super) fn former_token(number: u32) -> Vec<u8> {
-    [FORMER_TOKEN, &number.to_be_bytes()].concat()
+pub(super) fn previous_token(number: u32) -> Vec<u8> {
+    [PREVIOUS_TOKEN, &number.to_be_bytes()].concat()
 }
 
 pub(super) fn fan_out(number: u32) -> Vec<u8> {
     [FAN_OUT, &number.to_be_bytes()].concat()
 }
 
-pub(super) fn releases(number: u32, id: Id) -> Vec<u8> {
+pub(super) fn release_count(number: u32, id: Id) -> Vec<u8> {
     [RELEASES, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
 }
 
-pub(super) fn mark(number: u32) -> Vec<u8> {
+pub(super) fn delivery_mark(number: u32) -> Vec<u8> {
     [MARK, &number.to_be_bytes()].concat()
 }
 
@@ -88,8 +88,8 @@ pub(super) fn counters(number: u32) -> Vec<u8> {
     [COUNTERS, &number.to_be_bytes()].concat()
 }
 
-pub(super) fn clearing(number: u32) -> Vec<u8> {
-    [CLEARING, &number.to_be_bytes()].concat()
+pub(super) fn purge(number: u32) -> Vec<u8> {
+    [PURGE, &number.to_be_bytes()].concat()
 }
 
 pub(super) fn puts(number: u32, incarnation: Incarnation) -> Vec<u8> {
@@ -104,8 +104,8 @@ pub(super) fn move_state(number: u32) -> Vec<u8> {
     [MOVE_STATE, &number.to_be_bytes()].concat()
 }
 
-pub(super) fn ended_moves(name: &DeviceName) -> Vec<u8> {
-    [ENDED_MOVES, name.trimmed()].concat()
+pub(super) fn completed_moves(name: &DeviceName) -> Vec<u8> {
+    [COMPLETED_MOVES, name.trimmed()].concat()
 }
 
 pub(super) fn alias(number: u32, id: Id) -> Vec<u8> {
@@ -132,7 +132,7 @@ pub(super) fn session(number: u32) -> Vec<u8> {
     [SESSION, &number.to_be_bytes()].concat()
 }
 
-pub(super) fn claim(number: u32, packet: u16) -> Vec<u8> {
+pub(super) fn packet_id_claim(number: u32, packet: u16) -> Vec<u8> {
     [CLAIM, &number.to_be_bytes(), &u32::from(packet).to_be_bytes()].concat()
 }
 
@@ -194,28 +194,28 @@ pub(super) fn decode_device(name: DeviceName, value: &[u8]) -> Result<Device, De
 /// The priority value that marks an exception in a stored delivery mark: a message that was never sent.
 const EXCEPT: u8 = 0xFF;
 
-pub(super) fn encode_mark(mark: &DeliveryMark) -> Vec<u8> {
-    let mut out = Vec::with_capacity(8 + 9 * (mark.orders.len() + mark.except.len()));
-    out.put_u64(mark.when_ms);
-    for (priority, order) in &mark.orders {
+pub(super) fn encode_delivery_mark(mark: &DeliveryMark) -> Vec<u8> {
+    let mut out = Vec::with_capacity(8 + 9 * (mark.highest_by_priority.len() + mark.unsent_ids.len()));
+    out.put_u64(mark.last_delivery_ms);
+    for (priority, order) in &mark.highest_by_priority {
         out.put_u8(*priority);
         out.put_u64(*order);
     }
-    for id in &mark.except {
+    for id in &mark.unsent_ids {
         out.put_u8(EXCEPT);
         out.put_u64(id.as_u64());
     }
     out
 }
 
-pub(super) fn decode_mark(value: &[u8]) -> Result<DeliveryMark, DecodeError> {
+pub(super) fn decode_delivery_mark(value: &[u8]) -> Result<DeliveryMark, DecodeError> {
     const WHAT: &str = "in-doubt mark";
     let mut cursor = Cursor::new(value);
-    let mut mark = DeliveryMark { when_ms: cursor.u64(WHAT)?, ..DeliveryMark::default() };
+    let mut mark = DeliveryMark { last_delivery_ms: cursor.u64(WHAT)?, ..DeliveryMark::default() };
     while cursor.remaining() > 0 {
         match (cursor.u8(WHAT)?, cursor.u64(WHAT)?) {
-            (EXCEPT, id) => drop(mark.except.insert(Id::from_u64(id))),
-            order => mark.orders.push(order),
+            (EXCEPT, id) => drop(mark.unsent_ids.insert(Id::from_u64(id))),
+            order => mark.highest_by_priority.push(order),
         }
     }
     Ok(mark)

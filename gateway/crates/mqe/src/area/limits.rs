@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Batch, Commit};
 
 use super::counters::Counter;
-use super::{Area, Class, Classes, NoticeKind, PendingReport, Policy, Role, Undelivered, Usage, WhenFull};
+use super::{
+    Area, Class, Classes, EnqueueError, NoticeKind, PendingReport, Policy, QueueFullPolicy, Role, Usage,
+};
 use crate::{DeviceName, Now};
 
 /// The maximum number of messages removed in one step to free capacity.
@@ -58,29 +60,35 @@ impl Area {
         bytes: u64,
         name: DeviceName,
         batch: &mut Batch,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), EnqueueError> {
         let Some(device) = self.devices.get(number) else { return Ok(()) };
         let (access, known) = (device.access, device.is_known());
         if !access.takes_messages() {
             self.count_refusal(Some(number), Counter::RefusedDisabled, batch);
-            return Err(Undelivered::Disabled { device: name });
+            return Err(EnqueueError::Disabled { device: name });
         }
         let role = self.moves.role(number);
-        if role.is_held() && role != Role::Away {
+        if role.is_locked_by_move() && role != Role::Away {
             // Limits do not apply while the device is being moved (exactly-once.md#moving-a-device).
             return Ok(());
         }
         let policy = self.classes().policy(&name);
-        let mut full = self.device_full(number, bytes, &policy).or_else(|| self.class_full(number, bytes));
-        if full.is_some() && policy.when_full != WhenFull::Reject && self.may_have_expired(number, now) {
+        let mut full =
+            self.device_limit_error(number, bytes, &policy).or_else(|| self.class_limit_error(number, bytes));
+        if full.is_some() && policy.when_full != QueueFullPolicy::Reject && self.may_have_expired(number, now)
+        {
             self.expire_messages(number, STEP_MAX, now, batch);
-            full = self.device_full(number, bytes, &policy).or_else(|| self.class_full(number, bytes));
+            full = self
+                .device_limit_error(number, bytes, &policy)
+                .or_else(|| self.class_limit_error(number, bytes));
         }
         self.report_queue_level(number, bytes, &policy, full.as_ref());
-        let displaces =
-            known && !role.is_held() && policy.when_full == WhenFull::DropOldest && bytes <= policy.bytes_max;
+        let displaces = known
+            && !role.is_locked_by_move()
+            && policy.when_full == QueueFullPolicy::DropOldest
+            && bytes <= policy.bytes_max;
         if displaces {
-            full = self.class_full(number, bytes);
+            full = self.class_limit_error(number, bytes);
         }
         if full.is_some() {
             self.offloaded.expedite_load(number);
@@ -89,7 +97,7 @@ impl Area {
             None => {}
             // The entries that are being loaded may include expired messages, which would free capacity.
             Some(_) if self.offloaded.is_loading(number) => {
-                return Err(Undelivered::NotInMemory { device: name });
+                return Err(EnqueueError::NotInMemory { device: name });
             }
             Some(refusal) => {
                 self.count_refusal(Some(number), Counter::RefusedFull, batch);
@@ -100,33 +108,35 @@ impl Area {
     }
 
     /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `excluded`.
-    pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), Undelivered> {
+    pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), EnqueueError> {
         let used_bytes = self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX));
         if used_bytes.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
-            return Err(Undelivered::AllFull { bytes: used_bytes });
+            return Err(EnqueueError::AllFull { bytes: used_bytes });
         }
         let messages = self.devices.usage(None).messages;
         if messages - excluded.messages >= self.settings.total_messages_max {
-            return Err(Undelivered::TooMany { messages });
+            return Err(EnqueueError::TooMany { messages });
         }
         Ok(())
     }
 
     /// Displaces messages until a device with the drop-oldest policy is within its limits. Messages that were
     /// sent before are kept.
-    pub(super) fn displace(&mut self, number: u32, batch: &mut Batch) {
+    pub(super) fn drop_oldest_over_limit(&mut self, number: u32, batch: &mut Batch) {
         let Some(device) = self.devices.get_mut(number) else { return };
         let policy = self.settings.classes.policy(&device.name);
-        if policy.when_full != WhenFull::DropOldest || !device.is_known() || self.moves.role(number).is_held()
+        if policy.when_full != QueueFullPolicy::DropOldest
+            || !device.is_known()
+            || self.moves.role(number).is_locked_by_move()
         {
             return;
         }
         let stored =
-            self.units.values().flat_map(|unit| &unit.stored).filter(|stored| stored.number == number);
+            self.open_units.values().flat_map(|unit| &unit.stored).filter(|stored| stored.number == number);
         let uncommitted_bytes: u64 =
             stored.take(device.uncommitted as usize).map(|stored| u64::from(stored.entry.length())).sum();
         let (before, mut commit, mut displaced) = (device.queue.bytes(), Commit::default(), 0);
-        while device.messages() - device.uncommitted as usize + self.offloaded.waiting(number)
+        while device.message_count() - device.uncommitted as usize + self.offloaded.waiting_count(number)
             > policy.messages_max as usize
             || device.bytes - uncommitted_bytes > policy.bytes_max
         {
@@ -161,9 +171,9 @@ impl Area {
     }
 
     /// Continues a displacement that did not finish in one step.
-    pub(super) fn continue_displacement(&mut self, batch: &mut Batch) {
+    pub(super) fn continue_dropping_oldest(&mut self, batch: &mut Batch) {
         if let Some(number) = self.limit_state.over_limit.pop_first() {
-            self.displace(number, batch);
+            self.drop_oldest_over_limit(number, batch);
         }
     }
 
@@ -175,20 +185,20 @@ impl Area {
             .is_some_and(|device| u64::from(device.sweep_due_s) <= now.wall_ms.div_ceil(1_000))
     }
 
-    fn device_full(&self, number: u32, bytes: u64, policy: &Policy) -> Option<Undelivered> {
+    fn device_limit_error(&self, number: u32, bytes: u64, policy: &Policy) -> Option<EnqueueError> {
         let device = self.devices.get(number)?;
-        let messages = device.messages() + self.offloaded.waiting(number);
+        let messages = device.message_count() + self.offloaded.waiting_count(number);
         let full = messages >= policy.messages_max as usize || device.bytes + bytes > policy.bytes_max;
-        full.then_some(Undelivered::Full { device: device.name, messages, bytes: device.bytes })
+        full.then_some(EnqueueError::Full { device: device.name, messages, bytes: device.bytes })
     }
 
-    fn class_full(&self, number: u32, added_bytes: u64) -> Option<Undelivered> {
+    fn class_limit_error(&self, number: u32, added_bytes: u64) -> Option<EnqueueError> {
         let device = self.devices.get(number).filter(|device| device.is_known())?;
         let at = self.classes().index_of(&device.name)?;
         let (class, Usage { messages, bytes, .. }) =
             (&self.classes().named[at], self.devices.usage(Some(at)));
         let full = messages >= class.total_messages_max || bytes + added_bytes > class.total_bytes_max;
-        full.then(|| Undelivered::ClassFull { class: class.name.clone(), messages, bytes })
+        full.then(|| EnqueueError::ClassFull { class: class.name.clone(), messages, bytes })
     }
 
     fn report_queue_level(
@@ -196,14 +206,14 @@ impl Area {
         number: u32,
         added_bytes: u64,
         policy: &Policy,
-        full: Option<&Undelivered>,
+        full: Option<&EnqueueError>,
     ) {
         let Some(device) = self.devices.get(number) else { return };
         let percent = |messages: usize, bytes: u64| {
             let message_percent = messages as u64 * 100 / u64::from(policy.messages_max.max(1));
             message_percent.max(bytes.saturating_mul(100) / policy.bytes_max.max(1))
         };
-        let messages = device.messages() + self.offloaded.waiting(number);
+        let messages = device.message_count() + self.offloaded.waiting_count(number);
         let (before, after) =
             (percent(messages, device.bytes), percent(messages + 1, device.bytes + added_bytes));
         let (kind, text) = match (self.limit_state.last_notice.get(&number), full) {

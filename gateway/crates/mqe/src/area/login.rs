@@ -53,7 +53,7 @@ impl Default for LoginSettings {
 
 /// The transport's information about the connecting client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Caller {
+pub struct LoginClientInfo {
     /// The client's IP address.
     pub address: Option<IpAddr>,
     /// The name in a certificate that the transport has verified. It replaces the token, for that name only.
@@ -68,8 +68,8 @@ type Origin = (Option<IpAddr>, Option<u32>);
 /// The login and enrolment counts for the current period.
 #[derive(Debug)]
 pub(super) struct LoginPeriod {
-    until: Instant,
-    recorded: BTreeMap<Origin, u32>,
+    expires_at: Instant,
+    recorded_failures: BTreeMap<Origin, u32>,
     /// Failures by address only, because the response must not reveal which names have tokens.
     failures: BTreeMap<Option<IpAddr>, u32>,
     pub(super) enrolments: u32,
@@ -77,11 +77,16 @@ pub(super) struct LoginPeriod {
 
 impl LoginPeriod {
     pub(super) fn new(now: Instant) -> Self {
-        Self { until: now + PERIOD, recorded: BTreeMap::new(), failures: BTreeMap::new(), enrolments: 0 }
+        Self {
+            expires_at: now + PERIOD,
+            recorded_failures: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            enrolments: 0,
+        }
     }
 
     pub(super) fn advance(&mut self, now: Instant) {
-        if now >= self.until {
+        if now >= self.expires_at {
             *self = Self::new(now);
         }
     }
@@ -131,7 +136,7 @@ impl Area {
         now: Now,
         (conn, request): (ConnId, RequestId),
         hello: &Hello,
-        caller: Caller,
+        caller: LoginClientInfo,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
@@ -156,16 +161,16 @@ impl Area {
             Ok(authentication) => authentication,
             Err(reason) => {
                 let limit = self.settings.logins.failures_per_minute_max;
-                if count_within(&mut self.login_period.recorded, origin, limit) {
+                if increment_if_below_limit(&mut self.login_period.recorded_failures, origin, limit) {
                     self.count_refusal(known, Counter::LoginRefused, batch);
                     self.notices.push(
                         hello.device,
                         NoticeKind::LoginRefused,
-                        format!("{reason}{}", origin_suffix(caller)),
+                        format!("{reason}{}", client_address_suffix(caller)),
                     );
                 }
-                if !count_within(&mut self.login_period.failures, origin.0, limit) {
-                    let left_ms = self.login_period.until.duration_since(now.instant).as_millis() as u32;
+                if !increment_if_below_limit(&mut self.login_period.failures, origin.0, limit) {
+                    let left_ms = self.login_period.expires_at.duration_since(now.instant).as_millis() as u32;
                     return refuse(ErrorCode::LATER, left_ms + jitter_ms(conn), "too many failed logins");
                 }
                 // Only the operator sees the actual reason, because it would reveal which names exist.
@@ -176,7 +181,7 @@ impl Area {
             return refuse(ErrorCode::DISABLED, 0, "an operator has disabled the device");
         }
         match (authentication, known) {
-            (Authentication::NewestToken, Some(number)) if self.former_tokens.contains_key(&number) => {
+            (Authentication::NewestToken, Some(number)) if self.previous_tokens.contains_key(&number) => {
                 self.store_access_state(number, state, None, batch);
             }
             // A certificate admits a new device as the enrolment key does.
@@ -207,7 +212,8 @@ impl Area {
                 };
                 let state = AccessState { credential: Credential::Token(token), ..state };
                 self.store_access_state(number, state, None, batch);
-                let text = format!("it has set its token with the enrolment key{}", origin_suffix(caller));
+                let text =
+                    format!("it has set its token with the enrolment key{}", client_address_suffix(caller));
                 self.notices.push(hello.device, NoticeKind::Enrolled, text);
             }
             _ => {}
@@ -217,7 +223,7 @@ impl Area {
 
     /// Returns whether [`Area::login`] would accept these credentials. Nothing is counted or changed.
     #[doc(hidden)]
-    pub fn accepts_credentials(&self, hello: &Hello, caller: Caller) -> bool {
+    pub fn accepts_credentials(&self, hello: &Hello, caller: LoginClientInfo) -> bool {
         let known = self.number(&hello.device).ok();
         let state = known.and_then(|number| self.devices.get(number)).map(Device::access_state);
         self.authenticate(hello, caller, known, state.unwrap_or_default().credential).is_ok()
@@ -236,7 +242,7 @@ impl Area {
     fn authenticate(
         &self,
         hello: &Hello,
-        caller: Caller,
+        caller: LoginClientInfo,
         known: Option<u32>,
         credential: Credential,
     ) -> Result<Authentication, CredentialError> {
@@ -251,7 +257,9 @@ impl Area {
             (Credential::Token(_), ..) if token.is_empty() => Err(CredentialError::NoToken),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
                 presented if presented == newest => Ok(Authentication::NewestToken),
-                presented if known.and_then(|number| self.former_tokens.get(&number)) == Some(&presented) => {
+                presented
+                    if known.and_then(|number| self.previous_tokens.get(&number)) == Some(&presented) =>
+                {
                     Ok(Authentication::Valid)
                 }
                 _ => Err(CredentialError::InvalidToken),
@@ -318,7 +326,7 @@ impl Area {
 }
 
 /// Counts a failure, unless its key has reached the limit or the table is full. Returns whether it did.
-fn count_within<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, limit: u32) -> bool {
+fn increment_if_below_limit<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, limit: u32) -> bool {
     if counts.len() >= ORIGINS_MAX && !counts.contains_key(&key) {
         return false;
     }
@@ -336,6 +344,6 @@ fn client_network(address: IpAddr) -> IpAddr {
     }
 }
 
-fn origin_suffix(caller: Caller) -> String {
+fn client_address_suffix(caller: LoginClientInfo) -> String {
     caller.address.map_or_else(String::new, |address| format!(" (from {address})"))
 }

@@ -35,7 +35,7 @@ use crate::wire::Cursor;
 use crate::{ConnId, DecodeError, DeviceName, Now, RequestId, StoreIdentity, Uid};
 
 pub use state::Role;
-use state::{MoveState, Progress};
+use state::{MoveState, TransferProgress};
 pub use unreachable_peer::AdoptError;
 
 /// The retry delay for a device that connects while it is being moved.
@@ -189,7 +189,7 @@ impl Moves {
     fn begin(&mut self, number: u32, peer: QMgrName, id: MoveId) {
         self.schedule(number, None);
         let state = self.states.entry(number).or_insert_with(|| Box::new(MoveState::new(peer)));
-        (state.peer, state.id, state.progress) = (peer, id, Progress::default());
+        (state.peer, state.id, state.progress) = (peer, id, TransferProgress::default());
     }
 }
 
@@ -225,7 +225,7 @@ impl Area {
             Some(MoveView { role: Role::Leaving | Role::Frozen | Role::Away, peer, .. }) if peer == to => {
                 Ok(false)
             }
-            Some(MoveView { role, peer, .. }) => Err(moving_error(device, role, peer).into()),
+            Some(MoveView { role, peer, .. }) => Err(move_state_error(device, role, peer).into()),
             None if self.access_state(device)?.1.access.is_retiring() => Err(MoveError::Retiring(*device)),
             None => Ok(true),
         }
@@ -259,30 +259,30 @@ impl Area {
     /// Returns the devices whose move or forwarding is stalled.
     pub fn stalled_moves(&self) -> impl Iterator<Item = (DeviceName, MoveView)> {
         let sending = self.moves.due.values().flatten().map(|(_, number)| *number);
-        let numbers = sending.chain(self.moves.unscheduled_arrivals());
+        let numbers = sending.chain(self.moves.unscheduled_incoming_moves());
         let views = numbers.filter_map(|number| self.name_of(number).zip(self.moves.view(number)));
         views.filter(|(_, view)| view.trouble.is_some())
     }
 
     /// Returns the number of a device that this gateway serves. Fails if it has moved or is held by a move.
-    pub(super) fn served_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
+    pub(super) fn served_device_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
-        match self.moves.states.get(&number).filter(|state| state.role.is_held()) {
-            Some(state) => Err(moving_error(device, state.role, state.peer)),
+        match self.moves.states.get(&number).filter(|state| state.role.is_locked_by_move()) {
+            Some(state) => Err(move_state_error(device, state.role, state.peer)),
             None => Ok(number),
         }
     }
 
-    /// Like [`Self::served_number`], but also accepts a device that has moved away if no forwarded batch is
+    /// Like [`Self::served_device_number`], but also accepts a device that has moved away if no forwarded batch is
     /// unacknowledged. Its local messages can then be deleted safely.
-    pub(super) fn deletable_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
+    pub(super) fn deletable_device_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
         let number = self.number(device)?;
         match self.moves.states.get(&number).filter(|state| state.role == Role::Away) {
             Some(state) if state.progress.has_unacked_batch => {
                 Err(OnboardError::Forwarding { device: *device, peer: state.peer })
             }
             Some(_) => Ok(number),
-            None => self.served_number(device),
+            None => self.served_device_number(device),
         }
     }
 
@@ -295,7 +295,8 @@ impl Area {
         version: u16,
         out: &mut Vec<AreaEffect>,
     ) -> bool {
-        let Some(state) = self.moves.states.get(&number).filter(|state| state.role.is_held()) else {
+        let Some(state) = self.moves.states.get(&number).filter(|state| state.role.is_locked_by_move())
+        else {
             return false;
         };
         let mut send_frame =
@@ -367,16 +368,15 @@ impl Area {
 
     /// Updates the device's schedule, and returns whether it has a request to send.
     fn reschedule(&mut self, now: Now, number: u32) -> bool {
-        let forwards = self
-            .devices
-            .get(number)
-            .is_some_and(|device| !device.access.is_retiring() && device.queue.len() + device.in_doubt() > 0);
+        let forwards = self.devices.get(number).is_some_and(|device| {
+            !device.access.is_retiring() && device.queue.len() + device.in_doubt_count() > 0
+        });
         let role = self.moves.role(number);
         let flushes =
             self.moves.states.get(&number).is_some_and(|state| state.progress.is_flushing(now.instant));
-        let has_work = role.sends() && (role != Role::Away || forwards || flushes);
+        let has_work = role.can_send_to_peer() && (role != Role::Away || forwards || flushes);
         self.moves.schedule(number, has_work.then_some(now.instant));
-        self.moves.monitor.set_awaited(number, role.receives());
+        self.moves.monitor.set_incoming(number, role.is_move_target());
         has_work
     }
 
@@ -388,7 +388,7 @@ impl Area {
         };
         (state.role, state.progress.stall_reason) = (role, None);
         commit.set(keys::move_state(number), state.to_bytes());
-        if device.flags.set(Flags::HELD, role.is_held()) && !role.is_held() {
+        if device.flags.set(Flags::HELD, role.is_locked_by_move()) && !role.is_locked_by_move() {
             // The expiry sweep skipped the device while it was held, so schedule it again.
             self.index.reschedule(device, device.queue.next_expiry_ms());
         }
@@ -401,15 +401,15 @@ impl Area {
 
 fn save_completed(device: &DeviceName, completed: &[MoveId], commit: &mut Commit) {
     if completed.is_empty() {
-        commit.remove(keys::ended_moves(device));
+        commit.remove(keys::completed_moves(device));
     } else {
         let mut value = Vec::new();
         put_list(completed, &mut value, |id, out| id.write(out));
-        commit.set(keys::ended_moves(device), value);
+        commit.set(keys::completed_moves(device), value);
     }
 }
 
-fn moving_error(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
+fn move_state_error(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError {
     match role {
         Role::Away => OnboardError::Moved { device: *device, peer },
         _ => OnboardError::Moving { device: *device, peer },
@@ -418,6 +418,6 @@ fn moving_error(device: &DeviceName, role: Role, peer: QMgrName) -> OnboardError
 
 /// Returns whether an encoded move state holds back its device's messages. An unreadable state returns
 /// `false`, and makes recovery fail elsewhere.
-pub(super) fn is_held(stored: &[u8]) -> bool {
-    MoveState::from_bytes(stored).is_ok_and(|state| state.role.is_held())
+pub(super) fn is_locked_by_move(stored: &[u8]) -> bool {
+    MoveState::from_bytes(stored).is_ok_and(|state| state.role.is_locked_by_move())
 }

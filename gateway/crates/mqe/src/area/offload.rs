@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use store::{OwnerId, Recovered, Summary};
 
-use super::device::{Flags, number_of, owner};
+use super::device::{Flags, owner, owner_device_number};
 use super::{Area, RecoverError, keys, moving};
 use crate::{DeviceName, Now};
 
@@ -27,9 +27,9 @@ pub const OWNERS: RangeInclusive<u64> = 1 << 63..=(1 << 63) + u32::MAX as u64;
 /// The devices that may have entries in memory, grouped by age. The most recent group is in
 /// [`super::index::Index`].
 #[derive(Debug)]
-pub(super) struct Offload {
-    next_round: Instant,
-    older: Vec<u32>,
+pub(super) struct OffloadSchedule {
+    next_pass_at: Instant,
+    older_candidates: Vec<u32>,
     due: Vec<u32>,
 }
 
@@ -41,8 +41,8 @@ pub fn unsettled_owners(recovered: &Recovered) -> BTreeSet<OwnerId> {
     for (key, value) in &recovered.keyed {
         let number = || keys::parse_numbered(key).map(|(number, _)| number);
         match key.get(..2) {
-            Some(keys::MARK | keys::CLEARING | keys::TOMBSTONE) => numbers.extend(number()),
-            Some(keys::MOVE_STATE) if moving::is_held(value) => numbers.extend(number()),
+            Some(keys::MARK | keys::PURGE | keys::TOMBSTONE) => numbers.extend(number()),
+            Some(keys::MOVE_STATE) if moving::is_locked_by_move(value) => numbers.extend(number()),
             Some(keys::PENDING_REPORT) => reporting.extend(value.get(5..)),
             _ => {}
         }
@@ -62,12 +62,16 @@ impl Area {
     /// `summaries` describe the messages that the store omitted during recovery, and must not include any of
     /// [`unsettled_owners`]. These messages are kept even with [`super::NonPersistent::Lost`].
     ///
-    /// From then on the area emits only [`super::ColdWork::Load`], and the caller must call
+    /// From then on the area emits only [`super::OffloadRequest::Load`], and the caller must call
     /// [`Area::offload`].
     pub fn start_offloading(&mut self, summaries: Vec<(OwnerId, Summary)>) -> Result<(), RecoverError> {
-        self.offload = Some(Offload { next_round: self.now + ROUND, older: Vec::new(), due: Vec::new() });
+        self.offload = Some(OffloadSchedule {
+            next_pass_at: self.now + ROUND,
+            older_candidates: Vec::new(),
+            due: Vec::new(),
+        });
         for (owner, summary) in summaries {
-            let Some(number) = number_of(owner) else { continue };
+            let Some(number) = owner_device_number(owner) else { continue };
             let device =
                 self.devices.get_mut(number).ok_or(RecoverError::Orphan { id: summary.first, number })?;
             device.bytes += summary.bytes;
@@ -83,11 +87,14 @@ impl Area {
     /// Returns when [`Area::offload`] should be called next.
     pub fn next_offload(&self) -> Option<Instant> {
         let offload = self.offload.as_ref()?;
-        match (offload.due.is_empty(), offload.older.is_empty() && self.index.residents.is_empty()) {
+        match (
+            offload.due.is_empty(),
+            offload.older_candidates.is_empty() && self.index.resident_devices.is_empty(),
+        ) {
             (false, _) => Some(self.now),
             (true, true) => None,
-            (true, false) if self.is_over_budget() => Some(offload.next_round - ROUND + SHORT_ROUND),
-            (true, false) => Some(offload.next_round),
+            (true, false) if self.is_over_budget() => Some(offload.next_pass_at - ROUND + SHORT_ROUND),
+            (true, false) => Some(offload.next_pass_at),
         }
     }
 
@@ -99,10 +106,12 @@ impl Area {
         if self.next_offload().is_none_or(|at| at > now.instant) {
             return 0;
         }
-        let Some(Offload { next_round, older, due }) = &mut self.offload else { return 0 };
+        let Some(OffloadSchedule { next_pass_at, older_candidates, due }) = &mut self.offload else {
+            return 0;
+        };
         if due.is_empty() {
-            *due = std::mem::replace(older, std::mem::take(&mut self.index.residents));
-            *next_round = now.instant + ROUND;
+            *due = std::mem::replace(older_candidates, std::mem::take(&mut self.index.resident_devices));
+            *next_pass_at = now.instant + ROUND;
         }
         let step = due.split_off(due.len().saturating_sub(STEP_MAX));
         step.into_iter().map(|number| self.offload_device(number, now, is_urgent, &mut offloaded)).sum()
@@ -110,20 +119,20 @@ impl Area {
 
     /// Offloads every eligible device, in preparation for a clean shutdown.
     pub fn offload_all(&mut self, now: Now, mut offloaded: impl FnMut(OwnerId, Summary)) {
-        let Some(Offload { older, due, .. }) = &mut self.offload else { return };
-        for number in [due, older, &mut self.index.residents].map(std::mem::take).concat() {
+        let Some(OffloadSchedule { older_candidates, due, .. }) = &mut self.offload else { return };
+        for number in [due, older_candidates, &mut self.index.resident_devices].map(std::mem::take).concat() {
             self.offload_device(number, now, true, &mut offloaded);
         }
     }
 
     /// Returns whether a load of the entries with this owner id is outstanding.
     pub fn is_loading(&self, owner: OwnerId) -> bool {
-        number_of(owner).is_some_and(|number| self.offloaded.is_loading(number))
+        owner_device_number(owner).is_some_and(|number| self.offloaded.is_loading(number))
     }
 
-    pub(super) fn note_resident(&mut self, number: u32) {
+    pub(super) fn mark_resident(&mut self, number: u32) {
         if let Some(device) = self.devices.get_mut(number) {
-            self.index.note_resident(device);
+            self.index.mark_resident(device);
         }
     }
 
@@ -140,7 +149,8 @@ impl Area {
     ) -> u64 {
         let is_sweeping = self.sweep_paused_until().is_none();
         let Some(device) = self.devices.get_mut(number) else { return 0 };
-        let holds_nothing = device.messages() + device.clearing() == 0 && !self.offloaded.contains(number);
+        let holds_nothing =
+            device.message_count() + device.purging_count() == 0 && !self.offloaded.contains(number);
         // Keep expired messages in memory, because the sweep would only load them again.
         let has_expired =
             || is_sweeping && device.queue.next_expiry_ms().is_some_and(|at_ms| at_ms <= now.wall_ms);
@@ -149,7 +159,7 @@ impl Area {
             && !self.moves.pinned.contains(&number)
             && (is_urgent || !(has_expired() || device.flags.set(Flags::RECENT, false)));
         if !(holds_nothing || is_eligible) || self.pending_reports.has_any_for(&device.name) {
-            self.index.residents.push(number);
+            self.index.resident_devices.push(number);
             return 0;
         }
         device.flags.set(Flags::RESIDENT, false);

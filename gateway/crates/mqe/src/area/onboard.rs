@@ -4,7 +4,7 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit};
 
 use super::device::{Device, Flags};
-use super::{Area, AreaEffect, Counter, NoticeKind, Removal, keys, matches};
+use super::{Area, AreaEffect, Counter, NoticeKind, RemovalMode, keys, matches};
 use crate::frame::{ErrorCode, Frame};
 use crate::{DeviceName, RequestId};
 
@@ -119,21 +119,21 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Result<(), OnboardError> {
-        let number = self.deletable_number(device)?;
+        let number = self.deletable_device_number(device)?;
         let Some(found) = self.devices.get(number) else {
             return Err(OnboardError::Unknown { device: *device });
         };
-        self.may_retire(device, Removal::Refuse, false)?;
+        self.may_retire(device, RemovalMode::Refuse, false)?;
         let mut commit = Commit::default();
         self.orphan_counters.add(&found.counts, &mut commit);
         commit.remove(keys::device(device));
-        commit.remove(keys::mark(number));
+        commit.remove(keys::delivery_mark(number));
         commit.remove(keys::counters(number));
-        commit.remove(keys::clearing(number));
-        for (incarnation, history) in &found.puts {
+        commit.remove(keys::purge(number));
+        for (incarnation, history) in &found.put_histories {
             commit.remove(keys::puts(number, *incarnation));
-            for (_, entry) in history.waits() {
-                self.put_waits.remove(&entry);
+            for (_, entry) in history.deferred_puts() {
+                self.deferred_puts.remove(&entry);
             }
         }
         for id in found.active.iter().flat_map(|active| &active.tombstones) {
@@ -153,17 +153,17 @@ impl Area {
             self.timers.remove(&(at, number));
         }
         if !found.flags.contains(Flags::LISTED) {
-            self.enrolled -= 1;
+            self.auto_enrolled_count -= 1;
         }
-        if self.former_tokens.remove(&number).is_some() {
-            commit.remove(keys::former_token(number));
+        if self.previous_tokens.remove(&number).is_some() {
+            commit.remove(keys::previous_token(number));
         }
         self.prune_attempts(number, usize::MAX, &mut commit);
         self.set_id(number, None, &mut commit);
         self.discard_hosted_session(number, &mut commit);
-        self.hosted.wills.remove_all(number, &mut commit);
+        self.hosted_sessions.wills.remove_all(number, &mut commit);
         self.moves.remove_device(number, device, &mut commit);
-        self.retiring.set(number, false);
+        self.pending_removals.set(number, false);
         self.limit_state.last_notice.remove(&number);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         self.devices.remove(number);
@@ -176,7 +176,7 @@ impl Area {
     /// Accepts the device's next HELLO regardless of its incarnation, and assigns it a new one
     /// (exactly-once.md#gateway-to-device).
     pub fn reset_device(&mut self, device: &DeviceName, batch: &mut Batch) -> Result<(), OnboardError> {
-        let number = self.served_number(device)?;
+        let number = self.served_device_number(device)?;
         if let Some(found) = self.devices.get_mut(number) {
             found.flags.set(Flags::RESET, true);
             let mut commit = Commit::default();
@@ -214,7 +214,7 @@ impl Area {
     /// Returns whether the enrolment limit allows another device. The gateway's own name is never allowed,
     /// because messages that are not addressed to any device are parked under it.
     pub(super) fn has_enrolment_slot(&self, device: &DeviceName) -> bool {
-        self.enrolled < self.settings.onboarding.devices_max
+        self.auto_enrolled_count < self.settings.onboarding.devices_max
             && device.queue_manager() != self.settings.gateway
     }
 
@@ -256,7 +256,7 @@ impl Area {
     pub(super) fn create_parked(&mut self, name: DeviceName, batch: &mut Batch) -> u32 {
         // A placeholder does not count towards the enrolment limit.
         let number = self.create_with(name, Flags::PARKED, batch);
-        self.parked_numbers.insert(number);
+        self.placeholder_numbers.insert(number);
         number
     }
 
@@ -264,7 +264,7 @@ impl Area {
     /// message is rolled back.
     fn create(&mut self, name: DeviceName, listed: bool, batch: &mut Batch) -> u32 {
         if !listed {
-            self.enrolled += 1;
+            self.auto_enrolled_count += 1;
         }
         let flags = if listed { Flags::LISTED } else { Flags::default() };
         self.create_with(name, flags, batch)

@@ -15,7 +15,7 @@ use super::counters::{Counter, Counters};
 use super::device::Flags;
 use super::intake::Recipient;
 use super::pending_reports::PendingReport;
-use super::{Accepted, Area, OnboardError, Undelivered, keys};
+use super::{Area, EnqueueError, EnqueueOutcome, OnboardError, keys};
 use crate::{DeviceMessage, DeviceName, Now};
 
 /// The maximum number of messages removed in one step.
@@ -122,7 +122,7 @@ impl Area {
         message: &DeviceMessage,
         unit: UnitId,
         batch: &mut Batch,
-    ) -> Result<Accepted, Undelivered> {
+    ) -> Result<EnqueueOutcome, EnqueueError> {
         let number = match self.devices.number(device) {
             Some(number) if !self.is_parked(number) => return self.accept(now, device, message, unit, batch),
             Some(number) => Some(number),
@@ -135,11 +135,13 @@ impl Area {
         debug_assert_eq!((messages, parked_bytes), self.parked_totals());
         self.parked.totals = Some((messages, parked_bytes));
         if messages >= u64::from(messages_max) || parked_bytes + bytes > bytes_max {
-            return Err(Undelivered::ParkFull { messages, bytes: parked_bytes });
+            return Err(EnqueueError::ParkFull { messages, bytes: parked_bytes });
         }
         let number = number.unwrap_or_else(|| self.create_parked(*device, batch));
         let accepted = self.write_ahead(now, Recipient { number, device }, message, envelope, unit, batch)?;
-        if let (Accepted::Stored(_), Some((messages, parked_bytes))) = (&accepted, &mut self.parked.totals) {
+        if let (EnqueueOutcome::Stored(_), Some((messages, parked_bytes))) =
+            (&accepted, &mut self.parked.totals)
+        {
             (*messages, *parked_bytes) = (*messages + 1, *parked_bytes + bytes);
         }
         Ok(accepted)
@@ -147,9 +149,9 @@ impl Area {
 
     /// Returns the number and total size of the parked messages, including uncommitted ones.
     pub fn parked_totals(&self) -> (u64, u64) {
-        let devices = self.parked_numbers.iter().filter_map(|number| self.devices.get(*number));
+        let devices = self.placeholder_numbers.iter().filter_map(|number| self.devices.get(*number));
         devices.fold((0, 0), |(messages, bytes), device| {
-            (messages + device.messages() as u64, bytes + device.bytes)
+            (messages + device.message_count() as u64, bytes + device.bytes)
         })
     }
 
@@ -160,7 +162,7 @@ impl Area {
         for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
             all.add_all(&record.counts);
         }
-        let devices = self.parked_numbers.iter().filter_map(|number| self.devices.get(*number));
+        let devices = self.placeholder_numbers.iter().filter_map(|number| self.devices.get(*number));
         let waiting: usize = devices
             .map(|device| {
                 all.add_all(&device.counts);
@@ -172,7 +174,7 @@ impl Area {
 
     /// Returns a summary for each device with parked messages, in order of device number.
     pub fn parked(&self) -> impl Iterator<Item = ParkedView> {
-        self.parked_numbers.iter().filter_map(|number| {
+        self.placeholder_numbers.iter().filter_map(|number| {
             let device = self.devices.get(*number)?;
             let oldest_ms = self.parked.devices.get(number).and_then(|messages| messages.values().min());
             Some(ParkedView {
@@ -260,17 +262,17 @@ impl Area {
 
     /// Returns whether the record is only a placeholder for parked messages.
     pub(super) fn is_parked(&self, number: u32) -> bool {
-        self.parked_numbers.contains(&number)
+        self.placeholder_numbers.contains(&number)
     }
 
     /// Turns a placeholder record into a known device.
     pub(super) fn unpark(&mut self, number: u32, listed: bool, batch: &mut Batch) {
         let mut commit = Commit::default();
         self.parked.remove_device(number, &mut commit);
-        self.parked_numbers.remove(&number);
-        self.orphan_counters.moves += 1;
+        self.placeholder_numbers.remove(&number);
+        self.orphan_counters.transfer_count += 1;
         if !listed {
-            self.enrolled += 1;
+            self.auto_enrolled_count += 1;
         }
         let Some(device) = self.devices.get_mut(number) else { return };
         device.flags.set(Flags::PARKED, false);
@@ -281,7 +283,7 @@ impl Area {
 
     /// Removes an expired message from the park index, if it was parked.
     pub(super) fn remove_from_park(&mut self, number: u32, id: Id, commit: &mut Commit) {
-        if self.parked_numbers.contains(&number) {
+        if self.placeholder_numbers.contains(&number) {
             commit.remove(keys::parked(number, id));
             self.parked.remove(number, id);
         }
@@ -289,7 +291,7 @@ impl Area {
 
     /// Dead-letters the messages that have been parked for too long, and deletes empty placeholder records.
     pub(super) fn expire_parked(&mut self, now: Now, batch: &mut Batch) {
-        if self.parked_numbers.is_empty() || self.parked.next_check > now.instant {
+        if self.placeholder_numbers.is_empty() || self.parked.next_check > now.instant {
             return;
         }
         self.parked.next_check = now.instant + CHECK_INTERVAL;
@@ -324,10 +326,10 @@ impl Area {
             commit.remove(keys::parked(number, id));
             device.commit(commit, batch, &mut self.last_change);
         }
-        let placeholders: Vec<u32> = self.parked_numbers.iter().copied().collect();
+        let placeholders: Vec<u32> = self.placeholder_numbers.iter().copied().collect();
         for number in placeholders {
             let Some(device) = self.devices.get(number) else { continue };
-            if device.messages() > 0 || self.offloaded.contains(number) {
+            if device.message_count() > 0 || self.offloaded.contains(number) {
                 continue;
             }
             let mut commit = Commit::default();
@@ -336,7 +338,7 @@ impl Area {
             commit.remove(keys::counters(number));
             commit.set(keys::NEXT_NUMBER, self.next_number.to_be_bytes().to_vec());
             self.parked.remove_device(number, &mut commit);
-            self.parked_numbers.remove(&number);
+            self.placeholder_numbers.remove(&number);
             self.limit_state.last_notice.remove(&number);
             self.devices.remove(number);
             self.commit(commit, batch);

@@ -10,7 +10,7 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::device::{Device, InDoubt};
+use super::device::{Device, InDoubtMessage};
 use super::queue::{DELIVERIES_MAX, Entry};
 use super::{Area, NoticeKind, PendingReport, keys};
 use crate::{DeviceName, Now, Uid};
@@ -23,7 +23,7 @@ const EXHAUSTED: u8 = u8::MAX;
 
 /// The unsuccessful deliveries of one message.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Attempts {
+pub(super) struct DeliveryAttempts {
     pub(super) releases: u8,
     /// Whether the last release was counted from a connected device. If its response was lost, RESUME repeats
     /// the release, and it must not be counted again.
@@ -34,10 +34,10 @@ pub(super) struct Attempts {
     is_suspected: bool,
     /// The remaining in-doubt time of a suspected poison message, kept so that a new connection does not
     /// restart it. Not stored.
-    pub(super) time_left: Option<Duration>,
+    pub(super) remaining_time: Option<Duration>,
 }
 
-impl Attempts {
+impl DeliveryAttempts {
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Some(Self {
             releases: *bytes.first()?,
@@ -55,12 +55,12 @@ impl Attempts {
 /// Returns whether a message is suspected of being poison, so that nothing may be sent after it. `entry` must
 /// already count the latest delivery.
 pub(super) fn is_suspect(
-    attempts: &BTreeMap<(u32, Id), Attempts>,
+    attempts: &BTreeMap<(u32, Id), DeliveryAttempts>,
     number: u32,
     entry: &Entry,
     is_hosted: bool,
 ) -> bool {
-    let Attempts { releases, failures, is_suspected, .. } =
+    let DeliveryAttempts { releases, failures, is_suspected, .. } =
         attempts.get(&(number, entry.id)).copied().unwrap_or_default();
     failures > 0
         || is_suspected
@@ -73,7 +73,7 @@ impl Area {
     /// `limit` of them, the message becomes a dead letter instead of being delivered again.
     #[doc(hidden)]
     pub fn count_failed_delivery(&mut self, device: &DeviceName, uid: Uid, limit: u8, batch: &mut Batch) {
-        let Ok(number) = self.served_number(device) else { return };
+        let Ok(number) = self.served_device_number(device) else { return };
         let uid = self.local_uids(number).get(&uid).copied().unwrap_or(uid);
         let has_message = |device: &Device| device.is_unsettled(uid.id) || device.find(uid.id).is_some();
         if limit == 0 || uid != self.uid(uid.id) || !self.devices.get(number).is_some_and(has_message) {
@@ -91,18 +91,23 @@ impl Area {
     /// alone.
     #[doc(hidden)]
     pub fn suspect(&mut self, device: &DeviceName, uids: &[Uid]) {
-        let Ok(number) = self.served_number(device) else { return };
+        let Ok(number) = self.served_device_number(device) else { return };
         for uid in uids {
             self.attempts.entry((number, uid.id)).or_default().is_suspected = true;
         }
     }
 
     /// Saves the remaining in-doubt time of each suspected message that is being requeued.
-    pub(super) fn keep_time_in_doubt(&mut self, number: u32, unsettled: &[(Id, InDoubt)], is_hosted: bool) {
+    pub(super) fn save_in_doubt_timeouts(
+        &mut self,
+        number: u32,
+        unsettled: &[(Id, InDoubtMessage)],
+        is_hosted: bool,
+    ) {
         for (id, doubt) in unsettled {
             if is_suspect(&self.attempts, number, &doubt.entry, is_hosted) {
                 let time_left = doubt.deadline.map(|at| at.saturating_duration_since(self.now));
-                self.attempts.entry((number, *id)).or_default().time_left = time_left;
+                self.attempts.entry((number, *id)).or_default().remaining_time = time_left;
             }
         }
     }
@@ -135,8 +140,11 @@ impl Area {
         if count < self.settings.classes.policy(&device.name).releases_max {
             // The device evidently did not crash on this message, so reset its failures.
             self.change_attempts(number, id, commit, |attempts| {
-                *attempts =
-                    Attempts { releases: count, was_released_online: is_online, ..Attempts::default() };
+                *attempts = DeliveryAttempts {
+                    releases: count,
+                    was_released_online: is_online,
+                    ..DeliveryAttempts::default()
+                };
             });
         } else {
             self.dead_letter_poison(number, id, &format!("was released {count} times"), commit);
@@ -150,11 +158,11 @@ impl Area {
         number: u32,
         id: Id,
         commit: &mut Commit,
-        change: impl FnOnce(&mut Attempts),
+        change: impl FnOnce(&mut DeliveryAttempts),
     ) {
         let attempts = self.attempts.entry((number, id)).or_default();
         change(attempts);
-        commit.set(keys::releases(number, id), attempts.to_bytes());
+        commit.set(keys::release_count(number, id), attempts.to_bytes());
     }
 
     fn dead_letter_poison(&mut self, number: u32, id: Id, cause: &str, commit: &mut Commit) {
@@ -180,7 +188,7 @@ impl Area {
 
     pub(super) fn remove_attempts(&mut self, number: u32, id: Id, commit: &mut Commit) {
         if self.attempts.remove(&(number, id)).is_some() {
-            commit.remove(keys::releases(number, id));
+            commit.remove(keys::release_count(number, id));
         }
     }
 
@@ -234,7 +242,8 @@ impl Area {
             if dead_letter {
                 // A distinct reason code warns the operator who re-drives the message that the device may
                 // already have it.
-                let report = PendingReport::DeadLetter(doubt.rejected.unwrap_or(Reason::OUTCOME_PENDING));
+                let report =
+                    PendingReport::DeadLetter(doubt.reject_reason.unwrap_or(Reason::OUTCOME_PENDING));
                 let completion = device.complete_with_report(
                     &doubt.entry,
                     Counter::Forced,

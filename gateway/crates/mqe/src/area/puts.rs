@@ -10,7 +10,7 @@
 //!
 //! If the response must wait until a remote queue manager has the message, the caller uses
 //! [`Area::put_in_unit_with_entry`] instead. The put history then records the outbox entry, so that a
-//! repeated put also waits for [`Area::entries_ended`].
+//! repeated put also waits for [`Area::on_outbox_entries_completed`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -63,12 +63,12 @@ enum Decision {
     Accepted,
     Refused(Reason),
     /// The outcome is determined when this outbox entry completes.
-    WithEntry(Id),
+    AwaitingOutbox(Id),
 }
 
 /// A put whose response waits until its outbox entry has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PutWait {
+pub(super) struct DeferredPut {
     pub(super) device: u32,
     pub(super) incarnation: Incarnation,
     pub(super) sequence: u64,
@@ -78,7 +78,7 @@ pub(super) struct PutWait {
 /// simply accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PutHistory {
-    high: u64,
+    highest_sequence: u64,
     /// The sequence numbers that were not simply accepted. There are almost always none.
     exceptions: Option<Box<SequenceExceptions>>,
 }
@@ -89,7 +89,7 @@ pub(super) struct PutHistory {
 struct SequenceExceptions {
     gaps: BTreeSet<u64>,
     refused: BTreeMap<u64, Reason>,
-    waits: BTreeMap<u64, Id>,
+    awaiting_outbox: BTreeMap<u64, Id>,
 }
 
 /// The reason value that marks a waiting put in a stored history. The id of its outbox entry follows.
@@ -98,64 +98,64 @@ const WAITS: i32 = i32::MIN;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PutStatus {
     New,
-    Seen(PutOutcome),
+    Duplicate(PutOutcome),
     /// The put is in the outbox, and gets its response when the entry completes.
-    Waits,
+    AwaitingOutbox,
     TooOld,
 }
 
 impl PutHistory {
-    pub(super) fn high(&self) -> u64 {
-        self.high
+    pub(super) fn highest_sequence(&self) -> u64 {
+        self.highest_sequence
     }
 
     fn lookup(&self, sequence: Sequence) -> PutStatus {
         let Sequence(sequence) = sequence;
-        if sequence > self.high {
+        if sequence > self.highest_sequence {
             return PutStatus::New;
         }
-        if sequence == 0 || self.high - sequence >= CREDIT_MAX {
+        if sequence == 0 || self.highest_sequence - sequence >= CREDIT_MAX {
             return PutStatus::TooOld;
         }
-        let Some(SequenceExceptions { gaps, refused, waits }) = self.exceptions.as_deref() else {
-            return PutStatus::Seen(PutOutcome::Taken);
+        let Some(SequenceExceptions { gaps, refused, awaiting_outbox }) = self.exceptions.as_deref() else {
+            return PutStatus::Duplicate(PutOutcome::Taken);
         };
         if gaps.contains(&sequence) {
             return PutStatus::New;
         }
-        if waits.contains_key(&sequence) {
-            return PutStatus::Waits;
+        if awaiting_outbox.contains_key(&sequence) {
+            return PutStatus::AwaitingOutbox;
         }
-        PutStatus::Seen(
+        PutStatus::Duplicate(
             refused.get(&sequence).map_or(PutOutcome::Taken, |reason| PutOutcome::Refused(*reason)),
         )
     }
 
     fn record(&mut self, sequence: Sequence, decision: Decision) {
         let Sequence(sequence) = sequence;
-        let Self { high, exceptions } = self;
-        let next = Some(sequence) == high.checked_add(1);
+        let Self { highest_sequence, exceptions } = self;
+        let next = Some(sequence) == highest_sequence.checked_add(1);
         if next && exceptions.is_none() && decision == Decision::Accepted {
-            *high = sequence;
+            *highest_sequence = sequence;
             return;
         }
-        let SequenceExceptions { gaps, refused, waits } = &mut **exceptions.get_or_insert_default();
-        if sequence > *high {
-            let first = (*high + 1).max(sequence.saturating_sub(CREDIT_MAX - 1));
+        let SequenceExceptions { gaps, refused, awaiting_outbox } = &mut **exceptions.get_or_insert_default();
+        if sequence > *highest_sequence {
+            let first = (*highest_sequence + 1).max(sequence.saturating_sub(CREDIT_MAX - 1));
             gaps.extend(first..sequence);
-            *high = sequence;
+            *highest_sequence = sequence;
         } else {
             gaps.remove(&sequence);
         }
         match decision {
             Decision::Accepted => {}
             Decision::Refused(reason) => drop(refused.insert(sequence, reason)),
-            Decision::WithEntry(id) => drop(waits.insert(sequence, id)),
+            Decision::AwaitingOutbox(id) => drop(awaiting_outbox.insert(sequence, id)),
         }
-        let oldest_kept = high.saturating_sub(CREDIT_MAX - 1);
+        let oldest_kept = highest_sequence.saturating_sub(CREDIT_MAX - 1);
         *gaps = gaps.split_off(&oldest_kept);
         *refused = refused.split_off(&oldest_kept);
-        *waits = waits.split_off(&oldest_kept);
+        *awaiting_outbox = awaiting_outbox.split_off(&oldest_kept);
         self.drop_empty_exceptions();
     }
 
@@ -163,10 +163,10 @@ impl PutHistory {
     /// waiting for that entry.
     fn complete_entry(&mut self, sequence: u64, id: Id, refusal: Option<Reason>) -> bool {
         let Some(exceptions) = self.exceptions.as_deref_mut() else { return false };
-        if exceptions.waits.get(&sequence) != Some(&id) {
+        if exceptions.awaiting_outbox.get(&sequence) != Some(&id) {
             return false;
         }
-        exceptions.waits.remove(&sequence);
+        exceptions.awaiting_outbox.remove(&sequence);
         if let Some(reason) = refusal {
             exceptions.refused.insert(sequence, reason);
         }
@@ -175,16 +175,18 @@ impl PutHistory {
     }
 
     /// Returns the sequence number and outbox entry of each waiting put.
-    pub(super) fn waits(&self) -> impl Iterator<Item = (u64, Id)> {
+    pub(super) fn deferred_puts(&self) -> impl Iterator<Item = (u64, Id)> {
         self.exceptions
             .iter()
-            .flat_map(|exceptions| exceptions.waits.iter())
+            .flat_map(|exceptions| exceptions.awaiting_outbox.iter())
             .map(|(sequence, id)| (*sequence, *id))
     }
 
     fn drop_empty_exceptions(&mut self) {
         let is_empty = |exceptions: &SequenceExceptions| {
-            exceptions.gaps.is_empty() && exceptions.refused.is_empty() && exceptions.waits.is_empty()
+            exceptions.gaps.is_empty()
+                && exceptions.refused.is_empty()
+                && exceptions.awaiting_outbox.is_empty()
         };
         if self.exceptions.as_deref().is_some_and(is_empty) {
             self.exceptions = None;
@@ -193,16 +195,17 @@ impl PutHistory {
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let empty = SequenceExceptions::default();
-        let SequenceExceptions { gaps, refused, waits } = self.exceptions.as_deref().unwrap_or(&empty);
-        let mut out = self.high.to_be_bytes().to_vec();
+        let SequenceExceptions { gaps, refused, awaiting_outbox } =
+            self.exceptions.as_deref().unwrap_or(&empty);
+        let mut out = self.highest_sequence.to_be_bytes().to_vec();
         out.extend((gaps.len() as u16).to_be_bytes());
-        out.extend(gaps.iter().flat_map(|gap| ((self.high - gap) as u16).to_be_bytes()));
+        out.extend(gaps.iter().flat_map(|gap| ((self.highest_sequence - gap) as u16).to_be_bytes()));
         for (sequence, reason) in refused {
-            out.extend(((self.high - sequence) as u16).to_be_bytes());
+            out.extend(((self.highest_sequence - sequence) as u16).to_be_bytes());
             out.extend(reason.0.to_be_bytes());
         }
-        for (sequence, id) in waits {
-            out.extend(((self.high - sequence) as u16).to_be_bytes());
+        for (sequence, id) in awaiting_outbox {
+            out.extend(((self.highest_sequence - sequence) as u16).to_be_bytes());
             out.extend(WAITS.to_be_bytes());
             out.extend(id.as_u64().to_be_bytes());
         }
@@ -212,20 +215,20 @@ impl PutHistory {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         const WHAT: &str = "put mark";
         let mut cursor = Cursor::new(bytes);
-        let high = cursor.u64(WHAT)?;
+        let highest_sequence = cursor.u64(WHAT)?;
         let mut exceptions = SequenceExceptions::default();
         for _ in 0..cursor.u16(WHAT)? {
             let below = u64::from(cursor.u16(WHAT)?);
-            exceptions.gaps.insert(high.saturating_sub(below));
+            exceptions.gaps.insert(highest_sequence.saturating_sub(below));
         }
         while cursor.remaining() > 0 {
-            let sequence = high.saturating_sub(cursor.u16(WHAT)?.into());
+            let sequence = highest_sequence.saturating_sub(cursor.u16(WHAT)?.into());
             match cursor.array(WHAT).map(i32::from_be_bytes)? {
-                WAITS => drop(exceptions.waits.insert(sequence, Id::from_u64(cursor.u64(WHAT)?))),
+                WAITS => drop(exceptions.awaiting_outbox.insert(sequence, Id::from_u64(cursor.u64(WHAT)?))),
                 reason => drop(exceptions.refused.insert(sequence, Reason(reason))),
             }
         }
-        let mut history = Self { high, exceptions: Some(Box::new(exceptions)) };
+        let mut history = Self { highest_sequence, exceptions: Some(Box::new(exceptions)) };
         history.drop_empty_exceptions();
         Ok(history)
     }
@@ -245,17 +248,17 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return PutCheck::Done };
         let (name, last_change) = (device.name, device.last_change());
         let Some(link) = device.link_for(conn) else { return PutCheck::Done };
-        let (busy, in_flight, incarnation) = (link.busy, link.puts_in_flight, link.incarnation);
+        let (busy, in_flight, incarnation) = (link.busy_sequence, link.puts_in_flight, link.incarnation);
         // A put that is already waiting on this connection counts only once against the credit.
-        let repeated = link.put_waits.contains_key(&sequence);
+        let repeated = link.deferred_puts.contains_key(&sequence);
         if busy.is_some_and(|busy| sequence > busy) {
             let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS));
             out.push(AreaEffect::Frame { conn, needs: None, request, frame });
             return PutCheck::Done;
         }
-        let status = lookup(&device.puts, incarnation, sequence);
+        let status = lookup(&device.put_histories, incarnation, sequence);
         match status {
-            PutStatus::New | PutStatus::Waits if in_flight >= credit && !repeated => {
+            PutStatus::New | PutStatus::AwaitingOutbox if in_flight >= credit && !repeated => {
                 self.close_with_error(
                     conn,
                     request,
@@ -279,24 +282,24 @@ impl Area {
                 let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_ms));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
                 if let Some(link) = device.link_for_mut(conn) {
-                    link.busy = Some(sequence);
+                    link.busy_sequence = Some(sequence);
                 }
                 return PutCheck::Done;
             }
-            PutStatus::Seen(outcome) => {
+            PutStatus::Duplicate(outcome) => {
                 let frame = Frame::PutAnswer(sequence, outcome);
                 out.push(AreaEffect::Frame { conn, needs: Some(last_change), request, frame });
             }
-            PutStatus::New | PutStatus::Waits => {}
+            PutStatus::New | PutStatus::AwaitingOutbox => {}
         }
         let check = match status {
             PutStatus::New => PutCheck::New(name),
-            PutStatus::Waits => PutCheck::Waits,
-            PutStatus::Seen(_) | PutStatus::TooOld => PutCheck::Done,
+            PutStatus::AwaitingOutbox => PutCheck::Waits,
+            PutStatus::Duplicate(_) | PutStatus::TooOld => PutCheck::Done,
         };
         if let Some(link) = device.link_for_mut(conn) {
             if busy == Some(sequence) {
-                link.busy = None;
+                link.busy_sequence = None;
             }
             link.puts_in_flight += u32::from(check != PutCheck::Done && !repeated);
         }
@@ -323,7 +326,7 @@ impl Area {
         entry: Id,
         commit: &mut Commit,
     ) -> Result<(), PutConflict> {
-        self.record_decision(conn, sequence, Decision::WithEntry(entry), commit)
+        self.record_decision(conn, sequence, Decision::AwaitingOutbox(entry), commit)
     }
 
     /// Defers the response to a recorded put until its outbox entry completes. After the maximum wait for a
@@ -334,14 +337,14 @@ impl Area {
         let Some(link) = self.devices.get_mut(number).and_then(|device| device.link_for_mut(conn)) else {
             return;
         };
-        link.put_waits.insert(sequence, (request, until));
+        link.deferred_puts.insert(sequence, (request, until));
         self.set_timer(number);
     }
 
     /// Records the outcomes of the puts that waited for these outbox entries, and responds to them. `commit`
     /// must complete the entries and then be added to the batch. `refused` is the reason if the entries can
     /// never be put.
-    pub fn entries_ended(
+    pub fn on_outbox_entries_completed(
         &mut self,
         entries: &[Id],
         refused: Option<Reason>,
@@ -351,12 +354,17 @@ impl Area {
     ) {
         let mut touched = BTreeSet::new();
         for entry in entries {
-            let Some(PutWait { device: number, incarnation, sequence }) = self.put_waits.remove(entry) else {
+            let Some(DeferredPut { device: number, incarnation, sequence }) =
+                self.deferred_puts.remove(entry)
+            else {
                 continue;
             };
             let Some(device) = self.devices.get_mut(number) else { continue };
-            let history =
-                device.puts.iter_mut().find(|(other, _)| *other == incarnation).map(|(_, history)| history);
+            let history = device
+                .put_histories
+                .iter_mut()
+                .find(|(other, _)| *other == incarnation)
+                .map(|(_, history)| history);
             if !history.is_some_and(|history| history.complete_entry(sequence, *entry, refused)) {
                 continue;
             }
@@ -369,7 +377,7 @@ impl Area {
             let Some(link) = device.links_mut().find(|link| link.incarnation == incarnation) else {
                 continue;
             };
-            if let Some((request, _)) = link.put_waits.remove(&sequence) {
+            if let Some((request, _)) = link.deferred_puts.remove(&sequence) {
                 link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
                 let (conn, frame) = (link.conn, Frame::PutAnswer(sequence, outcome));
                 out.push(AreaEffect::Frame { conn, needs, request, frame });
@@ -377,7 +385,7 @@ impl Area {
         }
         for (number, incarnation) in touched {
             let Some(device) = self.devices.get_mut(number) else { continue };
-            if let Some((_, history)) = device.puts.iter().find(|(other, _)| *other == incarnation) {
+            if let Some((_, history)) = device.put_histories.iter().find(|(other, _)| *other == incarnation) {
                 commit.set(keys::puts(number, incarnation), history.to_bytes());
             }
             device.commit_counters(commit);
@@ -387,35 +395,35 @@ impl Area {
 
     /// Returns whether a put is waiting for this outbox entry.
     pub fn is_awaited(&self, entry: Id) -> bool {
-        self.put_waits.contains_key(&entry)
+        self.deferred_puts.contains_key(&entry)
     }
 
     /// Returns the device whose put is waiting for this outbox entry.
-    pub fn awaiting(&self, entry: Id) -> Option<DeviceName> {
-        let wait = self.put_waits.get(&entry)?;
+    pub fn device_awaiting_entry(&self, entry: Id) -> Option<DeviceName> {
+        let wait = self.deferred_puts.get(&entry)?;
         Some(self.devices.get(wait.device)?.name)
     }
 
     /// Returns the number of puts that are waiting for outbox entries.
     pub fn puts_waiting(&self) -> usize {
-        self.put_waits.len()
+        self.deferred_puts.len()
     }
 
     /// Returns the outbox entries that puts are waiting for.
     pub fn awaited_entries(&self) -> impl Iterator<Item = Id> {
-        self.put_waits.keys().copied()
+        self.deferred_puts.keys().copied()
     }
 
     /// Responds BUSY to all waiting puts of a connection once one of them has timed out, because the device
     /// then repeats all later puts too.
-    pub(super) fn expire_put_waits(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
+    pub(super) fn expire_deferred_puts(&mut self, number: u32, now: Instant, out: &mut Vec<AreaEffect>) {
         let links = self.devices.get_mut(number).into_iter().flat_map(Device::links_mut);
-        for link in links.filter(|link| link.put_waits.values().any(|(_, until)| *until <= now)) {
-            let waits = std::mem::take(&mut link.put_waits);
+        for link in links.filter(|link| link.deferred_puts.values().any(|(_, until)| *until <= now)) {
+            let waits = std::mem::take(&mut link.deferred_puts);
             let conn = link.conn;
             link.puts_in_flight = link.puts_in_flight.saturating_sub(waits.len() as u32);
             let lowest = waits.first_key_value().map(|(sequence, _)| *sequence);
-            link.busy = [link.busy, lowest].into_iter().flatten().min();
+            link.busy_sequence = [link.busy_sequence, lowest].into_iter().flatten().min();
             for (sequence, (request, _)) in waits {
                 let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(BUSY_RETRY_MS + jitter_ms(conn)));
                 out.push(AreaEffect::Frame { conn, needs: None, request, frame });
@@ -482,17 +490,18 @@ impl Area {
             return;
         };
         let Some(incarnation) = device.link_for(conn).map(|link| link.incarnation) else { return };
-        let (status, last_change) = (lookup(&device.puts, incarnation, sequence), device.last_change());
+        let (status, last_change) =
+            (lookup(&device.put_histories, incarnation, sequence), device.last_change());
         let Some(link) = device.link_for_mut(conn) else { return };
         link.puts_in_flight = link.puts_in_flight.saturating_sub(1);
-        if let PutStatus::Seen(outcome) = status {
+        if let PutStatus::Duplicate(outcome) = status {
             // The put already has an outcome. Blocking later puts until it is repeated would block them for
             // ever.
             let frame = Frame::PutAnswer(sequence, outcome);
             return out.push(AreaEffect::Frame { conn, needs: Some(last_change), request, frame });
         }
         // The lowest BUSY put blocks all later ones.
-        link.busy = Some(link.busy.map_or(sequence, |busy| busy.min(sequence)));
+        link.busy_sequence = Some(link.busy_sequence.map_or(sequence, |busy| busy.min(sequence)));
         let frame = Frame::PutAnswer(sequence, PutOutcome::Busy(retry_after_ms));
         out.push(AreaEffect::Frame { conn, needs: None, request, frame });
     }
@@ -503,9 +512,9 @@ impl Area {
     pub fn withdraw_put(&mut self, conn: ConnId, sequence: Sequence) -> Option<bool> {
         let device = self.devices.get_mut(*self.links.get(&conn)?)?;
         let link = device.link_for_mut(conn)?;
-        link.busy.take_if(|busy| *busy == sequence);
+        link.busy_sequence.take_if(|busy| *busy == sequence);
         let incarnation = link.incarnation;
-        Some(lookup(&device.puts, incarnation, sequence) == PutStatus::New)
+        Some(lookup(&device.put_histories, incarnation, sequence) == PutStatus::New)
     }
 
     /// Counts puts that the put history does not record, in the unit of this commit.
@@ -537,17 +546,17 @@ impl Area {
         let Some(link) = device.link_for(conn) else { return Err(PutConflict::Fenced) };
         // An earlier put got BUSY while this one was in the exits, so this one must wait to preserve the
         // order.
-        if link.busy.is_some_and(|busy| sequence > busy) {
+        if link.busy_sequence.is_some_and(|busy| sequence > busy) {
             return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
         }
         let incarnation = link.incarnation;
-        match lookup(&device.puts, incarnation, sequence) {
+        match lookup(&device.put_histories, incarnation, sequence) {
             PutStatus::New => {}
-            PutStatus::Seen(outcome) => return Err(PutConflict::Seen(outcome)),
+            PutStatus::Duplicate(outcome) => return Err(PutConflict::Seen(outcome)),
             // Respond BUSY. When the device repeats the put, `put_arrived` finds that it is waiting.
-            PutStatus::Waits => {
+            PutStatus::AwaitingOutbox => {
                 if let Some(link) = device.link_for_mut(conn) {
-                    link.busy = Some(sequence);
+                    link.busy_sequence = Some(sequence);
                 }
                 return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS)));
             }
@@ -555,17 +564,17 @@ impl Area {
         }
         if self.disk_space == DiskSpace::Short {
             if let Some(link) = device.link_for_mut(conn) {
-                link.busy = Some(sequence);
+                link.busy_sequence = Some(sequence);
             }
             return Err(PutConflict::Seen(PutOutcome::Busy(BUSY_RETRY_MS + jitter_ms(conn))));
         }
-        if !device.puts.iter().any(|(other, _)| *other == incarnation) {
-            let mut puts = std::mem::take(&mut device.puts).into_vec();
+        if !device.put_histories.iter().any(|(other, _)| *other == incarnation) {
+            let mut puts = std::mem::take(&mut device.put_histories).into_vec();
             puts.push((incarnation, PutHistory::default()));
             puts.sort_by_key(|(other, _)| *other);
             // Drop the oldest histories, but never one that is in use. HTTP uses two of its own.
             let numbered = self
-                .hosted
+                .hosted_sessions
                 .sessions
                 .get(&device.number)
                 .map_or(UNNUMBERED, |session| session.http_incarnation);
@@ -573,13 +582,13 @@ impl Area {
             let surplus = puts.len().saturating_sub(INCARNATIONS_MAX);
             for (other, history) in puts.extract_if(.., |(other, _)| !in_use.contains(other)).take(surplus) {
                 commit.remove(keys::puts(device.number, other));
-                for (_, id) in history.waits() {
-                    self.put_waits.remove(&id);
+                for (_, id) in history.deferred_puts() {
+                    self.deferred_puts.remove(&id);
                 }
             }
-            device.puts = puts.into_boxed_slice();
+            device.put_histories = puts.into_boxed_slice();
         }
-        if let Some((_, history)) = device.puts.iter_mut().find(|(other, _)| *other == incarnation) {
+        if let Some((_, history)) = device.put_histories.iter_mut().find(|(other, _)| *other == incarnation) {
             history.record(sequence, decision);
             commit.set(keys::puts(device.number, incarnation), history.to_bytes());
         }
@@ -590,9 +599,9 @@ impl Area {
             Decision::Accepted => device.count(Counter::PutTaken, 1),
             Decision::Refused(_) => device.count(Counter::PutRefused, 1),
             // The put is counted when its outbox entry completes.
-            Decision::WithEntry(id) => {
-                let wait = PutWait { device: device.number, incarnation, sequence: sequence.0 };
-                self.put_waits.insert(id, wait);
+            Decision::AwaitingOutbox(id) => {
+                let wait = DeferredPut { device: device.number, incarnation, sequence: sequence.0 };
+                self.deferred_puts.insert(id, wait);
             }
         }
         device.commit_counters(commit);

@@ -94,13 +94,13 @@ struct Slot {
 }
 
 #[derive(Debug)]
-struct Lane {
+struct PriorityBucket {
     slots: VecDeque<Slot>,
     priority: u8,
 }
 
-impl Lane {
-    fn within(&self, ids: &RangeInclusive<Id>) -> impl Iterator<Item = &Slot> {
+impl PriorityBucket {
+    fn slots_in_range(&self, ids: &RangeInclusive<Id>) -> impl Iterator<Item = &Slot> {
         let first = self.slots.partition_point(|slot| slot.id < *ids.start());
         self.slots.range(first..).take_while(|slot| slot.id <= *ids.end())
     }
@@ -117,18 +117,18 @@ impl Lane {
     clippy::box_collection,
     reason = "few devices use these fields, and a box is smaller than an empty collection"
 )]
-struct Lanes {
+struct PriorityBuckets {
     /// The bucket with the highest priority. Never empty.
-    first: Lane,
+    first: PriorityBucket,
     /// The buckets of the lower priorities, in descending order. None is empty.
-    lower: Option<Box<Vec<Lane>>>,
+    lower: Option<Box<Vec<PriorityBucket>>>,
     /// The expiry times of the messages that have one, in id order.
     expiries: Option<Box<VecDeque<(Id, u64)>>>,
 }
 
 /// A device's queue of waiting messages.
 #[derive(Debug, Default)]
-pub(super) struct SubQueue(Option<Box<Lanes>>);
+pub(super) struct SubQueue(Option<Box<PriorityBuckets>>);
 
 /// The size of an encoded entry in the derived index.
 const ENTRY_BYTES: usize = 8 + 8 + 12 + 4 + 1;
@@ -166,7 +166,7 @@ pub(super) fn decode_entries(mut bytes: &[u8]) -> Option<Vec<Entry>> {
 
 /// The result of [`SubQueue::take_expired`].
 #[derive(Debug, Default)]
-pub(super) struct Expired {
+pub(super) struct ExpiredEntries {
     pub(super) entries: Vec<Entry>,
     /// The earliest expiry among the remaining messages. It has already passed if the limit left expired
     /// messages in the queue.
@@ -175,7 +175,7 @@ pub(super) struct Expired {
 
 impl SubQueue {
     pub(super) fn len(&self) -> usize {
-        self.lanes().map(|lane| lane.slots.len()).sum()
+        self.buckets().map(|lane| lane.slots.len()).sum()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -185,7 +185,7 @@ impl SubQueue {
     /// Returns the approximate memory use, including allocator overhead.
     pub(super) fn bytes(&self) -> u64 {
         let fixed = if self.is_empty() { 0 } else { 96 };
-        (fixed + self.len() * size_of::<Slot>() + self.expiring() * size_of::<(Id, u64)>()) as u64
+        (fixed + self.len() * size_of::<Slot>() + self.expiring_count() * size_of::<(Id, u64)>()) as u64
     }
 
     /// Returns the earliest expiry time in the queue.
@@ -199,34 +199,38 @@ impl SubQueue {
     }
 
     /// Returns the number of messages that have an expiry time.
-    pub(super) fn expiring(&self) -> usize {
+    pub(super) fn expiring_count(&self) -> usize {
         self.expiries().map_or(0, VecDeque::len)
     }
 
     /// Returns the lowest id in the queue.
     pub(super) fn first_id(&self) -> Option<Id> {
-        self.lanes().filter_map(|lane| lane.slots.front()).map(|slot| slot.id).min()
+        self.buckets().filter_map(|lane| lane.slots.front()).map(|slot| slot.id).min()
     }
 
     /// Returns the highest id in the queue.
     pub(super) fn last_id(&self) -> Option<Id> {
-        self.lanes().filter_map(|lane| lane.slots.back()).map(|slot| slot.id).max()
+        self.buckets().filter_map(|lane| lane.slots.back()).map(|slot| slot.id).max()
     }
 
     /// Inserts an entry in order, which is almost always at the end of its priority bucket.
     pub(super) fn insert(&mut self, entry: Entry) {
-        self.insert_expecting(entry, 1);
+        self.insert_with_capacity(entry, 1);
     }
 
     /// Like [`Self::insert`], but reserves space for `count` entries, including this one.
-    pub(super) fn insert_expecting(&mut self, entry: Entry, count: usize) {
+    pub(super) fn insert_with_capacity(&mut self, entry: Entry, count: usize) {
         let Entry { id, expiry_ms, location, packed, priority } = entry;
-        let lane = Lane { slots: VecDeque::new(), priority };
-        let lanes =
-            self.0.get_or_insert_with(|| Box::new(Lanes { first: lane, lower: None, expiries: None }));
-        insert_in_order(&mut lanes.lane(priority).slots, Slot { id, location, packed }, count, |slot| {
-            slot.id
-        });
+        let lane = PriorityBucket { slots: VecDeque::new(), priority };
+        let lanes = self
+            .0
+            .get_or_insert_with(|| Box::new(PriorityBuckets { first: lane, lower: None, expiries: None }));
+        insert_in_order(
+            &mut lanes.bucket_for(priority).slots,
+            Slot { id, location, packed },
+            count,
+            |slot| slot.id,
+        );
         if expiry_ms != 0 {
             let expiries = lanes.expiries.get_or_insert_default();
             insert_in_order(expiries, (id, expiry_ms), 1, |(id, _)| *id);
@@ -235,7 +239,7 @@ impl SubQueue {
 
     /// Returns the message at the head of the queue.
     pub(super) fn first(&self) -> Option<Entry> {
-        let Lanes { first, .. } = self.0.as_deref()?;
+        let PriorityBuckets { first, .. } = self.0.as_deref()?;
         first.slots.front().map(|slot| self.entry(first.priority, slot))
     }
 
@@ -246,8 +250,8 @@ impl SubQueue {
         ahead: &[RangeInclusive<Id>],
         is_skipped: impl Fn(Id) -> bool,
     ) -> Option<Entry> {
-        self.lanes().find_map(|lane| {
-            let mut slots = ahead.iter().flat_map(|ids| lane.within(ids)).chain(&lane.slots);
+        self.buckets().find_map(|lane| {
+            let mut slots = ahead.iter().flat_map(|ids| lane.slots_in_range(ids)).chain(&lane.slots);
             slots.find(|slot| !is_skipped(slot.id)).map(|slot| self.entry(lane.priority, slot))
         })
     }
@@ -258,8 +262,9 @@ impl SubQueue {
         ids: &RangeInclusive<Id>,
         max: usize,
     ) -> impl Iterator<Item = Entry> {
-        self.lanes()
-            .flat_map(move |lane| lane.within(ids).take(max).map(|slot| self.entry(lane.priority, slot)))
+        self.buckets().flat_map(move |lane| {
+            lane.slots_in_range(ids).take(max).map(|slot| self.entry(lane.priority, slot))
+        })
     }
 
     pub(super) fn pop_first(&mut self) -> Option<Entry> {
@@ -272,21 +277,21 @@ impl SubQueue {
 
     /// Removes the oldest message of the lowest priority, among those that were never sent.
     pub(super) fn pop_lowest_priority(&mut self) -> Option<Entry> {
-        let first_unsent = |lane: &Lane| {
+        let first_unsent = |lane: &PriorityBucket| {
             lane.slots.iter().find(|slot| slot.packed >> DELIVERIES_SHIFT == 0).map(|slot| slot.id)
         };
-        let id = self.lanes().filter_map(first_unsent).last()?;
+        let id = self.buckets().filter_map(first_unsent).last()?;
         self.remove(id)
     }
 
     /// Finds a message by id.
     pub(super) fn find(&self, id: Id) -> Option<Entry> {
-        self.lanes().find_map(|lane| lane.position(id).map(|at| self.entry(lane.priority, &lane.slots[at])))
+        self.buckets().find_map(|lane| lane.position(id).map(|at| self.entry(lane.priority, &lane.slots[at])))
     }
 
     /// Updates the location of a message, and returns whether it was found.
     pub(super) fn set_location(&mut self, priority: u8, id: Id, location: Location) -> bool {
-        let lane = self.lanes_mut().find(|lane| lane.priority == priority);
+        let lane = self.buckets_mut().find(|lane| lane.priority == priority);
         let Some((lane, at)) = lane.and_then(|lane| lane.position(id).map(|at| (lane, at))) else {
             return false;
         };
@@ -295,7 +300,7 @@ impl SubQueue {
     }
 
     pub(super) fn remove(&mut self, id: Id) -> Option<Entry> {
-        let found = self.lanes_mut().find_map(|lane| {
+        let found = self.buckets_mut().find_map(|lane| {
             let at = lane.position(id)?;
             lane.slots.remove(at).map(|slot| (lane.priority, slot))
         });
@@ -306,9 +311,9 @@ impl SubQueue {
     }
 
     /// Removes up to `max` expired messages, in id order within each priority.
-    pub(super) fn take_expired(&mut self, wall_ms: u64, max: usize) -> Expired {
-        let Some(lanes) = self.0.as_deref_mut() else { return Expired::default() };
-        let Some(expiries) = lanes.expiries.as_deref_mut() else { return Expired::default() };
+    pub(super) fn take_expired(&mut self, wall_ms: u64, max: usize) -> ExpiredEntries {
+        let Some(lanes) = self.0.as_deref_mut() else { return ExpiredEntries::default() };
+        let Some(expiries) = lanes.expiries.as_deref_mut() else { return ExpiredEntries::default() };
         let mut due: Vec<(Id, u64)> = Vec::new();
         let mut next_expiry_ms: Option<u64> = None;
         expiries.retain(|(id, expiry_ms)| {
@@ -327,13 +332,13 @@ impl SubQueue {
         let mut entries = Vec::with_capacity(due.len());
         if due.len() <= SINGLE_REMOVALS_MAX {
             for (id, expiry_ms) in &due {
-                entries.extend(self.lanes_mut().find_map(|lane| {
+                entries.extend(self.buckets_mut().find_map(|lane| {
                     let slot = lane.position(*id).and_then(|at| lane.slots.remove(at))?;
                     Some(entry(lane.priority, &slot, *expiry_ms))
                 }));
             }
         } else {
-            for lane in self.lanes_mut() {
+            for lane in self.buckets_mut() {
                 let priority = lane.priority;
                 lane.slots.retain(|slot| {
                     let found = due.binary_search_by_key(&slot.id, |(id, _)| *id);
@@ -345,31 +350,31 @@ impl SubQueue {
         if !due.is_empty() {
             self.compact();
         }
-        Expired { entries, next_expiry_ms }
+        ExpiredEntries { entries, next_expiry_ms }
     }
 
     /// Iterates over the entries in delivery order.
     pub(super) fn iter(&self) -> impl Iterator<Item = Entry> {
-        self.lanes().flat_map(|lane| lane.slots.iter().map(|slot| self.entry(lane.priority, slot)))
+        self.buckets().flat_map(|lane| lane.slots.iter().map(|slot| self.entry(lane.priority, slot)))
     }
 
     /// Frees unused capacity.
     pub(super) fn shrink(&mut self) {
-        self.lanes_mut().for_each(|lane| lane.slots.shrink_to_fit());
+        self.buckets_mut().for_each(|lane| lane.slots.shrink_to_fit());
         if let Some(expiries) = self.0.as_deref_mut().and_then(|lanes| lanes.expiries.as_deref_mut()) {
             expiries.shrink_to_fit();
         }
     }
 
-    fn lanes(&self) -> impl Iterator<Item = &Lane> {
+    fn buckets(&self) -> impl Iterator<Item = &PriorityBucket> {
         self.0.iter().flat_map(|lanes| {
             std::iter::once(&lanes.first).chain(lanes.lower.iter().flat_map(|lower| lower.iter()))
         })
     }
 
-    fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
+    fn buckets_mut(&mut self) -> impl Iterator<Item = &mut PriorityBucket> {
         self.0.iter_mut().flat_map(|lanes| {
-            let Lanes { first, lower, .. } = lanes.as_mut();
+            let PriorityBuckets { first, lower, .. } = lanes.as_mut();
             std::iter::once(first).chain(lower.iter_mut().flat_map(|lower| lower.iter_mut()))
         })
     }
@@ -418,15 +423,15 @@ impl SubQueue {
     }
 }
 
-impl Lanes {
+impl PriorityBuckets {
     /// Returns the bucket for a priority, creating it if necessary.
-    fn lane(&mut self, priority: u8) -> &mut Lane {
+    fn bucket_for(&mut self, priority: u8) -> &mut PriorityBucket {
         if priority == self.first.priority {
             return &mut self.first;
         }
         let lower = self.lower.get_or_insert_default();
         if priority > self.first.priority {
-            let old = std::mem::replace(&mut self.first, Lane { slots: VecDeque::new(), priority });
+            let old = std::mem::replace(&mut self.first, PriorityBucket { slots: VecDeque::new(), priority });
             lower.reserve_exact(1);
             lower.insert(0, old);
             return &mut self.first;
@@ -435,7 +440,7 @@ impl Lanes {
             Ok(at) => at,
             Err(at) => {
                 lower.reserve_exact(1);
-                lower.insert(at, Lane { slots: VecDeque::new(), priority });
+                lower.insert(at, PriorityBucket { slots: VecDeque::new(), priority });
                 at
             }
         };

@@ -7,14 +7,14 @@ use std::time::Duration;
 use store::{Batch, Commit, DiskSpace, Id, Position, PreparedUnit, Recovered, RecoveredMessage};
 
 use super::access::TokenDigest;
-use super::clear::Clearing;
+use super::clear::PendingPurge;
 use super::counters::{Counter, Counts, OrphanCounters};
 use super::defer::Delays;
-use super::device::{Flags, InDoubt, number_of};
+use super::device::{Flags, InDoubtMessage, owner_device_number};
 use super::devices::Devices;
 use super::evict::OffloadedQueues;
-use super::expire::Sweep;
-use super::fan_out::Progress;
+use super::expire::ExpirySweep;
+use super::fan_out::FanOutProgress;
 use super::history::{History, TraceEventKind};
 use super::hosted::{HostedSessions, WillId};
 use super::index::Index;
@@ -22,8 +22,8 @@ use super::intake::{REPORTS_TAG, UncommittedMessage};
 use super::login::LoginPeriod;
 use super::park::ParkIndex;
 use super::pending_reports::PendingReports;
-use super::poison::Attempts;
-use super::puts::{CREDIT_MAX, PutHistory, PutWait};
+use super::poison::DeliveryAttempts;
+use super::puts::{CREDIT_MAX, DeferredPut, PutHistory};
 use super::queue::Entry;
 use super::retire::PendingRemovals;
 use super::{Area, AreaSettings, NonPersistent, keys};
@@ -86,18 +86,18 @@ impl Area {
             settings,
             identities: Vec::new(),
             next_number: 1,
-            enrolled: 0,
+            auto_enrolled_count: 0,
             login_period: LoginPeriod::new(now.instant),
-            former_tokens: BTreeMap::new(),
-            ids: BTreeMap::new(),
-            hosted: HostedSessions::default(),
-            retiring: PendingRemovals::new(now.instant),
+            previous_tokens: BTreeMap::new(),
+            bound_ids: BTreeMap::new(),
+            hosted_sessions: HostedSessions::default(),
+            pending_removals: PendingRemovals::new(now.instant),
             limit_state: Default::default(),
             attempts: BTreeMap::new(),
             fan_outs: BTreeMap::new(),
             notices: Default::default(),
             links: BTreeMap::new(),
-            units: BTreeMap::new(),
+            open_units: BTreeMap::new(),
             timers: BTreeSet::new(),
             sessions_issued: 0,
             disk_space: DiskSpace::Enough,
@@ -106,17 +106,17 @@ impl Area {
             last_access_change: None,
             index: Index::default(),
             now: now.instant,
-            sweep: Sweep::new(now, sweep_every),
-            idle_marks: BTreeSet::new(),
-            clearing: BTreeSet::new(),
+            sweep: ExpirySweep::new(now, sweep_every),
+            obsolete_delivery_marks: BTreeSet::new(),
+            purging_devices: BTreeSet::new(),
             offloaded: OffloadedQueues::new(now),
             offload: None,
             delays: Delays::default(),
             moves: Default::default(),
             pending_reports: PendingReports::default(),
-            put_waits: BTreeMap::new(),
+            deferred_puts: BTreeMap::new(),
             parked: ParkIndex::new(now),
-            parked_numbers: BTreeSet::new(),
+            placeholder_numbers: BTreeSet::new(),
             orphan_counters: OrphanCounters::default(),
             deferred_refusals: None,
         };
@@ -127,7 +127,7 @@ impl Area {
         for (key, value) in area_keys().filter(|(key, _)| !key.starts_with(keys::DEVICE)) {
             area.recover_key(key, value, now)?;
         }
-        area.hosted.start_expiry(now.wall_ms);
+        area.hosted_sessions.start_expiry(now.wall_ms);
         area.recover_messages(&recovered.messages, now, batch)?;
         area.adopt_prepared(&recovered.prepared);
         let mut commit = Commit::default();
@@ -148,8 +148,8 @@ impl Area {
         // First count each device's messages, so that its queue is allocated once. No unit is open yet, so
         // `uncommitted` can hold the count.
         for message in messages {
-            let Some(number) = number_of(message.owner) else { continue };
-            self.note_resident(number);
+            let Some(number) = owner_device_number(message.owner) else { continue };
+            self.mark_resident(number);
             if self.pending_reports.locate(message.id, message.place) {
                 continue;
             }
@@ -162,7 +162,7 @@ impl Area {
         let mut in_doubt_devices = BTreeSet::new();
         for message in messages {
             let Some(number) =
-                number_of(message.owner).filter(|_| !self.pending_reports.contains(message.id))
+                owner_device_number(message.owner).filter(|_| !self.pending_reports.contains(message.id))
             else {
                 continue;
             };
@@ -170,7 +170,7 @@ impl Area {
             let count = std::mem::take(&mut device.uncommitted) as usize;
             device.uncommitted = count.saturating_sub(1) as u32;
             let active = device.active.as_deref_mut();
-            let active = active.filter(|active| active.mark.covers(message.priority, message.id));
+            let active = active.filter(|active| active.delivery_mark.covers(message.priority, message.id));
             if discards_non_persistent && !message.persistent && !device.flags.contains(Flags::HELD) {
                 if let Some(active) = active {
                     active.tombstones.insert(message.id);
@@ -195,14 +195,14 @@ impl Area {
             }
             let mut entry = recovered_entry(message);
             self.bytes += u64::from(entry.length());
-            let clearing = device.active.as_deref_mut().and_then(|active| active.clearing.as_deref_mut());
+            let clearing = device.active.as_deref_mut().and_then(|active| active.purge.as_deref_mut());
             if let Some(clearing) = clearing.filter(|clearing| clearing.covers(message.id)) {
                 // Ignore the delivery mark, because the message was waiting when the purge began.
                 clearing.insert(entry);
                 continue;
             }
             let active = device.active.as_deref_mut();
-            let active = active.filter(|active| active.mark.covers(message.priority, message.id));
+            let active = active.filter(|active| active.delivery_mark.covers(message.priority, message.id));
             device.bytes += u64::from(entry.length());
             if let Some(active) = active {
                 // The exact delivery count is unknown, but one is enough to flag the next delivery as a
@@ -210,14 +210,18 @@ impl Area {
                 entry.count_delivery();
                 // The delivery mark records only the time of the last delivery, so the age limit may apply
                 // late, but never early.
-                let age = Duration::from_millis(now.wall_ms.saturating_sub(active.mark.when_ms));
+                let age =
+                    Duration::from_millis(now.wall_ms.saturating_sub(active.delivery_mark.last_delivery_ms));
                 let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
                 let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));
                 in_doubt_devices.insert(number);
-                active.in_doubt.insert(message.id, InDoubt { entry, sent: None, deadline, rejected: None });
+                active.in_doubt.insert(
+                    message.id,
+                    InDoubtMessage { entry, sent_at: None, deadline, reject_reason: None },
+                );
             } else {
                 self.index.on_enqueue(device, entry.expiry_ms);
-                device.queue.insert_expecting(entry, count);
+                device.queue.insert_with_capacity(entry, count);
             }
         }
         self.commit_discarded(discarded, batch);
@@ -228,7 +232,7 @@ impl Area {
             device.queue.shrink();
             self.index.on_resize(0, &device.queue);
             if device.shrink_if_idle() {
-                self.idle_marks.insert(device.number);
+                self.obsolete_delivery_marks.insert(device.number);
             }
         }
         Ok(())
@@ -238,14 +242,14 @@ impl Area {
     fn adopt_prepared(&mut self, prepared: &[PreparedUnit]) {
         for PreparedUnit { unit, messages, .. } in prepared {
             for message in messages {
-                let Some(number) = number_of(message.owner) else { continue };
+                let Some(number) = owner_device_number(message.owner) else { continue };
                 let Some(device) = self.devices.get_mut(number) else { continue };
-                self.index.note_resident(device);
+                self.index.mark_resident(device);
                 let entry = recovered_entry(message);
                 device.uncommitted += 1;
                 device.bytes += u64::from(entry.length());
                 self.bytes += u64::from(entry.length());
-                self.units.entry(*unit).or_default().stored.push(UncommittedMessage { number, entry });
+                self.open_units.entry(*unit).or_default().stored.push(UncommittedMessage { number, entry });
             }
         }
     }
@@ -257,14 +261,14 @@ impl Area {
             .map_err(|error| RecoverError::Value { key: key.to_vec(), error })?;
         let number = device.number;
         if device.flags.contains(Flags::PARKED) {
-            self.parked_numbers.insert(number);
+            self.placeholder_numbers.insert(number);
         } else {
-            self.enrolled += u32::from(!device.flags.contains(Flags::LISTED));
+            self.auto_enrolled_count += u32::from(!device.flags.contains(Flags::LISTED));
         }
         if name.is_class() {
             self.fan_outs.insert(number, None);
         }
-        self.retiring.set(number, device.access.is_retiring());
+        self.pending_removals.set(number, device.access.is_retiring());
         self.next_number = self.next_number.max(number + 1);
         self.devices.insert(device);
         Ok(())
@@ -285,7 +289,7 @@ impl Area {
                 self.next_number = self.next_number.max(number);
                 return Ok(());
             }
-            Some(keys::ENDED_MOVES) => {
+            Some(keys::COMPLETED_MOVES) => {
                 let device = DeviceName::from_stored(&key[2..]).ok_or_else(unknown)?;
                 return self.moves.recover_completed(device, value).map_err(unreadable);
             }
@@ -303,20 +307,25 @@ impl Area {
         let (number, suffix) = keys::parse_numbered(key).ok_or_else(unknown)?;
         let device = self.devices.get_mut(number).ok_or_else(unknown)?;
         match key.get(..2) {
-            Some(keys::MARK) => device.active().mark = keys::decode_mark(value).map_err(unreadable)?,
-            Some(keys::FORMER_TOKEN) => {
-                self.former_tokens.insert(number, value.try_into().map(TokenDigest).map_err(|_| unknown())?);
+            Some(keys::MARK) => {
+                device.active().delivery_mark = keys::decode_delivery_mark(value).map_err(unreadable)?;
+            }
+            Some(keys::PREVIOUS_TOKEN) => {
+                self.previous_tokens
+                    .insert(number, value.try_into().map(TokenDigest).map_err(|_| unknown())?);
             }
             Some(keys::FAN_OUT) => {
-                self.fan_outs.insert(number, Some(Progress::from_bytes(value).ok_or_else(unknown)?));
+                self.fan_outs.insert(number, Some(FanOutProgress::from_bytes(value).ok_or_else(unknown)?));
             }
             Some(keys::RELEASES) => {
-                self.attempts
-                    .insert((number, Id::from_u64(suffix)), Attempts::from_bytes(value).ok_or_else(unknown)?);
+                self.attempts.insert(
+                    (number, Id::from_u64(suffix)),
+                    DeliveryAttempts::from_bytes(value).ok_or_else(unknown)?,
+                );
             }
             Some(keys::MOVE_STATE) => {
                 let role = self.moves.recover_state(number, value).map_err(unreadable)?;
-                device.flags.set(Flags::HELD, role.is_held());
+                device.flags.set(Flags::HELD, role.is_locked_by_move());
             }
             Some(keys::ALIAS) => {
                 self.moves.recover_alias(number, Id::from_u64(suffix), value).map_err(unreadable)?;
@@ -328,32 +337,35 @@ impl Area {
                 let incarnation = u32::try_from(suffix).map_err(|_| unknown())?;
                 let history = PutHistory::from_bytes(value).map_err(unreadable)?;
                 let incarnation = Incarnation(incarnation);
-                self.put_waits.extend(
+                self.deferred_puts.extend(
                     history
-                        .waits()
-                        .map(|(sequence, id)| (id, PutWait { device: number, incarnation, sequence })),
+                        .deferred_puts()
+                        .map(|(sequence, id)| (id, DeferredPut { device: number, incarnation, sequence })),
                 );
                 // The keys are sorted by incarnation, so appending preserves the order.
-                let mut puts = std::mem::take(&mut device.puts).into_vec();
+                let mut puts = std::mem::take(&mut device.put_histories).into_vec();
                 puts.push((incarnation, history));
-                device.puts = puts.into_boxed_slice();
+                device.put_histories = puts.into_boxed_slice();
             }
-            Some(keys::CLEARING) => {
-                let clearing = Clearing::from_bytes(value).map_err(unreadable)?;
-                device.active().clearing = Some(Box::new(clearing));
-                self.clearing.insert(number);
+            Some(keys::PURGE) => {
+                let clearing = PendingPurge::from_bytes(value).map_err(unreadable)?;
+                device.active().purge = Some(Box::new(clearing));
+                self.purging_devices.insert(number);
             }
             Some(keys::PARKED) => {
                 let since_ms = value.try_into().map(u64::from_be_bytes).map_err(|_| unknown())?;
                 self.parked.add(number, Id::from_u64(suffix), since_ms);
             }
-            Some(keys::ID) => _ = self.ids.insert(number, keys::decode_id(value).ok_or_else(unknown)?),
+            Some(keys::ID) => _ = self.bound_ids.insert(number, keys::decode_id(value).ok_or_else(unknown)?),
             Some(keys::SESSION | keys::CLAIM | keys::CORRELATION) => {
-                let session = self.hosted.sessions.entry(number).or_default();
+                let session = self.hosted_sessions.sessions.entry(number).or_default();
                 session.recover(key, suffix, value).map_err(unreadable)?;
             }
             Some(keys::WILL) => {
-                self.hosted.wills.recover(WillId(number, suffix), value, now.wall_ms).ok_or_else(unknown)?;
+                self.hosted_sessions
+                    .wills
+                    .recover(WillId(number, suffix), value, now.wall_ms)
+                    .ok_or_else(unknown)?;
             }
             Some(keys::TOMBSTONE) => {
                 device.active().tombstones.insert(Id::from_u64(suffix));

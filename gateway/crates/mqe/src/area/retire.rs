@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The handling of a device's messages when it is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Removal {
+pub enum RemovalMode {
     /// Refuse the removal if the device has messages.
     Refuse,
     /// Wait until the device has fetched its messages.
@@ -63,7 +63,7 @@ impl Area {
         &mut self,
         now: Now,
         device: &DeviceName,
-        mode: Removal,
+        mode: RemovalMode,
         force: bool,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
@@ -71,7 +71,7 @@ impl Area {
         let Some(access) = self.may_retire(device, mode, force)? else {
             return self.remove_device(device, batch, out).map(|()| true);
         };
-        let number = self.deletable_number(device)?;
+        let number = self.deletable_device_number(device)?;
         if self.moves.role(number) == Role::Away {
             // The messages that were not forwarded to the other gateway are removed here.
             let state = self.devices.get(number).map(Device::access_state).unwrap_or_default();
@@ -88,41 +88,43 @@ impl Area {
     pub fn may_retire(
         &self,
         device: &DeviceName,
-        mode: Removal,
+        mode: RemovalMode,
         force: bool,
     ) -> Result<Option<Access>, OnboardError> {
-        let (number, device) = (self.deletable_number(device)?, *device);
+        let (number, device) = (self.deletable_device_number(device)?, *device);
         let found = self.devices.get(number).ok_or(OnboardError::Unknown { device })?;
-        let (state, in_doubt) = (found.access_state(), found.in_doubt());
-        let messages = found.messages() + found.clearing() + self.offloaded.count(number);
+        let (state, in_doubt) = (found.access_state(), found.in_doubt_count());
+        let messages = found.message_count() + found.purging_count() + self.offloaded.count(number);
         match (mode, self.moves.view(number).filter(|view| view.role == Role::Away)) {
             _ if messages == 0 => Ok(None),
-            (Removal::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
-            (Removal::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
-            (Removal::Drain, None) if state.paused || !state.access.may_connect() => {
+            (RemovalMode::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
+            (RemovalMode::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
+            (RemovalMode::Drain, None) if state.paused || !state.access.may_connect() => {
                 Err(OnboardError::CannotDrain { device })
             }
-            (Removal::Drain, None) => Ok(Some(Access::Draining)),
+            (RemovalMode::Drain, None) => Ok(Some(Access::Draining)),
             _ if in_doubt > 0 && !force => Err(OnboardError::InDoubt { device, messages: in_doubt }),
-            (Removal::Return, _) => Ok(Some(Access::Returning)),
-            (Removal::Purge, _) => Ok(Some(Access::Purging)),
+            (RemovalMode::Return, _) => Ok(Some(Access::Returning)),
+            (RemovalMode::Purge, _) => Ok(Some(Access::Purging)),
         }
     }
 
     /// Performs the next step of the removals in progress.
     pub(super) fn continue_removals(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<AreaEffect>) {
-        if self.retiring.next_check().is_none_or(|at| at > now.instant) {
+        if self.pending_removals.next_check().is_none_or(|at| at > now.instant) {
             return;
         }
         let mut left = STEP_MAX;
-        while let Some(number) = self.retiring.numbers.range(self.retiring.cursor..).next().copied() {
+        while let Some(number) =
+            self.pending_removals.numbers.range(self.pending_removals.cursor..).next().copied()
+        {
             left = left.saturating_sub(1 + self.removal_step(number, left, now, batch, out));
             if left == 0 {
                 return;
             }
-            self.retiring.cursor = number + 1;
+            self.pending_removals.cursor = number + 1;
         }
-        (self.retiring.cursor, self.retiring.next) = (0, now.instant + CHECK_INTERVAL);
+        (self.pending_removals.cursor, self.pending_removals.next) = (0, now.instant + CHECK_INTERVAL);
     }
 
     /// Removes up to `max` messages, and the device itself if none remain. Returns the number of messages

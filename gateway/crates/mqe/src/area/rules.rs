@@ -30,7 +30,7 @@ impl Area {
         let [old, new] =
             [self.classes(), &rules.classes].map(|classes| classes.named.iter().map(|class| &class.pattern));
         if old.ne(new) {
-            self.devices.regroup(&rules.classes, |number| self.offloaded.count(number));
+            self.devices.recompute_usage(&rules.classes, |number| self.offloaded.count(number));
         }
         self.settings = self.settings.clone().with_rules(rules);
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use store::{Batch, Commit, Id, Position};
 
 use super::counters::Counter;
-use super::device::{Flags, InDoubt, Link};
+use super::device::{Flags, InDoubtMessage, Link};
 use super::history::TraceEventKind;
 use super::onboard::EnrolError;
 use super::{Area, AreaEffect, Credential, NoticeKind, keys};
@@ -65,7 +65,8 @@ impl Area {
         {
             return;
         }
-        let (id, join) = self.hosted.introduced.remove(&conn).unwrap_or((hello.device.into(), None));
+        let (id, join) =
+            self.hosted_sessions.pending_logins.remove(&conn).unwrap_or((hello.device.into(), None));
         if self.bind_id(id, batch) != Ok(true) {
             let text = format!("the id {id} has the MQ name {}, which belongs to another id", hello.device);
             return refuse(conn, request, ErrorCode::UNKNOWN_DEVICE, text, out);
@@ -159,11 +160,11 @@ impl Area {
             incarnation,
             resumed: false,
             protocol,
-            suspect: None,
-            get: None,
-            busy: None,
+            suspected_poison: None,
+            waiting_get: None,
+            busy_sequence: None,
             puts_in_flight: 0,
-            put_waits: BTreeMap::new(),
+            deferred_puts: BTreeMap::new(),
             last_change,
         });
         let waiting = u32::try_from(device.available_count()).unwrap_or(u32::MAX);
@@ -234,7 +235,7 @@ impl Area {
         let local = self.local_uids(number);
         let mut ended = 0;
         for uid in stored {
-            ended += u32::from(self.settle(number, local.get(uid).unwrap_or(uid), &mut commit));
+            ended += u32::from(self.complete_delivery(number, local.get(uid).unwrap_or(uid), &mut commit));
         }
         self.prune_attempts(number, usize::MAX, &mut commit);
         // Process refusals before the delivery mark is cleared, because the mark shows which of the messages
@@ -258,26 +259,27 @@ impl Area {
         }
 
         self.dead_letter_exhausted(number, &mut commit);
-        let had_slots = self.yield_to_native(number, &mut commit);
+        let had_slots = self.switch_to_native_protocol(number, &mut commit);
 
         let Some(device) = self.devices.get_mut(number) else { return };
         let active = device.active();
         let tombstones = std::mem::take(&mut active.tombstones);
-        let (rejected, unsettled): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut active.in_doubt).into_iter().partition(|(_, doubt)| doubt.rejected.is_some());
+        let (rejected, unsettled): (Vec<_>, Vec<_>) = std::mem::take(&mut active.in_doubt)
+            .into_iter()
+            .partition(|(_, doubt)| doubt.reject_reason.is_some());
         active.in_doubt = rejected.into_iter().collect();
-        let had_mark = !std::mem::take(&mut active.mark.orders).is_empty();
-        active.mark.except.clear();
+        let had_mark = !std::mem::take(&mut active.delivery_mark.highest_by_priority).is_empty();
+        active.delivery_mark.unsent_ids.clear();
         // Rejected messages stay in doubt until they are dead-lettered, even after a crash.
         let remaining: Vec<_> =
             active.in_doubt.iter().map(|(id, doubt)| (doubt.entry.priority, *id)).collect();
         for (priority, id) in remaining {
-            active.mark.raise(priority, id);
+            active.delivery_mark.raise(priority, id);
         }
-        if !active.mark.orders.is_empty() {
-            commit.set(keys::mark(number), keys::encode_mark(&active.mark));
+        if !active.delivery_mark.highest_by_priority.is_empty() {
+            commit.set(keys::delivery_mark(number), keys::encode_delivery_mark(&active.delivery_mark));
         } else if had_mark {
-            commit.remove(keys::mark(number));
+            commit.remove(keys::delivery_mark(number));
         }
         for id in &tombstones {
             commit.remove(keys::tombstone(number, *id));
@@ -285,7 +287,7 @@ impl Area {
         if !tombstones.is_empty() {
             device.count(Counter::Late, tombstones.len() as u64);
         }
-        self.keep_time_in_doubt(number, &unsettled, false);
+        self.save_in_doubt_timeouts(number, &unsettled, false);
         self.requeue(number, unsettled, is_new_store || had_slots);
         self.finish_resume_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
@@ -297,7 +299,7 @@ impl Area {
     }
 
     /// Requeues messages that were in doubt, and reports them if the device's previous store may have them.
-    pub(super) fn requeue(&mut self, number: u32, unsettled: Vec<(Id, InDoubt)>, is_new_store: bool) {
+    pub(super) fn requeue(&mut self, number: u32, unsettled: Vec<(Id, InDoubtMessage)>, is_new_store: bool) {
         let Some(device) = self.devices.get_mut(number) else { return };
         if is_new_store && !unsettled.is_empty() {
             device.count(Counter::PossiblyBoth, unsettled.len() as u64);
@@ -317,8 +319,8 @@ impl Area {
     /// Handles a closed connection. The messages sent on it stay in doubt.
     pub fn closed(&mut self, conn: ConnId) {
         self.offloaded.on_close(conn);
-        self.hosted.introduced.remove(&conn);
-        self.hosted.joined.remove(&conn);
+        self.hosted_sessions.pending_logins.remove(&conn);
+        self.hosted_sessions.opened_sessions.remove(&conn);
         let Some(number) = self.links.remove(&conn) else { return };
         self.last_seen.record(number, self.history.now_ms);
         let Some(device) = self.devices.get_mut(number) else { return };

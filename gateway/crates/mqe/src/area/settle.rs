@@ -5,7 +5,7 @@ use mq_wire::Reason;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::device::InDoubt;
+use super::device::InDoubtMessage;
 use super::history::{Completion, TraceEventKind};
 use super::queue::Entry;
 use super::{Area, AreaEffect, OnboardError, keys};
@@ -27,7 +27,7 @@ impl Area {
         self.now = now.instant;
         let Some(number) = self.require_resumed(conn, request, out) else { return };
         let mut commit = Commit::default();
-        let ended = uids.iter().map(|uid| u32::from(self.settle(number, uid, &mut commit))).sum();
+        let ended = uids.iter().map(|uid| u32::from(self.complete_delivery(number, uid, &mut commit))).sum();
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
         let needs = Some(device.last_change());
@@ -76,13 +76,13 @@ impl Area {
         let Some(number) = self.devices.number(device) else { return false };
         let Some(device) = self.devices.get_mut(number) else { return false };
         let Some(active) = &mut device.active else { return false };
-        if active.in_doubt.get(&uid.id).is_none_or(|found| found.rejected.is_none()) {
+        if active.in_doubt.get(&uid.id).is_none_or(|found| found.reject_reason.is_none()) {
             return false;
         }
         let Some(found) = active.in_doubt.remove(&uid.id) else { return false };
         self.bytes -= u64::from(found.entry.length());
         self.history.record_completion(Completion {
-            reason: found.rejected,
+            reason: found.reject_reason,
             ..device.delete_message(&found.entry, Counter::Rejected, commit)
         });
         device.commit_counters(commit);
@@ -126,8 +126,8 @@ impl Area {
         }
         self.count_release(number, uid.id, true, commit);
         if let Some(device) = self.devices.get_mut(number)
-            && device.active().in_doubt.get(&uid.id).is_some_and(|doubt| doubt.rejected.is_none())
-            && let Some(InDoubt { entry, .. }) = device.active().in_doubt.remove(&uid.id)
+            && device.active().in_doubt.get(&uid.id).is_some_and(|doubt| doubt.reject_reason.is_none())
+            && let Some(InDoubtMessage { entry, .. }) = device.active().in_doubt.remove(&uid.id)
         {
             device.enqueue(entry, &mut self.index);
             self.history.record(number, entry.id, TraceEventKind::WaitsAgain);
@@ -143,12 +143,12 @@ impl Area {
         uid: Uid,
         batch: &mut Batch,
     ) -> Result<bool, OnboardError> {
-        let number = self.served_number(device)?;
+        let number = self.served_device_number(device)?;
         Ok(self.force_remove(number, &[uid.id], false, now, batch) > 0)
     }
 
     /// Completes a message that the device has stored durably. Returns whether there was such a message.
-    pub(super) fn settle(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
+    pub(super) fn complete_delivery(&mut self, number: u32, uid: &Uid, commit: &mut Commit) -> bool {
         if self.handle_stale_uid(number, uid, commit) {
             return false;
         }
@@ -157,7 +157,7 @@ impl Area {
             doubt.entry
         } else {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
-            if !device.active().mark.covers(priority, uid.id) {
+            if !device.active().delivery_mark.covers(priority, uid.id) {
                 // This message was never sent, so the confirm is for another store's message with the same
                 // id, and must not delete this one.
                 device.count(Counter::Strange, 1);
@@ -189,7 +189,7 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return false };
         if !device.active().in_doubt.contains_key(&uid.id) {
             let Some(Entry { priority, .. }) = device.find(uid.id) else { return false };
-            if !device.active().mark.covers(priority, uid.id) {
+            if !device.active().delivery_mark.covers(priority, uid.id) {
                 device.count(Counter::Strange, 1);
                 return false;
             }
@@ -197,14 +197,14 @@ impl Area {
             device
                 .active()
                 .in_doubt
-                .insert(uid.id, InDoubt { entry, sent: None, deadline: None, rejected: None });
+                .insert(uid.id, InDoubtMessage { entry, sent_at: None, deadline: None, reject_reason: None });
         }
         let name = device.name;
         if let Some(doubt) = device.active().in_doubt.get_mut(&uid.id) {
             // Request the dead letter even for a repeated rejection, because the first attempt may have
             // failed. If it succeeded, the second finds the message gone.
-            doubt.rejected = Some(reason);
-            doubt.sent = Some(self.now);
+            doubt.reject_reason = Some(reason);
+            doubt.sent_at = Some(self.now);
             let place = doubt.entry.location;
             dead_letters.push(AreaEffect::DeadLetter { device: name, uid: *uid, place, reason });
         }

@@ -35,7 +35,7 @@ impl ArrivalTimes {
             self.samples.insert(id, now_ms);
             self.unsaved.push(id);
             if self.samples.len() >= SAMPLES_MAX {
-                self.thin_out(now_ms);
+                self.downsample(now_ms);
             }
         }
     }
@@ -61,7 +61,7 @@ impl ArrivalTimes {
         Some(())
     }
 
-    fn thin_out(&mut self, now_ms: u64) {
+    fn downsample(&mut self, now_ms: u64) {
         let samples: Vec<(Id, u64)> = self.samples.iter().map(|(id, at_ms)| (*id, *at_ms)).collect();
         let mut kept_ms = samples[0].1;
         for (&(id, at_ms), &(_, until_ms)) in samples[1..].iter().zip(&samples[2..]) {

@@ -21,7 +21,7 @@ pub struct Usage {
 
 impl Usage {
     fn for_device(device: &Device) -> Self {
-        let messages = (device.messages() + device.clearing()) as u64;
+        let messages = (device.message_count() + device.purging_count()) as u64;
         Self {
             devices: u64::from(device.is_known() && !device.flags.contains(Flags::HELD)),
             messages,

@@ -25,7 +25,7 @@ pub struct DeviceView {
     pub moving: Option<MoveView>,
     /// The number of waiting messages.
     pub waiting: usize,
-    /// The number of messages, waiting or being purged, whose entries are offloaded (see [`Area::warm`]).
+    /// The number of messages, waiting or being purged, whose entries are offloaded (see [`Area::ensure_loaded`]).
     pub away: usize,
     /// The number of messages that were sent and are not settled yet.
     pub in_doubt: usize,
@@ -97,7 +97,7 @@ pub struct MessageView {
 impl Area {
     /// Returns the number of known devices.
     pub fn device_count(&self) -> usize {
-        self.devices.len() - self.parked_numbers.len() - self.fan_outs.len()
+        self.devices.len() - self.placeholder_numbers.len() - self.fan_outs.len()
     }
 
     /// Returns the total size of all messages.
@@ -107,7 +107,7 @@ impl Area {
 
     /// Iterates in name order over the devices whose names sort after `after`.
     pub fn devices<'a>(&'a self, after: Option<&DeviceName>) -> impl Iterator<Item = DeviceView> + use<'a> {
-        let known = self.devices.after(after).filter(|device| device.is_known());
+        let known = self.devices.iter_after(after).filter(|device| device.is_known());
         known.map(|device| self.view(device))
     }
 
@@ -129,7 +129,7 @@ impl Area {
     }
 
     /// Iterates over a device's messages: first those in doubt, by id, then the waiting ones in delivery
-    /// order. Offloaded messages are omitted (see [`Area::warm`]).
+    /// order. Offloaded messages are omitted (see [`Area::ensure_loaded`]).
     pub fn messages<'a>(
         &'a self,
         name: &DeviceName,
@@ -147,7 +147,8 @@ impl Area {
         let device = device.ok_or(OnboardError::Unknown { device: *name })?;
         let number = device.number;
         let doubt = device.active.iter().flat_map(|active| active.in_doubt.values()).map(|doubt| {
-            let state = if doubt.rejected.is_some() { MessageState::Rejected } else { MessageState::InDoubt };
+            let state =
+                if doubt.reject_reason.is_some() { MessageState::Rejected } else { MessageState::InDoubt };
             (doubt.entry, state)
         });
         let waiting = device.queue.iter().map(move |entry| {
@@ -181,12 +182,12 @@ impl Area {
 
     /// Iterates over the names that sort after `after`, including those with parked messages. Each is paired
     /// with whether it has message `id` in memory.
-    pub fn holders<'a>(
+    pub fn scan_devices_for_message<'a>(
         &'a self,
         id: Id,
         after: Option<&DeviceName>,
     ) -> impl Iterator<Item = (DeviceName, bool)> + use<'a> {
-        self.devices.after(after).map(move |device| {
+        self.devices.iter_after(after).map(move |device| {
             let in_doubt = device.active.as_ref().is_some_and(|active| active.in_doubt.contains_key(&id));
             (device.name, in_doubt || device.queue.find(id).is_some())
         })
@@ -202,14 +203,14 @@ impl Area {
         DeviceView {
             name: device.name,
             listed: device.flags.contains(Flags::LISTED),
-            class: self.classes().of(&device.name).map(|class| class.name.clone()),
+            class: self.classes().class_for(&device.name).map(|class| class.name.clone()),
             standing: device.access_state(),
-            rotating: self.former_tokens.contains_key(&device.number),
-            waiting: device.queue.len() + self.offloaded.waiting(device.number),
+            rotating: self.previous_tokens.contains_key(&device.number),
+            waiting: device.queue.len() + self.offloaded.waiting_count(device.number),
             away: self.offloaded.count(device.number),
-            in_doubt: device.in_doubt(),
+            in_doubt: device.in_doubt_count(),
             arriving: device.uncommitted as usize,
-            clearing: device.clearing() + self.offloaded.clearing(device.number),
+            clearing: device.purging_count() + self.offloaded.purging_count(device.number),
             tombstones: device.active.as_ref().map_or(0, |active| active.tombstones.len())
                 + self.moves.tombstones(device.number),
             moving: self.moves.view(device.number),
@@ -220,8 +221,8 @@ impl Area {
                 .link()
                 .map(|_| self.history.now_ms)
                 .or_else(|| self.last_seen.get(device.number)),
-            asking: device.link().is_some_and(|link| link.get.is_some()),
-            in_doubt_full: device.in_doubt() >= self.settings.in_doubt_max as usize,
+            asking: device.link().is_some_and(|link| link.waiting_get.is_some()),
+            in_doubt_full: device.in_doubt_count() >= self.settings.in_doubt_max as usize,
             session: device.link().map(|link| (link.conn, link.session)),
             resumed: device.link().is_some_and(|link| link.resumed),
             incarnation: device.active_incarnation,

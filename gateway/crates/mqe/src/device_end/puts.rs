@@ -14,21 +14,21 @@ impl Device {
         if self.busy_until.is_some() {
             return;
         }
-        let open = self.state.outbox.keys().next().into_iter().chain(self.settling.first()).min();
+        let open = self.state.outbox.keys().next().into_iter().chain(self.unpersisted_outcomes.first()).min();
         let Some(lowest) = open.copied() else { return };
         let limit = Sequence(lowest.0.saturating_add(u64::from(self.limits.put_credit)));
         loop {
-            let next = Sequence(self.sent.0.saturating_add(1));
+            let next = Sequence(self.highest_sent.0.saturating_add(1));
             if next >= limit {
                 return;
             }
             let Some((sequence, put)) = self.state.outbox.range(next..limit).next() else { return };
-            if self.unwritten.contains(sequence) {
+            if self.unpersisted_puts.contains(sequence) {
                 return;
             }
             let OutboxPut { queue, queue_manager, envelope, payload } = put.clone();
             let sequence = *sequence;
-            self.sent = sequence;
+            self.highest_sent = sequence;
             let put = |envelope, payload| Put { sequence, queue, queue_manager, envelope, payload };
             let Some(parts) = self.part_splitter.split(&sequence, &envelope, &payload) else {
                 self.send(now, &Frame::Put(put(envelope, payload)));
@@ -43,7 +43,7 @@ impl Device {
     pub(super) fn handle_put_answer(&mut self, now: Instant, sequence: Sequence, outcome: PutOutcome) {
         if let PutOutcome::Busy(retry_after_ms) = outcome {
             if self.state.outbox.contains_key(&sequence) {
-                self.sent = self.sent.min(Sequence(sequence.0.saturating_sub(1)));
+                self.highest_sent = self.highest_sent.min(Sequence(sequence.0.saturating_sub(1)));
                 let until = now + Duration::from_millis(u64::from(retry_after_ms.max(1)));
                 self.busy_until = Some(self.busy_until.map_or(until, |busy| busy.max(until)));
             }
@@ -52,8 +52,8 @@ impl Device {
         if self.state.outbox.contains_key(&sequence) {
             let record = DeviceRecord::PutDecided { sequence };
             self.state.apply(&record);
-            self.settling.insert(sequence);
-            self.persist(vec![record], PersistPurpose::Decided(sequence));
+            self.unpersisted_outcomes.insert(sequence);
+            self.persist(vec![record], PersistPurpose::PutOutcome(sequence));
             self.actions.push_back(Action::PutDecided { sequence, outcome });
         }
     }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::fields::{Fields, Value};
 use crate::message::ENVELOPE_BYTES_MAX;
-use crate::parts::Span;
+use crate::parts::PartSpan;
 use crate::wire::{Cursor, DecodeErrorKind};
 use crate::{DecodeError, DeviceId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
@@ -154,7 +154,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
         0x06 => Frame::Release(Uid::read(cursor)?),
         0x07 => Frame::Put(decode_put(bytes, cursor)?),
         0x08 => Frame::Ping,
-        0x09 => Frame::PutPart(Span::read(cursor)?, decode_put(bytes, cursor)?),
+        0x09 => Frame::PutPart(PartSpan::read(cursor)?, decode_put(bytes, cursor)?),
         0x0A => Frame::Defer { uid: Uid::read(cursor)?, delay_ms: cursor.u32("DEFER.delay")? },
         0x20 => {
             Frame::Peer { gateway: cursor.gateway_name("PEER.gateway")?, nonce: cursor.array("PEER.nonce")? }
@@ -162,7 +162,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<(RequestId, Decoded), DecodeError>
         0x81 => decode_welcome(cursor)?,
         0x82 => Frame::Resumed { ended: cursor.u32("RESUMED.ended")? },
         0x83 | 0x8B => {
-            let span = (code == 0x8B).then(|| Span::read(cursor)).transpose()?;
+            let span = (code == 0x8B).then(|| PartSpan::read(cursor)).transpose()?;
             let uid = Uid::read(cursor)?;
             let deliveries = cursor.u8("MESSAGE.deliveries")?;
             let resent = cursor.u8("MESSAGE.flags")? & 1 != 0;

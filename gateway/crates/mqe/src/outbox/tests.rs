@@ -173,7 +173,7 @@ fn sync_message_resolves_disconnect_at_any_step() {
         found.sort();
         assert_eq!(found.len(), 5);
         world.crash();
-        assert_eq!(world.outbox.depth(HQ), Depth::default(), "stage {stage} crash {crash}");
+        assert_eq!(world.outbox.depth(HQ), OutboxDepth::default(), "stage {stage} crash {crash}");
     }
 }
 

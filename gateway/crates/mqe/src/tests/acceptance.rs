@@ -11,10 +11,10 @@ use crate::{ConnId, RequestId};
 /// outbox. Returns `false` if there is none.
 fn step(pair: &mut Pair, conn: ConnId) -> bool {
     let link = &pair.links[&conn];
-    if !link.up.is_empty() {
-        pair.carry_to_gateway(conn, 9);
-    } else if !link.down.is_empty() {
-        pair.carry_to_device(conn, 9);
+    if !link.to_gateway.is_empty() {
+        pair.transmit_to_gateway(conn, 9);
+    } else if !link.to_device.is_empty() {
+        pair.transmit_to_device(conn, 9);
     } else if !pair.device_sync(0) && !pair.sync() {
         if pair.area.puts_waiting() == 0 {
             return false;
@@ -45,7 +45,7 @@ fn fault_at_any_step_leaves_one_copy() {
             pair.enqueue_all(1..=5);
             pair.put(0, 11);
             pair.put(0, 12);
-            pair.settle();
+            pair.run_until_idle();
             let conn = pair.connect(0);
             if !(0..steps).all(|_| step(&mut pair, conn)) {
                 assert!(steps > 100, "{steps}");
@@ -53,11 +53,14 @@ fn fault_at_any_step_leaves_one_copy() {
             }
             faults[kind](&mut pair, conn);
             pair.close_at_device(0);
-            pair.settle();
+            pair.run_until_idle();
             let conn = pair.connect(0);
             while step(&mut pair, conn) {}
-            let found =
-                (pair.received(0), pair.in_mq(), pair.counters([Counter::Delivered, Counter::PutTaken]));
+            let found = (
+                pair.received(0),
+                pair.messages_in_mq(),
+                pair.counters([Counter::Delivered, Counter::PutTaken]),
+            );
             assert_eq!(
                 found,
                 (vec![1, 2, 3, 4, 5], vec![11, 12], [5, 2]),
@@ -74,9 +77,9 @@ fn newest_device_with_duplicate_name_wins() {
     pair.reconnect(Decision::Hold);
     let twin = pair.add_device(0);
     pair.connect(twin);
-    pair.settle();
+    pair.run_until_idle();
     pair.enqueue(2, 0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.close_code(0), pair.devices[0].undecided.len()), (Some(ErrorCode::FENCED), 1));
     let notice = pair.area.take_notices().find(|notice| notice.kind == NoticeKind::PossiblyBoth).unwrap();
     assert!(notice.text.ends_with(&format!(": {}", unconfirmed.id)), "{notice:?}");
@@ -95,7 +98,7 @@ fn device_cannot_access_other_devices_messages() {
     pair.reconnect(Decision::Hold);
     let (before, other) = (pair.view(), pair.add_device(1));
     let conn = pair.connect(other);
-    pair.settle();
+    pair.run_until_idle();
     let mut responses = |uid| {
         let (request, mut out) = (RequestId(9), Vec::new());
         pair.turn(|area, now, batch, _| {
@@ -137,7 +140,7 @@ fn reject_frees_capacity_and_defer_redelivers() {
         }
     }
     pair.run_device(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.dead_letters(), pair.enqueue_all(11..=14)), (3, 1));
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);

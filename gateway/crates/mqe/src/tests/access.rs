@@ -3,10 +3,10 @@
 use mq_wire::Reason;
 
 use super::pair::{Decision, Pair, device_name};
-use crate::area::{Access, Counter, OnboardError, PendingReport, Removal};
+use crate::area::{Access, Counter, OnboardError, PendingReport, RemovalMode};
 use crate::frame::ErrorCode;
 
-fn retire(pair: &mut Pair, mode: Removal, force: bool) -> Result<bool, OnboardError> {
+fn retire(pair: &mut Pair, mode: RemovalMode, force: bool) -> Result<bool, OnboardError> {
     let removed =
         pair.turn(|area, now, batch, out| area.retire(now, &device_name(0), mode, force, batch, out));
     pair.sync_all();
@@ -24,10 +24,10 @@ fn paused_device_can_put_but_not_receive() {
     pair.enqueue(2, 0);
     pair.put(0, 7);
     pair.run_for(1);
-    assert_eq!((pair.received(0), pair.in_mq()), (vec![], vec![7]));
-    assert!(matches!(retire(&mut pair, Removal::Drain, false), Err(OnboardError::CannotDrain { .. })));
+    assert_eq!((pair.received(0), pair.messages_in_mq()), (vec![], vec![7]));
+    assert!(matches!(retire(&mut pair, RemovalMode::Drain, false), Err(OnboardError::CannotDrain { .. })));
     pair.turn(|area, now, batch, out| area.set_paused(now, &device_name(0), false, batch, out)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1, 2]);
 }
 
@@ -38,7 +38,7 @@ fn disabling_disconnects_and_keeps_or_refuses_messages() {
         pair.enqueue(1, 0);
         pair.reconnect(Decision::Hold);
         pair.turn(|area, _, batch, out| area.set_access(&device_name(0), access, batch, out)).unwrap();
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!(pair.close_code(0), Some(ErrorCode::DISABLED));
         pair.crash_gateway();
         pair.enqueue_all(2..=2);
@@ -54,7 +54,7 @@ fn disabling_disconnects_and_keeps_or_refuses_messages() {
 #[test]
 fn long_removal_resumes_after_crash() {
     for (mode, counter, dead_letters) in
-        [(Removal::Return, Counter::Returned, 1_196), (Removal::Purge, Counter::Purged, 0)]
+        [(RemovalMode::Return, Counter::Returned, 1_196), (RemovalMode::Purge, Counter::Purged, 0)]
     {
         let mut pair = Pair::new();
         pair.enqueue_all(0..1_200);
@@ -86,7 +86,7 @@ fn removal_loads_offloaded_entries() {
     let mut pair = Pair::with(|settings| settings.index_bytes_max = 0).with_offloading();
     pair.enqueue_all(0..3);
     (0..2).for_each(|_| pair.run_for(1));
-    assert_eq!((pair.view().away, retire(&mut pair, Removal::Purge, false)), (3, Ok(false)));
+    assert_eq!((pair.view().away, retire(&mut pair, RemovalMode::Purge, false)), (3, Ok(false)));
     pair.gateway_timeout();
     (0..2).for_each(|_| pair.run_for(1));
     assert_eq!((pair.area.device_count(), pair.area.unknown_counters().get(Counter::Purged)), (0, 3));

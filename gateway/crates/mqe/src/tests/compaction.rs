@@ -1,7 +1,7 @@
 //! Tests that compaction can relocate messages that are waiting, in doubt or in an uncommitted unit, and that
 //! their deletions use the new location. The simulated disk checks the location of every deletion.
 
-use store::{Commit, Id, Location, Moved, OwnerId};
+use store::{Commit, Id, Location, MovedMessage, OwnerId};
 
 use super::pair::{Decision, Pair, device_name, message};
 use super::to_device::connect_until_get;
@@ -29,7 +29,7 @@ fn relocates_waiting_and_in_doubt_messages() {
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);
     pair.run_device(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 6);
     assert_eq!(pair.ledger.check(&[], true), []);
 }
@@ -62,7 +62,7 @@ fn relocates_messages_of_open_unit() {
             }
         });
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         let mut received = pair.received(0);
         received.sort_unstable();
         assert_eq!(received, if commit { vec![1, 2, 3] } else { vec![] });
@@ -79,7 +79,7 @@ fn ignores_relocation_of_unknown_message() {
     for (id, owner) in
         [(view.id, OwnerId(7)), (view.id, OwnerId(1 << 63 | 77)), (Id::new(77, 7), OwnerId(1 << 63 | 1))]
     {
-        assert!(pair.area.moved(&Moved { id, owner, order: id.as_u64(), priority: 0, from, to }));
+        assert!(pair.area.moved(&MovedMessage { id, owner, order: id.as_u64(), priority: 0, from, to }));
     }
     assert_eq!(locations(&pair), [from]);
 }

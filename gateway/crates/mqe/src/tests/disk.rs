@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use store::{
-    Batch, Commit, Deletion, Id, Location, Moved, Op, OwnerId, Position, PreparedUnit, Recovered,
+    Batch, Commit, Deletion, Id, Location, MovedMessage, Op, OwnerId, Position, PreparedUnit, Recovered,
     RecoveredMessage, UnitId,
 };
 
 #[derive(Debug, Default, Clone)]
 pub(super) struct Disk {
     batches: u32,
-    pending: VecDeque<(Position, Vec<Op>, Vec<Moved>)>,
+    pending: VecDeque<(Position, Vec<Op>, Vec<MovedMessage>)>,
     durable: Position,
-    keyed: BTreeMap<Vec<u8>, Bytes>,
+    key_values: BTreeMap<Vec<u8>, Bytes>,
     messages: BTreeMap<Id, RecoveredMessage>,
     units: BTreeMap<UnitId, Vec<RecoveredMessage>>,
     /// The prepared units, which survive a crash, with the note that was stored for each.
@@ -25,7 +25,7 @@ pub(super) struct Disk {
     /// Previous locations of relocated messages that the `Area` still refers to.
     old_locations: BTreeMap<Id, Vec<Location>>,
     /// The relocations in the open batch.
-    relocations: Vec<Moved>,
+    relocations: Vec<MovedMessage>,
     relocation_count: u32,
 }
 
@@ -64,14 +64,14 @@ impl Disk {
     }
 
     /// Returns the messages that compaction may relocate: those that are durable and not deleted.
-    pub(super) fn movable(&self) -> Vec<Id> {
+    pub(super) fn relocatable_ids(&self) -> Vec<Id> {
         let uncommitted = self.units.values().flatten().map(|message| message.id);
         let committed = self.messages.keys().copied();
         uncommitted.chain(committed).filter(|id| self.locations.contains_key(id)).collect()
     }
 
     /// Records whether the `Area` still refers to a relocated message's old location.
-    pub(super) fn record_old_location(&mut self, moved: &Moved, kept: bool) {
+    pub(super) fn record_old_location(&mut self, moved: &MovedMessage, kept: bool) {
         if kept {
             self.old_locations.entry(moved.id).or_default().push(moved.from);
         } else {
@@ -80,7 +80,7 @@ impl Disk {
     }
 
     /// Relocates a movable message as part of the open batch. The caller must notify the `Area`.
-    pub(super) fn relocate(&mut self, id: Id) -> Moved {
+    pub(super) fn relocate(&mut self, id: Id) -> MovedMessage {
         let uncommitted = self.units.values().flatten().find(|message| message.id == id);
         let RecoveredMessage { owner, order, priority, .. } =
             *uncommitted.or_else(|| self.messages.get(&id)).unwrap();
@@ -91,7 +91,7 @@ impl Disk {
             record: self.relocation_count,
         };
         let from = self.locations.insert(id, to).unwrap();
-        let moved = Moved { id, owner, order, priority, from, to };
+        let moved = MovedMessage { id, owner, order, priority, from, to };
         self.relocations.push(moved);
         moved
     }
@@ -100,7 +100,7 @@ impl Disk {
     pub(super) fn sync(&mut self) -> bool {
         let Some((position, ops, moved)) = self.pending.pop_front() else { return false };
         ops.into_iter().for_each(|op| self.apply(op));
-        for Moved { id, to, .. } in moved {
+        for MovedMessage { id, to, .. } in moved {
             let uncommitted = self.units.values_mut().flatten().find(|message| message.id == id);
             if let Some(message) = uncommitted.or(self.messages.get_mut(&id)) {
                 message.place = to;
@@ -121,7 +121,7 @@ impl Disk {
 
     pub(super) fn recovered(&self) -> Recovered {
         Recovered {
-            keyed: self.keyed.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
+            keyed: self.key_values.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
             messages: self.messages.values().copied().collect(),
             prepared: self
                 .prepared
@@ -139,15 +139,15 @@ impl Disk {
     }
 
     /// Returns an owner's durable messages.
-    pub(super) fn messages_of(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
+    pub(super) fn durable_messages(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
         self.messages.values().filter(|message| message.owner == owner).copied().collect()
     }
 
-    /// Like [`Self::messages_of`], as if all submitted batches were synced.
-    pub(super) fn submitted_messages_of(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
+    /// Like [`Self::durable_messages`], as if all submitted batches were synced.
+    pub(super) fn submitted_messages(&self, owner: OwnerId) -> Vec<RecoveredMessage> {
         let mut synced = self.clone();
         while synced.sync() {}
-        synced.messages_of(owner)
+        synced.durable_messages(owner)
     }
 
     pub(super) fn durable(&self) -> Position {
@@ -168,13 +168,13 @@ impl Disk {
 
     /// Returns the first durable key with this prefix, and its value.
     pub(super) fn first_with_prefix(&self, prefix: &[u8]) -> Option<(Vec<u8>, Bytes)> {
-        let found = self.keyed.iter().find(|(key, _)| key.starts_with(prefix));
+        let found = self.key_values.iter().find(|(key, _)| key.starts_with(prefix));
         found.map(|(key, value)| (key.to_vec(), value.clone()))
     }
 
     /// Returns the values of the durable keys with this prefix.
     pub(super) fn values(&self, prefix: &[u8]) -> Vec<Bytes> {
-        let keys = self.keyed.iter().filter(|(key, _)| key.starts_with(prefix));
+        let keys = self.key_values.iter().filter(|(key, _)| key.starts_with(prefix));
         keys.map(|(_, value)| value.clone()).collect()
     }
 
@@ -196,8 +196,8 @@ impl Disk {
                 }
                 for change in changes {
                     match change.value {
-                        Some(value) => drop(self.keyed.insert(change.key, value)),
-                        None => drop(self.keyed.remove(&change.key)),
+                        Some(value) => drop(self.key_values.insert(change.key, value)),
+                        None => drop(self.key_values.remove(&change.key)),
                     }
                 }
             }

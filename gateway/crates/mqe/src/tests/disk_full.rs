@@ -7,14 +7,14 @@ use mq_wire::Reason;
 use store::DiskSpace;
 
 use super::pair::{Decision, Pair, PutMode, device_name, message};
-use crate::area::{AreaEffect, Counter, OnboardError, Undelivered};
+use crate::area::{AreaEffect, Counter, EnqueueError, OnboardError};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, RequestId};
 
 fn wait_for_retry(pair: &mut Pair) {
     pair.advance(Duration::from_secs(3));
     pair.device_timeout(0);
-    pair.settle();
+    pair.run_until_idle();
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn new_messages_are_refused_temporarily() {
     pair.area.set_disk_space(DiskSpace::Short);
     for device in [0, 1] {
         let refused = pair.offer(device_name(device), &message(2, 0)).unwrap_err();
-        assert_eq!(refused, Undelivered::NoRoom { device: device_name(device) });
+        assert_eq!(refused, EnqueueError::NoRoom { device: device_name(device) });
         assert_eq!((refused.reason(), refused.is_temporary()), (Reason::STORAGE_MEDIUM_FULL, true));
     }
     // An invalid message is also refused only temporarily, because a permanent refusal would need disk space
@@ -48,20 +48,20 @@ fn queues_keep_draining() {
     // Reject, release and confirm messages, with a RESUME after each.
     pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     for decision in [Decision::Reject, Decision::Release, Decision::Store] {
         pair.devices[0].decision = decision;
         pair.apply_decision(0);
         pair.run_device(0);
         pair.devices[0].decision = Decision::Hold;
-        pair.settle();
+        pair.run_until_idle();
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
     }
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);
     pair.run_device(0);
-    pair.settle();
+    pair.run_until_idle();
     let view = pair.view();
     assert_eq!((view.waiting, view.in_doubt), (0, 0), "{view:?}");
     assert!(view.counters.get(Counter::Rejected) > 0);
@@ -72,22 +72,22 @@ fn queues_keep_draining() {
 fn puts_pause_and_resume_in_order() {
     let mut pair = Pair::new();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.put(0, 1);
-    pair.settle();
+    pair.run_until_idle();
     // One put is in the exits when the disk fills up.
     pair.put_mode = PutMode::Hold;
     pair.put(0, 2);
-    pair.settle();
-    assert_eq!(pair.in_exits.len(), 1);
+    pair.run_until_idle();
+    assert_eq!(pair.puts_in_exits.len(), 1);
     pair.area.set_disk_space(DiskSpace::Short);
     pair.put(0, 3);
-    pair.settle();
+    pair.run_until_idle();
     pair.put_mode = PutMode::Accept;
     pair.put(0, 4);
-    pair.settle();
+    pair.run_until_idle();
     wait_for_retry(&mut pair);
-    assert_eq!(pair.in_mq(), [1]);
+    assert_eq!(pair.messages_in_mq(), [1]);
     // Refusals are postponed too, because they are recorded outcomes.
     pair.put_mode = PutMode::Refuse;
     wait_for_retry(&mut pair);
@@ -95,12 +95,12 @@ fn puts_pause_and_resume_in_order() {
     assert_eq!(pair.view().counters.get(Counter::PutRefused), 0);
     // Puts stay blocked on a new connection, while those accepted earlier are still acknowledged.
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     wait_for_retry(&mut pair);
-    assert_eq!(pair.in_mq(), [1]);
+    assert_eq!(pair.messages_in_mq(), [1]);
     pair.area.set_disk_space(DiskSpace::Enough);
     wait_for_retry(&mut pair);
-    assert_eq!(pair.in_mq(), [1, 2, 3, 4]);
+    assert_eq!(pair.messages_in_mq(), [1, 2, 3, 4]);
     assert!(pair.devices[0].endpoint.is_settled());
     assert_eq!(pair.view().counters.get(Counter::PutTaken), 4);
 }
@@ -109,11 +109,11 @@ fn puts_pause_and_resume_in_order() {
 fn new_devices_must_retry_later() {
     let mut pair = Pair::new();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.area.set_disk_space(DiskSpace::Short);
     let device = pair.add_device(1);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(device), Some(ErrorCode::LATER));
     let listed = pair.turn(|area, _, batch, _| area.add_device(device_name(2), batch));
     assert_eq!(listed, Err(OnboardError::NoRoom { device: device_name(2) }));
@@ -121,11 +121,11 @@ fn new_devices_must_retry_later() {
     // A known device that lost its store can still log in.
     pair.lose_device_store(0);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.devices[0].endpoint.is_ready());
     pair.area.set_disk_space(DiskSpace::Enough);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.devices[device].endpoint.is_ready());
 }
 

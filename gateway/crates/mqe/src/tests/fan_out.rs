@@ -54,7 +54,7 @@ fn copy_for_full_member_is_dead_lettered() {
     pair.enqueue(1, 0);
     send_to_class(&mut pair, 2);
     pair.gateway_timeout();
-    pair.settle();
+    pair.run_until_idle();
     pair.crash_gateway();
     pair.run_for(0);
     assert_eq!((pair.queued(0), pair.queued(1)), (vec![1], vec![2]));

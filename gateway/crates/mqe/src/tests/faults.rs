@@ -27,15 +27,15 @@ fn step(pair: &mut Pair, conn: ConnId, request: &mut Option<u8>) -> bool {
         return true;
     }
     let link = &pair.links[&conn];
-    if !link.down.is_empty() {
-        pair.carry_to_device(conn, first_frame_len(&link.down));
+    if !link.to_device.is_empty() {
+        pair.transmit_to_device(conn, first_frame_len(&link.to_device));
     } else if !pair.pending_reports.is_empty() {
         pair.send_pending_report();
     } else if !pair.device_sync(0) {
-        let up = &pair.links[&conn].up;
+        let up = &pair.links[&conn].to_gateway;
         let Some(kind) = up.get(4).copied() else { return false };
         if request.replace(kind) == Some(kind) {
-            pair.carry_to_gateway(conn, first_frame_len(up));
+            pair.transmit_to_gateway(conn, first_frame_len(up));
         }
     }
     true
@@ -58,7 +58,7 @@ fn check(kind: u8, decision: Decision, put_mode: PutMode) {
                 pair.enqueue(number, 0);
                 pair.put(0, number);
             }
-            pair.settle();
+            pair.run_until_idle();
             (pair.devices[0].decision, pair.put_mode) = (decision, put_mode);
             let (conn, mut request) = (pair.connect(0), None);
             // Limit the steps, because released messages are redelivered indefinitely.
@@ -74,10 +74,10 @@ fn check(kind: u8, decision: Decision, put_mode: PutMode) {
                 pair.devices[0].decision = Decision::Store;
             }
             pair.connect(0);
-            pair.settle();
+            pair.run_until_idle();
             let both_if = |condition: bool| if condition { vec![1, 2] } else { vec![] };
             assert_eq!(
-                (pair.received(0), pair.in_mq()),
+                (pair.received(0), pair.messages_in_mq()),
                 (both_if(decision != Decision::Reject), both_if(put_mode == PutMode::Accept)),
                 "step {steps}"
             );

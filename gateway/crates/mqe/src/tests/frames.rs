@@ -32,7 +32,7 @@ pub(super) fn all_samples() -> Vec<Frame> {
         envelope: envelope.clone(),
         payload: payload.clone(),
     };
-    let span = crate::parts::Span { offset: 1, total: 8, checksum: 3 };
+    let span = crate::parts::PartSpan { offset: 1, total: 8, checksum: 3 };
     vec![
         Frame::Hello(Hello {
             version: 1,

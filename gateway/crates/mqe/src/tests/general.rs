@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::pair::{Decision, IDENTITY, Pair, device_name, message};
-use crate::area::{Accepted, Counter, OnboardError, Onboarding, TraceEventKind, TraceKey, Undelivered};
+use crate::area::{
+    Counter, EnqueueError, EnqueueOutcome, OnboardError, Onboarding, TraceEventKind, TraceKey,
+};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{Incarnation, RequestId, StoreIdentity};
 
@@ -26,36 +28,36 @@ fn repeated_confirm_waits_for_durable_deletion() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
     // The confirm of a second message reaches the gateway, but is not synced.
     pair.enqueue(2, 0);
     let conn = pair.devices[0].conn.unwrap();
     while pair.received(0).len() < 2 {
         pair.sync();
-        pair.carry_to_gateway(conn, 1000);
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         pair.device_sync(0);
     }
     pair.sync_all();
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert!(pair.disk.pending() > 0, "the deletion of message 2 is not durable");
     // The device reconnects, and reports the message again in RESUME.
     let conn = pair.connect(0);
-    pair.carry_to_gateway(conn, 1000);
-    pair.carry_to_device(conn, 1000);
-    assert!(!pair.links[&conn].down.is_empty() || pair.disk.pending() > 0);
+    pair.transmit_to_gateway(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
+    assert!(!pair.links[&conn].to_device.is_empty() || pair.disk.pending() > 0);
     while pair.device_sync(0) {}
-    pair.carry_to_gateway(conn, 1000);
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     assert!(!pair.devices[0].endpoint.is_ready(), "RESUMED waits until the deletion is durable");
     // The crash loses the deletion. The device still has a record of the uid, so the message is neither lost
     // nor duplicated.
     pair.crash_gateway();
     assert!(pair.devices[0].endpoint.state().noted.len() == 1);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1, 2]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
     assert_eq!(pair.ledger.check(&[], true), []);
@@ -76,14 +78,14 @@ fn empty_get_waits_for_durable_expiry() {
     pair.sync_all();
     pair.advance(Duration::from_secs(2));
     let get = |pair: &mut Pair| {
-        pair.links.get_mut(&conn).unwrap().down.clear();
+        pair.links.get_mut(&conn).unwrap().to_device.clear();
         pair.turn(|area, now, batch, out| area.get(now, conn, RequestId(3), 10, 1 << 20, 0, batch, out));
-        !pair.links[&conn].down.is_empty()
+        !pair.links[&conn].to_device.is_empty()
     };
     assert!(!get(&mut pair), "END was sent before the deletion was durable");
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     pair.sync_all();
-    assert!(!pair.links[&conn].down.is_empty(), "END is sent after the sync");
+    assert!(!pair.links[&conn].to_device.is_empty(), "END is sent after the sync");
     assert!(get(&mut pair), "a second GET is answered immediately");
 }
 
@@ -96,19 +98,19 @@ fn responses_wait_for_durability() {
     pair.devices[0].decision = Decision::Hold;
     for _ in 0..4 {
         pair.sync_all();
-        pair.carry_to_gateway(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         while pair.device_sync(0) {}
     }
     assert_eq!(pair.view().in_doubt, 2);
     let mut check = |name: &str, request: &dyn Fn(&mut Pair)| {
-        assert!(pair.links[&conn].down.is_empty());
+        assert!(pair.links[&conn].to_device.is_empty());
         request(&mut pair);
-        assert!(pair.links[&conn].down.is_empty(), "{name} was answered before it was durable");
+        assert!(pair.links[&conn].to_device.is_empty(), "{name} was answered before it was durable");
         pair.sync_all();
-        assert!(!pair.links[&conn].down.is_empty(), "{name} was not answered");
-        pair.links.get_mut(&conn).unwrap().down.clear();
+        assert!(!pair.links[&conn].to_device.is_empty(), "{name} was not answered");
+        pair.links.get_mut(&conn).unwrap().to_device.clear();
     };
     check("CONFIRM", &|pair| {
         pair.turn(|area, now, batch, out| area.confirm(now, conn, RequestId(9), &[first], batch, out));
@@ -135,25 +137,25 @@ fn resumed_waits_for_durability() {
     let conn = pair.connect(0);
     while pair.received(0).is_empty() {
         pair.sync_all();
-        pair.carry_to_gateway(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         pair.device_sync(0);
     }
     // The confirm is lost. The device reconnects and sends RESUME.
     pair.close_at_gateway(conn);
     let conn = pair.connect(0);
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
-    assert!(pair.links[&conn].down.is_empty(), "RESUMED waits");
+    assert!(pair.links[&conn].to_device.is_empty(), "RESUMED waits");
     assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the device still remembers the uid");
     pair.crash_gateway();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
@@ -168,14 +170,14 @@ fn frames_are_sent_in_core_order() {
     // Run until the message is stored and its confirm is in transit.
     while pair.received(0).is_empty() {
         pair.sync();
-        pair.carry_to_gateway(conn, 1000);
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         pair.device_sync(0);
     }
     pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
-    pair.carry_to_gateway(conn, 1000);
-    pair.settle();
+    pair.transmit_to_gateway(conn, 1000);
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1], "the repeat came before CONFIRMED and was ignored");
     assert!(pair.devices[0].endpoint.is_settled());
 }
@@ -185,7 +187,7 @@ fn frames_are_sent_in_core_order() {
 fn confirming_unsent_uid_deletes_nothing() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     let uid = pair.enqueue(1, 0);
     // Cancel the pending GET, so that the message stays waiting.
     pair.connect(0);
@@ -237,8 +239,8 @@ fn counters_stay_consistent_across_crashes() {
         let conn = pair.connect(0);
         for _ in 0..syncs {
             pair.sync();
-            pair.carry_to_gateway(conn, 1000);
-            pair.carry_to_device(conn, 1000);
+            pair.transmit_to_gateway(conn, 1000);
+            pair.transmit_to_device(conn, 1000);
             while pair.device_sync(0) {}
         }
         pair.crash_gateway();
@@ -257,7 +259,7 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     pair.enqueue(1, 0);
     pair.offer(device_name(1), &message(2, 0)).unwrap();
     let refused = pair.offer(device_name(2), &message(3, 0)).unwrap_err();
-    assert_eq!(refused, Undelivered::UnknownDevice { device: device_name(2) });
+    assert_eq!(refused, EnqueueError::UnknownDevice { device: device_name(2) });
     assert_eq!(refused.reason(), mq_wire::Reason::UNKNOWN_REMOTE_Q_MGR);
     let other = crate::DeviceName::new("TILL1").unwrap();
     assert!(pair.offer(other, &message(4, 0)).is_err());
@@ -269,7 +271,7 @@ fn devices_enrol_by_pattern_up_to_the_cap() {
     // An unknown device cannot enrol by logging in either.
     let device = pair.add_device(2);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(device), Some(ErrorCode::UNKNOWN_DEVICE));
 }
 
@@ -280,9 +282,9 @@ fn device_is_removed_only_when_empty() {
     let refused = pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out));
     assert_eq!(refused, Err(OnboardError::HasMessages { device: device_name(0), messages: 1 }));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(0), Some(ErrorCode::UNKNOWN_DEVICE));
     pair.sync_all();
     pair.crash_gateway();
@@ -309,7 +311,7 @@ fn full_queue_refuses_until_messages_expire() {
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     let mut expired = message(4, 0);
     expired.expiry_ms = Some(1);
-    assert_eq!(pair.offer(device_name(0), &expired), Ok(Accepted::Expired));
+    assert_eq!(pair.offer(device_name(0), &expired), Ok(EnqueueOutcome::Expired));
     assert_eq!(pair.view().counters.get(Counter::Expired), 2);
 }
 
@@ -323,7 +325,7 @@ fn oversized_message_is_refused() {
 }
 
 #[test]
-fn dropped_unit_leaves_no_messages() {
+fn rollback_leaves_no_messages() {
     let mut pair = Pair::new();
     pair.turn(|area, now, batch, _| {
         let unit = batch.new_unit();
@@ -345,19 +347,19 @@ fn long_poll_delivers_or_times_out() {
     let mut pair = Pair::new();
     pair.devices[0].endpoint.connected(pair.time);
     let conn = pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     // The device is waiting in a long poll, so the message is delivered immediately.
     pair.offer(device_name(0), &message(1, 0)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
     // The next poll times out with no messages.
     pair.advance(Duration::from_secs(31));
     pair.gateway_timeout();
     pair.sync_all();
-    let bytes: Vec<u8> = pair.links[&conn].down.iter().copied().collect();
+    let bytes: Vec<u8> = pair.links[&conn].to_device.iter().copied().collect();
     let (_, frame) = Frame::decode(&bytes::Bytes::from(bytes[4..].to_vec())).unwrap();
     assert!(matches!(frame, crate::frame::Decoded::Frame(Frame::End { given: 0, .. })), "{frame:?}");
-    pair.settle();
+    pair.run_until_idle();
 }
 
 #[test]
@@ -366,7 +368,7 @@ fn trace_shows_rejection_reason() {
     let uid = pair.enqueue(1, 0);
     pair.devices[0].decision = Decision::Reject;
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     let expected = TraceEventKind::Ended(
         Counter::Rejected,
         TraceEventKind::reason(mq_wire::Reason::UNKNOWN_OBJECT_NAME),

@@ -13,7 +13,9 @@ use store::{Commit, Position};
 
 use super::pair::{Pair, device_name, message_number};
 use super::random::Rng;
-use crate::area::{AreaEffect, Claim, Counter, Join, Joined, PutCheck, Slot, Step};
+use crate::area::{
+    AreaEffect, Counter, InFlightSlot, PacketIdClaim, PutCheck, SessionAction, SessionParams, SessionSnapshot,
+};
 use crate::frame::{Frame, Hello, PutOutcome};
 use crate::{ConnId, RequestId, Sequence, Uid};
 
@@ -32,10 +34,10 @@ pub(super) struct Client {
     conn: u64,
     outgoing: VecDeque<(Position, Packet)>,
     /// The gateway's record that the client's current put holds its QoS 2 packet id.
-    claim: Option<Claim>,
+    claim: Option<PacketIdClaim>,
     next_put: Sequence,
     /// The messages for which PUBLISH has arrived but PUBREL has not, by packet id.
-    held: BTreeMap<u16, u32>,
+    awaiting_pubrel: BTreeMap<u16, u32>,
     pub(super) delivered: Vec<u32>,
     /// The number of completed puts, and whether the current one has received PUBREC. All puts use packet
     /// id 1.
@@ -47,19 +49,20 @@ const PUTS: u8 = 4;
 impl Client {
     pub(super) fn connect(&mut self, pair: &mut Pair) {
         self.conn += 1;
-        let (conn, join) = (self.conn(), Join { expiry_s: u32::MAX, window: 2, ..Join::default() });
+        let (conn, join) =
+            (self.conn(), SessionParams { expiry_s: u32::MAX, window: 2, ..SessionParams::default() });
         let (out, joined) = pair.turn(|area, _, batch, _| {
             let mut out = Vec::new();
-            area.introduce(conn, device_name(0).into(), Some(Box::new(join)));
+            area.set_login_params(conn, device_name(0).into(), Some(Box::new(join)));
             area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, &mut out);
-            (out, area.take_joined(conn))
+            (out, area.take_session_snapshot(conn))
         });
         let Some(AreaEffect::Frame { needs: Some(needs), .. }) = out.last() else { panic!("{out:?}") };
         // CONNACK waits for this position to be durable, and the client sends nothing before CONNACK.
         while pair.disk.durable() < *needs {
             assert!(pair.sync());
         }
-        let Joined { slots, claims, next_put, .. } = joined.unwrap();
+        let SessionSnapshot { slots, claims, next_put, .. } = joined.unwrap();
         (self.claim, self.next_put) = (claims.get(&1).copied(), next_put);
         let received = slots.into_iter().filter(|(slot, _)| slot.received);
         self.outgoing = received.map(|(slot, uid)| (*needs, Packet::Pubrel(slot.packet, uid))).collect();
@@ -70,11 +73,12 @@ impl Client {
         ConnId(1_000 + self.conn)
     }
 
-    fn apply_steps(&mut self, pair: &mut Pair, steps: &[Step], reply: Option<Packet>) {
-        let get = Step::Get { request: RequestId(2), qos: Some(2), bytes: u32::MAX, wait: Duration::ZERO };
+    fn apply_steps(&mut self, pair: &mut Pair, steps: &[SessionAction], reply: Option<Packet>) {
+        let get =
+            SessionAction::Get { request: RequestId(2), qos: Some(2), bytes: u32::MAX, wait: Duration::ZERO };
         let (steps, mut out) = ([steps, &[get]].concat(), Vec::new());
         pair.turn(|area, now, batch, _| {
-            area.steps(now, (self.conn(), RequestId(1)), &steps, batch, &mut out);
+            area.apply_session_actions(now, (self.conn(), RequestId(1)), &steps, batch, &mut out);
         });
         self.queue(pair, out, reply);
     }
@@ -82,7 +86,7 @@ impl Client {
     fn queue(&mut self, pair: &Pair, effects: Vec<AreaEffect>, reply: Option<Packet>) {
         self.outgoing.extend(effects.into_iter().filter_map(|effect| match effect {
             AreaEffect::Message { needs, request, head, id, .. } => {
-                let packet = Slot::of_message(request, head.uid).packet;
+                let packet = InFlightSlot::of_message(request, head.uid).packet;
                 Some((needs, Packet::Publish(packet, head.uid, message_number(&pair.disk.body(id).1))))
             }
             AreaEffect::Frame { needs, frame: Frame::Confirmed { .. } | Frame::PutAnswer(..), .. } => {
@@ -99,9 +103,9 @@ impl Client {
             return;
         } else if is_received {
             self.claim = None;
-            return self.apply_steps(pair, &[Step::Unclaim(1)], Some(Packet::Pubcomp));
+            return self.apply_steps(pair, &[SessionAction::Unclaim(1)], Some(Packet::Pubcomp));
         }
-        let claim = *self.claim.get_or_insert_with(|| Claim::new(self.next_put, 0));
+        let claim = *self.claim.get_or_insert_with(|| PacketIdClaim::new(self.next_put, 0));
         self.next_put = self.next_put.max(Sequence(claim.sequence.0 + 1));
         let (request, sequence, mut out) = (RequestId(3), claim.sequence, Vec::new());
         pair.turn(|area, _, batch, _| {
@@ -124,12 +128,16 @@ impl Client {
         };
         match packet {
             Packet::Publish(packet, uid, number) => {
-                self.held.entry(packet).or_insert(number);
-                self.apply_steps(pair, &[Step::Received(packet)], Some(Packet::Pubrel(packet, uid)));
+                self.awaiting_pubrel.entry(packet).or_insert(number);
+                self.apply_steps(pair, &[SessionAction::Received(packet)], Some(Packet::Pubrel(packet, uid)));
             }
             Packet::Pubrel(packet, uid) => {
-                self.delivered.extend(self.held.remove(&packet));
-                self.apply_steps(pair, &[Step::Settle { uid, packet: Some(packet), refusal: None }], None);
+                self.delivered.extend(self.awaiting_pubrel.remove(&packet));
+                self.apply_steps(
+                    pair,
+                    &[SessionAction::Settle { uid, packet: Some(packet), refusal: None }],
+                    None,
+                );
             }
             Packet::Pubrec | Packet::Pubcomp => {
                 let (number, is_received) = self.puts;
@@ -176,7 +184,7 @@ fn forced_removal_frees_packet_id_with_pubrel() {
     let uid = pair.enqueue(1, 0);
     client.connect(&mut pair);
     pair.sync_all();
-    client.held.insert(1, 1);
+    client.awaiting_pubrel.insert(1, 1);
     assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch)), Ok(true));
     client.connect(&mut pair);
     client.finish(&mut pair);
@@ -194,14 +202,15 @@ fn advance(pair: &mut Pair, seconds: u64) {
 
 /// Opens a session and requests messages. Returns whether the session was resumed, and the uids that are
 /// sent.
-fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
-    let get = Step::Get { request: RequestId(2), qos: Some(1), bytes: u32::MAX, wait: Duration::ZERO };
+fn open_session(pair: &mut Pair, conn: ConnId, join: SessionParams) -> (bool, Vec<Uid>) {
+    let get =
+        SessionAction::Get { request: RequestId(2), qos: Some(1), bytes: u32::MAX, wait: Duration::ZERO };
     let mut out = Vec::new();
     let joined = pair.turn(|area, now, batch, _| {
-        area.introduce(conn, device_name(0).into(), Some(Box::new(join)));
+        area.set_login_params(conn, device_name(0).into(), Some(Box::new(join)));
         area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, &mut out);
-        area.steps(now, (conn, RequestId(0)), &[get], batch, &mut out);
-        area.take_joined(conn)
+        area.apply_session_actions(now, (conn, RequestId(0)), &[get], batch, &mut out);
+        area.take_session_snapshot(conn)
     });
     pair.sync_all();
     let uid = |effect| if let AreaEffect::Message { head, .. } = effect { Some(head.uid) } else { None };
@@ -211,8 +220,9 @@ fn join(pair: &mut Pair, conn: ConnId, join: Join) -> (bool, Vec<Uid>) {
 #[test]
 fn restart_renews_only_connected_sessions() {
     for (is_connected, restarts, is_resumed) in [(false, 1, false), (true, 1, true), (true, 2, false)] {
-        let (mut pair, short_session) = (Pair::new(), Join { expiry_s: 4, ..Join::default() });
-        join(&mut pair, ConnId(1), short_session.clone());
+        let (mut pair, short_session) =
+            (Pair::new(), SessionParams { expiry_s: 4, ..SessionParams::default() });
+        open_session(&mut pair, ConnId(1), short_session.clone());
         if !is_connected {
             pair.area.closed(ConnId(1));
         }
@@ -220,7 +230,11 @@ fn restart_renews_only_connected_sessions() {
             advance(&mut pair, 7);
             pair.crash_gateway();
         }
-        assert_eq!(join(&mut pair, ConnId(2), short_session).0, is_resumed, "{is_connected} {restarts}");
+        assert_eq!(
+            open_session(&mut pair, ConnId(2), short_session).0,
+            is_resumed,
+            "{is_connected} {restarts}"
+        );
     }
 }
 
@@ -230,10 +244,11 @@ fn in_doubt_limit_removes_only_poison_message() {
         let limit = Some(Duration::from_secs(4));
         let mut pair = Pair::with(|settings| settings.classes.default.in_doubt_age_max = limit);
         let [poison, healthy] = [1, 2].map(|number| pair.enqueue(number, 0));
-        let options = Join { clean, expiry_s: u32::MAX, window: 16, ..Join::default() };
+        let options = SessionParams { clean, expiry_s: u32::MAX, window: 16, ..SessionParams::default() };
         let sent = (0..10).find_map(|attempt| {
             advance(&mut pair, 1);
-            Some(join(&mut pair, ConnId(attempt), options.clone()).1).filter(|sent| !sent.contains(&poison))
+            Some(open_session(&mut pair, ConnId(attempt), options.clone()).1)
+                .filter(|sent| !sent.contains(&poison))
         });
         assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![healthy]), 1), "{clean}");
     }

@@ -5,7 +5,7 @@ use mq_wire::ReportOptions;
 use store::Commit;
 
 use super::pair::{Pair, device_name, message};
-use crate::area::{AreaEffect, Undelivered};
+use crate::area::{AreaEffect, EnqueueError};
 use crate::fields::Value;
 use crate::frame::{Frame, Hello, LENGTH_BYTES, MessageHead};
 use crate::message::ENVELOPE_BYTES_MAX;
@@ -15,10 +15,10 @@ use crate::{ConnId, DeviceMessage, RequestId, digest};
 #[track_caller]
 fn check_largest(mut pair: Pair, padding: usize, padded: impl Fn(usize) -> DeviceMessage) {
     let refused = pair.offer(device_name(0), &padded(padding + 1));
-    assert!(matches!(refused, Err(Undelivered::TooBig { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(EnqueueError::TooBig { .. })), "{refused:?}");
     pair.offer(device_name(0), &padded(padding)).unwrap();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
 }
 
@@ -64,7 +64,7 @@ fn report_tag_ignores_correlation_id() {
 }
 
 /// Commits the messages in one unit, and returns the count in each WAKE that results.
-fn wakes(pair: &mut Pair, numbers: &[u32]) -> Vec<u32> {
+fn wake_counts(pair: &mut Pair, numbers: &[u32]) -> Vec<u32> {
     let mut out = Vec::new();
     pair.turn(|area, now, batch, _| {
         let unit = batch.new_unit();
@@ -90,6 +90,6 @@ fn only_first_arrival_wakes_device() {
         area.hello(ConnId(1), RequestId(1), &Hello::new(device_name(0)), batch, out);
         area.resume(ConnId(1), RequestId(2), &[], &[], batch, out);
     });
-    assert_eq!(wakes(&mut pair, &[1, 2]), [2]);
-    assert_eq!(wakes(&mut pair, &[3]), [], "the queue was not empty");
+    assert_eq!(wake_counts(&mut pair, &[1, 2]), [2]);
+    assert_eq!(wake_counts(&mut pair, &[3]), [], "the queue was not empty");
 }

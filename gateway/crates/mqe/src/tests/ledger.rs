@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::{DeviceName, Uid};
 
 #[derive(Debug, Clone)]
-struct Offered {
+struct OfferedMessage {
     uid: Uid,
     priority: u8,
     device: DeviceName,
@@ -14,7 +14,7 @@ struct Offered {
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    offered: BTreeMap<u32, Offered>,
+    offered: BTreeMap<u32, OfferedMessage>,
     /// The device and message number of each arrival, in the order in which the devices stored them.
     arrived: Vec<(usize, u32)>,
 }
@@ -30,7 +30,7 @@ pub(super) enum Violation {
 
 impl Ledger {
     pub(super) fn offered(&mut self, number: u32, uid: Uid, priority: u8, device: DeviceName) {
-        self.offered.insert(number, Offered { uid, priority, device });
+        self.offered.insert(number, OfferedMessage { uid, priority, device });
     }
 
     pub(super) fn arrived(&mut self, number: u32, device: usize) {
@@ -38,7 +38,7 @@ impl Ledger {
     }
 
     /// Forgets a message that was lost in a crash before its unit was synced.
-    pub(super) fn forget_unsynced(&mut self, number: u32) {
+    pub(super) fn remove_unsynced(&mut self, number: u32) {
         self.offered.remove(&number);
     }
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn arrival_with_other_outcome_is_duplicate() {
+    fn delivery_after_final_outcome_is_duplicate() {
         let mut ledger = sample_ledger();
         [1, 2, 3].iter().for_each(|number| ledger.arrived(*number, 0));
         assert_eq!(ledger.check(&[3], true), [Violation::Duplicated(3)]);

@@ -7,20 +7,20 @@ use mq_wire::Reason;
 
 use super::pair::{Decision, Pair, device_name, message};
 use crate::DeviceMessage;
-use crate::area::{Counter, NoticeKind, PendingReport, Policy, Undelivered, WhenFull};
+use crate::area::{Counter, EnqueueError, NoticeKind, PendingReport, Policy, QueueFullPolicy};
 
 const DAY: u64 = 24 * 60 * 60;
 
-fn pair_with_limit(messages_max: u32, when_full: WhenFull) -> Pair {
+fn pair_with_limit(messages_max: u32, when_full: QueueFullPolicy) -> Pair {
     Pair::with_policy(Policy { messages_max, when_full, ..Policy::default() })
 }
 
 #[test]
 fn full_queue_follows_configured_policy() {
     for (when_full, kept, refused, displaced) in [
-        (WhenFull::ExpiredFirst, 1..=10, 5, 0),
-        (WhenFull::Reject, 1..=10, 5, 0),
-        (WhenFull::DropOldest, 6..=15, 0, 5),
+        (QueueFullPolicy::ExpiredFirst, 1..=10, 5, 0),
+        (QueueFullPolicy::Reject, 1..=10, 5, 0),
+        (QueueFullPolicy::DropOldest, 6..=15, 0, 5),
     ] {
         let mut pair = pair_with_limit(10, when_full);
         assert_eq!(pair.enqueue_all(1..=15) as u64, refused);
@@ -36,8 +36,8 @@ fn full_queue_follows_configured_policy() {
 }
 
 #[test]
-fn sent_messages_count_and_are_never_displaced() {
-    for when_full in [WhenFull::Reject, WhenFull::DropOldest] {
+fn in_flight_messages_are_counted_but_never_dropped() {
+    for when_full in [QueueFullPolicy::Reject, QueueFullPolicy::DropOldest] {
         let mut pair = pair_with_limit(4, when_full);
         pair.enqueue_all(1..=4);
         pair.reconnect(Decision::Hold);
@@ -68,9 +68,11 @@ fn reconnect_keeps_poison_message_age() {
 
 #[test]
 fn expiry_frees_capacity_unless_policy_rejects() {
-    for (when_full, kept) in
-        [(WhenFull::ExpiredFirst, 10..=15), (WhenFull::DropOldest, 10..=15), (WhenFull::Reject, 10..=10)]
-    {
+    for (when_full, kept) in [
+        (QueueFullPolicy::ExpiredFirst, 10..=15),
+        (QueueFullPolicy::DropOldest, 10..=15),
+        (QueueFullPolicy::Reject, 10..=10),
+    ] {
         let mut pair = pair_with_limit(10, when_full);
         for number in 1..=9 {
             pair.offer(
@@ -87,11 +89,11 @@ fn expiry_frees_capacity_unless_policy_rejects() {
 }
 
 #[test]
-fn only_committed_messages_displace_lowest_priority() {
+fn drop_oldest_applies_only_on_commit() {
     let bytes = message(1, 1).envelope().len() as u64 + 1;
     let mut pair = Pair::with_policy(Policy {
         bytes_max: 3 * bytes,
-        when_full: WhenFull::DropOldest,
+        when_full: QueueFullPolicy::DropOldest,
         ..Policy::default()
     });
     let open = pair.turn(|area, now, batch, _| {
@@ -103,20 +105,20 @@ fn only_committed_messages_displace_lowest_priority() {
     }
     pair.turn(|area, _, batch, _| batch.back_out(open, area.on_rollback(open)));
     let huge = DeviceMessage { payload: vec![b'0'; 3 * bytes as usize].into(), ..message(0, 9) };
-    assert!(matches!(pair.offer(device_name(0), &huge), Err(Undelivered::Full { .. })));
+    assert!(matches!(pair.offer(device_name(0), &huge), Err(EnqueueError::Full { .. })));
     assert_eq!(pair.queued(0), [1, 4, 3]);
 }
 
 #[test]
 fn lowered_limit_trims_offloaded_queue_in_steps() {
-    let mut pair = pair_with_limit(2_000, WhenFull::DropOldest).with_offloading();
+    let mut pair = pair_with_limit(2_000, QueueFullPolicy::DropOldest).with_offloading();
     pair.enqueue_all(1..=1_500);
     (pair.settings.classes.default.messages_max, pair.settings.index_bytes_max) = (2, 0);
     pair.crash_gateway();
     (0..2).for_each(|_| pair.run_for(1));
     assert_eq!(pair.view().away, 1_500);
     pair.enqueue(1_501, 0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.counters([Counter::Displaced]), [1_000]);
     pair.run_for(0);
     pair.reconnect(Decision::Store);
@@ -165,7 +167,7 @@ fn class_age_limit_applies_only_to_members() {
 }
 
 #[test]
-fn release_limit_dead_letters_across_crashes() {
+fn redelivery_limit_survives_crashes() {
     for in_resume in [false, true] {
         let mut pair = Pair::with_policy(Policy { releases_max: 3, ..Policy::default() });
         pair.enqueue(1, 0);
@@ -177,7 +179,7 @@ fn release_limit_dead_letters_across_crashes() {
             if in_resume {
                 pair.close_at_device(0);
             }
-            pair.settle();
+            pair.run_until_idle();
             pair.crash_gateway();
             pair.reconnect(Decision::Hold);
         }

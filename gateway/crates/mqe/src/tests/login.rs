@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::general::hello;
 use super::pair::{Decision, Pair, device_name, message};
-use crate::area::{AreaEffect, Caller, Counter, NoticeKind, TokenDigest};
+use crate::area::{AreaEffect, Counter, LoginClientInfo, NoticeKind, TokenDigest};
 use crate::frame::{ErrorCode, Frame, Hello};
 use crate::{ConnId, RequestId};
 
@@ -29,10 +29,15 @@ fn pair_with_tokens() -> Pair {
 fn set_token(pair: &mut Pair, token: &str, overlap: bool) {
     let token = TokenDigest::of(token.as_bytes());
     pair.turn(|area, _, batch, out| area.set_token(&device_name(0), token, overlap, batch, out)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
 }
 
-fn login_as(pair: &mut Pair, device: usize, token: &'static str, caller: Caller) -> Result<(), ErrorCode> {
+fn login_as(
+    pair: &mut Pair,
+    device: usize,
+    token: &'static str,
+    caller: LoginClientInfo,
+) -> Result<(), ErrorCode> {
     let (hello, mut out) =
         (Hello { device: device_name(device), token: token.into(), ..hello() }, Vec::new());
     let is_admitted = pair.turn(|area, now, batch, _| {
@@ -49,7 +54,7 @@ fn login_as(pair: &mut Pair, device: usize, token: &'static str, caller: Caller)
 }
 
 fn login(pair: &mut Pair, device: usize, token: &'static str) -> Result<(), ErrorCode> {
-    login_as(pair, device, token, Caller::default())
+    login_as(pair, device, token, LoginClientInfo::default())
 }
 
 #[test]
@@ -67,12 +72,12 @@ fn revocation_disconnects_but_bad_token_does_not() {
     pair.reconnect(Decision::Store);
     let impostor = pair.add_device(0);
     pair.connect(impostor);
-    pair.settle();
+    pair.run_until_idle();
     pair.enqueue(1, 0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.received(0), pair.close_code(impostor)), (vec![1], REFUSED.err()));
     pair.turn(|area, _, batch, out| area.revoke(&device_name(0), batch, out)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(0), REFUSED.err());
     pair.settings.logins.require_token = false;
     pair.crash_gateway();
@@ -122,7 +127,7 @@ fn enrolment_key_registers_only_unused_names() {
 #[test]
 fn failed_logins_never_lock_out_valid_credentials() {
     let mut pair = pair_with_tokens();
-    let from = |address: &str| Caller { address: address.parse().ok(), certified: None };
+    let from = |address: &str| LoginClientInfo { address: address.parse().ok(), certified: None };
     for guess in 1..=10 {
         assert_eq!(login_as(&mut pair, 0, "guess", from(&format!("2001:db8::{guess}"))), REFUSED);
         assert_eq!(login_as(&mut pair, guess, "guess:0123456789abcdef", from("192.0.2.1")), REFUSED);
@@ -134,7 +139,7 @@ fn failed_logins_never_lock_out_valid_credentials() {
     assert_eq!(login_as(&mut pair, 0, "one", from("2001:db8::ff")), Ok(()));
     assert_eq!(login_as(&mut pair, 1, "key:0123456789abcdef", from("192.0.2.1")), Ok(()));
     assert_eq!(
-        login_as(&mut pair, 2, "", Caller { certified: Some(device_name(2)), ..from("192.0.2.1") }),
+        login_as(&mut pair, 2, "", LoginClientInfo { certified: Some(device_name(2)), ..from("192.0.2.1") }),
         Ok(())
     );
     pair.advance(Duration::from_secs(60));
@@ -144,7 +149,7 @@ fn failed_logins_never_lock_out_valid_credentials() {
 #[test]
 fn certificate_authenticates_only_its_device() {
     let mut pair = pair_with_tokens();
-    let certified = |device| Caller { address: None, certified: Some(device_name(device)) };
+    let certified = |device| LoginClientInfo { address: None, certified: Some(device_name(device)) };
     assert_eq!(login_as(&mut pair, 0, "", certified(0)), Ok(()));
     assert_eq!(login_as(&mut pair, 0, "one", certified(1)), REFUSED);
     assert_eq!(

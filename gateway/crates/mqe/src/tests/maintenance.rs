@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{OwnerId, Recovered, Summary};
 
 use super::pair::Pair;
-use crate::area::{ColdWork, cold_entries, owner_of, unsettled_owners};
+use crate::area::{OffloadRequest, owner_of, rebuild_offloaded_entries, unsettled_owners};
 
 impl Pair {
     /// Enables offloading, including after restarts. Call it before adding any message.
@@ -45,7 +45,7 @@ impl Pair {
 
     /// Simulates compaction by relocating the live messages whose index `filter` selects.
     pub(super) fn compact(&mut self, filter: impl Fn(usize) -> bool) {
-        let ids = self.disk.movable();
+        let ids = self.disk.relocatable_ids();
         let ids = ids.into_iter().enumerate().filter(|(at, _)| filter(*at)).map(|(_, id)| id);
         let batch = self.disk.begin();
         for moved in ids.map(|id| self.disk.relocate(id)).collect::<Vec<_>>() {
@@ -59,11 +59,11 @@ impl Pair {
 
     /// Performs one pending eviction or load. Returns `false` if there is none.
     pub(super) fn offload_step(&mut self) -> bool {
-        self.offload_work.extend(std::iter::from_fn(|| self.area.poll_cold()));
+        self.offload_work.extend(std::iter::from_fn(|| self.area.poll_offload_request()));
         let Some(work) = self.offload_work.pop_front() else { return false };
         match work {
-            ColdWork::Evict { number, .. } if self.index_broken => self.area.not_evicted(number),
-            ColdWork::Evict { number, part, entries } => {
+            OffloadRequest::Evict { number, .. } if self.index_broken => self.area.eviction_failed(number),
+            OffloadRequest::Evict { number, part, entries } => {
                 self.evicted.insert((number, part), entries);
                 if self.turn(|area, _, _, _| area.evicted(number)) {
                     self.evictions += 1;
@@ -71,15 +71,16 @@ impl Pair {
                     self.evicted.remove(&(number, part));
                 }
             }
-            ColdWork::Load { number, last, ended, .. } if self.offloaded.is_some() => {
+            OffloadRequest::Load { number, last, ended, .. } if self.offloaded.is_some() => {
                 self.offloaded.as_mut().unwrap().remove(&owner_of(number));
-                let entries = cold_entries(&self.disk.submitted_messages_of(owner_of(number)), last, &ended);
+                let entries =
+                    rebuild_offloaded_entries(&self.disk.submitted_messages(owner_of(number)), last, &ended);
                 self.turn(|area, _, batch, out| area.loaded(number, &entries, batch, out)).unwrap();
             }
-            ColdWork::Load { number, parts, last, ended } => {
+            OffloadRequest::Load { number, parts, last, ended } => {
                 let from_store = (self.disk.pending() == 0 || self.index_broken).then(|| {
                     self.sync_all();
-                    cold_entries(&self.disk.messages_of(owner_of(number)), last, &ended)
+                    rebuild_offloaded_entries(&self.disk.durable_messages(owner_of(number)), last, &ended)
                 });
                 let parts = (0..parts).map(|part| self.evicted.remove(&(number, part)).unwrap());
                 let mut entries = parts.collect::<Vec<_>>().concat();

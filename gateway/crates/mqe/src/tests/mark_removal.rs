@@ -5,7 +5,7 @@ use crate::area::{AreaEffect, Counter};
 use crate::frame::Hello;
 use crate::{ConnId, RequestId, Uid};
 
-fn marks(pair: &Pair) -> usize {
+fn delivery_mark_count(pair: &Pair) -> usize {
     pair.disk.values(b"dM").len()
 }
 
@@ -17,27 +17,27 @@ fn run_timers(pair: &mut Pair) {
 
 fn disconnect(pair: &mut Pair) {
     pair.close_at_device(0);
-    pair.settle();
+    pair.run_until_idle();
 }
 
 #[test]
-fn idle_device_mark_is_removed() {
+fn idle_device_delivery_mark_is_removed() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
     run_timers(&mut pair);
-    assert_eq!(marks(&pair), 1, "the mark stays while the device is connected");
+    assert_eq!(delivery_mark_count(&pair), 1, "the mark stays while the device is connected");
     disconnect(&mut pair);
     run_timers(&mut pair);
-    assert_eq!(marks(&pair), 0);
+    assert_eq!(delivery_mark_count(&pair), 0);
     // A later message was never sent, so it is not in doubt after a crash.
     pair.enqueue(2, 0);
     pair.crash_gateway();
     assert_eq!((pair.view().waiting, pair.view().in_doubt), (1, 0));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1, 2]);
     assert_eq!(pair.view().counters.get(Counter::Strange), 0);
 }
@@ -45,12 +45,12 @@ fn idle_device_mark_is_removed() {
 /// Delivery stays correct if the device reconnects before its high-water mark is removed, or if the gateway
 /// crashes before the removal is durable.
 #[test]
-fn mark_removal_tolerates_reconnects_and_crashes() {
+fn high_water_mark_cleanup_survives_reconnect_and_crash() {
     for (steps, crash) in (0..4).flat_map(|steps| [(steps, false), (steps, true)]) {
         let mut pair = Pair::new();
         pair.enqueue(1, 0);
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         disconnect(&mut pair);
         if steps > 0 {
             pair.gateway_timeout();
@@ -66,34 +66,34 @@ fn mark_removal_tolerates_reconnects_and_crashes() {
         }
         pair.enqueue(2, 0);
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!(pair.received(0), [1, 2], "{steps} {crash}");
         disconnect(&mut pair);
         run_timers(&mut pair);
-        assert_eq!(marks(&pair), 0, "{steps} {crash}");
+        assert_eq!(delivery_mark_count(&pair), 0, "{steps} {crash}");
         assert_eq!(pair.view().counters.get(Counter::Delivered), 2);
         assert_eq!(pair.ledger.check(&[], true), []);
     }
 }
 
 #[test]
-fn message_in_doubt_keeps_mark() {
+fn in_doubt_message_keeps_high_water_mark() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
     pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     disconnect(&mut pair);
     run_timers(&mut pair);
-    assert_eq!((marks(&pair), pair.view().in_doubt), (1, 1));
+    assert_eq!((delivery_mark_count(&pair), pair.view().in_doubt), (1, 1));
     pair.crash_gateway();
     run_timers(&mut pair);
-    assert_eq!((marks(&pair), pair.view().in_doubt), (1, 1));
+    assert_eq!((delivery_mark_count(&pair), pair.view().in_doubt), (1, 1));
     // An operator removes the message by force. Its tombstone remains for the device to report on.
     let uid = *pair.in_doubt().first().unwrap();
     pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch)).unwrap();
     run_timers(&mut pair);
-    assert_eq!((marks(&pair), pair.view().tombstones), (0, 1));
+    assert_eq!((delivery_mark_count(&pair), pair.view().tombstones), (0, 1));
     pair.crash_gateway();
     assert_eq!(pair.view().tombstones, 1);
 }
@@ -128,19 +128,19 @@ fn released_message_is_waiting_after_restart() {
         area.closed(conn);
     });
     pair.sync_all();
-    assert_eq!(marks(&pair), 1);
+    assert_eq!(delivery_mark_count(&pair), 1);
     run_timers(&mut pair);
-    assert_eq!(marks(&pair), 0);
+    assert_eq!(delivery_mark_count(&pair), 0);
     pair.crash_gateway();
     assert_eq!((pair.view().waiting, pair.view().in_doubt), (1, 0));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
 }
 
 /// After a crash with many connected devices, their high-water marks are removed in batches.
 #[test]
-fn marks_are_removed_in_steps() {
+fn high_water_marks_are_removed_in_batches() {
     let mut pair = Pair::with(|settings| settings.onboarding.devices_max = 10_000);
     for number in 0..2_500 {
         pair.offer(device_name(number as usize), &message(number, 0)).unwrap();
@@ -153,10 +153,10 @@ fn marks_are_removed_in_steps() {
     }
     pair.sync_all();
     pair.crash_gateway();
-    let mut left = vec![marks(&pair)];
+    let mut left = vec![delivery_mark_count(&pair)];
     while pair.area.poll_timeout().is_some_and(|at| at <= pair.time) {
         run_timers(&mut pair);
-        left.push(marks(&pair));
+        left.push(delivery_mark_count(&pair));
     }
     assert_eq!(left, [2_500, 1_500, 500, 0]);
 }
@@ -186,7 +186,7 @@ fn resume_and_get(pair: &mut Pair, conn: u64, incarnation: u32) -> Vec<Uid> {
 
 /// A high-water mark that is due for removal is kept if the device reconnects and is sent a message first.
 #[test]
-fn new_delivery_cancels_mark_removal() {
+fn new_delivery_cancels_high_water_mark_cleanup() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
     let uid = resume_and_get(&mut pair, 1_000, 0)[0];
@@ -197,5 +197,5 @@ fn new_delivery_cancels_mark_removal() {
     assert_eq!(resume_and_get(&mut pair, 1_001, 1), [uid]);
     run_timers(&mut pair);
     pair.crash_gateway();
-    assert_eq!((marks(&pair), pair.view().in_doubt), (1, 1));
+    assert_eq!((delivery_mark_count(&pair), pair.view().in_doubt), (1, 1));
 }

@@ -37,13 +37,13 @@ fn device_with_queued_messages_uses_one_key() {
         assert_eq!((counters.get(Counter::Accepted), counters.get(Counter::Expired)), (accepted, 1));
     }
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.put(0, 1);
-    pair.settle();
+    pair.run_until_idle();
     let before = pair.view().counters;
     assert_eq!((before.get(Counter::Accepted), before.get(Counter::Delivered)), (6, 5));
     pair.close_at_device(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.gateway_timeout();
     pair.sync_all();
     // After receiving and putting messages, an idle device has only its record, counters and put history.

@@ -9,7 +9,7 @@ use mq_wire::{QMgrName, Reason};
 use super::frames::all_samples;
 use super::pair::{Pair, device_name, message};
 use super::random::Rng;
-use crate::area::{Accepted, MessageState};
+use crate::area::{EnqueueOutcome, MessageState};
 use crate::frame::{Decoded, ErrorCode, Frame, Hello, Put, PutOutcome, Refusal, RejectOutcome, Splitter};
 use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, Uid};
 
@@ -17,7 +17,7 @@ use crate::{ConnId, Incarnation, RequestId, Sequence, SessionId, StoreIdentity, 
 pub(super) fn open_raw(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
     pair.devices[0].conn = None;
-    pair.links.get_mut(&conn).unwrap().up.clear();
+    pair.links.get_mut(&conn).unwrap().to_gateway.clear();
     conn
 }
 
@@ -28,14 +28,14 @@ pub(super) fn exchange(pair: &mut Pair, conn: ConnId, frame: &Frame) -> Vec<Fram
 
 fn exchange_bytes(pair: &mut Pair, conn: ConnId, bytes: &[u8]) -> Vec<Frame> {
     let link = pair.links.get_mut(&conn).unwrap();
-    link.up.extend(bytes);
-    pair.carry_to_gateway(conn, usize::MAX);
+    link.to_gateway.extend(bytes);
+    pair.transmit_to_gateway(conn, usize::MAX);
     while !pair.pending_reports.is_empty() {
         pair.send_pending_report();
     }
     pair.sync_all();
     let mut splitter = Splitter::new(1 << 20);
-    splitter.extend(&Vec::from(std::mem::take(&mut pair.links.get_mut(&conn).unwrap().down)));
+    splitter.extend(&Vec::from(std::mem::take(&mut pair.links.get_mut(&conn).unwrap().to_device)));
     let frames =
         std::iter::from_fn(|| splitter.next_frame().unwrap()).map(|bytes| Frame::decode(&bytes).unwrap().1);
     frames
@@ -219,7 +219,8 @@ fn random_frame_sequences_match_model() {
         let mut conns = [(); 3].map(|()| open_raw(&mut pair));
         for step in 0..500 {
             for (device, model) in models.iter_mut().enumerate().filter(|_| step % 16 == 0) {
-                let Ok(Accepted::Stored(uid)) = pair.offer(device_name(device), &message(step, 0)) else {
+                let Ok(EnqueueOutcome::Stored(uid)) = pair.offer(device_name(device), &message(step, 0))
+                else {
                     panic!()
                 };
                 model.messages.insert(uid, false);
@@ -276,7 +277,10 @@ fn random_frame_sequences_match_model() {
                 assert_eq!(actual.collect::<BTreeMap<_, _>>(), model.messages, "{frame:?}");
             }
         }
-        assert_eq!(pair.in_mq().len(), models.iter().flat_map(|model| model.puts.values()).flatten().count());
+        assert_eq!(
+            pair.messages_in_mq().len(),
+            models.iter().flat_map(|model| model.puts.values()).flatten().count()
+        );
         // Recovery must succeed with everything that the invalid requests left on disk.
         pair.crash_gateway();
     }
@@ -327,6 +331,6 @@ fn unconfirmed_messages_are_bounded_and_kept() {
     }
     pair.links.clear();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.received(0).into_iter().eq(0..20));
 }

@@ -10,7 +10,7 @@ use world::{A, B, C, World};
 
 use super::pair::{Decision, device_name, message};
 use super::random::Rng;
-use crate::area::{Counter, MoveError, NonPersistent, OnboardError, Role, TokenDigest, WhenFull};
+use crate::area::{Counter, MoveError, NonPersistent, OnboardError, QueueFullPolicy, Role, TokenDigest};
 use crate::frame::ErrorCode;
 
 /// The number of link steps after which ASK has been answered. The constants below give the same for BEGIN,
@@ -41,7 +41,7 @@ fn world_with_message_in_doubt(decision: Decision) -> World {
     pair.devices[0].decision = decision;
     pair.apply_decision(0);
     pair.run_device(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.devices[0].decision = Decision::Store;
     assert_eq!(pair.view().in_doubt, 1);
     world
@@ -65,21 +65,21 @@ fn move_waits_for_outbox_and_blocks_puts() {
     assert!(!world.step(A, B));
     world.gateways[A].put(0, 7);
     assert!(world.run_session(A));
-    assert_eq!((world.role(A), world.gateways[A].in_mq()), (Role::Leaving, vec![]));
+    assert_eq!((world.role(A), world.gateways[A].messages_in_mq()), (Role::Leaving, vec![]));
     world.in_outbox = false;
     assert_eq!(world.settle_and_check(), [1, 2]);
-    assert_eq!(world.gateways[B].in_mq(), [7]);
+    assert_eq!(world.gateways[B].messages_in_mq(), [7]);
 }
 
 #[test]
 fn freeze_is_durable_before_transfer() {
     let mut world = World::new();
     world.connect(A);
-    world.gateways[A].settle();
+    world.gateways[A].run_until_idle();
     world.start_move(A, B).unwrap();
     world.steps(A, B, ASKED + 1);
     world.gateways[A].enqueue(1, 0);
-    world.gateways[A].settle();
+    world.gateways[A].run_until_idle();
     assert_eq!(world.gateways[A].close_code(0), Some(ErrorCode::LATER));
     world.crash(A);
     assert!(!world.run_session(A));
@@ -91,7 +91,7 @@ fn freeze_is_durable_before_transfer() {
 fn freeze_suspends_expiry_purge_and_limits() {
     let mut world = move_after_steps(SENT - 1);
     let policy = &mut world.gateways[A].settings.classes.default;
-    (policy.messages_max, policy.when_full) = (1, WhenFull::DropOldest);
+    (policy.messages_max, policy.when_full) = (1, QueueFullPolicy::DropOldest);
     world.crash(A);
     world.gateways[A].enqueue(3, 0);
     world.advance(7_200);
@@ -162,17 +162,17 @@ fn put_history_moves_with_device() {
     let mut world = World::new();
     let conn = world.connect(A);
     let pair = &mut world.gateways[A];
-    pair.settle();
+    pair.run_until_idle();
     pair.put(0, 7);
     pair.device_sync(0);
-    pair.carry_to_gateway(conn, usize::MAX);
+    pair.transmit_to_gateway(conn, usize::MAX);
     pair.close_at_device(0);
     pair.put(0, 8);
     world.start_move(A, B).unwrap();
     world.finish();
     world.crash(B);
     world.settle_and_check();
-    assert_eq!([A, B].map(|at| world.gateways[at].in_mq()), [[7], [8]]);
+    assert_eq!([A, B].map(|at| world.gateways[at].messages_in_mq()), [[7], [8]]);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn gateway_serves_only_its_own_devices() {
     // Another device with the same name has incarnation 1 at B. The device from A has a later session, so
     // only the store that issued the incarnation distinguishes them.
     world.gateways[B].connect(0);
-    world.gateways[B].settle();
+    world.gateways[B].run_until_idle();
     world.gateways[B].close_at_device(0);
     world.run_session(A);
     assert!(!world.run_session(B));
@@ -277,7 +277,7 @@ fn move_number_identifies_stale_begin() {
 }
 
 #[test]
-fn abandoning_open_move_needs_peer_response() {
+fn cancelling_started_move_needs_peer_response() {
     for steps in 0..ENDED {
         let mut world = move_after_steps(steps);
         world.disconnect(A, B);
@@ -308,13 +308,13 @@ fn offloaded_device_can_move() {
     world.gateways[A].enqueue(1, 0);
     world.start_move(A, B).unwrap();
     (0..2).for_each(|_| world.advance(1));
-    world.gateways[A].settle();
+    world.gateways[A].run_until_idle();
     assert_eq!(world.gateways[A].view().away, 1);
     world.steps(A, B, ASKED);
     assert!(!world.step(A, B));
     for _ in 0..ENDED {
-        world.gateways[A].settle();
-        world.gateways[B].settle();
+        world.gateways[A].run_until_idle();
+        world.gateways[B].run_until_idle();
         world.step(A, B);
         world.advance(1);
     }
@@ -413,8 +413,12 @@ fn run_schedule(seed: u64) -> u64 {
             (19..=21, _) => world.gateways[one].send_pending_report(),
             (22..=60, _) => drop(world.gateways[one].sync()),
             (61..=80, _) => drop(world.gateways[at].device_sync(0)),
-            (81..=100, Some(conn)) => world.gateways[at].carry_to_gateway(conn, 1 + rng.below(400) as usize),
-            (101..=120, Some(conn)) => world.gateways[at].carry_to_device(conn, 1 + rng.below(800) as usize),
+            (81..=100, Some(conn)) => {
+                world.gateways[at].transmit_to_gateway(conn, 1 + rng.below(400) as usize);
+            }
+            (101..=120, Some(conn)) => {
+                world.gateways[at].transmit_to_device(conn, 1 + rng.below(800) as usize);
+            }
             (81..=100, None) => drop(world.connect(world.address())),
             _ => drop(world.step(one, other)),
         }
@@ -425,7 +429,7 @@ fn run_schedule(seed: u64) -> u64 {
         received.len() as u64 + world.count(Counter::Expired) + world.count(Counter::Rejected),
         u64::from(offered)
     );
-    let mut in_mq: Vec<u32> = world.gateways.iter().flat_map(super::pair::Pair::in_mq).collect();
+    let mut in_mq: Vec<u32> = world.gateways.iter().flat_map(super::pair::Pair::messages_in_mq).collect();
     in_mq.sort_unstable();
     assert!(in_mq.into_iter().eq(1..=put));
     world.count(Counter::Moved)

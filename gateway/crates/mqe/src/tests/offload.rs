@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::pair::{Pair, device_name, message};
-use crate::area::{Cleared, ColdWork, Counter, Undelivered};
+use crate::area::{Counter, EnqueueError, OffloadRequest, PurgeSummary};
 
 /// An index memory budget that fits the entries of one device.
 const ONE_DEVICE_BUDGET: u64 = 450;
@@ -65,7 +65,7 @@ fn offline_queue_is_offloaded_until_login() {
     let mut pair = offloading_pair();
     pair.connect(0);
     pair.devices[0].decision = super::pair::Decision::Hold;
-    pair.settle();
+    pair.run_until_idle();
     run_background_work(&mut pair);
     assert_eq!(offloaded_counts(&pair), [0, 10, 10], "a connected device is not offloaded");
     // A new message for an offloaded device is in memory at first, and is offloaded later.
@@ -78,7 +78,7 @@ fn offline_queue_is_offloaded_until_login() {
     pair.offer(device_name(1), &message(101, 0)).unwrap();
     let device = pair.add_device(1);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     let received: BTreeSet<u32> = pair.received(device).into_iter().collect();
     let expected = (0..30).filter(|number| number % 3 == 1).chain([100, 101]).collect::<BTreeSet<u32>>();
     assert_eq!((pair.received(device).len(), received), (12, expected));
@@ -94,7 +94,7 @@ fn offline_queue_is_offloaded_until_login() {
 fn connections_race_with_eviction_and_load() {
     let mut pair = filled_pair(0);
     let conn = pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.close_at_gateway(conn);
     pair.close_at_device(0);
     run_background_work(&mut pair);
@@ -108,23 +108,23 @@ fn connections_race_with_eviction_and_load() {
         pair.advance(Duration::from_secs(2));
         pair.gateway_timeout();
     }
-    let work: Vec<ColdWork> = std::iter::from_fn(|| pair.area.poll_cold()).collect();
-    assert!(work.iter().any(|work| matches!(work, ColdWork::Evict { number: 1, .. })), "{work:?}");
+    let work: Vec<OffloadRequest> = std::iter::from_fn(|| pair.area.poll_offload_request()).collect();
+    assert!(work.iter().any(|work| matches!(work, OffloadRequest::Evict { number: 1, .. })), "{work:?}");
     pair.connect(0);
     pair.offload_work.extend(work);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0).len(), 15);
     // This device disconnects before its entries are loaded.
     let device = pair.add_device(2);
     let before = pair.area.device(&device_name(2)).unwrap();
     assert_eq!(before.away, 10);
     let conn = pair.connect(device);
-    pair.carry_to_gateway(conn, 1_000);
+    pair.transmit_to_gateway(conn, 1_000);
     pair.close_at_gateway(conn);
     while pair.offload_step() {}
     assert_eq!(pair.area.device(&device_name(2)).unwrap().session, None);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(device).len(), 10);
 }
 
@@ -160,7 +160,7 @@ fn purge_deletes_offloaded_messages() {
         pair.sync_all();
         let bytes = pair.area.device(&device_name(offloaded)).unwrap().bytes;
         let cleared = pair.turn(|area, _, batch, _| area.clear(&device_name(offloaded), batch)).unwrap();
-        assert_eq!(cleared, Cleared { messages: 11, bytes, kept: 0 });
+        assert_eq!(cleared, PurgeSummary { messages: 11, bytes, kept: 0 });
         pair.offer(device_name(offloaded), &message(401, 0)).unwrap();
         pair.sync_all();
         let view = pair.area.device(&device_name(offloaded)).unwrap();
@@ -185,14 +185,14 @@ fn offloaded_messages_survive_compaction() {
     pair.sync_all();
     for device in 0..3 {
         assert_eq!(
-            pair.turn(|area, _, _, _| area.warm(&device_name(device))),
+            pair.turn(|area, _, _, _| area.ensure_loaded(&device_name(device))),
             Ok(pair.area.device(&device_name(device)).unwrap().away == 0)
         );
         while pair.offload_step() {}
-        assert_eq!(pair.turn(|area, _, _, _| area.warm(&device_name(device))), Ok(true));
+        assert_eq!(pair.turn(|area, _, _, _| area.ensure_loaded(&device_name(device))), Ok(true));
         let index = if device == 0 { 0 } else { pair.add_device(device) };
         pair.connect(index);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!(pair.received(index).len(), 10, "every deletion uses a location that the disk knows");
     }
 }
@@ -205,7 +205,7 @@ fn compaction_cancels_pending_eviction() {
     for _ in 0..3 {
         pair.gateway_timeout();
     }
-    pair.offload_work.extend(std::iter::from_fn(|| pair.area.poll_cold()));
+    pair.offload_work.extend(std::iter::from_fn(|| pair.area.poll_offload_request()));
     assert_eq!(pair.offload_work.len(), 2, "{:?}", pair.offload_work);
     pair.compact(|_| true);
     while pair.offload_step() {}
@@ -219,8 +219,10 @@ fn load_rejects_mismatched_entries() {
     let mut pair = filled_pair(ONE_DEVICE_BUDGET);
     run_background_work(&mut pair);
     let offloaded = (0..3).find(|device| pair.area.device(&device_name(*device)).unwrap().away > 0).unwrap();
-    assert_eq!(pair.turn(|area, _, _, _| area.warm(&device_name(offloaded))), Ok(false));
-    let Some(ColdWork::Load { number, parts: 1, .. }) = pair.area.poll_cold() else { panic!("one load") };
+    assert_eq!(pair.turn(|area, _, _, _| area.ensure_loaded(&device_name(offloaded))), Ok(false));
+    let Some(OffloadRequest::Load { number, parts: 1, .. }) = pair.area.poll_offload_request() else {
+        panic!("one load")
+    };
     let entries = pair.evicted[&(number, 0)].clone();
     for invalid in [&entries[..0], &entries[1..], &entries[33..]] {
         pair.turn(|area, _, batch, out| area.loaded(number, invalid, batch, out)).unwrap_err();
@@ -260,7 +262,7 @@ fn lost_entries_are_reloaded_from_store() {
     assert_eq!((offloaded_counts(&pair), pair.area.evicted_devices()), (vec![10, 11, 10], 3));
     let device = pair.add_device(1);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.received(device).len(), pair.received(device)[0]), (12, 101));
     assert_eq!(offloaded_counts(&pair), [10, 0, 10]);
 }
@@ -272,20 +274,22 @@ fn failed_load_affects_only_that_login() {
     let mut pair = offloading_pair();
     run_background_work(&mut pair);
     let conn = pair.connect(0);
-    pair.carry_to_gateway(conn, 1_000);
-    let Some(ColdWork::Load { number, .. }) = pair.area.poll_cold() else { panic!("one load") };
+    pair.transmit_to_gateway(conn, 1_000);
+    let Some(OffloadRequest::Load { number, .. }) = pair.area.poll_offload_request() else {
+        panic!("one load")
+    };
     pair.turn(|area, _, _, out| area.load_failed(number, out));
     assert_eq!(pair.area.name_of(number), Some(device_name(0)));
     pair.close_at_gateway(conn);
     pair.close_at_device(0);
     let device = pair.add_device(1);
     pair.connect(device);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.received(device).len(), offloaded_counts(&pair)), (10, vec![10, 0, 10]));
     // A load failure is harmless when no login is waiting for it.
     pair.turn(|area, _, _, out| area.load_failed(number, out));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!((pair.received(0).len(), offloaded_counts(&pair)), (10, vec![0, 0, 10]));
 }
 
@@ -306,7 +310,7 @@ fn full_offloaded_queue_expires_messages_after_load() {
     run_background_work(&mut pair);
     assert_eq!(pair.view().away, 5);
     let full = pair.offer(device_name(0), &message(9, 0)).unwrap_err();
-    assert!(matches!(full, Undelivered::Full { messages: 5, .. }), "{full:?}");
+    assert!(matches!(full, EnqueueError::Full { messages: 5, .. }), "{full:?}");
     pair.advance(Duration::from_secs(5));
     let full = pair.offer(device_name(0), &message(9, 0)).unwrap_err();
     assert!(full.is_temporary(), "{full:?}");

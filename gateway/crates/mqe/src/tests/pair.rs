@@ -1,7 +1,7 @@
 //! A test harness that connects a gateway to devices: their state machines, byte-level links between them,
 //! simulated disks on both sides, and a simulated clock.
 //!
-//! Nothing runs in the background, so each step is an explicit call. `settle` takes every fault-free step
+//! Nothing runs in the background, so each step is an explicit call. `run_until_idle` takes every fault-free step
 //! until no work is left.
 
 mod mq;
@@ -17,7 +17,8 @@ use store::{Batch, Commit, OwnerId, Position, Summary, UnitId};
 use super::disk::Disk;
 use super::ledger::Ledger;
 use crate::area::{
-    Accepted, Area, AreaEffect, AreaSettings, ColdWork, DeviceView, Onboarding, PutCheck, Undelivered,
+    Area, AreaEffect, AreaSettings, DeviceView, EnqueueError, EnqueueOutcome, OffloadRequest, Onboarding,
+    PutCheck,
 };
 use crate::device_end::{
     Action, CloseReason, Device, DeviceRecord, DeviceSettings, DeviceState, PersistToken, Records,
@@ -54,9 +55,9 @@ pub(super) enum PutMode {
 pub(super) struct Link {
     pub(super) device: usize,
     pub(super) endpoint: DeviceConnection,
-    held: VecDeque<(Option<Position>, AreaEffect)>,
-    pub(super) up: VecDeque<u8>,
-    pub(super) down: VecDeque<u8>,
+    pending_effects: VecDeque<(Option<Position>, AreaEffect)>,
+    pub(super) to_gateway: VecDeque<u8>,
+    pub(super) to_device: VecDeque<u8>,
     /// Whether the connection is still open at the gateway.
     pub(super) open_at_gateway: bool,
     /// Whether the connection is still open at the device.
@@ -92,10 +93,10 @@ pub(super) struct Pair {
     pub(super) links: BTreeMap<ConnId, Link>,
     pub(super) devices: Vec<DeviceSide>,
     pub(super) put_mode: PutMode,
-    pub(super) in_exits: VecDeque<(ConnId, RequestId, Put)>,
+    pub(super) puts_in_exits: VecDeque<(ConnId, RequestId, Put)>,
     pub(super) pending_reports: VecDeque<AreaEffect>,
     pub(super) ledger: Ledger,
-    pub(super) offload_work: VecDeque<ColdWork>,
+    pub(super) offload_work: VecDeque<OffloadRequest>,
     /// If offloading is enabled, the summary of each offloaded queue, and the position from which it survives
     /// a crash.
     pub(super) offloaded: Option<BTreeMap<OwnerId, (Summary, Position)>>,
@@ -111,7 +112,7 @@ pub(super) struct Pair {
     /// The position and number of each offered message that is not durable yet.
     pub(super) unsynced: Vec<(Position, u32)>,
     next_conn: u64,
-    next_mq: u64,
+    next_mq_key: u64,
 }
 
 pub(super) fn device_name(device: usize) -> DeviceName {
@@ -155,7 +156,7 @@ impl Pair {
             links: BTreeMap::new(),
             devices: Vec::new(),
             put_mode: PutMode::Accept,
-            in_exits: VecDeque::new(),
+            puts_in_exits: VecDeque::new(),
             pending_reports: VecDeque::new(),
             ledger: Ledger::default(),
             offload_work: VecDeque::new(),
@@ -167,7 +168,7 @@ impl Pair {
             prepared: BTreeMap::new(),
             unsynced: Vec::new(),
             next_conn: 0,
-            next_mq: 0,
+            next_mq_key: 0,
         };
         pair.sync_all();
         pair.add_device(0);
@@ -227,7 +228,7 @@ impl Pair {
                 }
             };
             if let Some(link) = self.links.get_mut(&conn) {
-                link.held.push_back((needs, effect));
+                link.pending_effects.push_back((needs, effect));
             }
         }
         self.send_durable_frames();
@@ -239,7 +240,7 @@ impl Pair {
         &mut self,
         device: DeviceName,
         message: &DeviceMessage,
-    ) -> Result<Accepted, Undelivered> {
+    ) -> Result<EnqueueOutcome, EnqueueError> {
         let (accepted, position) = self.turn(|area, now, batch, out| {
             let unit = batch.new_unit();
             let accepted = area.accept(now, &device, message, unit, batch)?;
@@ -249,7 +250,7 @@ impl Pair {
             area.on_commit(now, unit, batch, out);
             Ok((accepted, batch.position()))
         })?;
-        if let Accepted::Stored(uid) = accepted {
+        if let EnqueueOutcome::Stored(uid) = accepted {
             let number = message_number(&message.payload);
             self.ledger.offered(number, uid, message.priority(), device);
             self.unsynced.push((position, number));
@@ -262,8 +263,8 @@ impl Pair {
         let accepted = self.offer(device_name(0), &message(number, priority)).unwrap();
         self.sync_all();
         match accepted {
-            Accepted::Stored(uid) => uid,
-            Accepted::Expired => panic!("expired"),
+            EnqueueOutcome::Stored(uid) => uid,
+            EnqueueOutcome::Expired => panic!("expired"),
         }
     }
 
@@ -282,10 +283,10 @@ impl Pair {
     pub(super) fn crash_gateway(&mut self) {
         for link in self.links.values_mut() {
             link.open_at_gateway = false;
-            link.up.clear();
-            link.held.clear();
+            link.to_gateway.clear();
+            link.pending_effects.clear();
         }
-        self.in_exits.clear();
+        self.puts_in_exits.clear();
         self.pending_reports.clear();
         self.offload_work.clear();
         self.evicted.clear();
@@ -300,7 +301,7 @@ impl Pair {
         }
         // The unsynced messages were lost before they were acknowledged.
         for (_, number) in self.unsynced.drain(..) {
-            self.ledger.forget_unsynced(number);
+            self.ledger.remove_unsynced(number);
         }
         let now = self.now();
         let mut batch = self.disk.begin();
@@ -313,11 +314,11 @@ impl Pair {
     }
 
     /// Delivers up to `bytes` of a link's data to the gateway, which then processes it.
-    pub(super) fn carry_to_gateway(&mut self, conn: ConnId, bytes: usize) {
+    pub(super) fn transmit_to_gateway(&mut self, conn: ConnId, bytes: usize) {
         let now = self.now();
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_gateway) else { return };
-        let count = bytes.min(link.up.len());
-        let data: Vec<u8> = link.up.drain(..count).collect();
+        let count = bytes.min(link.to_gateway.len());
+        let data: Vec<u8> = link.to_gateway.drain(..count).collect();
         link.endpoint.handle_bytes(now.instant, &data);
         while let Some(event) = self.links.get_mut(&conn).and_then(|link| link.endpoint.poll_event()) {
             match event {
@@ -343,7 +344,7 @@ impl Pair {
                     check
                 });
                 if let PutCheck::New(_) = check {
-                    self.in_exits.push_back((conn, request, put));
+                    self.puts_in_exits.push_back((conn, request, put));
                     if self.put_mode != PutMode::Hold {
                         self.finish_next_put();
                     }
@@ -373,8 +374,8 @@ impl Pair {
     pub(super) fn close_at_gateway(&mut self, conn: ConnId) {
         if let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_gateway) {
             link.open_at_gateway = false;
-            link.up.clear();
-            link.held.clear();
+            link.to_gateway.clear();
+            link.pending_effects.clear();
             self.turn(|area, _, _, _| area.closed(conn));
         }
         self.remove_closed_links();
@@ -395,10 +396,10 @@ impl Pair {
     fn send_durable_frames(&mut self) {
         let durable = self.disk.durable();
         for link in self.links.values_mut() {
-            while let Some((needs, _)) = link.held.front()
+            while let Some((needs, _)) = link.pending_effects.front()
                 && needs.is_none_or(|needs| needs <= durable)
             {
-                let Some((_, effect)) = link.held.pop_front() else { break };
+                let Some((_, effect)) = link.pending_effects.pop_front() else { break };
                 match effect {
                     AreaEffect::Frame { request, frame, .. } => link.endpoint.send(request, &frame),
                     AreaEffect::Message { request, head, id, .. } => {
@@ -411,20 +412,22 @@ impl Pair {
             }
             while let Some(bytes) = link.endpoint.poll_output() {
                 if link.open_at_device && link.open_at_gateway {
-                    link.down.extend(bytes);
+                    link.to_device.extend(bytes);
                 }
             }
         }
         let closed: Vec<ConnId> = self
             .links
             .iter()
-            .filter(|(_, link)| link.endpoint.is_ended() && link.open_at_gateway && link.held.is_empty())
+            .filter(|(_, link)| {
+                link.endpoint.is_ended() && link.open_at_gateway && link.pending_effects.is_empty()
+            })
             .map(|(conn, _)| *conn)
             .collect();
         for conn in closed {
             if let Some(link) = self.links.get_mut(&conn) {
                 link.open_at_gateway = false;
-                link.up.clear();
+                link.to_gateway.clear();
             }
             self.area.closed(conn);
         }
@@ -442,9 +445,9 @@ impl Pair {
             Link {
                 device,
                 endpoint,
-                held: VecDeque::new(),
-                up: VecDeque::new(),
-                down: VecDeque::new(),
+                pending_effects: VecDeque::new(),
+                to_gateway: VecDeque::new(),
+                to_device: VecDeque::new(),
                 open_at_gateway: true,
                 open_at_device: true,
             },
@@ -461,7 +464,7 @@ impl Pair {
             self.devices[device].endpoint.disconnected();
             if let Some(link) = self.links.get_mut(&conn) {
                 link.open_at_device = false;
-                link.down.clear();
+                link.to_device.clear();
             }
         }
         self.run_device(device);
@@ -469,12 +472,12 @@ impl Pair {
     }
 
     /// Delivers up to `bytes` of a link's data to the device, which then processes it.
-    pub(super) fn carry_to_device(&mut self, conn: ConnId, bytes: usize) {
+    pub(super) fn transmit_to_device(&mut self, conn: ConnId, bytes: usize) {
         let Some(link) = self.links.get_mut(&conn).filter(|link| link.open_at_device) else { return };
         let device = link.device;
-        let count = bytes.min(link.down.len());
-        let data: Vec<u8> = link.down.drain(..count).collect();
-        let closed = link.down.is_empty() && !link.open_at_gateway;
+        let count = bytes.min(link.to_device.len());
+        let data: Vec<u8> = link.to_device.drain(..count).collect();
+        let closed = link.to_device.is_empty() && !link.open_at_gateway;
         self.devices[device].endpoint.handle_bytes(self.time, &data);
         self.run_device(device);
         if closed && self.devices[device].conn == Some(conn) {
@@ -560,7 +563,7 @@ impl Pair {
         if let Some(link) = side.conn.and_then(|conn| self.links.get_mut(&conn))
             && link.open_at_gateway
         {
-            link.up.extend(bytes);
+            link.to_gateway.extend(bytes);
         }
     }
 
@@ -586,7 +589,7 @@ impl Pair {
     // --- both ---
 
     /// Takes every fault-free step until no work is left.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         for _ in 0..100_000 {
             let mut progressed = self.sync() | self.offload_step();
             let conns: Vec<ConnId> = self.links.keys().copied().collect();
@@ -596,7 +599,7 @@ impl Pair {
             for device in 0..self.devices.len() {
                 progressed |= self.device_sync(device);
             }
-            if self.put_mode != PutMode::Hold && !self.in_exits.is_empty() {
+            if self.put_mode != PutMode::Hold && !self.puts_in_exits.is_empty() {
                 self.finish_next_put();
                 progressed = true;
             }
@@ -613,13 +616,13 @@ impl Pair {
 
     fn step_link(&mut self, conn: ConnId) -> bool {
         let Some(link) = self.links.get(&conn) else { return false };
-        let (up, down) = (link.up.len(), link.down.len());
+        let (up, down) = (link.to_gateway.len(), link.to_device.len());
         let (at_gateway, at_device) = (link.open_at_gateway, link.open_at_device);
         if up > 0 && at_gateway {
-            self.carry_to_gateway(conn, up);
+            self.transmit_to_gateway(conn, up);
         }
         if at_device && (down > 0 || !at_gateway) {
-            self.carry_to_device(conn, down);
+            self.transmit_to_device(conn, down);
         }
         if !at_device && at_gateway && up == 0 {
             self.close_at_gateway(conn);

@@ -9,7 +9,7 @@ use mq_wire::QMgrName;
 use super::misbehaving::{error, exchange, open_raw, open_session};
 use super::pair::{Decision, Pair, device_name, message};
 use crate::frame::{ErrorCode, Frame, Hello, Put};
-use crate::parts::{PartError, PartSplitter, Reassembler, Span, Uploader, Uploads};
+use crate::parts::{PartError, PartSpan, PartSplitter, Reassembler, Uploader, Uploads};
 use crate::{DeviceMessage, Sequence};
 
 const GET: Frame = Frame::Get { messages: 9, bytes: 1 << 20, wait_ms: 0 };
@@ -32,9 +32,9 @@ fn long_messages_resume_across_disconnects() {
         }
         let conn = pair.connect(0);
         for _ in ["HELLO", "RESUME", "GET"] {
-            pair.carry_to_gateway(conn, usize::MAX);
+            pair.transmit_to_gateway(conn, usize::MAX);
             pair.sync_all();
-            pair.carry_to_device(conn, 110_000);
+            pair.transmit_to_device(conn, 110_000);
             while pair.device_sync(0) {}
         }
     }
@@ -55,14 +55,14 @@ fn invalid_parts_are_refused_and_discarded() {
     };
     check(1, *second, tail, Ok(Some(payload.clone())));
     check(1, *second, &[8; 976], Err(PartError::Checksum));
-    check(1, Span { total: u32::MAX, ..*first }, head, Err(PartError::TooLong(u32::MAX)));
+    check(1, PartSpan { total: u32::MAX, ..*first }, head, Err(PartError::TooLong(u32::MAX)));
     for (key, span, data) in [
         (2, *second, &tail[..]),
         (1, *second, head),
         (1, *second, &[]),
-        (1, Span { offset: 1_023, ..*second }, tail),
-        (1, Span { total: 3_000, ..*second }, tail),
-        (1, Span { checksum: 0, ..*second }, tail),
+        (1, PartSpan { offset: 1_023, ..*second }, tail),
+        (1, PartSpan { total: 3_000, ..*second }, tail),
+        (1, PartSpan { checksum: 0, ..*second }, tail),
     ] {
         check(key, span, data, Err(PartError::OutOfPlace(span.offset)));
     }
@@ -94,7 +94,7 @@ fn uploads_respect_newest_session_and_budget() {
         uploads.add(
             start + Duration::from_secs(seconds),
             uploader,
-            Span { offset, total: 10, checksum: 0 },
+            PartSpan { offset, total: 10, checksum: 0 },
             part,
         )
     };
@@ -120,20 +120,20 @@ fn deferred_message_is_skipped_then_redelivered() {
         let uid = pair.enqueue(1, 9);
         pair.devices[0].decision = Decision::Hold;
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         pair.devices[0].undecided.clear();
         pair.devices[0].decision = Decision::Store;
         pair.devices[0].endpoint.defer(pair.time, uid, Duration::from_secs(20));
         pair.run_device(0);
         if !is_reported_in_resume {
-            pair.settle();
+            pair.run_until_idle();
         }
         pair.connect(0);
         pair.enqueue(2, 0);
         for (seconds, received) in [(0, &[2][..]), (19, &[2]), (1, &[2, 1])] {
             pair.advance(Duration::from_secs(seconds));
             pair.gateway_timeout();
-            pair.settle();
+            pair.run_until_idle();
             assert_eq!(pair.received(0), received);
         }
     }

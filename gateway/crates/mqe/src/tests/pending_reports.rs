@@ -9,8 +9,8 @@ use store::{Commit, Prepare, Recovered, Store};
 
 use super::pair::{Decision, Pair, device_name, message};
 use crate::area::{
-    Accepted, Area, AreaEffect, AreaSettings, Counter, NonPersistent, Onboarding, ParkLimits, PendingReport,
-    Undelivered,
+    Area, AreaEffect, AreaSettings, Counter, EnqueueError, EnqueueOutcome, NonPersistent, Onboarding,
+    ParkLimits, PendingReport,
 };
 use crate::{DeviceMessage, DeviceName, Now, StoreIdentity};
 
@@ -45,7 +45,7 @@ fn confirm_creates_one_report_despite_crashes() {
         pair.offer(device_name(0), &message(2, 0)).unwrap();
         pair.sync_all();
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!((pair.received(0).len(), pair.area.pending_report_count()), (2, 1));
         if crash >= 2 {
             pair.turn(Area::handle_timeout);
@@ -59,9 +59,9 @@ fn confirm_creates_one_report_despite_crashes() {
         pair.crash_gateway();
         pair.crash_device(0);
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         pair.gateway_timeout();
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!(pair.received(0), [1, 2], "crash {crash}");
         assert_eq!((reports_created(&pair), pair.area.pending_report_count()), (1, 0), "crash {crash}");
         assert_eq!(pair.view().counters.get(Counter::Delivered), 2, "crash {crash}");
@@ -106,11 +106,11 @@ fn unknown_device() -> DeviceName {
     DeviceName::new("STRANGER").unwrap()
 }
 
-fn park(pair: &mut Pair, number: u32) -> Result<Accepted, Undelivered> {
+fn park(pair: &mut Pair, number: u32) -> Result<EnqueueOutcome, EnqueueError> {
     park_message(pair, &message(number, (number % 3) as u8))
 }
 
-fn park_message(pair: &mut Pair, message: &DeviceMessage) -> Result<Accepted, Undelivered> {
+fn park_message(pair: &mut Pair, message: &DeviceMessage) -> Result<EnqueueOutcome, EnqueueError> {
     pair.turn(|area, now, batch, out| {
         let unit = batch.new_unit();
         let accepted = area.park(now, &unknown_device(), message, unit, batch)?;
@@ -191,7 +191,7 @@ fn parked_messages_are_dead_lettered_after_timeout() {
 fn park_area_is_bounded_and_purgeable() {
     let mut pair = pair_without_enrolment(ParkLimits { messages_max: 3, ..ParkLimits::default() });
     (1..=3).for_each(|number| assert!(park(&mut pair, number).is_ok()));
-    assert!(matches!(park(&mut pair, 4), Err(Undelivered::ParkFull { messages: 3, .. })));
+    assert!(matches!(park(&mut pair, 4), Err(EnqueueError::ParkFull { messages: 3, .. })));
     let purged = pair.turn(|area, _, batch, _| area.park_purge(&unknown_device(), batch));
     assert_eq!((purged, pair.area.parked_totals()), (Ok(3), (0, 0)));
     assert!(park(&mut pair, 5).is_ok());
@@ -203,7 +203,7 @@ fn park_area_is_bounded_and_purgeable() {
 
 /// A remote source's batch is prepared: it is durable but invisible until it is committed or backed out.
 #[test]
-fn prepared_unit_is_invisible_until_committed() {
+fn prepared_transaction_is_invisible_until_committed() {
     let settings = || AreaSettings {
         onboarding: Onboarding { patterns: vec!["DEV*".to_owned()], devices_max: 10 },
         ..AreaSettings::new(QMgrName::new("GATE1").unwrap(), StoreIdentity::default())
@@ -306,7 +306,7 @@ fn restart_drops_non_persistent_parked_messages() {
 
 /// Each accepted message has exactly one outcome, which stays counted after the device is forgotten.
 #[test]
-fn park_counters_outlive_forgotten_device() {
+fn parked_message_counters_survive_device_removal() {
     let mut pair =
         pair_without_enrolment(ParkLimits { time_max: Duration::from_secs(100), ..ParkLimits::default() });
     let mut expiring = message(2, 0);
@@ -339,10 +339,10 @@ fn late_commit_is_not_in_doubt() {
     pair.prepare(&expiring, true);
     pair.sync_all();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.devices[0].decision = Decision::Hold;
     pair.offer(device_name(0), &message(2, 0)).unwrap();
-    pair.settle();
+    pair.run_until_idle();
     pair.crash_device(0);
     let conns: Vec<_> = pair.links.keys().copied().collect();
     conns.into_iter().for_each(|conn| pair.close_at_gateway(conn));

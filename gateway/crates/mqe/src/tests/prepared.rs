@@ -5,7 +5,7 @@ use store::{Commit, Prepare};
 
 use super::pair::{Pair, device_name, message_number};
 use crate::DeviceMessage;
-use crate::area::Accepted;
+use crate::area::EnqueueOutcome;
 
 impl Pair {
     /// Adds a message for device 0 in a prepared unit. If the unit will be backed out, the ledger does not
@@ -20,7 +20,7 @@ impl Pair {
             (unit, accepted, batch.position())
         });
         self.prepared.insert(unit, (number, will_commit));
-        if let Accepted::Stored(uid) = accepted
+        if let EnqueueOutcome::Stored(uid) = accepted
             && will_commit
         {
             self.ledger.offered(number, uid, message.priority(), device_name(0));

@@ -7,9 +7,9 @@ use store::Commit;
 
 use super::pair::{Decision, Pair, device_name, message};
 use crate::Uid;
-use crate::area::{Cleared, Counter, OnboardError};
+use crate::area::{Counter, OnboardError, PurgeSummary};
 
-fn purge(pair: &mut Pair) -> Cleared {
+fn purge(pair: &mut Pair) -> PurgeSummary {
     pair.turn(|area, _, batch, _| area.clear(&device_name(0), batch)).unwrap()
 }
 
@@ -33,7 +33,7 @@ fn purge_hides_immediately_and_deletes_in_steps() {
     }
     pair.sync_all();
     let bytes = pair.view().bytes;
-    assert_eq!(purge(&mut pair), Cleared { messages: 2_500, bytes, kept: 0 });
+    assert_eq!(purge(&mut pair), PurgeSummary { messages: 2_500, bytes, kept: 0 });
     let view = pair.view();
     assert_eq!((view.waiting, view.clearing, view.bytes, view.first), (0, 2_500, 0, None));
     assert_eq!(view.counters.get(Counter::Accepted), 2_500);
@@ -43,7 +43,7 @@ fn purge_hides_immediately_and_deletes_in_steps() {
     let removed = pair.turn(|area, _, batch, out| area.remove_device(&device_name(0), batch, out));
     assert_eq!(removed, Err(OnboardError::HasMessages { device: device_name(0), messages: 2_501 }));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [3_000]);
     let mut steps = Vec::new();
     while pair.view().clearing > 0 {
@@ -67,8 +67,8 @@ fn empty_purge_writes_nothing() {
     pair.enqueue(1, 0);
     pair.devices[0].decision = Decision::Hold;
     pair.connect(0);
-    pair.settle();
-    assert_eq!(purge(&mut pair), Cleared { messages: 0, bytes: 0, kept: 1 });
+    pair.run_until_idle();
+    assert_eq!(purge(&mut pair), PurgeSummary { messages: 0, bytes: 0, kept: 1 });
     assert_eq!(pair.disk.pending(), 0);
 }
 
@@ -82,7 +82,7 @@ fn purge_keeps_in_doubt_and_uncommitted_messages() {
         }
         pair.devices[0].decision = Decision::Hold;
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         let in_doubt = pair.view().in_doubt;
         assert!(in_doubt > 0 && in_doubt < 6);
         let unit = pair.turn(|area, now, batch, _| {
@@ -110,9 +110,9 @@ fn purge_keeps_in_doubt_and_uncommitted_messages() {
         pair.lose_device_store(0);
         pair.devices[0].decision = Decision::Store;
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         while step(&mut pair) {}
-        pair.settle();
+        pair.run_until_idle();
         let received: BTreeSet<u32> = pair.received(0).into_iter().collect();
         let expected: BTreeSet<u32> = (0..in_doubt as u32).chain([10, 12]).collect();
         assert_eq!(received, expected);

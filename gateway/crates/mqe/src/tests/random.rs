@@ -46,7 +46,7 @@ struct Run {
     sync_one_in: u64,
     expiring: BTreeSet<u32>,
     /// The numbers of the messages that request reports.
-    reporting: BTreeSet<u32>,
+    report_requests: BTreeSet<u32>,
 }
 
 impl Run {
@@ -71,7 +71,7 @@ impl Run {
             next_put: 1,
             sync_one_in,
             expiring: BTreeSet::new(),
-            reporting: BTreeSet::new(),
+            report_requests: BTreeSet::new(),
         }
     }
 
@@ -85,7 +85,7 @@ impl Run {
         }
         if self.faults.reports && self.rng.below(2) == 0 {
             message.descriptor.report = ReportOptions::COD | ReportOptions::EXPIRATION;
-            self.reporting.insert(number);
+            self.report_requests.insert(number);
         }
         message
     }
@@ -117,13 +117,13 @@ impl Run {
             18..38 => {
                 let bytes = 1 + self.rng.below(200) as usize;
                 if let Some(conn) = self.random_link() {
-                    self.pair.carry_to_gateway(conn, bytes);
+                    self.pair.transmit_to_gateway(conn, bytes);
                 }
             }
             38..58 => {
                 let bytes = 1 + self.rng.below(200) as usize;
                 if let Some(conn) = self.random_link() {
-                    self.pair.carry_to_device(conn, bytes);
+                    self.pair.transmit_to_device(conn, bytes);
                 }
             }
             58..70 => {
@@ -207,20 +207,20 @@ impl Run {
         self.pair.run_device(0);
         while self.pair.resolve_prepared() {}
         self.pair.connect(0);
-        self.pair.settle();
+        self.pair.run_until_idle();
         for _ in 0..3 {
             // Let the device retry after BUSY, and let delivery continue after a full window.
             self.pair.advance(Duration::from_secs(61));
             self.pair.device_timeout(0);
             self.pair.gateway_timeout();
-            self.pair.settle();
+            self.pair.run_until_idle();
         }
         for _ in 0..20 {
             // Let reports that could not be sent be retried.
             if self.pair.area.pending_report_count() > 0 {
                 self.pair.advance(Duration::from_secs(61));
                 self.pair.gateway_timeout();
-                self.pair.settle();
+                self.pair.run_until_idle();
             }
         }
         let pair = &self.pair;
@@ -252,7 +252,7 @@ impl Run {
         }
         // Each delivered or expired message that requests a report gets exactly one. Rejected and purged
         // messages get none.
-        let requests_report = |number: &&u32| self.reporting.contains(number);
+        let requests_report = |number: &&u32| self.report_requests.contains(number);
         let delivered = received.iter().filter(requests_report).count();
         let expired = missing.iter().filter(requests_report).count();
         let reports = pair.disk.values(b"y").len();
@@ -270,7 +270,7 @@ impl Run {
         let faults = pair.ledger.check(&missing, !self.faults.refusals && !self.faults.reports);
         assert_eq!(faults, [], "seed {seed}");
 
-        let puts = pair.in_mq();
+        let puts = pair.messages_in_mq();
         assert!(
             puts.windows(2).all(|pair| pair[0] < pair[1]),
             "seed {seed}: puts reordered or duplicated: {puts:?}"

@@ -80,7 +80,7 @@ fn get_skips_many_expired_messages() {
     pair.enqueue(9_999, 0);
     pair.advance(Duration::from_secs(2));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [9_999]);
     assert_eq!(expired(&pair), 2_500);
 }

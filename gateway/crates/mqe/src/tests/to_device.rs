@@ -15,12 +15,12 @@ pub(super) fn connect_until_get(pair: &mut Pair) -> ConnId {
     let conn = pair.connect(0);
     while !pair.devices[0].endpoint.is_ready() {
         pair.sync_all();
-        pair.carry_to_gateway(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         while pair.device_sync(0) {}
     }
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     conn
 }
 
@@ -44,18 +44,18 @@ fn sweep(pair: &mut Pair) {
 }
 
 #[test]
-fn delivery_waits_for_durable_mark() {
+fn delivery_waits_for_durable_high_water_mark() {
     let mut pair = Pair::new();
     let message = expiring_message(&pair, 1, 0);
     pair.offer(device_name(0), &message).unwrap();
     pair.sync_all();
     let conn = connect_until_get(&mut pair);
     assert_eq!(pair.view().in_doubt, 1);
-    assert!(pair.links[&conn].down.is_empty(), "nothing is sent before the mark is durable");
+    assert!(pair.links[&conn].to_device.is_empty(), "nothing is sent before the mark is durable");
     pair.sync_all();
-    assert!(!pair.links[&conn].down.is_empty());
+    assert!(!pair.links[&conn].to_device.is_empty());
     // The device stores the message and the gateway crashes. The message stays in doubt, and does not expire.
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     assert_eq!(pair.received(0), [1]);
     pair.crash_gateway();
@@ -63,12 +63,12 @@ fn delivery_waits_for_durable_mark() {
     sweep(&mut pair);
     assert_eq!(pair.view().counters.get(Counter::Expired), 0, "a message in doubt does not expire");
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
 
 #[test]
-fn mark_is_kept_per_priority() {
+fn high_water_mark_is_kept_per_priority() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 1);
     // The urgent message has the higher id, and is the only one that is sent.
     let (low_priority, urgent) = (expiring_message(&pair, 1, 0), expiring_message(&pair, 2, 9));
@@ -96,14 +96,14 @@ fn device_confirms_only_after_storing() {
     pair.enqueue(1, 0);
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     pair.sync_all();
     assert_eq!(pair.view().in_doubt, 1, "no confirm before the message is stored");
     pair.crash_device(0);
     assert_eq!(pair.received(0), []);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1], "not lost");
     assert_eq!(pair.ledger.check(&[], true), []);
 }
@@ -114,14 +114,14 @@ fn device_remembers_uid_until_acknowledged() {
     pair.enqueue(1, 0);
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     // CONFIRM has been sent, but never arrives.
-    assert!(!pair.links[&conn].up.is_empty());
+    assert!(!pair.links[&conn].to_gateway.is_empty());
     assert_eq!(pair.devices[0].endpoint.state().noted.len(), 1, "the uid is remembered until CONFIRMED");
     pair.close_at_gateway(conn);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1], "the message is not delivered twice");
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
     assert!(pair.devices[0].endpoint.state().noted.is_empty());
@@ -135,25 +135,25 @@ fn older_session_is_fenced() {
     pair.sync_all();
     let old = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(old, 1000);
+    pair.transmit_to_device(old, 1000);
     while pair.device_sync(0) {}
-    assert!(!pair.links[&old].up.is_empty(), "the confirm on the old connection");
+    assert!(!pair.links[&old].to_gateway.is_empty(), "the confirm on the old connection");
     // A second device with the same name and a different store connects.
     let other = pair.add_device(0);
     pair.devices[other].decision = Decision::Hold;
     let new = pair.connect(other);
     for _ in 0..4 {
         pair.sync_all();
-        pair.carry_to_gateway(new, 1000);
+        pair.transmit_to_gateway(new, 1000);
         pair.sync_all();
-        pair.carry_to_device(new, 1000);
+        pair.transmit_to_device(new, 1000);
         while pair.device_sync(other) {}
     }
     assert_eq!(pair.view().in_doubt, 1, "the message is sent to the second device");
-    pair.carry_to_gateway(old, 1000);
+    pair.transmit_to_gateway(old, 1000);
     pair.sync_all();
     assert_eq!(pair.view().in_doubt, 1, "the older session's confirm deletes nothing");
-    pair.carry_to_device(old, 10_000);
+    pair.transmit_to_device(old, 10_000);
     assert_eq!(pair.close_code(0), Some(ErrorCode::FENCED));
 }
 
@@ -165,19 +165,19 @@ fn device_ignores_old_connection() {
     pair.sync_all();
     let old = connect_until_get(&mut pair);
     pair.sync_all();
-    assert!(!pair.links[&old].down.is_empty(), "the message is on its way");
+    assert!(!pair.links[&old].to_device.is_empty(), "the message is on its way");
     let new = pair.connect(0);
-    pair.carry_to_device(old, 10_000);
+    pair.transmit_to_device(old, 10_000);
     while pair.device_sync(0) {}
     assert_eq!(pair.received(0), [], "data on the old connection is ignored");
     // RESUME returns the message to waiting, so it can expire.
     pair.devices[0].decision = Decision::Hold;
-    pair.carry_to_gateway(new, 1000);
+    pair.transmit_to_gateway(new, 1000);
     pair.sync_all();
-    pair.carry_to_device(new, 1000);
+    pair.transmit_to_device(new, 1000);
     while pair.device_sync(0) {}
     pair.advance(Duration::from_secs(11));
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     assert_eq!(pair.received(0), []);
 }
@@ -190,16 +190,16 @@ fn hello_waits_for_undecided_messages() {
     pair.devices[0].decision = Decision::Hold;
     let old = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(old, 1000);
+    pair.transmit_to_device(old, 1000);
     assert_eq!(pair.devices[0].undecided.len(), 1);
     let new = pair.connect(0);
-    assert!(pair.links[&new].up.is_empty(), "HELLO waits for the undecided message");
+    assert!(pair.links[&new].to_gateway.is_empty(), "HELLO waits for the undecided message");
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);
     pair.run_device(0);
     while pair.device_sync(0) {}
-    assert!(!pair.links[&new].up.is_empty());
-    pair.settle();
+    assert!(!pair.links[&new].to_gateway.is_empty());
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
@@ -209,21 +209,21 @@ fn welcome_reserves_and_resume_activates_incarnation() {
     let mut pair = Pair::new();
     // A HELLO with incarnation 0 arrives late, after the device has abandoned its connection.
     let late = pair.connect(0);
-    let bytes: Vec<u8> = pair.links[&late].up.iter().copied().collect();
+    let bytes: Vec<u8> = pair.links[&late].to_gateway.iter().copied().collect();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().incarnation, Incarnation(2), "the first number was reserved and never used");
     // Replay the same HELLO on another connection.
     pair.close_at_device(0);
     let again = pair.connect(0);
-    pair.links.get_mut(&again).unwrap().up = bytes.into_iter().collect();
+    pair.links.get_mut(&again).unwrap().to_gateway = bytes.into_iter().collect();
     pair.devices[0].endpoint.disconnected();
-    pair.carry_to_gateway(again, 1000);
+    pair.transmit_to_gateway(again, 1000);
     pair.sync_all();
     assert_eq!(pair.view().incarnation, Incarnation(2), "reserved only");
     pair.close_at_gateway(again);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.devices[0].endpoint.is_ready(), "the device is not locked out");
 }
 
@@ -231,17 +231,17 @@ fn welcome_reserves_and_resume_activates_incarnation() {
 fn welcome_waits_for_durable_incarnation() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
-    pair.carry_to_gateway(conn, 1000);
-    assert!(pair.links[&conn].down.is_empty());
+    pair.transmit_to_gateway(conn, 1000);
+    assert!(pair.links[&conn].to_device.is_empty());
     pair.crash_gateway();
-    pair.carry_to_device(conn, 0);
+    pair.transmit_to_device(conn, 0);
     let other = pair.add_device(0);
     pair.connect(other);
-    pair.settle();
+    pair.run_until_idle();
     let one = pair.devices[other].endpoint.state().incarnation;
     pair.close_at_device(other);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_ne!(pair.devices[0].endpoint.state().incarnation, one, "each store gets its own incarnation");
 }
 
@@ -249,37 +249,37 @@ fn welcome_waits_for_durable_incarnation() {
 fn device_persists_incarnation_before_resume() {
     let mut pair = Pair::new();
     let conn = pair.connect(0);
-    pair.carry_to_gateway(conn, 1000);
+    pair.transmit_to_gateway(conn, 1000);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
-    assert!(pair.links[&conn].up.is_empty(), "no RESUME before the incarnation is persisted");
+    pair.transmit_to_device(conn, 1000);
+    assert!(pair.links[&conn].to_gateway.is_empty(), "no RESUME before the incarnation is persisted");
     pair.device_sync(0);
-    assert!(!pair.links[&conn].up.is_empty());
+    assert!(!pair.links[&conn].to_gateway.is_empty());
 }
 
 #[test]
 fn older_incarnation_is_refused_until_reset() {
     let mut pair = Pair::new();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.close_at_device(0);
     let other = pair.add_device(0);
     pair.connect(other);
-    pair.settle();
+    pair.run_until_idle();
     pair.close_at_device(other);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(0), Some(ErrorCode::INCARNATION));
     pair.turn(|area, _, batch, _| area.reset_device(&device_name(0), batch)).unwrap();
     pair.sync_all();
     pair.crash_gateway();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.devices[0].endpoint.is_ready());
     assert_eq!(pair.view().incarnation, Incarnation(3));
     pair.close_at_device(0);
     pair.connect(other);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(other), Some(ErrorCode::INCARNATION), "a reset admits only one older store");
 }
 
@@ -287,30 +287,30 @@ fn older_incarnation_is_refused_until_reset() {
 fn copied_device_store_is_refused() {
     let mut pair = Pair::new();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     let copy = pair.add_device(0);
     pair.devices[copy].file = pair.devices[0].file.clone();
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     pair.close_at_device(0);
     pair.crash_device(copy);
     pair.connect(copy);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.close_code(copy), Some(ErrorCode::INCARNATION));
 }
 
 #[test]
-fn lost_store_gets_in_doubt_messages_again() {
+fn in_doubt_messages_are_resent_after_store_loss() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.lose_device_store(0);
     pair.close_at_gateway(conn);
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1], "the new store has it");
     assert_eq!(pair.view().incarnation, Incarnation(2));
 }
@@ -323,16 +323,16 @@ fn timeout_resends_but_keeps_in_doubt() {
     pair.sync_all();
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
-    let before = pair.links[&conn].down.len();
+    pair.transmit_to_device(conn, 1000);
+    let before = pair.links[&conn].to_device.len();
     pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.sync_all();
-    assert!(pair.links[&conn].down.len() > before, "sent again on the same session");
+    assert!(pair.links[&conn].to_device.len() > before, "sent again on the same session");
     assert_eq!(pair.view().in_doubt, 1, "and still in doubt");
     sweep(&mut pair);
     assert_eq!(pair.view().counters.get(Counter::Expired), 0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1], "the repeats were ignored");
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
 }
@@ -345,13 +345,13 @@ fn message_in_doubt_does_not_expire() {
     pair.sync_all();
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.close_at_gateway(conn);
     sweep(&mut pair);
     assert_eq!((pair.view().in_doubt, pair.view().waiting), (1, 0));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
     assert_eq!(pair.view().counters.get(Counter::Expired), 0);
 }
@@ -362,7 +362,7 @@ fn forced_removal_leaves_tombstone() {
     let uid = pair.enqueue(1, 0);
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     let forced = pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch));
     assert_eq!(forced, Ok(true));
@@ -370,7 +370,7 @@ fn forced_removal_leaves_tombstone() {
     pair.crash_gateway();
     assert_eq!((pair.view().tombstones, pair.view().in_doubt), (1, 0), "the tombstone survives a crash");
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     let view = pair.view();
     assert_eq!(view.counters.get(Counter::Late), 1, "the late confirm is counted");
     assert_eq!((view.tombstones, view.counters.get(Counter::Forced)), (0, 1));
@@ -378,7 +378,7 @@ fn forced_removal_leaves_tombstone() {
     pair.crash_gateway();
     assert_eq!(pair.view().tombstones, 0, "the tombstone's removal is durable");
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Late), 1, "the late confirm is counted only once");
 }
 
@@ -389,14 +389,14 @@ fn resend_of_rejected_message_is_ignored() {
     pair.devices[0].decision = Decision::Reject;
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     // While REJECT is in transit, the gateway resends the message.
     pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.sync_all();
     pair.devices[0].decision = Decision::Store;
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [], "the message is dead-lettered and not delivered");
     assert_eq!(pair.dead_letters(), 1);
     assert_eq!(pair.view().counters.get(Counter::Rejected), 1);
@@ -412,12 +412,12 @@ fn resend_of_released_message_is_ignored() {
     pair.devices[0].decision = Decision::Release;
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.advance(Duration::from_secs(61));
     pair.gateway_timeout();
     pair.devices[0].decision = Decision::Store;
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [], "the released message expires and is not delivered");
     assert_eq!(pair.view().counters.get(Counter::Expired), 1);
     assert!(pair.devices[0].endpoint.is_settled());
@@ -433,9 +433,9 @@ fn rejection_dead_letters_once_despite_crashes() {
         pair.devices[0].decision = Decision::Reject;
         let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         while pair.device_sync(0) {}
-        pair.carry_to_gateway(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
         assert_eq!(pair.pending_reports.len(), 1);
         match crash {
             0 => pair.crash_gateway(),
@@ -456,9 +456,9 @@ fn rejection_dead_letters_once_despite_crashes() {
                 assert_eq!(pair.view().in_doubt, 1, "still covered by the mark");
             }
         }
-        pair.settle();
+        pair.run_until_idle();
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "crash {crash}");
         assert_eq!(pair.view().counters.get(Counter::Rejected), 1);
         assert!(pair.devices[0].endpoint.is_settled());
@@ -474,9 +474,9 @@ fn failed_dead_letter_is_retried() {
         pair.devices[0].decision = Decision::Reject;
         let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         while pair.device_sync(0) {}
-        pair.carry_to_gateway(conn, 1000);
+        pair.transmit_to_gateway(conn, 1000);
         assert_eq!(pair.pending_reports.len(), 1);
         pair.pending_reports.clear();
         if after_timeout {
@@ -488,7 +488,7 @@ fn failed_dead_letter_is_retried() {
             pair.send_pending_report();
         }
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1), "after timeout: {after_timeout}");
         assert!(pair.devices[0].endpoint.is_settled());
     }
@@ -553,12 +553,12 @@ fn disconnect_discards_unreported_messages() {
     pair.enqueue(1, 0);
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    let bytes: Vec<u8> = pair.links.get_mut(&conn).unwrap().down.drain(..).collect();
+    let bytes: Vec<u8> = pair.links.get_mut(&conn).unwrap().to_device.drain(..).collect();
     pair.devices[0].endpoint.handle_bytes(pair.time, &bytes);
     pair.close_at_device(0);
     assert!(pair.devices[0].undecided.is_empty());
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.devices[0].endpoint.is_ready(), "HELLO does not wait for discarded messages");
     assert_eq!(pair.received(0), [1]);
     assert_eq!(pair.view().counters.get(Counter::Delivered), 1);
@@ -578,14 +578,14 @@ fn lost_non_persistent_delivery_leaves_tombstone() {
     pair.sync_all();
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
-    pair.carry_to_device(conn, 1000);
+    pair.transmit_to_device(conn, 1000);
     while pair.device_sync(0) {}
     pair.crash_gateway();
     let view = pair.view();
     assert_eq!(view.counters.get(Counter::LostNonPersistent), 2);
     assert_eq!((view.tombstones, view.waiting, view.in_doubt), (1, 0, 0));
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.view().counters.get(Counter::Late), 1);
     assert_eq!(pair.view().tombstones, 0);
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 #[test]
 fn rules_prevent_all_violations() {
     for (messages, moves, has_delays) in [(2, 1, false), (1, 2, false), (1, 1, true), (0, 4, true)] {
-        check(Model { messages, moves, has_delays, without: None }, None);
+        check(Model { messages, moves, has_delays, disabled_rule: None }, None);
     }
 }
 
@@ -24,7 +24,7 @@ fn every_rule_is_needed() {
         (Rule::InDoubtDoesNotExpire, 1, Violation::ExpiredAndDelivered),
         (Rule::OnlyHomeGatewayExpires, 1, Violation::ExpiredAndDelivered),
         (Rule::SenderKeepsUntilAnswered, 1, Violation::Lost),
-        (Rule::AskSettlesLastBatch, 1, Violation::DeliveredTwice),
+        (Rule::QueryResolvesLastBatch, 1, Violation::DeliveredTwice),
         (Rule::EndWaitsForMessages, 1, Violation::DeliveredTwice),
         (Rule::BeginWaitsForOwnBatch, 2, Violation::DeliveredTwice),
         (Rule::EndIsRemembered, 1, Violation::Stuck),
@@ -34,7 +34,7 @@ fn every_rule_is_needed() {
     ] {
         let has_delays = rule == Rule::LateBeginIsFenced;
         check(
-            Model { messages: usize::from(!has_delays), moves, has_delays, without: Some(rule) },
+            Model { messages: usize::from(!has_delays), moves, has_delays, disabled_rule: Some(rule) },
             Some(violation),
         );
     }
@@ -51,7 +51,7 @@ enum Rule {
     InDoubtDoesNotExpire,
     OnlyHomeGatewayExpires,
     SenderKeepsUntilAnswered,
-    AskSettlesLastBatch,
+    QueryResolvesLastBatch,
     EndWaitsForMessages,
     BeginWaitsForOwnBatch,
     EndIsRemembered,
@@ -80,7 +80,7 @@ struct Model {
     /// Whether requests and responses can cross, and outlive their link. Otherwise they arrive immediately or
     /// never, which gives fewer states.
     has_delays: bool,
-    without: Option<Rule>,
+    disabled_rule: Option<Rule>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
@@ -130,7 +130,7 @@ enum Role {
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 struct Link {
-    has_asked: bool,
+    has_queried_peer: bool,
     has_begun: bool,
     request: Option<Request>,
     response: Option<Response>,
@@ -152,7 +152,7 @@ struct Entry {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Request {
-    Ask,
+    QueryLastBatch,
     Begin(u8),
     Batch(Entry),
     End(u8),
@@ -161,7 +161,7 @@ enum Request {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Response {
-    Last(Option<Uid>),
+    LastBatch(Option<Uid>),
     Begun,
     Ended,
     NeverBegun,
@@ -174,7 +174,7 @@ type StepVisitor<'a> = dyn FnMut(&'static str, bool, &dyn Fn(&mut World)) + 'a;
 
 impl Model {
     fn has(self, rule: Rule) -> bool {
-        self.without != Some(rule)
+        self.disabled_rule != Some(rule)
     }
 
     fn local_steps(self, at: usize, world: &World, step: &mut StepVisitor) {
@@ -193,7 +193,7 @@ impl Model {
             });
         }
         step("move", role == Role::Home && world.moves < self.moves, &|w| {
-            w.gateways[at].open(Role::Frozen, move_number + 1);
+            w.gateways[at].enter_role(Role::Frozen, move_number + 1);
             (w.session, w.moves) = (None, w.moves + 1);
         });
         let abandoned = if self.has(Rule::AbandonWaitsForAnswer) { Role::Abandoning } else { Role::Home };
@@ -269,15 +269,15 @@ impl Model {
 }
 
 impl Gateway {
-    fn open(&mut self, role: Role, move_number: u8) {
+    fn enter_role(&mut self, role: Role, move_number: u8) {
         (self.role, self.move_number) = (role, move_number);
-        (self.link.has_asked, self.link.has_begun) = (false, false);
+        (self.link.has_queried_peer, self.link.has_begun) = (false, false);
     }
 
     fn lose_link(&mut self) {
         // A late ASK has no effect, so it is not kept.
         self.stale_request =
-            self.link.request.filter(|request| *request != Request::Ask).or(self.stale_request);
+            self.link.request.filter(|request| *request != Request::QueryLastBatch).or(self.stale_request);
         self.link = Link::default();
     }
 
@@ -303,7 +303,7 @@ impl Gateway {
             _ if batch.is_some() && model.has(Rule::EndWaitsForMessages) => batch,
             Role::Frozen | Role::Returning => Some(("END", Request::End(self.move_number))),
         }?;
-        Some(if self.link.has_asked { request } else { ("ASK", Request::Ask) })
+        Some(if self.link.has_queried_peer { request } else { ("ASK", Request::QueryLastBatch) })
     }
 
     fn send(&mut self, request: Request, model: Model) {
@@ -319,7 +319,7 @@ impl Gateway {
         let has_ended = |id, rule| id == self.last_completed_move && model.has(rule);
         let is_open = matches!(self.role, Role::Arriving | Role::Regaining);
         match request {
-            Request::Ask => Response::Last(self.last_batch_uid),
+            Request::QueryLastBatch => Response::LastBatch(self.last_batch_uid),
             Request::Batch(entry) if self.role != Role::Away => self.accept_batch(entry, model),
             Request::Begin(id) | Request::End(id) if has_ended(id, Rule::EndIsRemembered) => Response::Ended,
             Request::Abandon(id) if has_ended(id, Rule::AbandonCanBeTooLate) => Response::Ended,
@@ -328,7 +328,7 @@ impl Gateway {
                 Response::Refused
             }
             Request::Begin(id) if self.role == Role::Away && id > current => {
-                self.open(Role::Arriving, id);
+                self.enter_role(Role::Arriving, id);
                 Response::Begun
             }
             Request::End(id) if is_open && id == current => {
@@ -336,7 +336,7 @@ impl Gateway {
                 Response::Ended
             }
             Request::Abandon(id) if self.role == Role::Arriving && id == current => {
-                self.open(Role::Returning, id + 1);
+                self.enter_role(Role::Returning, id + 1);
                 Response::Returning
             }
             Request::Abandon(id) if self.role == Role::Returning && id + 1 == current => Response::Returning,
@@ -350,23 +350,23 @@ impl Gateway {
         let alias = (entry.is_in_doubt && model.has(Rule::AliasIsKept)).then_some(known_as);
         self.queue.push(Entry { uid: Uid { hops: entry.uid.hops + 1, ..entry.uid }, alias, ..entry });
         self.last_batch_uid = Some(entry.uid);
-        Response::Last(self.last_batch_uid)
+        Response::LastBatch(self.last_batch_uid)
     }
 
     fn handle_response(&mut self, response: Response, model: Model) {
         self.link.response = None;
         match (response, self.role) {
-            (Response::Last(uid), _) => {
-                if self.link.has_asked || model.has(Rule::AskSettlesLastBatch) {
+            (Response::LastBatch(uid), _) => {
+                if self.link.has_queried_peer || model.has(Rule::QueryResolvesLastBatch) {
                     self.queue.retain(|entry| Some(entry.uid) != uid);
                 }
-                self.link.has_asked = true;
+                self.link.has_queried_peer = true;
                 self.has_unacknowledged_batch = false;
             }
             (Response::Begun, Role::Frozen | Role::Returning) => self.link.has_begun = true,
             (Response::Ended, Role::Frozen | Role::Returning | Role::Abandoning) => self.role = Role::Away,
             (Response::NeverBegun, Role::Abandoning | Role::Regaining) => self.role = Role::Home,
-            (Response::Returning, Role::Abandoning) => self.open(Role::Regaining, self.move_number + 1),
+            (Response::Returning, Role::Abandoning) => self.enter_role(Role::Regaining, self.move_number + 1),
             _ => {}
         }
     }
@@ -447,12 +447,12 @@ fn explore(model: Model, violations: &[Violation], edges: &mut Vec<Vec<Edge>>) -
             model.link_steps(at, &world, step);
         }
     }
-    first_stuck(final_states, edges).map(|state| (Violation::Stuck, state))
+    first_stuck_state(final_states, edges).map(|state| (Violation::Stuck, state))
 }
 
 /// Returns the first state that cannot reach a final state, by searching backwards from the final states.
 /// Paths that need an operator, a fault or an expiry do not count.
-fn first_stuck(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
+fn first_stuck_state(mut open: Vec<usize>, edges: &[Vec<Edge>]) -> Option<usize> {
     let is_progress = |name: &str| {
         !name.ends_with("lost") && !["put", "expire", "move", "abandon", "restart"].contains(&name)
     };

@@ -8,8 +8,8 @@ use super::arguments::{Arguments, as_text, name_error, structure_type_error};
 use super::{CommandError, attributes, value};
 use crate::attributes::Attributes;
 use crate::command::{
-    Command, Display, Name, Pattern, RecordAction, Runnable, SetAuthority, SetChannelAuth, Show, Start, Stop,
-    StopChannel, StopMode,
+    AttributeSelection, Command, ComponentKind, Display, Name, Pattern, RecordAction, SetAuthority,
+    SetChannelAuth, Start, Stop, StopChannel, StopMode,
 };
 use crate::kind::{Kinds, ObjectKind};
 use crate::resolve::{DEFAULT_LISTENER, INITIATION_QUEUE, PING_BYTES, SEQUENCE_MAX};
@@ -47,29 +47,33 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
             Command::RefreshSecurity
         }
         CommandId::START_CHANNEL => {
-            start(Runnable::Channel, arguments.name(channel, CHANNEL_NAME_LENGTH)?, arguments)?
+            start(ComponentKind::Channel, arguments.name(channel, CHANNEL_NAME_LENGTH)?, arguments)?
         }
         CommandId::START_CHANNEL_INIT => {
             let name_text = arguments.text(ParameterId(2008))?;
-            start(Runnable::ChannelInitiator, optional_name(name_text, INITIATION_QUEUE), arguments)?
+            start(ComponentKind::ChannelInitiator, optional_name(name_text, INITIATION_QUEUE), arguments)?
         }
         CommandId::START_CHANNEL_LISTENER => {
             let name_text = arguments.text(ParameterId::CACH_LISTENER_NAME)?;
             arguments.optional(ParameterId::IACH_XMIT_PROTOCOL_TYPE);
-            start(Runnable::Listener, optional_name(name_text, DEFAULT_LISTENER), arguments)?
+            start(ComponentKind::Listener, optional_name(name_text, DEFAULT_LISTENER), arguments)?
         }
-        CommandId::START_SERVICE => {
-            start(Runnable::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?, arguments)?
-        }
+        CommandId::START_SERVICE => start(
+            ComponentKind::Service,
+            arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?,
+            arguments,
+        )?,
         CommandId::STOP_CHANNEL => stop_channel(arguments)?,
         CommandId::STOP_CHANNEL_LISTENER => stop(
-            Runnable::Listener,
+            ComponentKind::Listener,
             arguments.name(ParameterId::CACH_LISTENER_NAME, NAME_LENGTH)?,
             arguments,
         )?,
-        CommandId::STOP_SERVICE => {
-            stop(Runnable::Service, arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?, arguments)?
-        }
+        CommandId::STOP_SERVICE => stop(
+            ComponentKind::Service,
+            arguments.name(ParameterId::CA_SERVICE_NAME, NAME_LENGTH)?,
+            arguments,
+        )?,
         CommandId::STOP_CONNECTION => {
             let id = ParameterId::BACF_CONNECTION_ID;
             let ParameterValue::Bytes(bytes) = &arguments.required(id)?.value else {
@@ -115,7 +119,7 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
         | CommandId::INQUIRE_SUB_STATUS
         | CommandId::INQUIRE_TOPIC_STATUS => {
             arguments.skip_rest();
-            Command::Display(Display::new(Kinds::NONE, Pattern::ALL, Show::All))
+            Command::Display(Display::new(Kinds::NONE, Pattern::ALL, AttributeSelection::All))
         }
         CommandId::REFRESH_CLUSTER => no_effect(Verb::Refresh, "CLUSTER", arguments),
         CommandId::RESET_CLUSTER => no_effect(Verb::Reset, "CLUSTER", arguments),
@@ -134,12 +138,12 @@ fn no_effect(verb: Verb, noun: &'static str, arguments: &mut Arguments<'_>) -> C
     Command::NoEffect { verb, noun }
 }
 
-fn start(target: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn start(target: ComponentKind, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
     Ok(Command::Start(Start { what: target, name, ignore_state }))
 }
 
-fn stop(target: Runnable, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+fn stop(target: ComponentKind, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let ignore_state = arguments.flag(ParameterId::IACF_IGNORE_STATE, Reason::CCF_PARM_VALUE_ERROR)?;
     Ok(Command::Stop(Stop::Other { what: target, name, ignore_state }))
 }

@@ -3,7 +3,7 @@
 use mq_wire::pcf::{Header, Message, Parameter, ParameterId, ParameterValue};
 use mq_wire::{Chars, QName};
 
-use super::family::{Family, NO_ID};
+use super::family::{CommandFamily, NO_ID};
 use super::inquire::EVERY_OBJECT_TYPE;
 use super::value;
 use crate::table::row_by_selector;
@@ -15,7 +15,7 @@ const EVERY_RECORD: i32 = 0x01 | 0x20 | 0x40;
 
 /// Builds the command that inquires all attributes of the matching objects.
 pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
-    let family = Family::for_kind(kind)?;
+    let family = CommandFamily::for_kind(kind)?;
     let mut parameters = Vec::new();
     if family.has_name() {
         parameters.push(Parameter::text(family.name, pattern.to_string()));
@@ -35,7 +35,7 @@ pub fn inquiry(kind: ObjectKind, pattern: Pattern) -> Option<Message> {
 ///
 /// A value that has no known keyword is omitted, with a comment in the output.
 pub fn definition_from_response(kind: ObjectKind, response: &Message) -> Option<String> {
-    let ParameterValue::Text { text: name, .. } = response.value(Family::for_kind(kind)?.name)? else {
+    let ParameterValue::Text { text: name, .. } = response.value(CommandFamily::for_kind(kind)?.name)? else {
         return None;
     };
     let (mut attributes, mut text) = (Attributes::new(), String::new());

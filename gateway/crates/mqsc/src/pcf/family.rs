@@ -6,12 +6,12 @@ use mq_wire::pcf::{CommandId as C, ParameterId as P};
 
 use super::CommandError;
 use super::arguments::Arguments;
-use crate::command::{Command, Runnable, Stop};
+use crate::command::{Command, ComponentKind, Stop};
 use crate::kind::{Kinds, Namespace, ObjectKind as O};
 use crate::verb::Verb;
 
 /// The PCF commands and parameter ids for one namespace. Missing entries are [`C::NONE`] or [`NO_ID`].
-pub(super) struct Family {
+pub(super) struct CommandFamily {
     pub(super) kinds: Kinds,
     pub(super) inquire: C,
     change: C,
@@ -52,8 +52,14 @@ pub(super) struct TypeParameter {
 
 pub(super) const NO_ID: P = P(0);
 
-const fn inquire_only(kinds: Kinds, inquire: C, name: P, kind: TypeParameter, attributes: P) -> Family {
-    Family {
+const fn read_only_family(
+    kinds: Kinds,
+    inquire: C,
+    name: P,
+    kind: TypeParameter,
+    attributes: P,
+) -> CommandFamily {
+    CommandFamily {
         kinds,
         inquire,
         change: C::NONE,
@@ -69,7 +75,7 @@ const fn inquire_only(kinds: Kinds, inquire: C, name: P, kind: TypeParameter, at
     }
 }
 
-impl Family {
+impl CommandFamily {
     /// Adds the CHANGE, CREATE, COPY and DELETE commands.
     const fn with_definition_commands(
         mut self,
@@ -87,7 +93,7 @@ impl Family {
     }
 }
 
-const fn only(kind: O) -> Kinds {
+const fn single_kind(kind: O) -> Kinds {
     Kinds::of(&[kind])
 }
 
@@ -96,12 +102,18 @@ const NO_TYPE: TypeParameter = TypeParameter { id: NO_ID, all: None };
 /// MQIA_AUTH_INFO_TYPE
 const AUTH_INFO_TYPE: P = P(66);
 
-static FAMILIES: &[Family] = &[
-    Family {
+static FAMILIES: &[CommandFamily] = &[
+    CommandFamily {
         change: C::CHANGE_Q_MGR,
-        ..inquire_only(Kinds::QUEUE_MANAGER, C::INQUIRE_Q_MGR, P::CA_Q_MGR_NAME, NO_TYPE, P::IACF_Q_MGR_ATTRS)
+        ..read_only_family(
+            Kinds::QUEUE_MANAGER,
+            C::INQUIRE_Q_MGR,
+            P::CA_Q_MGR_NAME,
+            NO_TYPE,
+            P::IACF_Q_MGR_ATTRS,
+        )
     },
-    inquire_only(
+    read_only_family(
         Kinds::QUEUES,
         C::INQUIRE_Q,
         P::CA_Q_NAME,
@@ -113,7 +125,7 @@ static FAMILIES: &[Family] = &[
         [P::CACF_FROM_Q_NAME, P::CACF_TO_Q_NAME],
     )
     .with_names_command(C::INQUIRE_Q_NAMES, P::CACF_Q_NAMES),
-    inquire_only(
+    read_only_family(
         Kinds::CHANNELS,
         C::INQUIRE_CHANNEL,
         P::CACH_CHANNEL_NAME,
@@ -125,14 +137,20 @@ static FAMILIES: &[Family] = &[
         [P::CACF_FROM_CHANNEL_NAME, P::CACF_TO_CHANNEL_NAME],
     )
     .with_names_command(C::INQUIRE_CHANNEL_NAMES, P::CACH_CHANNEL_NAMES),
-    inquire_only(only(O::Process), C::INQUIRE_PROCESS, P::CA_PROCESS_NAME, NO_TYPE, P::IACF_PROCESS_ATTRS)
-        .with_definition_commands(
-            [C::CHANGE_PROCESS, C::CREATE_PROCESS, C::COPY_PROCESS, C::DELETE_PROCESS],
-            [P::CACF_FROM_PROCESS_NAME, P::CACF_TO_PROCESS_NAME],
-        )
-        .with_names_command(C::INQUIRE_PROCESS_NAMES, P::CACF_PROCESS_NAMES),
-    inquire_only(
-        only(O::Namelist),
+    read_only_family(
+        single_kind(O::Process),
+        C::INQUIRE_PROCESS,
+        P::CA_PROCESS_NAME,
+        NO_TYPE,
+        P::IACF_PROCESS_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_PROCESS, C::CREATE_PROCESS, C::COPY_PROCESS, C::DELETE_PROCESS],
+        [P::CACF_FROM_PROCESS_NAME, P::CACF_TO_PROCESS_NAME],
+    )
+    .with_names_command(C::INQUIRE_PROCESS_NAMES, P::CACF_PROCESS_NAMES),
+    read_only_family(
+        single_kind(O::Namelist),
         C::INQUIRE_NAMELIST,
         P::CA_NAMELIST_NAME,
         NO_TYPE,
@@ -143,8 +161,8 @@ static FAMILIES: &[Family] = &[
         [P::CACF_FROM_NAMELIST_NAME, P::CACF_TO_NAMELIST_NAME],
     )
     .with_names_command(C::INQUIRE_NAMELIST_NAMES, P::CACF_NAMELIST_NAMES),
-    inquire_only(
-        only(O::Listener),
+    read_only_family(
+        single_kind(O::Listener),
         C::INQUIRE_LISTENER,
         P::CACH_LISTENER_NAME,
         NO_TYPE,
@@ -154,12 +172,18 @@ static FAMILIES: &[Family] = &[
         [C::CHANGE_LISTENER, C::CREATE_LISTENER, C::COPY_LISTENER, C::DELETE_LISTENER],
         [P::CACF_FROM_LISTENER_NAME, P::CACF_TO_LISTENER_NAME],
     ),
-    inquire_only(only(O::Service), C::INQUIRE_SERVICE, P::CA_SERVICE_NAME, NO_TYPE, P::IACF_SERVICE_ATTRS)
-        .with_definition_commands(
-            [C::CHANGE_SERVICE, C::CREATE_SERVICE, C::COPY_SERVICE, C::DELETE_SERVICE],
-            [P::CACF_FROM_SERVICE_NAME, P::CACF_TO_SERVICE_NAME],
-        ),
-    inquire_only(
+    read_only_family(
+        single_kind(O::Service),
+        C::INQUIRE_SERVICE,
+        P::CA_SERVICE_NAME,
+        NO_TYPE,
+        P::IACF_SERVICE_ATTRS,
+    )
+    .with_definition_commands(
+        [C::CHANGE_SERVICE, C::CREATE_SERVICE, C::COPY_SERVICE, C::DELETE_SERVICE],
+        [P::CACF_FROM_SERVICE_NAME, P::CACF_TO_SERVICE_NAME],
+    ),
+    read_only_family(
         Kinds::AUTH_INFOS,
         C::INQUIRE_AUTH_INFO,
         P::CA_AUTH_INFO_NAME,
@@ -171,14 +195,14 @@ static FAMILIES: &[Family] = &[
         [P::CACF_FROM_AUTH_INFO_NAME, P::CACF_TO_AUTH_INFO_NAME],
     )
     .with_names_command(C::INQUIRE_AUTH_INFO_NAMES, P::CACF_AUTH_INFO_NAMES),
-    inquire_only(only(O::Topic), C::INQUIRE_TOPIC, P::CA_TOPIC_NAME, NO_TYPE, P::IACF_TOPIC_ATTRS)
+    read_only_family(single_kind(O::Topic), C::INQUIRE_TOPIC, P::CA_TOPIC_NAME, NO_TYPE, P::IACF_TOPIC_ATTRS)
         .with_definition_commands(
             [C::CHANGE_TOPIC, C::CREATE_TOPIC, C::COPY_TOPIC, C::DELETE_TOPIC],
             [P::CACF_FROM_TOPIC_NAME, P::CACF_TO_TOPIC_NAME],
         )
         .with_names_command(C::INQUIRE_TOPIC_NAMES, P::CACF_TOPIC_NAMES),
-    inquire_only(
-        only(O::Subscription),
+    read_only_family(
+        single_kind(O::Subscription),
         C::INQUIRE_SUBSCRIPTION,
         P::CACF_SUB_NAME,
         NO_TYPE,
@@ -188,8 +212,8 @@ static FAMILIES: &[Family] = &[
         [C::CHANGE_SUBSCRIPTION, C::CREATE_SUBSCRIPTION, C::COPY_SUBSCRIPTION, C::DELETE_SUBSCRIPTION],
         [P::CACF_FROM_SUB_NAME, P::CACF_TO_SUB_NAME],
     ),
-    inquire_only(
-        only(O::CommInfo),
+    read_only_family(
+        single_kind(O::CommInfo),
         C::INQUIRE_COMM_INFO,
         P::CA_COMM_INFO_NAME,
         NO_TYPE,
@@ -199,66 +223,66 @@ static FAMILIES: &[Family] = &[
         [C::CHANGE_COMM_INFO, C::CREATE_COMM_INFO, C::COPY_COMM_INFO, C::DELETE_COMM_INFO],
         [P::CACF_FROM_COMM_INFO_NAME, P::CACF_TO_COMM_INFO_NAME],
     ),
-    inquire_only(
+    read_only_family(
         Kinds::CHANNEL_AUTHS,
         C::INQUIRE_CHLAUTH_RECS,
         P::CACH_CHANNEL_NAME,
         TypeParameter { id: P::IACF_CHLAUTH_TYPE, all: Some(0) },
         P::IACF_CHLAUTH_ATTRS,
     ),
-    inquire_only(
-        only(O::AuthorityRecord),
+    read_only_family(
+        single_kind(O::AuthorityRecord),
         C::INQUIRE_AUTH_RECS,
         P::CACF_AUTH_PROFILE_NAME,
         NO_TYPE,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
-    inquire_only(
-        only(O::EntityAuthority),
+    read_only_family(
+        single_kind(O::EntityAuthority),
         C::INQUIRE_ENTITY_AUTH,
         P::CACF_OBJECT_NAME,
         NO_TYPE,
         P::IACF_AUTH_PROFILE_ATTRS,
     ),
     // Without a type parameter, the first kind applies.
-    inquire_only(
+    read_only_family(
         Kinds::of(&[O::QueueStatus, O::QueueHandle]),
         C::INQUIRE_Q_STATUS,
         P::CA_Q_NAME,
         TypeParameter { id: P::IACF_Q_STATUS_TYPE, all: None },
         P::IACF_Q_STATUS_ATTRS,
     ),
-    inquire_only(only(O::QueueStatistics), C::NONE, P::CA_Q_NAME, NO_TYPE, NO_ID),
-    inquire_only(
+    read_only_family(single_kind(O::QueueStatistics), C::NONE, P::CA_Q_NAME, NO_TYPE, NO_ID),
+    read_only_family(
         Kinds::of(&[O::Connection, O::ConnectionHandle]),
         C::INQUIRE_CONNECTION,
         P::BACF_CONNECTION_ID,
         TypeParameter { id: P::IACF_CONN_INFO_TYPE, all: Some(1113) },
         P::IACF_CONNECTION_ATTRS,
     ),
-    inquire_only(
-        only(O::ChannelStatus),
+    read_only_family(
+        single_kind(O::ChannelStatus),
         C::INQUIRE_CHANNEL_STATUS,
         P::CACH_CHANNEL_NAME,
         NO_TYPE,
         P::IACH_CHANNEL_INSTANCE_ATTRS,
     ),
-    inquire_only(
-        only(O::ListenerStatus),
+    read_only_family(
+        single_kind(O::ListenerStatus),
         C::INQUIRE_LISTENER_STATUS,
         P::CACH_LISTENER_NAME,
         NO_TYPE,
         P::IACF_LISTENER_STATUS_ATTRS,
     ),
-    inquire_only(
-        only(O::ServiceStatus),
+    read_only_family(
+        single_kind(O::ServiceStatus),
         C::INQUIRE_SERVICE_STATUS,
         P::CA_SERVICE_NAME,
         NO_TYPE,
         P::IACF_SERVICE_STATUS_ATTRS,
     ),
-    inquire_only(
-        only(O::QueueManagerStatus),
+    read_only_family(
+        single_kind(O::QueueManagerStatus),
         C::INQUIRE_Q_MGR_STATUS,
         P::CA_Q_MGR_NAME,
         NO_TYPE,
@@ -266,7 +290,7 @@ static FAMILIES: &[Family] = &[
     ),
 ];
 
-impl Family {
+impl CommandFamily {
     /// Returns the family and operation of a command id.
     pub(super) fn for_command(id: C) -> Option<(&'static Self, Operation)> {
         FAMILIES.iter().filter(|_| id != C::NONE).find_map(|family| {
@@ -305,7 +329,7 @@ impl Family {
             return Ok(self.kinds);
         }
         let found = self.kinds.iter().find(|kind| kind.type_number() == Some(number));
-        found.map(only).ok_or_else(|| {
+        found.map(single_kind).ok_or_else(|| {
             let reason = match self.kind.id {
                 P::IA_Q_TYPE => Reason::CCF_Q_TYPE_ERROR,
                 P::IACH_CHANNEL_TYPE => Reason::CCF_CHANNEL_TYPE_ERROR,
@@ -340,7 +364,7 @@ impl Family {
 
 /// Returns the PCF command id that corresponds to `command`.
 pub fn command_id(command: &Command) -> C {
-    let id_for = |kind: O, id: fn(&Family) -> C| Family::for_kind(kind).map_or(C::NONE, id);
+    let id_for = |kind: O, id: fn(&CommandFamily) -> C| CommandFamily::for_kind(kind).map_or(C::NONE, id);
     match command {
         Command::Define(define) if define.like.is_some() => id_for(define.kind, |family| family.copy),
         Command::Define(define) => id_for(define.kind, |family| family.create),
@@ -354,20 +378,20 @@ pub fn command_id(command: &Command) -> C {
         Command::Clear { .. } => C::CLEAR_Q,
         Command::Move { .. } => C::MOVE_Q,
         Command::Start(start) => match start.what {
-            Runnable::CommandServer => C::NONE,
-            Runnable::Channel => C::START_CHANNEL,
-            Runnable::ChannelInitiator => C::START_CHANNEL_INIT,
-            Runnable::Listener => C::START_CHANNEL_LISTENER,
-            Runnable::Service => C::START_SERVICE,
+            ComponentKind::CommandServer => C::NONE,
+            ComponentKind::Channel => C::START_CHANNEL,
+            ComponentKind::ChannelInitiator => C::START_CHANNEL_INIT,
+            ComponentKind::Listener => C::START_CHANNEL_LISTENER,
+            ComponentKind::Service => C::START_SERVICE,
         },
         Command::Stop(Stop::Channel(_)) => C::STOP_CHANNEL,
         Command::Stop(Stop::Connection { .. }) => C::STOP_CONNECTION,
         Command::Stop(Stop::Other { what: target, .. }) => match target {
-            Runnable::CommandServer => C::NONE,
-            Runnable::Channel => C::STOP_CHANNEL,
-            Runnable::ChannelInitiator => C::STOP_CHANNEL_INIT,
-            Runnable::Listener => C::STOP_CHANNEL_LISTENER,
-            Runnable::Service => C::STOP_SERVICE,
+            ComponentKind::CommandServer => C::NONE,
+            ComponentKind::Channel => C::STOP_CHANNEL,
+            ComponentKind::ChannelInitiator => C::STOP_CHANNEL_INIT,
+            ComponentKind::Listener => C::STOP_CHANNEL_LISTENER,
+            ComponentKind::Service => C::STOP_SERVICE,
         },
         Command::PingQueueManager => C::PING_Q_MGR,
         Command::PingChannel { .. } => C::PING_CHANNEL,
@@ -393,6 +417,6 @@ pub fn command_id(command: &Command) -> C {
 pub(super) fn name_id(kind: O) -> P {
     match kind.namespace() {
         Namespace::ClientChannel => P::CACH_CHANNEL_NAME,
-        _ => Family::for_kind(kind).map_or(NO_ID, |family| family.name),
+        _ => CommandFamily::for_kind(kind).map_or(NO_ID, |family| family.name),
     }
 }

@@ -7,9 +7,9 @@ use super::CommandError;
 use super::arguments::{
     Arguments, as_text, is_filter, name_error, structure_type_error, unknown_parameter_reason,
 };
-use super::family::{Family, NO_ID};
+use super::family::{CommandFamily, NO_ID};
 use super::value;
-use crate::command::{Display, Pattern, Show};
+use crate::command::{AttributeSelection, Display, Pattern};
 use crate::filter::{Filter, Operand, Operator, Subject};
 use crate::kind::{Kinds, ObjectKind};
 use crate::table::{ValueType, group, row_by_selector};
@@ -33,8 +33,11 @@ pub(super) const CURRENT_CHANNEL: i32 = 1011;
 pub(super) const SAVED_CHANNEL: i32 = 1012;
 
 /// Parses an inquiry for objects. All attributes are returned unless the command lists some.
-pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
-    let mut display = Display::new(family.kinds, Pattern::ALL, Show::All);
+pub(super) fn objects(
+    family: &CommandFamily,
+    arguments: &mut Arguments<'_>,
+) -> Result<Display, CommandError> {
+    let mut display = Display::new(family.kinds, Pattern::ALL, AttributeSelection::All);
     let is_authority = family.kinds.contains(ObjectKind::AuthorityRecord);
     if is_authority {
         arguments.required(ParameterId::IACF_AUTH_OPTIONS)?;
@@ -83,15 +86,15 @@ pub(super) fn objects(family: &Family, arguments: &mut Arguments<'_>) -> Result<
 }
 
 /// Parses an inquiry for object names.
-pub(super) fn names(family: &Family, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
+pub(super) fn names(family: &CommandFamily, arguments: &mut Arguments<'_>) -> Result<Display, CommandError> {
     let pattern = pattern(family, arguments)?;
     let clients = Kinds::of(&[ObjectKind::ClientConnection]);
     let kinds = family.optional_kinds(arguments)?.unwrap_or(family.kinds.without(clients));
-    Ok(Display::new(kinds, pattern, Show::Identity))
+    Ok(Display::new(kinds, pattern, AttributeSelection::Identity))
 }
 
 /// Takes the object name, which may be generic.
-fn pattern(family: &Family, arguments: &mut Arguments<'_>) -> Result<Pattern, CommandError> {
+fn pattern(family: &CommandFamily, arguments: &mut Arguments<'_>) -> Result<Pattern, CommandError> {
     let parameter = arguments.required(family.name)?;
     let ParameterValue::Text { text, .. } = &parameter.value else {
         return Err(structure_type_error(family.name));
@@ -172,7 +175,10 @@ fn parse_connection_id(display: &mut Display, arguments: &mut Arguments<'_>) -> 
 }
 
 /// Parses the list of requested attributes. Name and type are always returned.
-fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, CommandError> {
+fn parse_attribute_list(
+    family: &CommandFamily,
+    listed: &Parameter,
+) -> Result<AttributeSelection, CommandError> {
     let ids = match &listed.value {
         ParameterValue::IntList(ids) => ids.as_slice(),
         ParameterValue::Int(id) => std::slice::from_ref(id),
@@ -181,7 +187,7 @@ fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, Com
     let mut attributes = Vec::new();
     for id in ids {
         match ParameterId(*id) {
-            ParameterId::IACF_ALL => return Ok(Show::All),
+            ParameterId::IACF_ALL => return Ok(AttributeSelection::All),
             id if id == family.name || (id == family.kind.id && id != NO_ID) => continue,
             ParameterId::IACF_Q_MGR_EVENT if family.kinds == Kinds::QUEUE_MANAGER => {
                 attributes.extend(group(ObjectKind::QueueManager, "EVENT").unwrap_or_default());
@@ -196,7 +202,7 @@ fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, Com
             | ParameterId::IACF_Q_MGR_VERSION
                 if family.kinds == Kinds::QUEUE_MANAGER =>
             {
-                return Ok(Show::All);
+                return Ok(AttributeSelection::All);
             }
             _ => {}
         }
@@ -211,7 +217,7 @@ fn parse_attribute_list(family: &Family, listed: &Parameter) -> Result<Show, Com
         };
         attributes.push(row.attribute());
     }
-    Ok(Show::Listed(attributes))
+    Ok(AttributeSelection::Listed(attributes))
 }
 
 /// Adds an attribute value that objects must have to be returned.
@@ -230,7 +236,7 @@ fn add_selection(display: &mut Display, parameter: &Parameter) -> Result<(), Com
 }
 
 /// Converts an MQCFIF or MQCFSF filter to a WHERE condition.
-fn filter(family: &Family, parameter: &Parameter) -> Result<Filter, CommandError> {
+fn filter(family: &CommandFamily, parameter: &Parameter) -> Result<Filter, CommandError> {
     let error_for = |reason| CommandError::parameter(reason, parameter.id);
     let unknown_parameter = || error_for(unknown_parameter_reason(parameter));
     if parameter.id == family.kind.id && parameter.id != NO_ID {

@@ -55,7 +55,7 @@ const CHANNEL_ATTRIBUTE_REASONS: &[(Attribute, Reason, Reason)] = {
 };
 
 /// Returns the reason code for an invalid attribute value.
-pub(super) fn for_invalid_value(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
+pub(super) fn invalid_value_reason(kind: ObjectKind, attribute: Attribute, error: &ValueError) -> Reason {
     if kind.is_channel()
         && let Some((_, reason, _)) =
             CHANNEL_ATTRIBUTE_REASONS.iter().find(|(attribute_id, ..)| *attribute_id == attribute)
@@ -71,7 +71,7 @@ pub(super) fn for_invalid_value(kind: ObjectKind, attribute: Attribute, error: &
 }
 
 /// Returns the reason code for an attribute that only other channel types have.
-pub(super) fn for_wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<Reason> {
+pub(super) fn wrong_channel_type_reason(kind: ObjectKind, selector: i32) -> Option<Reason> {
     let has_selector = |attribute| {
         Kinds::CHANNELS
             .iter()
@@ -86,7 +86,7 @@ pub(super) fn for_wrong_channel_type(kind: ObjectKind, selector: i32) -> Option<
 }
 
 /// Converts a queue manager's refusal to a PCF error.
-pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
+pub(super) fn refusal_to_error(refusal: &Refusal) -> CommandError {
     let attribute_id = |kind: ObjectKind, attribute| {
         let id = row(kind, attribute).and_then(Row::selector);
         id.map(|id| (ParameterId::IACF_PARAMETER_ID, id))
@@ -113,7 +113,7 @@ pub(super) fn for_refusal(refusal: &Refusal) -> CommandError {
             };
             (reason, attribute_id(*kind, *attribute))
         }
-        Refusal::State { message, .. } => (for_message(*message), None),
+        Refusal::State { message, .. } => (amq_to_reason(*message), None),
         Refusal::Reason { reason, .. } => (*reason, None),
     };
     CommandError { reason, about }
@@ -136,7 +136,7 @@ fn not_found(kind: ObjectKind) -> Reason {
 }
 
 /// Returns the reason code that corresponds to an AMQ message.
-fn for_message(message: Amq) -> Reason {
+fn amq_to_reason(message: Amq) -> Reason {
     match message {
         Amq::LISTENER_ACTIVE => Reason::CCF_LISTENER_RUNNING,
         Amq::LISTENER_NOT_ACTIVE => Reason::CCF_LSTR_STATUS_NOT_FOUND,

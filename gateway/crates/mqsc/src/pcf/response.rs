@@ -6,7 +6,7 @@
 use mq_wire::pcf::{CommandId, Control, Header, Message, Parameter, ParameterId};
 use mq_wire::{CompCode, Reason};
 
-use super::family::{Family, NO_ID, name_id};
+use super::family::{CommandFamily, NO_ID, name_id};
 use super::inquire::{CURRENT_CHANNEL, SAVED_CHANNEL};
 use super::{CommandError, reason, value};
 use crate::kind::ObjectKind;
@@ -29,7 +29,7 @@ pub struct Responses {
     format: ResponseFormat,
     /// The sequence number of the most recent message.
     number: i32,
-    held: Option<Message>,
+    pending_message: Option<Message>,
 }
 
 /// The format of a command's responses.
@@ -44,7 +44,7 @@ pub(super) enum ResponseFormat {
 }
 
 impl ResponseFormat {
-    pub(super) fn names(family: &Family, list: ParameterId) -> Self {
+    pub(super) fn names(family: &CommandFamily, list: ParameterId) -> Self {
         let types = match family.name {
             ParameterId::CA_Q_NAME => Some(ParameterId::IACF_Q_TYPES),
             ParameterId::CACH_CHANNEL_NAME => Some(ParameterId::IACH_CHANNEL_TYPES),
@@ -60,7 +60,7 @@ impl ResponseFormat {
 
 impl Responses {
     pub(super) fn new(command: CommandId, format: ResponseFormat) -> Self {
-        Self { command, format, number: 0, held: None }
+        Self { command, format, number: 0, pending_message: None }
     }
 
     /// Appends a remark to the runmqsc text. Other response formats cannot carry remarks and ignore it.
@@ -113,7 +113,7 @@ impl Responses {
             },
             Outcome::Failed(Refusal::NoneFound { .. }) if self.has_output() => {}
             Outcome::Failed(refusal) => {
-                let error = reason::for_refusal(refusal);
+                let error = reason::refusal_to_error(refusal);
                 let ResponseFormat::Text { text } = &mut self.format else { return self.reject(error) };
                 *text = print_outcome(outcome);
                 self.emit_text(CompCode::FAILED, error.reason, &mut out);
@@ -192,11 +192,11 @@ impl Responses {
             control: Control::NotLast,
             ..Header::response(self.command, comp_code, reason)
         };
-        out.extend(self.held.replace(Message { header, parameters }));
+        out.extend(self.pending_message.replace(Message { header, parameters }));
     }
 
     fn flush_last(self, mut out: Vec<Message>) -> Vec<Message> {
-        out.extend(self.held.map(|mut last| {
+        out.extend(self.pending_message.map(|mut last| {
             last.header.control = Control::Last;
             last
         }));
@@ -216,7 +216,8 @@ pub fn parameters(object: &DisplayedObject) -> Vec<Parameter> {
     } else {
         parameters.push(value::padded_text(name, &object.name.to_string(), length));
     }
-    if let Some((id, number)) = Family::for_kind(kind).map(|family| family.kind.id).zip(kind.type_number())
+    if let Some((id, number)) =
+        CommandFamily::for_kind(kind).map(|family| family.kind.id).zip(kind.type_number())
         && id != NO_ID
     {
         parameters.push(Parameter::int(id, number));

@@ -30,7 +30,7 @@ pub(super) fn attribute(
     parameter: &Parameter,
 ) -> Result<(Attribute, Value), CommandError> {
     let row = row_by_selector(kind, parameter.id.0).filter(|row| row.allows(verb)).ok_or_else(|| {
-        let channel_type_reason = reason::for_wrong_channel_type(kind, parameter.id.0);
+        let channel_type_reason = reason::wrong_channel_type_reason(kind, parameter.id.0);
         CommandError::parameter(
             channel_type_reason.unwrap_or_else(|| unknown_parameter_reason(parameter)),
             parameter.id,
@@ -39,7 +39,7 @@ pub(super) fn attribute(
     let value = read(row, &parameter.value).map_err(|error| match error {
         ValueError::WrongType => structure_type_error(parameter.id),
         error => {
-            CommandError::parameter(reason::for_invalid_value(kind, row.attribute(), &error), parameter.id)
+            CommandError::parameter(reason::invalid_value_reason(kind, row.attribute(), &error), parameter.id)
         }
     })?;
     Ok((row.attribute(), value))
@@ -99,11 +99,11 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
     Some(match (row.values(), value) {
         // PCF encodes OPENOPTS and CONNOPTS as one integer, the bitwise OR of the options.
         (_, Value::List(names)) if row.attribute() == Attribute::OPENOPTS => {
-            let set = options(names, "MQOO_").filter_map(OpenOptions::from_name);
+            let set = strip_option_prefix(names, "MQOO_").filter_map(OpenOptions::from_name);
             Parameter::int(id, set.fold(0, |sum, option| sum | option.bits()).cast_signed())
         }
         (_, Value::List(names)) if row.attribute() == Attribute::CONNOPTS => {
-            let set = options(names, "MQCNO_").filter_map(ConnectOptions::from_name);
+            let set = strip_option_prefix(names, "MQCNO_").filter_map(ConnectOptions::from_name);
             Parameter::int(id, set.fold(0, |sum, option| sum | option.bits()).cast_signed())
         }
         (ValueType::List { of: item_type, .. }, Value::List(items)) => match item_type {
@@ -126,7 +126,7 @@ pub(super) fn parameter(row: &Row, value: &Value) -> Option<Parameter> {
     })
 }
 
-fn options<'a>(names: &'a [Value], prefix: &'a str) -> impl Iterator<Item = &'a str> {
+fn strip_option_prefix<'a>(names: &'a [Value], prefix: &'a str) -> impl Iterator<Item = &'a str> {
     names.iter().filter_map(move |name| match name {
         Value::Text(name) => name.strip_prefix(prefix),
         _ => None,

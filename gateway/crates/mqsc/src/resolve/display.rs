@@ -3,7 +3,7 @@
 use mq_wire::NameError;
 
 use super::{ErrorReported, Resolver};
-use crate::command::{Command, Display, Matching, Pattern, Show};
+use crate::command::{AttributeSelection, Command, Display, MatchMode, Pattern};
 use crate::error::SyntaxErrorKind;
 use crate::filter::Filter;
 use crate::kind::{Kinds, ObjectKind, queue_type};
@@ -26,9 +26,10 @@ impl Resolver {
         rest: &[Parameter],
     ) -> Result<Command, ErrorReported> {
         if noun.kinds.is_empty() {
-            return Ok(Command::Display(Display::new(Kinds::NONE, Pattern::ALL, Show::All)));
+            return Ok(Command::Display(Display::new(Kinds::NONE, Pattern::ALL, AttributeSelection::All)));
         }
-        let mut display = Display::new(noun.kinds, self.pattern(noun, object, rest)?, Show::All);
+        let mut display =
+            Display::new(noun.kinds, self.pattern(noun, object, rest)?, AttributeSelection::All);
         let (mut all, mut identified, mut listed) = (false, false, Vec::new());
         let (is_status_display, selects) = (noun.kinds.iter().all(is_status), accepts_selection(noun.kinds));
         let is_name_keyword = |word: &str| noun.kinds.iter().any(|kind| kind.name_word() == word);
@@ -50,7 +51,7 @@ impl Resolver {
                 "TYPE" | "QTYPE" | "CHLTYPE" | "AUTHTYPE" if is_type_keyword(noun.kinds, &value) => {
                     self.check_duplicate(word, "TYPE");
                     if parameter.values.is_some() {
-                        display.kinds = self.kinds_of_type(noun.kinds, parameter)?;
+                        display.kinds = self.parse_type_filter(noun.kinds, parameter)?;
                     }
                 }
                 "PROFILE" | "OBJNAME" if is_name_keyword(&value) => {
@@ -68,7 +69,7 @@ impl Resolver {
                 }
                 "MATCH" if selects => {
                     self.check_duplicate(word, "MATCH");
-                    display.matching = self.matching(parameter)?;
+                    display.matching = self.parse_match_mode(parameter)?;
                 }
                 "OPENTYPE" | "URDISP" | "SERVCOMP" if is_status_display || selects => {
                     self.check_duplicate(word, &value);
@@ -79,31 +80,33 @@ impl Resolver {
                         && parameter.values.is_none()
                         && self.find_attribute(noun.kinds, other).is_none() => {}
                 _ if parameter.values.is_some() && selects => self.add_selection(&mut display, parameter),
-                other => self.add_listed(noun.kinds, parameter, other, &mut listed),
+                other => self.add_display_attribute(noun.kinds, parameter, other, &mut listed),
             }
         }
         let has_names = noun.name_length_max > 0 || shows_all_by_default(noun.kinds);
         display.show = match display.pattern {
-            _ if all => Show::All,
-            _ if identified || !listed.is_empty() => Show::Listed(listed),
-            Pattern::Generic(_) if has_names && !shows_all_by_default(noun.kinds) => Show::Identity,
-            _ if noun.kinds.contains(ObjectKind::ChannelStatus) => Show::Identity,
-            _ => Show::All,
+            _ if all => AttributeSelection::All,
+            _ if identified || !listed.is_empty() => AttributeSelection::Listed(listed),
+            Pattern::Generic(_) if has_names && !shows_all_by_default(noun.kinds) => {
+                AttributeSelection::Identity
+            }
+            _ if noun.kinds.contains(ObjectKind::ChannelStatus) => AttributeSelection::Identity,
+            _ => AttributeSelection::All,
         };
         Ok(Command::Display(display))
     }
 
-    fn matching(&mut self, parameter: &Parameter) -> Result<Matching, ErrorReported> {
+    fn parse_match_mode(&mut self, parameter: &Parameter) -> Result<MatchMode, ErrorReported> {
         let words = ["GENERIC", "EXACT", "ALL", "RUNCHECK", "PROFILE", "MEMBERSHIP"];
         Ok(match self.choice(parameter, &words)? {
-            0 => Matching::Generic,
-            1 => Matching::Exact,
-            3 => Matching::RunCheck,
-            _ => Matching::All,
+            0 => MatchMode::Generic,
+            1 => MatchMode::Exact,
+            3 => MatchMode::RunCheck,
+            _ => MatchMode::All,
         })
     }
 
-    fn kinds_of_type(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Kinds, ErrorReported> {
+    fn parse_type_filter(&mut self, kinds: Kinds, parameter: &Parameter) -> Result<Kinds, ErrorReported> {
         if kinds.iter().all(ObjectKind::is_queue) {
             let value = self.single_word(parameter)?;
             return match queue_type(&value) {
@@ -161,7 +164,13 @@ impl Resolver {
     }
 
     /// Adds an attribute, or a named group of attributes, to the list to show.
-    fn add_listed(&mut self, kinds: Kinds, parameter: &Parameter, word: &str, listed: &mut Vec<Attribute>) {
+    fn add_display_attribute(
+        &mut self,
+        kinds: Kinds,
+        parameter: &Parameter,
+        word: &str,
+        listed: &mut Vec<Attribute>,
+    ) {
         self.expect_no_value(parameter);
         self.check_duplicate(&parameter.keyword, word);
         if let Some(attributes) = kinds.iter().find_map(|kind| group(kind, word)) {

@@ -4,7 +4,7 @@
 use mq_wire::{Chars, QName};
 
 use super::{ErrorReported, Resolver};
-use crate::command::{Command, Name, Runnable, Start, Stop, StopChannel, StopMode};
+use crate::command::{Command, ComponentKind, Name, Start, Stop, StopChannel, StopMode};
 use crate::error::SyntaxErrorKind;
 use crate::parse::Parameter;
 use crate::verb::{Noun, Verb};
@@ -19,7 +19,7 @@ pub(crate) const INITIATION_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
 pub(crate) const DEFAULT_LISTENER: &str = "SYSTEM.DEFAULT.LISTENER.TCP";
 
 impl Resolver {
-    pub(super) fn operate(
+    pub(super) fn operational_command(
         &mut self,
         verb: Verb,
         noun: &Noun,
@@ -185,10 +185,10 @@ impl Resolver {
         for parameter in rest {
             let word = parameter.keyword.value();
             match word.as_str() {
-                "INITQ" if target == Runnable::ChannelInitiator => {
+                "INITQ" if target == ComponentKind::ChannelInitiator => {
                     name = self.initiation_queue(parameter, &word)?;
                 }
-                "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
+                "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
                 _ => self.report_unknown(Verb::Start, parameter),
             }
         }
@@ -211,10 +211,10 @@ impl Resolver {
         for parameter in rest {
             let word = parameter.keyword.value();
             match word.as_str() {
-                "INITQ" if target == Runnable::ChannelInitiator => {
+                "INITQ" if target == ComponentKind::ChannelInitiator => {
                     name = self.initiation_queue(parameter, &word)?;
                 }
-                "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
+                "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
                 _ => self.report_unknown(Verb::Stop, parameter),
             }
         }
@@ -234,21 +234,21 @@ impl Resolver {
         noun: &Noun,
         object: &Parameter,
         rest: &[Parameter],
-    ) -> Result<(Runnable, Name), ErrorReported> {
+    ) -> Result<(ComponentKind, Name), ErrorReported> {
         let to_name = |text: &str| Name::from(QName(Chars::truncated(text)));
         Ok(match noun.word {
             "CHINIT" => {
                 self.expect_no_value(object);
-                (Runnable::ChannelInitiator, to_name(INITIATION_QUEUE))
+                (ComponentKind::ChannelInitiator, to_name(INITIATION_QUEUE))
             }
             "CMDSERV" => {
                 self.expect_no_value(object);
-                (Runnable::CommandServer, Name::BLANK)
+                (ComponentKind::CommandServer, Name::BLANK)
             }
-            "LISTENER" if object.values.is_none() => (Runnable::Listener, to_name(DEFAULT_LISTENER)),
-            "LISTENER" => (Runnable::Listener, self.object_name(noun, object, rest)?),
-            "SERVICE" => (Runnable::Service, self.object_name(noun, object, rest)?),
-            _ => (Runnable::Channel, self.object_name(noun, object, rest)?),
+            "LISTENER" if object.values.is_none() => (ComponentKind::Listener, to_name(DEFAULT_LISTENER)),
+            "LISTENER" => (ComponentKind::Listener, self.object_name(noun, object, rest)?),
+            "SERVICE" => (ComponentKind::Service, self.object_name(noun, object, rest)?),
+            _ => (ComponentKind::Channel, self.object_name(noun, object, rest)?),
         })
     }
 
@@ -303,7 +303,7 @@ impl Resolver {
                     self.check_duplicate(&parameter.keyword, &word);
                     connection = Some(self.single_word(parameter)?);
                 }
-                "IGNSTATE" => ignore_state = self.yes_or_no(parameter)?,
+                "IGNSTATE" => ignore_state = self.parse_yes_no(parameter)?,
                 _ => self.report_unknown(Verb::Stop, parameter),
             }
         }

@@ -8,7 +8,7 @@ use crate::command::{Command, Name, RecordAction, SetAuthority, SetChannelAuth};
 use crate::error::SyntaxErrorKind;
 use crate::kind::{Kinds, ObjectKind};
 use crate::parse::{Parameter, Word};
-use crate::rule::Unmatchable;
+use crate::rule::UnmatchableValue;
 use crate::table::row;
 use crate::value::Value;
 use crate::verb::{Noun, Verb};
@@ -74,7 +74,7 @@ impl Resolver {
         rest: &[Parameter],
     ) -> Result<Command, ErrorReported> {
         let found =
-            Unmatchable::in_command(&command).filter(|found| found.is_refused && self.errors.is_empty());
+            UnmatchableValue::in_command(&command).filter(|found| found.is_refused && self.errors.is_empty());
         let Some(found) = found else { return Ok(command) };
         let word = found.attribute.map_or("PROFILE", Attribute::word);
         let offending = rest.iter().find(|parameter| parameter.keyword.value() == word).unwrap_or(object);

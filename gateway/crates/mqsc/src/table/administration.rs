@@ -4,7 +4,7 @@ use Attribute::*;
 use DefaultValue::{Blank, Int, Word};
 use ValueType::{Choice, List, Name};
 
-use super::{Attribute, DefaultValue, Row, ValueType, added, int, read_only, set, text};
+use super::{Attribute, DefaultValue, Row, ValueType, int, optional_row, read_only, set, text};
 use crate::kind::{Kinds, ObjectKind};
 use crate::words::{ADAPTER, COMMANDS, Keyword as K, LOCLNAME, NTBNAMES, SESSIONS, SOCKET};
 
@@ -38,39 +38,39 @@ pub(super) static NAMELIST: &[Row] = &[
         Choice(&[(K::NONE, 0), (K::QUEUE, 1), (K::CLUSTER, 2), (K::AUTHINFO, 4)]),
         Word(K::NONE),
     )
-    .never(),
+    .unsupported(),
 ];
 
 pub(super) static LISTENER: &[Row] = &[
-    added(L, ADAPTER, 1519, int(0, MAX)),
+    optional_row(L, ADAPTER, 1519, int(0, MAX)),
     read_only(L, ALTDATE, 2027, text(12)),
     read_only(L, ALTTIME, 2028, text(8)),
     set(L, BACKLOG, 1602, int(0, MAX), Int(0)),
-    added(L, COMMANDS, 1520, int(0, MAX)),
+    optional_row(L, COMMANDS, 1520, int(0, MAX)),
     set(L, CONTROL, 1601, START_CONTROL, Word(K::MANUAL)),
     set(L, DESCR, 3555, text(64), Blank),
     set(L, IPADDR, 3552, text(48), Blank),
-    added(L, LOCLNAME, 3521, text(48)),
-    added(L, NTBNAMES, 1513, int(0, MAX)),
+    optional_row(L, LOCLNAME, 3521, text(48)),
+    optional_row(L, NTBNAMES, 1513, int(0, MAX)),
     set(L, PORT, 1522, int(0, 65_535), Int(0)),
-    added(L, SESSIONS, 1518, int(0, MAX)),
-    added(L, SOCKET, 1521, int(0, MAX)),
-    added(L, ("TPNAME", TPNAME), 3504, text(64)),
+    optional_row(L, SESSIONS, 1518, int(0, MAX)),
+    optional_row(L, SOCKET, 1521, int(0, MAX)),
+    optional_row(L, ("TPNAME", TPNAME), 3504, text(64)),
     set(L, TRPTYPE, 1501, Choice(&[(K::TCP, 2), (K::LU62, 1), (K::NETBIOS, 3), (K::SPX, 4)]), Word(K::TCP)),
 ];
 
 pub(super) static SERVICE: &[Row] = &[
     read_only(S, ALTDATE, 2027, text(12)),
     read_only(S, ALTTIME, 2028, text(8)),
-    set(S, CONTROL, 139, START_CONTROL, Word(K::MANUAL)).if_allowed(),
+    set(S, CONTROL, 139, START_CONTROL, Word(K::MANUAL)).config_dependent(),
     set(S, DESCR, 2078, text(64), Blank),
-    set(S, SERVTYPE, 121, Choice(&[(K::COMMAND, 0), (K::SERVER, 1)]), Word(K::COMMAND)).if_allowed(),
-    set(S, STARTARG, 2080, text(255), Blank).if_allowed(),
-    set(S, STARTCMD, 2079, text(255), Blank).if_allowed(),
-    set(S, STDERR, 2084, text(255), Blank).if_allowed(),
-    set(S, STDOUT, 2083, text(255), Blank).if_allowed(),
-    set(S, STOPARG, 2082, text(255), Blank).if_allowed(),
-    set(S, STOPCMD, 2081, text(255), Blank).if_allowed(),
+    set(S, SERVTYPE, 121, Choice(&[(K::COMMAND, 0), (K::SERVER, 1)]), Word(K::COMMAND)).config_dependent(),
+    set(S, STARTARG, 2080, text(255), Blank).config_dependent(),
+    set(S, STARTCMD, 2079, text(255), Blank).config_dependent(),
+    set(S, STDERR, 2084, text(255), Blank).config_dependent(),
+    set(S, STDOUT, 2083, text(255), Blank).config_dependent(),
+    set(S, STOPARG, 2082, text(255), Blank).config_dependent(),
+    set(S, STOPCMD, 2081, text(255), Blank).config_dependent(),
 ];
 
 /// MQAT: a keyword, or the number of a user-defined type. If several keywords share a number, the first is

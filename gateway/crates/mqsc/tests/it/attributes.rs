@@ -63,7 +63,7 @@ const FAMILIES: &[(&str, &[ObjectKind])] = {
 
 /// An entry of `attributes.txt` for one attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Evidence {
+enum AttributeCoverage {
     /// The name of the test that shows the attribute's effect.
     Test(String),
     /// The reason that the attribute has no effect.
@@ -76,20 +76,23 @@ fn root() -> PathBuf {
 
 /// Parses `attributes.txt`, keyed by section and attribute. Each line has attribute names, a colon, and
 /// either `test NAME` or a reason.
-fn evidence() -> BTreeMap<(String, String), Vec<Evidence>> {
+fn read_coverage() -> BTreeMap<(String, String), Vec<AttributeCoverage>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/attributes.txt");
     let (mut family, mut found) = (String::new(), BTreeMap::new());
     for line in fs::read_to_string(path).unwrap().lines() {
         if let Some(title) = line.strip_prefix("# ") {
             title.clone_into(&mut family);
         } else if let Some((words, entry)) = line.split_once(": ") {
-            let entry = entry
-                .strip_prefix("test ")
-                .map_or_else(|| Evidence::None(entry.to_owned()), |test| Evidence::Test(test.to_owned()));
+            let entry = entry.strip_prefix("test ").map_or_else(
+                || AttributeCoverage::None(entry.to_owned()),
+                |test| AttributeCoverage::Test(test.to_owned()),
+            );
             for word in words.split_whitespace() {
-                let all: &mut Vec<Evidence> = found.entry((family.clone(), word.to_owned())).or_default();
-                let is_same_variant =
-                    |other: &Evidence| std::mem::discriminant(other) == std::mem::discriminant(&entry);
+                let all: &mut Vec<AttributeCoverage> =
+                    found.entry((family.clone(), word.to_owned())).or_default();
+                let is_same_variant = |other: &AttributeCoverage| {
+                    std::mem::discriminant(other) == std::mem::discriminant(&entry)
+                };
                 assert!(!all.iter().any(is_same_variant), "{family}: {word} is listed twice");
                 all.push(entry.clone());
             }
@@ -148,7 +151,7 @@ fn verbs(kind: ObjectKind, row: &Row) -> String {
 
 #[test]
 fn references_cover_every_attribute() {
-    let evidence = evidence();
+    let evidence = read_coverage();
     let mut tests = BTreeSet::new();
     collect_test_names(&root(), &mut tests);
     let mut problems = Vec::new();
@@ -171,7 +174,7 @@ fn references_cover_every_attribute() {
             let entry = evidence.get(&key).cloned().unwrap_or_default();
             used.insert(key);
             for evidence in &entry {
-                if let Evidence::Test(test) = evidence
+                if let AttributeCoverage::Test(test) = evidence
                     && !tests.contains(test)
                 {
                     problems
@@ -185,11 +188,12 @@ fn references_cover_every_attribute() {
                 let has_effect = matches!(row.effect(), Effect::Now | Effect::IfAllowed);
                 // A read-only attribute may always be blank, so either a test or a reason is accepted.
                 let is_read_only = row.default_value().is_none();
-                let fits =
-                    |entry: &&Evidence| is_read_only || matches!(entry, Evidence::Test(_)) == has_effect;
+                let fits = |entry: &&AttributeCoverage| {
+                    is_read_only || matches!(entry, AttributeCoverage::Test(_)) == has_effect
+                };
                 let entry = match entry.iter().find(fits) {
-                    Some(Evidence::Test(test)) => format!("`{test}`"),
-                    Some(Evidence::None(reason)) => format!("no effect: {reason}"),
+                    Some(AttributeCoverage::Test(test)) => format!("`{test}`"),
+                    Some(AttributeCoverage::None(reason)) => format!("no effect: {reason}"),
                     None => {
                         let needs = if has_effect { "a test" } else { "a reason" };
                         problems.push(format!("{family}: {attribute} of a {kind} lacks {needs}"));

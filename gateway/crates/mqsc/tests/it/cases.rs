@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fs;
 use std::path::PathBuf;
 
-use mqsc::{Attributes, Command, Effect, LocatedCommand, Name, Runnable, Stop, Value, read_script, row};
+use mqsc::{Attributes, Command, ComponentKind, Effect, LocatedCommand, Name, Stop, Value, read_script, row};
 use serde_json::Value as Json;
 
 /// The number of commands with each parse result.
@@ -149,12 +149,12 @@ fn check_effect(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>
 
 /// Checks a command that has no object kind or attributes.
 fn check_other(command: &Command, expected: &Json) -> Result<(), Box<dyn Error>> {
-    let noun_for = |subject: &Runnable| match subject {
-        Runnable::Channel => "CHANNEL",
-        Runnable::ChannelInitiator => "CHINIT",
-        Runnable::Listener => "LISTENER",
-        Runnable::Service => "SERVICE",
-        Runnable::CommandServer => "CMDSERV",
+    let noun_for = |subject: &ComponentKind| match subject {
+        ComponentKind::Channel => "CHANNEL",
+        ComponentKind::ChannelInitiator => "CHINIT",
+        ComponentKind::Listener => "LISTENER",
+        ComponentKind::Service => "SERVICE",
+        ComponentKind::CommandServer => "CMDSERV",
     };
     let (verb, noun, name) = match command {
         Command::Clear { queue } => ("CLEAR", "QLOCAL", *queue),

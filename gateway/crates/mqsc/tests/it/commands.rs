@@ -2,8 +2,9 @@
 
 use mq_wire::{ChannelName, QName};
 use mqsc::{
-    Attribute, Attributes, Command, Define, DisplayedObject, Effect, Kinds, Name, ObjectKind, Outcome,
-    Pattern, Refusal, Show, Stop, Value, definition, print_outcome, read_command, read_script, row,
+    Attribute, AttributeSelection, Attributes, Command, Define, DisplayedObject, Effect, Kinds, Name,
+    ObjectKind, Outcome, Pattern, Refusal, Stop, Value, definition, print_outcome, read_command, read_script,
+    row,
 };
 use pretty_assertions::assert_eq;
 
@@ -373,7 +374,10 @@ fn generic_names_match_by_prefix() {
     assert_eq!(shown(ObjectKind::RemoteQueue), [Attribute::DESCR]);
     assert_eq!(display.kinds, Kinds::QUEUES);
     let Ok(Command::Display(display)) = read_command("dis q(*) where(curdepth ge 0)") else { panic!() };
-    assert_eq!((&display.show, display.attributes(ObjectKind::LocalQueue).count()), (&Show::Identity, 1));
+    assert_eq!(
+        (&display.show, display.attributes(ObjectKind::LocalQueue).count()),
+        (&AttributeSelection::Identity, 1)
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::mqi::marks::Marks;
 use crate::mqi::verb::{Effect, Now};
 use crate::object::{CachedAttributes, Definition, DefinitionType};
 use crate::queue::QueueObject;
-use crate::queue::extra_attributes::SpecialsTable;
+use crate::queue::extra_attributes::ExtraAttributeTable;
 use crate::trigger::TriggerEvent;
 
 impl QueueManager {
@@ -75,7 +75,7 @@ impl QueueManager {
             batch.commit(commit);
         }
         if reordered {
-            object.reorder(&self.specials);
+            object.reorder(&self.extra_attributes);
         }
         self.directory.update_init_q(number, old.trigger.init_q, init_q);
         if trigger_changed {
@@ -84,13 +84,13 @@ impl QueueManager {
             self.queue_trigger_event(number, TriggerEvent::GetEnabled);
         }
         if route_changed {
-            self.end_waits_by_route(|route| route.includes(number), Reason::OBJECT_CHANGED, out);
+            self.fail_waiting_gets_by_route(|route| route.includes(number), Reason::OBJECT_CHANGED, out);
         }
         if was_inhibited && !inhibited && self.is_watched(number) {
-            self.arrived.insert(number);
+            self.queues_with_arrivals.insert(number);
         }
         if inhibited {
-            self.end_waits_by_route(|route| route.includes(number), Reason::GET_INHIBITED, out);
+            self.fail_waiting_gets_by_route(|route| route.includes(number), Reason::GET_INHIBITED, out);
         }
     }
 
@@ -113,12 +113,12 @@ impl QueueManager {
 
     /// Changes attributes of the queue manager.
     pub(crate) fn alter_queue_manager(&mut self, now: Now, attributes: &Attributes, batch: &mut Batch) {
-        self.own_definition.attributes.merge(attributes);
-        self.monitoring = MonitoringSettings::from_attributes(&self.own_definition.attributes);
-        self.own_definition.altered_ms = now.wall_ms;
-        self.own_definition_position = batch.position();
+        self.qmgr_definition.attributes.merge(attributes);
+        self.monitoring = MonitoringSettings::from_attributes(&self.qmgr_definition.attributes);
+        self.qmgr_definition.altered_ms = now.wall_ms;
+        self.qmgr_definition_position = batch.position();
         let mut commit = Commit::default();
-        commit.set(self.own_definition.key(), self.own_definition.encode());
+        commit.set(self.qmgr_definition.key(), self.qmgr_definition.encode());
         batch.commit(commit);
     }
 
@@ -153,7 +153,7 @@ impl QueueManager {
     /// Returns the definition with this kind and name.
     pub(crate) fn definition(&self, kind: ObjectKind, name: Name) -> Option<&Definition> {
         let found = match kind {
-            ObjectKind::QueueManager => Some(&self.own_definition),
+            ObjectKind::QueueManager => Some(&self.qmgr_definition),
             kind if kind.is_queue() => self.directory.by_name(name.queue()).map(|object| &object.definition),
             kind => self.other_definitions.get(&(kind.namespace(), name)),
         };
@@ -163,11 +163,11 @@ impl QueueManager {
 
 impl QueueObject {
     /// Rebuilds the index in the delivery order that the definition specifies.
-    fn reorder(&mut self, specials: &SpecialsTable) {
+    fn reorder(&mut self, specials: &ExtraAttributeTable) {
         let Some(mut local) = self.local.take() else { return };
         // Browse marks refer to index keys, which are about to change.
         local.marks = Marks::default();
-        for selection in local.selections.values_mut() {
+        for selection in local.selector_caches.values_mut() {
             selection.reset();
         }
         let index = std::mem::take(&mut local.index);

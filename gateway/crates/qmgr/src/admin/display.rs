@@ -20,11 +20,11 @@ const STEP_RESULTS_MAX: usize = 4;
 
 /// The position from which a DISPLAY continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DisplayCursor(LastExamined);
+pub struct DisplayCursor(CursorPosition);
 
 /// The last object that was examined. It remains a valid position if the object is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LastExamined {
+enum CursorPosition {
     Queue(QName),
     Other(Namespace, Name),
 }
@@ -33,8 +33,8 @@ enum LastExamined {
 impl fmt::Display for DisplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            LastExamined::Queue(name) => write!(f, "{:?} {name}", Namespace::Queue),
-            LastExamined::Other(namespace, name) => write!(f, "{namespace:?} {name}"),
+            CursorPosition::Queue(name) => write!(f, "{:?} {name}", Namespace::Queue),
+            CursorPosition::Other(namespace, name) => write!(f, "{namespace:?} {name}"),
         }
     }
 }
@@ -52,9 +52,9 @@ impl FromStr for DisplayCursor {
             .find(|namespace| format!("{namespace:?}") == prefix)
             .ok_or_else(invalid)?;
         Ok(Self(if namespace == Namespace::Queue {
-            LastExamined::Queue(name)
+            CursorPosition::Queue(name)
         } else {
-            LastExamined::Other(namespace, Name::from(name))
+            CursorPosition::Other(namespace, Name::from(name))
         }))
     }
 }
@@ -78,18 +78,18 @@ impl QueueManager {
             objects.extend(self.display_channels(display));
         }
         if from.is_none() && kinds.contains(ObjectKind::QueueManager) {
-            objects.extend(self.display_definition(display, &self.own_definition, None));
+            objects.extend(self.display_definition(display, &self.qmgr_definition, None));
         }
         let mut last_examined = from.map(|cursor| cursor.0);
         let matches_pattern = |name: Name| display.pattern.matches(name);
         // Matching names are contiguous in name order, and `first` is their lower bound.
         let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
         let shows_status = kinds.contains(ObjectKind::QueueStatus);
-        if !matches!(last_examined, Some(LastExamined::Other(..)))
+        if !matches!(last_examined, Some(CursorPosition::Other(..)))
             && (shows_status || kinds.iter().any(ObjectKind::is_queue))
         {
             let start = match last_examined {
-                Some(LastExamined::Queue(name)) => Bound::Excluded(name),
+                Some(CursorPosition::Queue(name)) => Bound::Excluded(name),
                 _ => Bound::Included(first.queue()),
             };
             for object in
@@ -99,7 +99,7 @@ impl QueueManager {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
-                last_examined = Some(LastExamined::Queue(object.definition.queue_name()));
+                last_examined = Some(CursorPosition::Queue(object.definition.queue_name()));
                 if let Some(local) = object.local.as_deref().filter(|_| shows_status) {
                     let value = |attribute| self.queue_status(now, object, local, attribute);
                     objects.extend(display.object(ObjectKind::QueueStatus, object.definition.name, value));
@@ -122,8 +122,8 @@ impl QueueManager {
         namespaces.dedup();
         for namespace in namespaces {
             let start = match last_examined {
-                Some(LastExamined::Other(last, _)) if last > namespace => continue,
-                Some(LastExamined::Other(last, name)) if last == namespace => {
+                Some(CursorPosition::Other(last, _)) if last > namespace => continue,
+                Some(CursorPosition::Other(last, name)) if last == namespace => {
                     Bound::Excluded((namespace, name))
                 }
                 _ => Bound::Included((namespace, first)),
@@ -138,7 +138,7 @@ impl QueueManager {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
-                last_examined = Some(LastExamined::Other(*object_namespace, *name));
+                last_examined = Some(CursorPosition::Other(*object_namespace, *name));
                 if kinds.contains(definition.kind) {
                     objects.extend(self.display_definition(display, definition, None));
                 }

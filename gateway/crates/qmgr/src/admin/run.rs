@@ -2,14 +2,14 @@
 
 use mq_wire::{ObjectName, QName, Reason};
 use mqsc::{
-    Alter, Amq, Attribute, Attributes, Command, Define, Delete, Kinds, Name, Namespace, ObjectKind, Outcome,
-    Refusal, Runnable, SetAuthority, SetChannelAuth, Start, Stop, Unmatchable, Value,
+    Alter, Amq, Attribute, Attributes, Command, ComponentKind, Define, Delete, Kinds, Name, Namespace,
+    ObjectKind, Outcome, Refusal, SetAuthority, SetChannelAuth, Start, Stop, UnmatchableValue, Value,
 };
 use store::{Batch, Commit};
 
 use crate::admin::status::conn_name;
 use crate::authority::{ObjectType, tls};
-use crate::channels::StartedBy;
+use crate::channels::ChannelStartSource;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{ConnId, Effect, Now};
 use crate::object::defaults;
@@ -29,7 +29,7 @@ impl QueueManager {
         // Refuse a record that can never match. The MQSC parser already does so, but the PCF parser does not.
         if let Command::SetChannelAuth(SetChannelAuth { profile, .. })
         | Command::SetAuthority(SetAuthority { profile, .. }) = command
-            && let Some(found) = Unmatchable::in_command(command).filter(|found| found.is_refused)
+            && let Some(found) = UnmatchableValue::in_command(command).filter(|found| found.is_refused)
         {
             let attribute = found.attribute.unwrap_or(Attribute::OBJNAME);
             return Outcome::Failed(Refusal::Attribute { name: *profile, attribute, why: found.to_string() });
@@ -268,16 +268,22 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         match start.what {
-            Runnable::Channel => {
-                let started_by = if start.ignore_state { StartedBy::Partner } else { StartedBy::Operator };
+            ComponentKind::Channel => {
+                let started_by = if start.ignore_state {
+                    ChannelStartSource::Partner
+                } else {
+                    ChannelStartSource::Operator
+                };
                 self.start_channel(now, start.name, started_by, batch, out)
             }
-            Runnable::ChannelInitiator => self.start_initiator(now, start, out),
-            Runnable::CommandServer => {
+            ComponentKind::ChannelInitiator => self.start_initiator(now, start, out),
+            ComponentKind::CommandServer => {
                 self.set_command_server_running(true, out);
                 Ok(())
             }
-            Runnable::Listener | Runnable::Service => self.start_listener_or_service(now, start, out),
+            ComponentKind::Listener | ComponentKind::Service => {
+                self.start_listener_or_service(now, start, out)
+            }
         }
     }
 
@@ -296,7 +302,7 @@ impl QueueManager {
             let why = format!("there is no connection {connection}; DISPLAY CONN(*) lists the connections");
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
         };
-        self.end_waits_where(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
+        self.fail_waiting_gets_if(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
         self.break_connection(now, conn, batch, out);
         Ok(())
     }
@@ -323,10 +329,10 @@ impl QueueManager {
         match stop {
             Stop::Connection { connection } => self.stop_connection(now, connection, batch, out),
             Stop::Channel(stop) => self.stop_channel(now, stop, batch, out),
-            Stop::Other { what: Runnable::ChannelInitiator, name, ignore_state } => {
+            Stop::Other { what: ComponentKind::ChannelInitiator, name, ignore_state } => {
                 self.stop_initiator(*name, *ignore_state, out)
             }
-            Stop::Other { what: Runnable::CommandServer, .. } => {
+            Stop::Other { what: ComponentKind::CommandServer, .. } => {
                 self.set_command_server_running(false, out);
                 Ok(())
             }

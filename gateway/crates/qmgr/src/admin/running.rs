@@ -6,8 +6,8 @@ use std::collections::btree_map::Entry;
 
 use mq_wire::Reason;
 use mqsc::{
-    Amq, Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Namespace, ObjectKind, Refusal,
-    Runnable, Start, Value,
+    Amq, Attribute, Attributes, ComponentKind, Display, DisplayedObject, Keyword, Name, Namespace,
+    ObjectKind, Refusal, Start, Value,
 };
 
 use crate::clock::definition_date_time;
@@ -80,7 +80,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, active) = match start.what {
-            Runnable::Listener => (ObjectKind::Listener, Amq::LISTENER_ACTIVE),
+            ComponentKind::Listener => (ObjectKind::Listener, Amq::LISTENER_ACTIVE),
             _ => (ObjectKind::Service, Amq::SERVICE_ACTIVE),
         };
         let name = start.name;
@@ -127,13 +127,13 @@ impl QueueManager {
 
     pub(crate) fn stop_listener_or_service(
         &mut self,
-        runnable: Runnable,
+        runnable: ComponentKind,
         name: Name,
         ignore_state: bool,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let (kind, not_active) = match runnable {
-            Runnable::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
+            ComponentKind::Listener => (ObjectKind::Listener, Amq::LISTENER_NOT_ACTIVE),
             _ => (ObjectKind::Service, Amq::SERVICE_NOT_ACTIVE),
         };
         let is_defined = self.definition(kind, name).is_some();
@@ -183,7 +183,7 @@ impl QueueManager {
     pub fn start_with_queue_manager(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.raise_event(Event::new(Attribute::STRSTPEV, Reason::Q_MGR_ACTIVE));
         self.start_default_initiator(now, out);
-        self.channels.is_initiator_due = true;
+        self.channels.reached_initiator_startup = true;
         let controlled = |attributes: &Attributes| {
             attributes.is(Attribute::CONTROL, Keyword::QMGR)
                 || attributes.is(Attribute::CONTROL, Keyword::STARTONLY)
@@ -197,7 +197,11 @@ impl QueueManager {
             })
             .map(|((namespace, name), _)| {
                 (
-                    if *namespace == Namespace::Listener { Runnable::Listener } else { Runnable::Service },
+                    if *namespace == Namespace::Listener {
+                        ComponentKind::Listener
+                    } else {
+                        ComponentKind::Service
+                    },
                     *name,
                 )
             })

@@ -228,7 +228,7 @@ impl QueueManager {
 
     /// Returns HSTATE, which is ACTIVE while a call on the handle is waiting.
     fn handle_state(&self, connection: &Connection, number: i32) -> Value {
-        let waits = connection.waits.iter().any(|(queue, turn)| {
+        let waits = connection.waiting_gets.iter().any(|(queue, turn)| {
             let waiter = self.directory.local(*queue).and_then(|local| local.waiting.get(*turn));
             waiter.is_some_and(|waiter| waiter.plan.handle == number)
         });

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 
 use mq_wire::tls::PeerName;
 use mq_wire::{ChannelName, UserId};
-use mqsc::{AddressPattern, Attribute, Keyword, Name, ObjectKind, Unmatchable, Value};
+use mqsc::{AddressPattern, Attribute, Keyword, Name, ObjectKind, UnmatchableValue, Value};
 
 use super::profile;
 use super::tls::{TlsSession, parse_attribute};
@@ -33,14 +33,14 @@ pub(crate) struct ChannelRules {
     by_identity: BTreeMap<Identity, u64>,
 }
 
-/// A record's profile, its type, and the result of [`identity_of`].
+/// A record's profile, its type, and the result of [`identity_fields`].
 type Identity = (Name, ObjectKind, Vec<String>);
 
 /// A CHLAUTH record, with its patterns parsed for matching.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelRule {
     pub(crate) definition: Definition,
-    pub(crate) unmatchable: Option<Box<Unmatchable>>,
+    pub(crate) unmatchable: Option<Box<UnmatchableValue>>,
     /// The ADDRESS, or each item of ADDRLIST. `None` matches any address. Host names are omitted, so they
     /// match nothing.
     addresses: Vec<Option<AddressPattern>>,
@@ -69,14 +69,14 @@ impl ChannelRule {
         };
         let addresses = texts.into_iter().flat_map(AddressPattern::read).collect();
         let unmatchable =
-            Unmatchable::in_channel_rule(definition.kind, definition.name, attributes).map(Box::new);
+            UnmatchableValue::in_channel_rule(definition.kind, definition.name, attributes).map(Box::new);
         let [peer, issuer] =
             [Attribute::SSLPEER, Attribute::SSLCERTI].map(|name| parse_attribute(attributes, name).ok());
         Self { addresses, certificate: peer.flatten().zip(issuer), definition, unmatchable }
     }
 
     fn identity(&self) -> Identity {
-        (self.definition.name, self.kind(), identity_of(&self.definition.attributes))
+        (self.definition.name, self.kind(), identity_fields(&self.definition.attributes))
     }
 
     pub(crate) fn kind(&self) -> ObjectKind {
@@ -212,7 +212,7 @@ impl ChannelRule {
             .then_with(|| rank(self).cmp(&rank(other)))
             .then_with(|| {
                 let (one, two) = (profile(self), profile(other));
-                profile::by_specificity(one.0.trimmed(), two.0.trimmed())
+                profile::cmp_specificity(one.0.trimmed(), two.0.trimmed())
             })
             .then_with(|| names(other).cmp(&names(self)))
             .then_with(|| wildcards(self).cmp(&wildcards(other)))
@@ -261,7 +261,7 @@ impl ChannelRules {
         profile: Name,
         attributes: &mqsc::Attributes,
     ) -> Option<u64> {
-        self.by_identity.get(&(profile, kind, identity_of(attributes))).copied()
+        self.by_identity.get(&(profile, kind, identity_fields(attributes))).copied()
     }
 
     /// Returns the numbers of a profile's records, of one type or of all types.
@@ -286,7 +286,7 @@ impl ChannelRules {
 }
 
 /// Returns the values that distinguish records of the same type and profile.
-fn identity_of(attributes: &mqsc::Attributes) -> Vec<String> {
+fn identity_fields(attributes: &mqsc::Attributes) -> Vec<String> {
     [Attribute::ADDRESS, Attribute::CLNTUSER, Attribute::QMNAME, Attribute::SSLPEER, Attribute::SSLCERTI]
         .map(|attribute| match attributes.text(attribute).unwrap_or_default() {
             "*" => String::new(),

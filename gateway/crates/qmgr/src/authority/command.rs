@@ -2,7 +2,9 @@
 //! each command requires (IBM MQ, "Authorizations for MQSC commands in escape PCFs").
 
 use mq_wire::{Reason, UserId};
-use mqsc::{Command, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Runnable, Stop};
+use mqsc::{
+    Command, ComponentKind, Define, DisplayedObject, Name, ObjectKind, Outcome, Pattern, Refusal, Stop,
+};
 use store::Batch;
 
 use super::authority_set::{AuthoritySet, ObjectType};
@@ -57,7 +59,7 @@ impl QueueManager {
 
     /// Returns whether the user of the current command may reset the statistics of a queue.
     pub(crate) fn may_reset(&self, queue: Name) -> bool {
-        let granted = |user| self.rules.authorities.granted(user, ObjectType::QUEUE, queue);
+        let granted = |user| self.rules.authorities.granted_authorities(user, ObjectType::QUEUE, queue);
         self.command_user.is_none_or(|user| granted(user).contains(AuthoritySet::DSP | AuthoritySet::CHG))
     }
 
@@ -69,8 +71,8 @@ impl QueueManager {
         required: AuthoritySet,
     ) -> Result<(), Refusal> {
         let granted = match required.contains(AuthoritySet::CRT) {
-            true => self.rules.authorities.granted_with_class(user, object_type, name),
-            false => self.rules.authorities.granted(user, object_type, name),
+            true => self.rules.authorities.authorities_including_class(user, object_type, name),
+            false => self.rules.authorities.granted_authorities(user, object_type, name),
         };
         let missing = required.without(granted);
         if missing == AuthoritySet::NONE {
@@ -93,7 +95,7 @@ impl QueueManager {
         let may_see = |object: &DisplayedObject| {
             let object_type = ObjectType::for_kind(object.kind);
             let name = if object_type == ObjectType::QMGR { queue_manager_profile() } else { object.name };
-            authorities.granted(user, object_type, name).contains(AuthoritySet::DSP)
+            authorities.granted_authorities(user, object_type, name).contains(AuthoritySet::DSP)
         };
         objects.retain(may_see);
         objects
@@ -110,11 +112,11 @@ fn required_authority(
         ObjectType::QMGR => queue_manager(granted),
         object_type => (object_type, name, granted),
     };
-    let start_stop_authority = |runnable: Runnable, name: Name| match runnable {
-        Runnable::Channel => object(ObjectKind::Sender, name, AuthoritySet::CTRL),
-        Runnable::Listener => object(ObjectKind::Listener, name, AuthoritySet::CTRL),
-        Runnable::Service => object(ObjectKind::Service, name, AuthoritySet::CTRL),
-        Runnable::ChannelInitiator | Runnable::CommandServer => queue_manager(AuthoritySet::CHG),
+    let start_stop_authority = |runnable: ComponentKind, name: Name| match runnable {
+        ComponentKind::Channel => object(ObjectKind::Sender, name, AuthoritySet::CTRL),
+        ComponentKind::Listener => object(ObjectKind::Listener, name, AuthoritySet::CTRL),
+        ComponentKind::Service => object(ObjectKind::Service, name, AuthoritySet::CTRL),
+        ComponentKind::ChannelInitiator | ComponentKind::CommandServer => queue_manager(AuthoritySet::CHG),
     };
     match command {
         Command::Define(define) => {
@@ -132,7 +134,7 @@ fn required_authority(
             object(ObjectKind::LocalQueue, *queue, AuthoritySet::DSP | AuthoritySet::CHG)
         }
         Command::Start(start) => start_stop_authority(start.what, start.name),
-        Command::Stop(Stop::Channel(stop)) => start_stop_authority(Runnable::Channel, stop.name),
+        Command::Stop(Stop::Channel(stop)) => start_stop_authority(ComponentKind::Channel, stop.name),
         Command::Stop(Stop::Other { what: runnable, name, .. }) => start_stop_authority(*runnable, *name),
         Command::PingChannel { channel, .. } => object(ObjectKind::Sender, *channel, AuthoritySet::CTRL),
         Command::ResetChannel { channel, .. } | Command::ResolveChannel { channel, .. } => {

@@ -83,7 +83,7 @@ impl QueueManager {
     /// Returns the effective CONNAUTH settings. If CONNAUTH names an object that does not exist, credentials
     /// are required.
     pub(crate) fn conn_auth_policy(&self, exposed: bool) -> ConnAuthPolicy {
-        let name = self.own_definition.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
+        let name = self.qmgr_definition.attributes.name(Attribute::CONNAUTH).unwrap_or_default();
         let object = self.other_definitions.get(&(Namespace::AuthInfo, Name::from(mq_wire::QName(name.0))));
         let object = object.filter(|object| matches!(object.kind, ObjectKind::IdpwOs | ObjectKind::IdpwLdap));
         let keyword = |attribute| object.and_then(|object| object.attributes.keyword(attribute));
@@ -153,7 +153,7 @@ impl QueueManager {
 
     /// Returns the CHLAUTH records if CHLAUTH is enabled.
     pub(super) fn channel_rules(&self) -> Option<&ChannelRules> {
-        let is_enabled = self.own_definition.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
+        let is_enabled = self.qmgr_definition.attributes.is(Attribute::CHLAUTH, Keyword::ENABLED);
         is_enabled.then_some(&self.rules.channels)
     }
 

@@ -37,7 +37,7 @@ const OPTIONS: &[(OpenOptions, AuthoritySet, AuthoritySet)] = &[
 ];
 
 /// The options that devices and reports may never use.
-const NOT_FOR_DEVICES: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT
+const DEVICE_FORBIDDEN_OPTIONS: OpenOptions = OpenOptions::SET_IDENTITY_CONTEXT
     .union(OpenOptions::SET_ALL_CONTEXT)
     .union(OpenOptions::SET)
     .union(OpenOptions::ALTERNATE_USER_AUTHORITY);
@@ -51,8 +51,8 @@ impl QueueManager {
             Rights::DeviceAs(user) => (true, Some(user)),
             Rights::User(user) => (false, Some(user)),
         };
-        if device && (is_system(request.name) || request.options.intersects(NOT_FOR_DEVICES)) {
-            return Err(self.refuse_device(rights, request.name));
+        if device && (is_system_name(request.name) || request.options.intersects(DEVICE_FORBIDDEN_OPTIONS)) {
+            return Err(self.deny_device_put(rights, request.name));
         }
         let Some(mut user) = user else { return Ok(()) };
         let mut required = AuthoritySet::NONE;
@@ -108,7 +108,7 @@ impl QueueManager {
 
     /// Refuses a device's put to a protected queue. No authority record can allow it, whichever user the
     /// device acts as.
-    pub(crate) fn refuse_device(&mut self, rights: Rights, name: Name) -> Reason {
+    pub(crate) fn deny_device_put(&mut self, rights: Rights, name: Name) -> Reason {
         // An undeliverable report becomes a dead letter, and raises no event.
         if let Rights::DeviceAs(user) = rights {
             let rule = "devices cannot use SYSTEM, initiation or transmission queues".to_owned();
@@ -122,7 +122,7 @@ impl QueueManager {
     /// administrators (2035).
     pub(crate) fn authorise_dynamic(&mut self, rights: Rights, name: Name) -> Result<(), Reason> {
         let user = match rights {
-            _ if !is_system(name) => return Ok(()),
+            _ if !is_system_name(name) => return Ok(()),
             Rights::Admin => return Ok(()),
             Rights::User(user) if self.is_administrator(user) => return Ok(()),
             Rights::User(user) | Rights::DeviceAs(user) => user,
@@ -156,7 +156,7 @@ impl QueueManager {
         name: Name,
     ) -> AuthoritySet {
         self.rules.authorities.cache_user(user, &*self.settings.accounts);
-        self.rules.authorities.granted(user, object_type, name)
+        self.rules.authorities.granted_authorities(user, object_type, name)
     }
 
     /// Returns whether the user is an administrator.
@@ -188,7 +188,7 @@ impl QueueManager {
         });
         let first = records.min_by(|(one, _), (other, _)| {
             let (a, b) = (one.profile.object(), other.profile.object());
-            profile::by_specificity(a.0.trimmed(), b.0.trimmed())
+            profile::cmp_specificity(a.0.trimmed(), b.0.trimmed())
         });
         let rule = match first {
             Some((key, granted)) => {
@@ -201,12 +201,12 @@ impl QueueManager {
         };
         let profile =
             if object_type == ObjectType::QMGR { String::new() } else { format!("PROFILE('{name}') ") };
-        let add = self.rules.authorities.granted_to_user(user, object_type, name) | required;
+        let add = self.rules.authorities.user_record_authorities(user, object_type, name) | required;
         (rule, format!("SET AUTHREC {profile}OBJTYPE({object_type}) PRINCIPAL('{user}') AUTHADD({add})"))
     }
 }
 
 /// Returns whether the name starts with `SYSTEM.`.
-pub(crate) fn is_system(name: Name) -> bool {
+pub(crate) fn is_system_name(name: Name) -> bool {
     name.object().0.trimmed().starts_with(b"SYSTEM.")
 }

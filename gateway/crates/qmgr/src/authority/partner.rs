@@ -18,7 +18,7 @@ use mqsc::{Attribute, Name, Namespace};
 use super::channels::{ChannelRule, PeerInfo};
 use super::connect::Decision;
 use super::{AccessRefusal, ConnectionOrigin, Login, TlsSession};
-use crate::channels::{CallRefusal, PartnerCall};
+use crate::channels::{PartnerConnectError, PartnerConnectRequest};
 use crate::manager::QueueManager;
 
 impl QueueManager {
@@ -26,10 +26,10 @@ impl QueueManager {
     /// manager. `mca_user` is the channel's MCAUSER.
     pub(crate) fn admit_partner(
         &mut self,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<&TlsSession>,
         mca_user: UserId,
-    ) -> Result<UserId, CallRefusal> {
+    ) -> Result<UserId, PartnerConnectError> {
         let mut decision = Decision::new(mca_user);
         let refusal = self
             .recheck_tls(mca_user, &partner_origin(call), tls)
@@ -38,7 +38,7 @@ impl QueueManager {
             })
             .err();
         let Decision { user, warnings, .. } = decision;
-        let outcome = if refusal.is_some() { Err(CallRefusal::Blocked) } else { Ok(user) };
+        let outcome = if refusal.is_some() { Err(PartnerConnectError::Blocked) } else { Ok(user) };
         for refusal in warnings.into_iter().chain(refusal.map(|refusal| *refusal)) {
             self.record_refusal(refusal);
         }
@@ -48,10 +48,10 @@ impl QueueManager {
     /// Checks a partner before the security exit has run. Records a refusal, but no warnings.
     pub(crate) fn precheck_partner(
         &mut self,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<&TlsSession>,
         mca_user: UserId,
-    ) -> Result<(), CallRefusal> {
+    ) -> Result<(), PartnerConnectError> {
         let Err(refusal) = self.check_partner(
             &partner_origin(call),
             tls,
@@ -61,7 +61,7 @@ impl QueueManager {
             return Ok(());
         };
         self.record_refusal(*refusal);
-        Err(CallRefusal::Blocked)
+        Err(PartnerConnectError::Blocked)
     }
 
     /// Returns whether a client may cause a channel to be defined automatically. It has sent no password yet,
@@ -123,7 +123,7 @@ impl QueueManager {
     }
 }
 
-fn partner_origin(call: &PartnerCall) -> ConnectionOrigin {
+fn partner_origin(call: &PartnerConnectRequest) -> ConnectionOrigin {
     let address = call.connection.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     ConnectionOrigin {
         channel: call.channel,

@@ -40,7 +40,7 @@ pub(crate) fn matches_text(pattern: &[u8], text: &[u8]) -> bool {
 
 /// Orders two profiles so that the more specific one is less. The first difference decides, in this order: a
 /// literal character, `?`, `*`, `**`.
-pub(crate) fn by_specificity(one: &[u8], other: &[u8]) -> Ordering {
+pub(crate) fn cmp_specificity(one: &[u8], other: &[u8]) -> Ordering {
     let differ = one.iter().zip(other).position(|(a, b)| a != b);
     let at = differ.unwrap_or(one.len().min(other.len()));
     let rank = |profile: &[u8]| match (profile.get(at), profile.get(at + 1)) {
@@ -116,8 +116,8 @@ mod tests {
             ("A.*.B", "A.**"),
         ] {
             let (one, other) = (first.as_bytes(), second.as_bytes());
-            assert_eq!(by_specificity(one, other), Ordering::Less, "{first} {second}");
-            assert_eq!(by_specificity(other, one), Ordering::Greater, "{second} {first}");
+            assert_eq!(cmp_specificity(one, other), Ordering::Less, "{first} {second}");
+            assert_eq!(cmp_specificity(other, one), Ordering::Greater, "{second} {first}");
         }
     }
 }

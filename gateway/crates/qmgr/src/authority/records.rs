@@ -120,13 +120,13 @@ struct UserAuthorities {
 }
 
 impl UserAuthorities {
-    fn granted(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
+    fn granted_authorities(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
         if self.administrator {
             return AuthoritySet::EVERYTHING;
         }
         self.entities
             .iter()
-            .map(|entity| entity.granted(object_type, name))
+            .map(|entity| entity.granted_authorities(object_type, name))
             .fold(AuthoritySet::NONE, BitOr::bitor)
     }
 }
@@ -140,7 +140,7 @@ struct EntityAuthorities {
 }
 
 impl EntityAuthorities {
-    fn granted(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
+    fn granted_authorities(&self, object_type: ObjectType, name: Name) -> AuthoritySet {
         if let Some(granted) = self.exact.get(&(object_type, name)) {
             return *granted;
         }
@@ -196,22 +196,27 @@ impl Authorities {
         let mut object_type: Vec<EntityAuthorities> = entities.into_values().collect();
         for entity in &mut object_type {
             entity.generic.sort_by(|(_, one, _), (_, other, _)| {
-                profile::by_specificity(one.object().0.trimmed(), other.object().0.trimmed())
+                profile::cmp_specificity(one.object().0.trimmed(), other.object().0.trimmed())
             });
         }
         object_type
     }
 
     /// Returns a user's authorities for an object. The user must have been cached with [`Self::cache_user`].
-    pub(crate) fn granted(&self, user: UserId, object_type: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn granted_authorities(
+        &self,
+        user: UserId,
+        object_type: ObjectType,
+        name: Name,
+    ) -> AuthoritySet {
         match self.cache.get(&user) {
-            Some(known) => known.granted(object_type, name),
+            Some(known) => known.granted_authorities(object_type, name),
             None => AuthoritySet::NONE,
         }
     }
 
     /// Returns a user's authorities for an object, and computes them if they are not cached.
-    pub(crate) fn granted_or_compute(
+    pub(crate) fn get_or_compute_authorities(
         &self,
         user: UserId,
         object_type: ObjectType,
@@ -220,36 +225,41 @@ impl Authorities {
     ) -> AuthoritySet {
         let known = self.cache.get(&user).filter(|_| self.accounts_version == accounts.version());
         known.map_or_else(
-            || self.compute_for_user(user, accounts).granted(object_type, name),
-            |known| known.granted(object_type, name),
+            || self.compute_for_user(user, accounts).granted_authorities(object_type, name),
+            |known| known.granted_authorities(object_type, name),
         )
     }
 
     /// Returns the authorities from records that name the user, ignoring the user's groups.
-    pub(crate) fn granted_to_user(&self, user: UserId, object_type: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn user_record_authorities(
+        &self,
+        user: UserId,
+        object_type: ObjectType,
+        name: Name,
+    ) -> AuthoritySet {
         UserAuthorities {
             administrator: false,
             entities: self.entity_authorities(Some(&user.to_string()), &[]),
         }
-        .granted(object_type, name)
+        .granted_authorities(object_type, name)
     }
 
     /// Returns the authorities that a group gives its members.
-    pub(crate) fn granted_to_group(&self, group: &str, object_type: ObjectType, name: Name) -> AuthoritySet {
+    pub(crate) fn group_authorities(&self, group: &str, object_type: ObjectType, name: Name) -> AuthoritySet {
         let administrator = group == ADMINISTRATORS;
         UserAuthorities { administrator, entities: self.entity_authorities(None, &[group.to_owned()]) }
-            .granted(object_type, name)
+            .granted_authorities(object_type, name)
     }
 
-    /// Like [`Self::granted`], but includes the right to create objects that `@class` grants.
-    pub(crate) fn granted_with_class(
+    /// Like [`Self::granted_authorities`], but includes the right to create objects that `@class` grants.
+    pub(crate) fn authorities_including_class(
         &self,
         user: UserId,
         object_type: ObjectType,
         name: Name,
     ) -> AuthoritySet {
         let class = Name::from(mq_wire::QName(mq_wire::Chars::truncated(CLASS)));
-        self.granted(user, object_type, name) | self.granted(user, object_type, class)
+        self.granted_authorities(user, object_type, name) | self.granted_authorities(user, object_type, class)
     }
 
     /// Returns whether any record names the user.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use mq_wire::UserId;
 use mqsc::{
-    Attribute, Display, DisplayedObject, Kinds, Matching, Name, Namespace, ObjectKind, Pattern, Value,
+    Attribute, Display, DisplayedObject, Kinds, MatchMode, Name, Namespace, ObjectKind, Pattern, Value,
 };
 
 use super::authority_set::{AuthoritySet, ObjectType};
@@ -23,7 +23,7 @@ impl QueueManager {
         let kinds = display.kinds;
         let mut objects = Vec::new();
         if kinds.iter().any(|kind| Kinds::CHANNEL_AUTHS.contains(kind)) {
-            if display.matching == Matching::RunCheck {
+            if display.matching == MatchMode::RunCheck {
                 return self.simulate_connection(display);
             }
             let mut rules: Vec<_> = self.rules.channels.by_number.values().collect();
@@ -80,7 +80,7 @@ impl QueueManager {
                 decision
             }
         };
-        let unfiltered = Display::new(display.kinds, display.pattern, mqsc::Show::All);
+        let unfiltered = Display::new(display.kinds, display.pattern, mqsc::AttributeSelection::All);
         let mut objects: Vec<_> =
             decision.record.and_then(|rule| show_rule(&unfiltered, rule)).into_iter().collect();
         let outcome = match &decision.refusal {
@@ -122,7 +122,7 @@ impl QueueManager {
                 (Entity::Principal(user), granted)
             }
             (None, Some(group)) => {
-                let granted = self.rules.authorities.granted_to_group(&group, object_type, name);
+                let granted = self.rules.authorities.group_authorities(&group, object_type, name);
                 (Entity::Group(group), granted)
             }
             (None, None) => return None,
@@ -145,7 +145,7 @@ impl QueueManager {
         object_type: ObjectType,
         name: Name,
     ) -> AuthoritySet {
-        self.rules.authorities.granted_or_compute(user, object_type, name, &*self.settings.accounts)
+        self.rules.authorities.get_or_compute_authorities(user, object_type, name, &*self.settings.accounts)
     }
 }
 
@@ -154,8 +154,8 @@ fn is_selected(display: &Display, name: Name, matches_profile: fn(&[u8], &[u8]) 
     let (object, pattern) = (name.object(), display.pattern);
     let profile = object.0.trimmed();
     match display.matching {
-        Matching::Exact => pattern.to_string().as_bytes() == profile,
-        Matching::All => {
+        MatchMode::Exact => pattern.to_string().as_bytes() == profile,
+        MatchMode::All => {
             let requested = pattern.to_string();
             pattern.matches(name) || matches_profile(profile, requested.as_bytes())
         }

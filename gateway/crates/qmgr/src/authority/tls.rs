@@ -9,7 +9,7 @@ use mqsc::{Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal,
 
 use super::channels::ChannelRule;
 use super::{AccessRefusal, ConnectionOrigin};
-use crate::channels::ChannelRun;
+use crate::channels::ChannelInstanceId;
 use crate::manager::QueueManager;
 use crate::mqi::verb::ConnId;
 
@@ -156,7 +156,7 @@ impl QueueManager {
     }
 
     /// Records the TLS session, if any, of a channel that this end started.
-    pub fn channel_secured(&mut self, run: ChannelRun, session: Option<Arc<TlsSession>>) {
+    pub fn channel_secured(&mut self, run: ChannelInstanceId, session: Option<Arc<TlsSession>>) {
         if let Some(run) = self.channels.instances.get_mut(&run) {
             run.tls = session;
         }

@@ -59,7 +59,7 @@ impl QueueManager {
     ) -> Option<AutoDefinition> {
         // The name comes from the network, so check that MQSC can express it.
         ChannelName::new(&channel.to_string()).ok().filter(|parsed| *parsed == channel)?;
-        if !self.own_definition.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel)
+        if !self.qmgr_definition.attributes.is(Attribute::CHAD, Keyword::ENABLED) || self.has_channel(channel)
         {
             return None;
         }
@@ -68,7 +68,7 @@ impl QueueManager {
         let peer = peer.replace(|character: char| !character.is_ascii_graphic(), "?");
         attributes
             .set(Attribute::DESCR, Value::Text(format!("Auto-defined by {peer:.48}").trim_end().to_owned()));
-        let exit = self.own_definition.attributes.text(Attribute::CHADEXIT).unwrap_or_default().to_owned();
+        let exit = self.qmgr_definition.attributes.text(Attribute::CHADEXIT).unwrap_or_default().to_owned();
         Some(AutoDefinition { channel, kind, connection: connection.to_owned(), attributes, exit })
     }
 

@@ -76,7 +76,7 @@ impl ClientInstance<'_> {
         Some(match attribute {
             Attribute::CURRENT => Value::Flag(true),
             Attribute::STATUS | Attribute::MCASTAT => Value::Keyword(Keyword::RUNNING),
-            Attribute::SUBSTATE if all().all(|client| client.waits.is_empty()) => {
+            Attribute::SUBSTATE if all().all(|client| client.waiting_gets.is_empty()) => {
                 Value::Keyword(Keyword::RECEIVE)
             }
             Attribute::SUBSTATE => Value::Keyword(Keyword::MQGET),

@@ -6,10 +6,10 @@ use mq_wire::{LastBatch, Luwid, QMgrName};
 use mqsc::{Attribute, Attributes, Display, DisplayedObject, Keyword, Name, Namespace, ObjectKind, Value};
 
 use super::record::{IdleState, RetryCounts, SyncState};
-use super::{ChannelEnd, ChannelInstance, ChannelState, UndeliveredCounts, sends};
+use super::{ChannelEnd, ChannelInstance, ChannelState, UndeliveredCounts, is_sending_kind};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
-use crate::monitoring::tally::Tally;
+use crate::monitoring::tally::UndeliveredTally;
 
 /// A summary of all message channels.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct ChannelSummary {
 impl QueueManager {
     /// Returns a summary of all message channels.
     pub fn channel_summary(&self) -> ChannelSummary {
-        let Tally { dead_letters, discarded, dropped, .. } = self.tallies.committed;
+        let UndeliveredTally { dead_letters, discarded, dropped, .. } = self.undelivered_counters.committed;
         let (active, retries, backed_out) =
             (self.channels.instances.len(), self.channels.retries, self.channels.backed_out);
         let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };
@@ -60,7 +60,7 @@ impl QueueManager {
         if display.select.contains(&saved) {
             let ends = self
                 .channels
-                .syncs
+                .sync_by_end
                 .iter()
                 .filter(|(end, sync)| matches_pattern(end.channel) && sync.has_saved_status());
             return ends
@@ -104,18 +104,21 @@ impl QueueManager {
             Attribute::RQMNAME => Value::Text(instance.partner.to_string()),
             Attribute::CHLTYPE => channel_type(instance.kind)?,
             Attribute::XMITQ => transmission_queue(instance.kind, &instance.attributes)?,
-            Attribute::STOPREQ => yes_no(instance.stop.is_some()),
+            Attribute::STOPREQ => yes_no(instance.stop_request.is_some()),
             Attribute::MCASTAT => Value::Keyword(Keyword::RUNNING),
             Attribute::MCAUSER => instance.attributes.get(Attribute::MCAUSER)?.clone(),
             Attribute::MAXMSGL => instance.attributes.get(Attribute::MAXMSGL)?.clone(),
             Attribute::CURMSGS => count(instance.in_flight.messages.into()),
             Attribute::CURLUWID if !instance.in_flight.luwid.is_none() => luwid(instance.in_flight.luwid),
-            Attribute::CURSEQNO if instance.in_flight.messages > 0 && instance.sends => {
+            Attribute::CURSEQNO if instance.in_flight.messages > 0 && instance.is_sender => {
                 count(instance.in_flight.sequence.into())
             }
             Attribute::INDOUBT => yes_no(instance.in_flight.confirm_requested),
             Attribute::CURLUWID | Attribute::CURSEQNO | Attribute::LSTLUWID | Attribute::LSTSEQNO => {
-                batch_value(self.channels.syncs.get(&instance.channel_end()).map(|sync| sync.last), attribute)
+                batch_value(
+                    self.channels.sync_by_end.get(&instance.channel_end()).map(|sync| sync.last_batch),
+                    attribute,
+                )
             }
             Attribute::BATCHES => count(stats.batches),
             Attribute::BATCHSZ => count(negotiated?.batch_messages.into()),
@@ -130,8 +133,8 @@ impl QueueManager {
             Attribute::BYTSRCVD => count(stats.traffic.bytes_received),
             Attribute::BUFSSENT => count(stats.traffic.buffers_sent),
             Attribute::BUFSRCVD => count(stats.traffic.buffers_received),
-            Attribute::SHORTRTS if instance.sends => count(instance.retries_left.short.into()),
-            Attribute::LONGRTS if instance.sends => count(instance.retries_left.long.into()),
+            Attribute::SHORTRTS if instance.is_sender => count(instance.retries_left.short.into()),
+            Attribute::LONGRTS if instance.is_sender => count(instance.retries_left.long.into()),
             Attribute::CHSTADA => Value::Text(started().0),
             Attribute::CHSTATI => Value::Text(started().1),
             Attribute::LSTMSGDA if has_sent => Value::Text(last().0),
@@ -153,7 +156,7 @@ impl QueueManager {
             }
             IdleState::Requesting { connection } => (ChannelState::Requesting, connection, None),
         };
-        let mut syncs = self.channels.sync_states(name, sends(kind));
+        let mut syncs = self.channels.sync_states(name, is_sending_kind(kind));
         Some(match attribute {
             Attribute::CURRENT => Value::Flag(true),
             Attribute::STATUS => Value::Keyword(state.keyword()),
@@ -171,8 +174,8 @@ impl QueueManager {
             Attribute::STOPREQ => yes_no(false),
             Attribute::MCASTAT => Value::Keyword(Keyword::STOPPED),
             Attribute::INDOUBT => yes_no(!self.in_doubt_batches(name).is_empty()),
-            Attribute::SHORTRTS if sends(kind) => count(retries_left?.short.into()),
-            Attribute::LONGRTS if sends(kind) => count(retries_left?.long.into()),
+            Attribute::SHORTRTS if is_sending_kind(kind) => count(retries_left?.short.into()),
+            Attribute::LONGRTS if is_sending_kind(kind) => count(retries_left?.long.into()),
             _ => return None,
         })
     }
@@ -192,30 +195,33 @@ impl QueueManager {
             Attribute::INDOUBT => yes_no(in_doubt.is_some()),
             Attribute::CURMSGS => count(in_doubt.map_or(0, |in_doubt| in_doubt.ids.len() as u64)),
             Attribute::CURLUWID | Attribute::CURSEQNO => {
-                batch_value(Some(in_doubt.map_or(sync.last, |in_doubt| in_doubt.batch)), attribute)
+                batch_value(Some(in_doubt.map_or(sync.last_batch, |in_doubt| in_doubt.batch)), attribute)
             }
-            Attribute::LSTLUWID | Attribute::LSTSEQNO => batch_value(Some(sync.last), attribute),
+            Attribute::LSTLUWID | Attribute::LSTSEQNO => batch_value(Some(sync.last_batch), attribute),
             _ => return None,
         })
     }
 
     /// Returns RESETSEQ, the sequence number that an operator has set and no message has used yet, or 0.
     pub(crate) fn pending_reset(&self, name: Name, kind: ObjectKind) -> u32 {
-        self.channels.sync_states(name, sends(kind)).find_map(|(_, sync)| sync.next).unwrap_or_default()
+        self.channels
+            .sync_states(name, is_sending_kind(kind))
+            .find_map(|(_, sync)| sync.next_sequence)
+            .unwrap_or_default()
     }
 }
 
 impl SyncState {
     /// Returns whether a batch was committed or is in doubt, so that there is a saved status to show.
     fn has_saved_status(&self) -> bool {
-        self.last != LastBatch::default() || self.in_doubt.is_some()
+        self.last_batch != LastBatch::default() || self.in_doubt.is_some()
     }
 }
 
 impl ChannelInstance {
     /// Returns SUBSTATE, the instance's current activity as far as the queue manager knows it.
     fn substate(&self) -> Keyword {
-        match (self.state, self.sends) {
+        match (self.state, self.is_sender) {
             (ChannelState::Starting | ChannelState::Initializing, _) => Keyword::NETCONNECT,
             (ChannelState::Binding, _) => Keyword::RESYNCH,
             (ChannelState::Paused, _) => Keyword::MQPUT,
@@ -240,7 +246,7 @@ fn luwid(id: Luwid) -> Value {
 }
 
 fn transmission_queue(kind: ObjectKind, attributes: &Attributes) -> Option<Value> {
-    sends(kind).then(|| {
+    is_sending_kind(kind).then(|| {
         Value::Text(attributes.name(Attribute::XMITQ).map(|name| name.to_string()).unwrap_or_default())
     })
 }

@@ -7,7 +7,9 @@ use mqsc::{Attribute, Attributes, Name, Namespace, ObjectKind, Value};
 use store::Batch;
 
 use super::record::IdleState;
-use super::{AutoDefinition, ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, StartedBy};
+use super::{
+    AutoDefinition, ChannelEndReason, ChannelInstance, ChannelInstanceId, ChannelRequest, ChannelStartSource,
+};
 use crate::TlsSession;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
@@ -17,7 +19,7 @@ const SEQWRAP: std::ops::RangeInclusive<i32> = 100..=999_999_999;
 
 /// An inbound connection from a channel partner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartnerCall {
+pub struct PartnerConnectRequest {
     /// The channel that the partner requests.
     pub channel: ChannelName,
     /// The partner's queue manager.
@@ -36,7 +38,7 @@ pub struct PartnerCall {
 
 /// The channel that a partner requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CalledChannel {
+pub enum RequestedChannel {
     /// The channel exists, with this type and these attributes.
     Defined(ObjectKind, Attributes),
     /// The channel does not exist, but may be defined automatically.
@@ -45,11 +47,11 @@ pub enum CalledChannel {
 
 /// The result of an inbound connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CallOutcome {
+pub enum PartnerConnectOutcome {
     /// The connection is accepted, and the two ends may negotiate.
     Accepted {
         /// The new channel instance.
-        run: ChannelRun,
+        run: ChannelInstanceId,
         /// The channel's type at this end.
         kind: ObjectKind,
         /// The channel's attributes.
@@ -58,12 +60,12 @@ pub enum CallOutcome {
     /// The sender at this end will call back on a new connection.
     CallsBack,
     /// The connection is refused.
-    Refused(CallRefusal),
+    Refused(PartnerConnectError),
 }
 
 /// Why an inbound connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum CallRefusal {
+pub enum PartnerConnectError {
     /// There is no such channel.
     #[error(
         "AMQ9519: the channel is not defined here: define a receiver of this name, or ALTER QMGR CHAD(ENABLED)"
@@ -92,7 +94,7 @@ pub enum CallRefusal {
     Full,
 }
 
-impl CallRefusal {
+impl PartnerConnectError {
     /// Returns the status to send to the partner.
     pub fn status(&self) -> StatusCode {
         match self {
@@ -110,10 +112,10 @@ impl QueueManager {
     pub fn called_channel(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<CalledChannel, CallRefusal> {
+    ) -> Result<RequestedChannel, PartnerConnectError> {
         self.called_channel_with_tls(now, call, None, batch, out)
     }
 
@@ -121,15 +123,15 @@ impl QueueManager {
     pub fn called_channel_with_tls(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<&TlsSession>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<CalledChannel, CallRefusal> {
+    ) -> Result<RequestedChannel, PartnerConnectError> {
         // The partner's name becomes part of a store key, of log lines and of suggested commands. A blank
         // name is reserved for "no partner yet".
         if call.partner.is_blank() || QMgrName::new(&call.partner.to_string()).ok() != Some(call.partner) {
-            return Err(CallRefusal::Nameless);
+            return Err(PartnerConnectError::Nameless);
         }
         let model = "SYSTEM.AUTO.RECEIVER";
         let automatic = self.auto_definition(
@@ -142,10 +144,10 @@ impl QueueManager {
         let wrap = i32::try_from(call.wrap).ok().filter(|wrap| SEQWRAP.contains(wrap));
         let found = if let (Some(mut definition), Some(wrap), false) = (automatic, wrap, call.requests) {
             definition.attributes.set(Attribute::SEQWRAP, Value::Int(wrap));
-            CalledChannel::Automatic(definition)
+            RequestedChannel::Automatic(definition)
         } else {
             let (kind, attributes) = self.compatible_definition(call)?;
-            CalledChannel::Defined(kind, attributes)
+            RequestedChannel::Defined(kind, attributes)
         };
         let admitted = self.precheck_partner(call, tls, self.mca_user(call.channel));
         self.finish_step(now, batch, out);
@@ -157,10 +159,10 @@ impl QueueManager {
     pub fn channel_called(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> CallOutcome {
+    ) -> PartnerConnectOutcome {
         self.channel_called_with_tls(now, call, None, batch, out)
     }
 
@@ -168,17 +170,17 @@ impl QueueManager {
     pub fn channel_called_with_tls(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<Arc<TlsSession>>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> CallOutcome {
-        match self.accept_call(now, call, tls, batch, out) {
+    ) -> PartnerConnectOutcome {
+        match self.accept_partner_connection(now, call, tls, batch, out) {
             Ok(outcome) => outcome,
             Err(refusal) => {
                 // Report the reason for the refusal in this step.
                 self.finish_step(now, batch, out);
-                CallOutcome::Refused(refusal)
+                PartnerConnectOutcome::Refused(refusal)
             }
         }
     }
@@ -192,36 +194,39 @@ impl QueueManager {
     }
 
     /// Returns the channel's type and attributes, if the type is compatible with the partner's.
-    fn compatible_definition(&self, call: &PartnerCall) -> Result<(ObjectKind, Attributes), CallRefusal> {
+    fn compatible_definition(
+        &self,
+        call: &PartnerConnectRequest,
+    ) -> Result<(ObjectKind, Attributes), PartnerConnectError> {
         let found = self
             .other_definitions
             .get(&(Namespace::Channel, Name::from(call.channel)))
-            .ok_or(CallRefusal::Unknown)?;
+            .ok_or(PartnerConnectError::Unknown)?;
         match (found.kind, call.requests) {
             (ObjectKind::Receiver | ObjectKind::Requester, false)
             | (ObjectKind::Server | ObjectKind::Sender, true) => Ok((found.kind, found.attributes.clone())),
-            (kind, _) => Err(CallRefusal::Type(kind)),
+            (kind, _) => Err(PartnerConnectError::Type(kind)),
         }
     }
 
     /// Returns whether the inbound connection replaces this running instance.
-    fn is_replaced_by(&self, instance: &ChannelInstance, call: &PartnerCall) -> bool {
+    fn is_replaced_by(&self, instance: &ChannelInstance, call: &PartnerConnectRequest) -> bool {
         if instance.is_outbound && instance.negotiated.is_none() {
             // Both ends are connecting at the same time. If each yielded, no connection would remain, so the
             // sending end's connection wins.
-            return !instance.sends;
+            return !instance.is_sender;
         }
         self.settings.adopts_channels && instance.partner == call.partner
     }
 
-    fn accept_call(
+    fn accept_partner_connection(
         &mut self,
         now: Now,
-        call: &PartnerCall,
+        call: &PartnerConnectRequest,
         tls: Option<Arc<TlsSession>>,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<CallOutcome, CallRefusal> {
+    ) -> Result<PartnerConnectOutcome, PartnerConnectError> {
         let name = Name::from(call.channel);
         let mca_user = self.admit_partner(call, tls.as_deref(), self.mca_user(call.channel))?;
         let (kind, attributes) = self.compatible_definition(call)?;
@@ -230,18 +235,24 @@ impl QueueManager {
             attributes.set(Attribute::MCAUSER, Value::Text(mca_user.to_string()));
         }
         if self.is_channel_stopped(&call.channel)
-            || self.channels.instances_of(name).any(|(_, run)| run.stop == Some(true))
+            || self.channels.channel_instances(name).any(|(_, run)| run.stop_request == Some(true))
         {
-            return Err(CallRefusal::Stopped);
+            return Err(PartnerConnectError::Stopped);
         }
         if kind == ObjectKind::Sender {
-            let started = self.start_channel(now, name, StartedBy::Partner, batch, out);
-            return started.map(|()| CallOutcome::CallsBack).map_err(|_| CallRefusal::Stopped);
+            let started = self.start_channel(now, name, ChannelStartSource::Partner, batch, out);
+            return started
+                .map(|()| PartnerConnectOutcome::CallsBack)
+                .map_err(|_| PartnerConnectError::Stopped);
         }
         // A receiver has one instance for each partner. Other types have only one instance.
         let conflicts = |run: &ChannelInstance| kind != ObjectKind::Receiver || run.partner == call.partner;
-        let existing: Vec<ChannelRun> =
-            self.channels.instances_of(name).filter(|(_, run)| conflicts(run)).map(|(id, _)| id).collect();
+        let existing: Vec<ChannelInstanceId> = self
+            .channels
+            .channel_instances(name)
+            .filter(|(_, run)| conflicts(run))
+            .map(|(id, _)| id)
+            .collect();
         let mut retries_left = None;
         for old in existing {
             let instance = self
@@ -249,12 +260,12 @@ impl QueueManager {
                 .instances
                 .get(&old)
                 .filter(|instance| self.is_replaced_by(instance, call))
-                .ok_or(CallRefusal::InUse)?;
-            retries_left = (instance.sends && instance.is_outbound && instance.stop.is_none())
+                .ok_or(PartnerConnectError::InUse)?;
+            retries_left = (instance.is_sender && instance.is_outbound && instance.stop_request.is_none())
                 .then_some(instance.retries_left);
             // The old connection is closed or about to be. Its batch is resolved when the two ends
             // resynchronize.
-            self.channel_ended(now, old, ChannelEnding::Failed { in_doubt: true }, batch, out);
+            self.channel_ended(now, old, ChannelEndReason::Failed { in_doubt: true }, batch, out);
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: old, at_once: true })));
         }
         if matches!(
@@ -276,12 +287,12 @@ impl QueueManager {
             }
         }
         if let Err(reason) = self.open_channel(now, run, batch) {
-            self.channel_ended(now, run, ChannelEnding::InOrder, batch, out);
+            self.channel_ended(now, run, ChannelEndReason::InOrder, batch, out);
             return Err(match reason {
-                Reason::MAX_CONNS_LIMIT_REACHED => CallRefusal::Full,
-                reason => CallRefusal::Queue(reason),
+                Reason::MAX_CONNS_LIMIT_REACHED => PartnerConnectError::Full,
+                reason => PartnerConnectError::Queue(reason),
             });
         }
-        Ok(CallOutcome::Accepted { run, kind, attributes })
+        Ok(PartnerConnectOutcome::Accepted { run, kind, attributes })
     }
 }

@@ -4,7 +4,7 @@ use mq_wire::{LastBatch, QMgrName};
 use mqsc::{Amq, Attribute, Attributes, Name, Namespace, ObjectKind, Refusal};
 use store::{Batch, Commit};
 
-use super::{ChannelEnd, sends};
+use super::{ChannelEnd, is_sending_kind};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
@@ -21,7 +21,7 @@ pub struct InDoubtReport {
 
 /// The channel definition that PING CHANNEL connects with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PingPlan {
+pub struct PingTarget {
     /// The channel type.
     pub kind: ObjectKind,
     /// The channel's attributes.
@@ -37,7 +37,7 @@ impl QueueManager {
     /// Returns the channel's type, or an error unless it is a sender or a server.
     fn sending_channel_kind(&self, name: Name) -> Result<ObjectKind, Refusal> {
         let kind = self.channel_kind(name)?;
-        if sends(kind) {
+        if is_sending_kind(kind) {
             return Ok(kind);
         }
         let why = format!("a {kind} has no batches of its own: only senders and servers do");
@@ -45,7 +45,7 @@ impl QueueManager {
     }
 
     fn check_not_running(&self, name: Name) -> Result<(), Refusal> {
-        if self.channels.instances_of(name).next().is_none() {
+        if self.channels.channel_instances(name).next().is_none() {
             return Ok(());
         }
         let why = "the channel is running; STOP it first".to_owned();
@@ -54,7 +54,7 @@ impl QueueManager {
 
     /// Returns whether the channel is running or has a batch in doubt, either of which prevents DELETE.
     pub(crate) fn is_channel_in_use(&self, name: Name) -> bool {
-        self.channels.instances_of(name).next().is_some() || !self.in_doubt_batches(name).is_empty()
+        self.channels.channel_instances(name).next().is_some() || !self.in_doubt_batches(name).is_empty()
     }
 
     /// Removes the durable state of a channel that is being deleted.
@@ -62,7 +62,7 @@ impl QueueManager {
         for sends in [true, false] {
             let ends: Vec<ChannelEnd> = self.channels.sync_states(name, sends).map(|(end, _)| *end).collect();
             for end in ends {
-                self.channels.syncs.remove(&end);
+                self.channels.sync_by_end.remove(&end);
                 commit.remove(end.key());
             }
         }
@@ -88,7 +88,7 @@ impl QueueManager {
         sequence: i32,
         batch: &mut Batch,
     ) -> Result<(), Refusal> {
-        let sends = sends(self.channel_kind(name)?);
+        let is_sender = is_sending_kind(self.channel_kind(name)?);
         self.check_not_running(name)?;
         if let Some(in_doubt) = self.in_doubt_batches(name).first() {
             let why = format!(
@@ -97,14 +97,15 @@ impl QueueManager {
             );
             return Err(Refusal::State { name, message: Amq::CHANNEL_DOUBT, why });
         }
-        let mut ends: Vec<ChannelEnd> = self.channels.sync_states(name, sends).map(|(end, _)| *end).collect();
+        let mut ends: Vec<ChannelEnd> =
+            self.channels.sync_states(name, is_sender).map(|(end, _)| *end).collect();
         if ends.is_empty() {
-            ends.push(ChannelEnd { channel: name, sends, partner: QMgrName::BLANK });
+            ends.push(ChannelEnd { channel: name, is_sender, partner: QMgrName::BLANK });
         }
         let mut commit = Commit::default();
         for end in ends {
             let sync = self.channels.sync_state(end);
-            sync.next = u32::try_from(sequence).ok();
+            sync.next_sequence = u32::try_from(sequence).ok();
             commit.set(end.key(), sync.encode());
         }
         batch.commit(commit);
@@ -141,7 +142,7 @@ impl QueueManager {
 
     /// Returns the definition for contacting the partner, and the batch in doubt, if any. Fails if the
     /// channel is running, because the new connection would replace the running instance at the partner.
-    pub fn channel_in_doubt(&self, name: Name) -> Result<(PingPlan, Option<InDoubtReport>), Refusal> {
+    pub fn channel_in_doubt(&self, name: Name) -> Result<(PingTarget, Option<InDoubtReport>), Refusal> {
         let plan = self.ping_plan(name).ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
         self.check_not_running(name)?;
         Ok((plan, self.in_doubt_batches(name).pop()))
@@ -164,7 +165,7 @@ impl QueueManager {
         }
         self.resolve_in_doubt(
             now,
-            ChannelEnd { channel: name, sends: true, partner: in_doubt.partner },
+            ChannelEnd { channel: name, is_sender: true, partner: in_doubt.partner },
             commit,
             batch,
             out,
@@ -189,8 +190,8 @@ impl QueueManager {
     }
 
     /// Returns the definition with which to contact a channel's partner for a check.
-    pub fn ping_plan(&self, name: Name) -> Option<PingPlan> {
+    pub fn ping_plan(&self, name: Name) -> Option<PingTarget> {
         let definition = self.other_definitions.get(&(Namespace::Channel, name))?;
-        Some(PingPlan { kind: definition.kind, attributes: Box::new(definition.attributes.clone()) })
+        Some(PingTarget { kind: definition.kind, attributes: Box::new(definition.attributes.clone()) })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mqsc::{Keyword, Name, Namespace, ObjectKind};
 
 use super::record::IdleState;
-use super::{ChannelInstance, ChannelState, sends};
+use super::{ChannelInstance, ChannelState, is_sending_kind};
 use crate::manager::QueueManager;
 use crate::mqi::verb::Now;
 use crate::queue::LocalQueue;
@@ -47,7 +47,8 @@ impl QueueManager {
                 (None, None) if name.to_string().starts_with("SYSTEM.") => return None,
                 (None, None) => None,
             };
-            let queue = self.transmission_queue(&definition.attributes).filter(|_| sends(definition.kind));
+            let queue =
+                self.transmission_queue(&definition.attributes).filter(|_| is_sending_kind(definition.kind));
             let local = queue.and_then(|queue| self.directory.local(queue));
             let is_stuck = local.is_some_and(|local| {
                 // Another channel or an application may be the one that reads the queue.

@@ -11,10 +11,11 @@ use store::{Batch, BodyFile, Commit};
 
 use super::statistics::ChannelActivity;
 use super::{
-    ChannelInstance, ChannelRun, ChannelState, Disposal, DisposalError, MCA_APPL_NAME, UndeliverableMessage,
+    ChannelInstance, ChannelInstanceId, ChannelState, Disposal, DisposalError, MCA_APPL_NAME,
+    UndeliverableMessage,
 };
 use crate::authority::{AccessRequest, ObjectType};
-use crate::local::{PutContext, Putter, UnitPut};
+use crate::local::{PutContext, PutIdentity, TransactionalPut};
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now, Rights};
 
@@ -39,8 +40,8 @@ pub struct ConfirmedBatch {
 }
 
 /// Describes a message that a channel instance has received.
-struct Arrival {
-    run: ChannelRun,
+struct ReceivedMessageInfo {
+    run: ChannelInstanceId,
     in_batch: bool,
     body_bytes: usize,
 }
@@ -51,7 +52,7 @@ impl QueueManager {
     pub fn channel_put(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         message: &ChannelMessage,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -59,8 +60,8 @@ impl QueueManager {
         // If the instance has already ended, the caller gets the error at the end of the batch.
         let Some(instance) = self.channels.instances.get(&run) else { return Ok(()) };
         let ChannelMessage { in_batch, header, body, file } = message.clone();
-        let (mca_user, putter) = (instance_mca_user(instance), putter(instance, &header.msg_desc));
-        let put = UnitPut {
+        let (mca_user, putter) = (instance_mca_user(instance), put_identity(instance, &header.msg_desc));
+        let put = TransactionalPut {
             queue: header.remote_q_name,
             q_mgr: header.remote_q_mgr_name,
             md: header.msg_desc,
@@ -68,7 +69,7 @@ impl QueueManager {
         };
         let outcome = self.store_received(
             now,
-            Arrival { run, in_batch, body_bytes: message.body.len() },
+            ReceivedMessageInfo { run, in_batch, body_bytes: message.body.len() },
             batch,
             out,
             |manager, commit, batch| {
@@ -98,7 +99,7 @@ impl QueueManager {
     }
 
     /// Records that the caller is waiting to retry a put. The channel is PAUSED until then.
-    pub fn pause_channel(&mut self, run: ChannelRun) {
+    pub fn pause_channel(&mut self, run: ChannelInstanceId) {
         self.channels.retries += 1;
         self.count_for_channel(run, ChannelActivity::PutRetry);
         if let Some(instance) =
@@ -113,7 +114,7 @@ impl QueueManager {
     pub fn channel_abandon_put(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         message: ChannelMessage,
         reason: Reason,
         batch: &mut Batch,
@@ -124,7 +125,7 @@ impl QueueManager {
         let undeliverable = UndeliverableMessage { reason, queue, q_mgr, md, body };
         let outcome = self.store_received(
             now,
-            Arrival { run, in_batch, body_bytes: undeliverable.body.len() },
+            ReceivedMessageInfo { run, in_batch, body_bytes: undeliverable.body.len() },
             batch,
             out,
             |manager, commit, batch| manager.dispose(now, run, undeliverable, in_batch, commit, batch),
@@ -142,7 +143,7 @@ impl QueueManager {
     fn store_received<T, E>(
         &mut self,
         now: Now,
-        Arrival { run, in_batch, body_bytes }: Arrival,
+        ReceivedMessageInfo { run, in_batch, body_bytes }: ReceivedMessageInfo,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
         store: impl FnOnce(&mut Self, &mut Commit, &mut Batch) -> Result<T, E>,
@@ -184,7 +185,7 @@ impl QueueManager {
     pub fn channel_commit_received(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         last: LastBatch,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -201,7 +202,7 @@ impl QueueManager {
         let mut commit = in_flight.commit.unwrap_or_default();
         let unit = commit.unit;
         let sync = self.channels.sync_state(end);
-        (sync.last, sync.next) = (last, None);
+        (sync.last_batch, sync.next_sequence) = (last, None);
         commit.set(end.key(), sync.encode());
         batch.commit(commit);
         if let Some(unit) = unit {
@@ -218,11 +219,11 @@ impl QueueManager {
     }
 
     /// Records the next sequence number that the partner's operator has set.
-    pub fn channel_was_reset(&mut self, run: ChannelRun, sequence: u32, batch: &mut Batch) {
+    pub fn channel_was_reset(&mut self, run: ChannelInstanceId, sequence: u32, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get(&run) else { return };
         let end = instance.channel_end();
         let sync = self.channels.sync_state(end);
-        sync.next = Some(sequence);
+        sync.next_sequence = Some(sequence);
         let mut commit = Commit::default();
         commit.set(end.key(), sync.encode());
         batch.commit(commit);
@@ -235,14 +236,14 @@ fn instance_mca_user(run: &ChannelInstance) -> UserId {
 
 /// Returns the identity to put a message as, according to PUTAUT and MCAUSER. The message's descriptor is
 /// left unchanged.
-fn putter(run: &ChannelInstance, md: &Mqmd) -> Putter {
+fn put_identity(run: &ChannelInstance, md: &Mqmd) -> PutIdentity {
     // A message without a user must not have more rights than its channel.
     let uses_message_user =
         run.attributes.is(Attribute::PUTAUT, Keyword::CTX) && !md.user_identifier.is_blank();
     let user = if uses_message_user { md.user_identifier } else { instance_mca_user(run) };
     // Without a user the channel has the rights of the queue manager.
     let rights = if user.is_blank() { Rights::Admin } else { Rights::User(user) };
-    Putter {
+    PutIdentity {
         user,
         appl_name: Chars::truncated(MCA_APPL_NAME),
         appl_type: ApplType::UNIX,

@@ -27,9 +27,9 @@ const VERSION: u8 = 1;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SyncState {
     /// The last batch that both ends committed.
-    pub(crate) last: LastBatch,
+    pub(crate) last_batch: LastBatch,
     /// The next sequence number, if an operator has set it.
-    pub(crate) next: Option<u32>,
+    pub(crate) next_sequence: Option<u32>,
     /// The batch in doubt, if any.
     pub(crate) in_doubt: Option<InDoubtBatch>,
     /// The owner of the locks on the batch's messages.
@@ -45,7 +45,7 @@ pub(crate) struct InDoubtBatch {
 
 impl SyncState {
     pub(crate) fn new(lock_owner: LockOwner) -> Self {
-        Self { last: LastBatch::default(), next: None, in_doubt: None, lock_owner }
+        Self { last_batch: LastBatch::default(), next_sequence: None, in_doubt: None, lock_owner }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -53,8 +53,8 @@ impl SyncState {
         let in_doubt = self.in_doubt.as_ref().unwrap_or(&empty);
         let mut out = BytesMut::with_capacity(33 + 8 * in_doubt.ids.len());
         out.put_u8(VERSION);
-        put_batch(&mut out, self.last);
-        out.put_u32_le(self.next.unwrap_or_default());
+        put_batch(&mut out, self.last_batch);
+        out.put_u32_le(self.next_sequence.unwrap_or_default());
         put_batch(&mut out, in_doubt.batch);
         out.put_u32_le(in_doubt.ids.len() as u32);
         in_doubt.ids.iter().for_each(|id| out.put_u64_le(id.as_u64()));
@@ -63,7 +63,7 @@ impl SyncState {
 
     fn decode(mut record: &[u8], lock_owner: LockOwner) -> Option<Self> {
         record.advance(1);
-        let (last, next, batch) =
+        let (last_batch, next, batch) =
             (take_batch(&mut record)?, record.try_get_u32_le().ok()?, take_batch(&mut record)?);
         let count = record.try_get_u32_le().ok()? as usize;
         let ids: Vec<Id> = record
@@ -75,7 +75,12 @@ impl SyncState {
             .collect();
         let in_doubt = (batch != LastBatch::default()).then_some(InDoubtBatch { batch, ids });
         let is_complete = in_doubt.as_ref().is_none_or(|in_doubt| in_doubt.ids.len() == count);
-        is_complete.then_some(Self { last, next: Some(next).filter(|next| *next != 0), in_doubt, lock_owner })
+        is_complete.then_some(Self {
+            last_batch,
+            next_sequence: Some(next).filter(|next| *next != 0),
+            in_doubt,
+            lock_owner,
+        })
     }
 }
 
@@ -92,7 +97,7 @@ fn take_batch(record: &mut &[u8]) -> Option<LastBatch> {
 
 impl ChannelEnd {
     pub(crate) fn key(&self) -> Vec<u8> {
-        let end: &[u8] = if self.sends { b"S" } else { b"R" };
+        let end: &[u8] = if self.is_sender { b"S" } else { b"R" };
         [SYNC_PREFIX, end, self.channel.object().0.trimmed(), &[0], self.partner.0.trimmed()].concat()
     }
 
@@ -103,7 +108,7 @@ impl ChannelEnd {
         let channel = Name::from(QName(Chars::truncated(&text(&names[..at]))));
         Some(Self {
             channel,
-            sends: *end == b'S',
+            is_sender: *end == b'S',
             partner: QMgrName(Chars::truncated(&text(&names[at + 1..]))),
         })
     }
@@ -156,7 +161,7 @@ pub(crate) enum SavedState {
 }
 
 impl IdleState {
-    pub(crate) fn due(&self) -> Option<Instant> {
+    pub(crate) fn retry_deadline(&self) -> Option<Instant> {
         if let Self::Retrying { at, .. } = self { Some(*at) } else { None }
     }
 }
@@ -190,7 +195,7 @@ impl Channels {
         }
         let decoded = if key.starts_with(SYNC_PREFIX) {
             let sync = SyncState::decode(value, self.new_lock_owner());
-            ChannelEnd::from_key(key).zip(sync).map(|(end, sync)| drop(self.syncs.insert(end, sync)))
+            ChannelEnd::from_key(key).zip(sync).map(|(end, sync)| drop(self.sync_by_end.insert(end, sync)))
         } else {
             let name =
                 Name::from(QName(Chars::truncated(&String::from_utf8_lossy(&key[STATE_PREFIX.len()..]))));
@@ -200,8 +205,9 @@ impl Channels {
     }
 
     /// Returns the messages that are in doubt, each with its lock owner.
-    pub(crate) fn in_doubt(&self) -> BTreeMap<Id, LockOwner> {
-        let batches = self.syncs.values().filter_map(|sync| Some((sync.lock_owner, sync.in_doubt.as_ref()?)));
+    pub(crate) fn in_doubt_messages(&self) -> BTreeMap<Id, LockOwner> {
+        let batches =
+            self.sync_by_end.values().filter_map(|sync| Some((sync.lock_owner, sync.in_doubt.as_ref()?)));
         batches
             .flat_map(|(lock_owner, in_doubt)| in_doubt.ids.iter().map(move |id| (*id, lock_owner)))
             .collect()
@@ -228,7 +234,7 @@ mod tests {
     fn records_round_trip_and_reject_truncation() {
         let end = ChannelEnd {
             channel: Name::from(QName(Chars::truncated("QM1.TO.QM2"))),
-            sends: true,
+            is_sender: true,
             partner: QMgrName(Chars::truncated("QM2")),
         };
         let batch = |number: u8| LastBatch { luwid: Luwid([number; 8]), sequence: number.into() };
@@ -239,10 +245,15 @@ mod tests {
             channels.recover(key, value, now).map(|()| channels)
         };
         for in_doubt in [None, Some(in_doubt)] {
-            let sync = SyncState { last: batch(1), next: Some(5), in_doubt, lock_owner: LockOwner(0) };
+            let sync = SyncState {
+                last_batch: batch(1),
+                next_sequence: Some(5),
+                in_doubt,
+                lock_owner: LockOwner(0),
+            };
             let record = sync.encode();
             let channels = recovered(&end.key(), &record).unwrap();
-            let found = &channels.syncs[&end];
+            let found = &channels.sync_by_end[&end];
             assert_eq!(*found, SyncState { lock_owner: found.lock_owner, ..sync });
             for length in 0..record.len() {
                 assert!(recovered(&end.key(), &record[..length]).is_err(), "{length}");

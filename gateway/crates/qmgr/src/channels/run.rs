@@ -6,8 +6,8 @@ use store::{Batch, Commit};
 
 use super::record::{IdleState, RetryCounts, SavedState, encode_state, state_key};
 use super::{
-    ChannelEnd, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch, InstanceStats,
-    can_connect, sends,
+    ChannelEnd, ChannelInstance, ChannelInstanceId, ChannelRequest, ChannelState, InFlightBatch,
+    InstanceStats, can_connect, is_sending_kind,
 };
 use crate::manager::QueueManager;
 use crate::mqi::connection::Connection;
@@ -15,7 +15,7 @@ use crate::mqi::verb::{ConnId, Connect, ConnectionKind, Effect, Now, OpenRequest
 
 /// The source of a request to start a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StartedBy {
+pub enum ChannelStartSource {
     /// START CHANNEL.
     Operator,
     /// The channel initiator, for a trigger message. A channel that is stopped, retrying or running is left
@@ -68,7 +68,7 @@ pub struct Traffic {
 
 /// How a channel ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChannelEnding {
+pub enum ChannelEndReason {
     /// The channel ended normally: it was idle for long enough, it was stopped, or the sender closed it.
     InOrder,
     /// The channel is a requester whose sender will call back.
@@ -98,7 +98,7 @@ struct OutboundStart {
     name: Name,
     kind: ObjectKind,
     attributes: Attributes,
-    tries: RetryCounts,
+    retries_left: RetryCounts,
 }
 
 impl QueueManager {
@@ -108,7 +108,7 @@ impl QueueManager {
         &mut self,
         now: Now,
         name: Name,
-        started_by: StartedBy,
+        started_by: ChannelStartSource,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
@@ -118,20 +118,20 @@ impl QueueManager {
             .ok_or(Refusal::NotFound { kind: ObjectKind::Sender, name })?;
         let (kind, attributes) = (definition.kind, definition.attributes.clone());
         let connects = can_connect(kind, &attributes);
-        if connects && self.channels.instances_of(name).next().is_some() {
+        if connects && self.channels.channel_instances(name).next().is_some() {
             return match started_by {
-                StartedBy::Operator => {
+                ChannelStartSource::Operator => {
                     let why = "the channel is already running".to_owned();
                     Err(Refusal::State { name, message: Amq::CHANNEL_IN_USE, why })
                 }
-                StartedBy::Initiator | StartedBy::Partner => Ok(()),
+                ChannelStartSource::Initiator | ChannelStartSource::Partner => Ok(()),
             };
         }
         match (self.channels.idle.get(&name), started_by) {
-            (Some(IdleState::Stopped { .. } | IdleState::Retrying { .. }), StartedBy::Initiator) => {
+            (Some(IdleState::Stopped { .. } | IdleState::Retrying { .. }), ChannelStartSource::Initiator) => {
                 return Ok(());
             }
-            (Some(IdleState::Stopped { .. }), StartedBy::Partner) => {
+            (Some(IdleState::Stopped { .. }), ChannelStartSource::Partner) => {
                 let why = "the channel is stopped".to_owned();
                 return Err(Refusal::State { name, message: Amq::CHANNEL_NOT_ACTIVE, why });
             }
@@ -141,12 +141,7 @@ impl QueueManager {
         self.enable_channel(now, name, &attributes, batch, out);
         if connects {
             let retries_left = retry_limits(&attributes);
-            self.connect_to_partner(
-                OutboundStart { name, kind, attributes, tries: retries_left },
-                now,
-                batch,
-                out,
-            );
+            self.connect_to_partner(OutboundStart { name, kind, attributes, retries_left }, now, batch, out);
         }
         Ok(())
     }
@@ -190,7 +185,7 @@ impl QueueManager {
     /// Creates an instance, and requests the caller to connect it to the partner.
     fn connect_to_partner(
         &mut self,
-        OutboundStart { name, kind, attributes, tries: retries_left }: OutboundStart,
+        OutboundStart { name, kind, attributes, retries_left }: OutboundStart,
         now: Now,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -216,15 +211,15 @@ impl QueueManager {
         is_outbound: bool,
         connection: String,
         now: Now,
-    ) -> ChannelRun {
-        let id = self.channels.new_run_id();
+    ) -> ChannelInstanceId {
+        let id = self.channels.new_instance_id();
         let run = ChannelInstance {
             name,
             kind,
-            sends: sends(kind),
+            is_sender: is_sending_kind(kind),
             is_outbound,
             state: if is_outbound { ChannelState::Initializing } else { ChannelState::Binding },
-            stop: None,
+            stop_request: None,
             conn: ConnId(FIRST_CONNECTION + id.0),
             queue: None,
             retries_left: retry_limits(&attributes),
@@ -242,12 +237,17 @@ impl QueueManager {
 
     /// Prepares an instance when the caller starts to connect. A sending end opens its transmission queue for
     /// exclusive input.
-    pub fn open_channel(&mut self, now: Now, run: ChannelRun, batch: &mut Batch) -> Result<(), Reason> {
+    pub fn open_channel(
+        &mut self,
+        now: Now,
+        run: ChannelInstanceId,
+        batch: &mut Batch,
+    ) -> Result<(), Reason> {
         let Some(instance) = self.channels.instances.get_mut(&run) else { return Err(Reason::HCONN_ERROR) };
         if instance.state == ChannelState::Initializing {
             instance.state = ChannelState::Starting;
         }
-        let (conn, sends) = (instance.conn, instance.sends);
+        let (conn, sends) = (instance.conn, instance.is_sender);
         let user = instance.attributes.text(Attribute::MCAUSER).unwrap_or_default();
         let connect = Connect {
             q_mgr: QMgrName::BLANK,
@@ -280,10 +280,10 @@ impl QueueManager {
     }
 
     /// Records that the partner was reached at this address.
-    pub fn channel_connected(&mut self, run: ChannelRun, connection: String) {
+    pub fn channel_connected(&mut self, run: ChannelInstanceId, connection: String) {
         if let Some(run) = self.channels.instances.get_mut(&run) {
             run.connection = connection;
-            if run.stop.is_none() {
+            if run.stop_request.is_none() {
                 run.state = ChannelState::Binding;
             }
         }
@@ -297,18 +297,19 @@ impl QueueManager {
     /// have received the stop request before the channel had a task to pass it to.
     pub fn channel_bound(
         &mut self,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         negotiated: NegotiatedParameters,
         batch: &mut Batch,
     ) -> Option<Result<ResyncInfo, QMgrName>> {
-        let instance = self.channels.instances.get_mut(&run).filter(|instance| instance.stop.is_none())?;
+        let instance =
+            self.channels.instances.get_mut(&run).filter(|instance| instance.stop_request.is_none())?;
         let partner = negotiated.partner;
-        let end = ChannelEnd { channel: instance.name, sends: instance.sends, partner };
+        let end = ChannelEnd { channel: instance.name, is_sender: instance.is_sender, partner };
         (instance.negotiated, instance.partner) = (Some(negotiated), partner);
         instance.state = ChannelState::Running;
         // A sending end may have only one batch in doubt, even if it is a server with several partners,
         // because RESOLVE CHANNEL gives one outcome.
-        if end.sends {
+        if end.is_sender {
             let others = self.channels.sync_states(end.channel, true);
             let mut in_doubt =
                 others.filter(|(other, sync)| other.partner != partner && sync.in_doubt.is_some());
@@ -321,12 +322,12 @@ impl QueueManager {
             self.raise_event(event);
         }
         let blank_end = ChannelEnd { partner: QMgrName::BLANK, ..end };
-        let inherits_reset =
-            !self.channels.syncs.contains_key(&end) && self.channels.syncs.contains_key(&blank_end);
+        let inherits_reset = !self.channels.sync_by_end.contains_key(&end)
+            && self.channels.sync_by_end.contains_key(&blank_end);
         let sync = self.channels.sync_state(end);
         let status = ResyncInfo {
-            last: sync.last,
-            next: sync.next,
+            last: sync.last_batch,
+            next: sync.next_sequence,
             doubt: sync.in_doubt.as_ref().map(|in_doubt_batch| in_doubt_batch.batch),
         };
         // Write the state even if it is unchanged. The previous connection may have left a batch that is not
@@ -341,7 +342,7 @@ impl QueueManager {
     }
 
     /// Records the traffic totals since the connection opened.
-    pub fn channel_traffic(&mut self, run: ChannelRun, traffic: Traffic) {
+    pub fn channel_traffic(&mut self, run: ChannelInstanceId, traffic: Traffic) {
         if let Some(run) = self.channels.instances.get_mut(&run) {
             run.stats.traffic = traffic;
         }
@@ -350,7 +351,7 @@ impl QueueManager {
     /// Starts the channels whose retry is due. After a restart of the queue manager, these include the
     /// channels that were running.
     pub(crate) fn retry_due_channels(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let due = |idle_state: &IdleState| idle_state.due().is_some_and(|at| at <= now.instant);
+        let due = |idle_state: &IdleState| idle_state.retry_deadline().is_some_and(|at| at <= now.instant);
         let names: Vec<Name> = self
             .channels
             .idle
@@ -367,12 +368,7 @@ impl QueueManager {
                 self.remove_saved_state(name, batch);
                 continue;
             };
-            self.connect_to_partner(
-                OutboundStart { name, kind, attributes, tries: retries_left },
-                now,
-                batch,
-                out,
-            );
+            self.connect_to_partner(OutboundStart { name, kind, attributes, retries_left }, now, batch, out);
         }
     }
 
@@ -384,17 +380,17 @@ impl QueueManager {
 
     /// Begins a batch. Fails while another batch is in doubt, because its message list is the only record of
     /// what the partner may have.
-    pub(super) fn begin_batch(&mut self, now: Now, run: ChannelRun) -> Option<()> {
+    pub(super) fn begin_batch(&mut self, now: Now, run: ChannelInstanceId) -> Option<()> {
         let instance = self.channels.instances.get(&run)?;
         let (end, wrap) = (instance.channel_end(), instance.negotiated.as_ref()?.wrap);
-        let sync = self.channels.syncs.get(&end).filter(|sync| sync.in_doubt.is_none())?;
+        let sync = self.channels.sync_by_end.get(&end).filter(|sync| sync.in_doubt.is_none())?;
         // The operator sets the number of the next message, so start from the number before it.
-        let sequence = match sync.next {
+        let sequence = match sync.next_sequence {
             Some(1) => wrap,
             Some(next) => next - 1,
-            None => sync.last.sequence,
+            None => sync.last_batch.sequence,
         };
-        let previous_luwid = sync.last.luwid;
+        let previous_luwid = sync.last_batch.luwid;
         let luwid: Luwid = self.channels.new_luwid(now.wall_ms, previous_luwid);
         let instance = self.channels.instances.get_mut(&run)?;
         instance.in_flight = InFlightBatch { luwid, sequence, ..InFlightBatch::default() };

@@ -11,7 +11,7 @@ use store::{Batch, Commit, Id};
 
 use super::record::InDoubtBatch;
 use super::statistics::ChannelActivity;
-use super::{ChannelRun, Disposal, DisposalError, InFlightBatch, UndeliverableMessage};
+use super::{ChannelInstanceId, Disposal, DisposalError, InFlightBatch, UndeliverableMessage};
 use crate::local::LockedMessage;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
@@ -46,7 +46,7 @@ impl QueueManager {
     pub fn channel_next(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         batch: &mut Batch,
     ) -> Result<Option<ChannelBatch>, Reason> {
         let instance = self.channels.instances.get(&run).ok_or(Reason::HCONN_ERROR)?;
@@ -71,7 +71,7 @@ impl QueueManager {
         let lock_owner = self.channels.sync_state(end).lock_owner;
         let name = self.directory.get(queue).ok_or(Reason::Q_DELETED)?.definition.queue_name();
         let locked =
-            self.lock_next_as_opener(now, &name, lock_owner, capacity.max(1) as usize, step_bytes)?;
+            self.lock_next_exclusive(now, &name, lock_owner, capacity.max(1) as usize, step_bytes)?;
         if locked.is_empty() {
             if let Some(instance) =
                 self.channels.instances.get_mut(&run).filter(|instance| instance.in_flight.messages == 0)
@@ -111,7 +111,7 @@ impl QueueManager {
     }
 
     /// Stores the current batch as in doubt.
-    fn store_in_doubt(&mut self, run: ChannelRun, batch: &mut Batch) {
+    fn store_in_doubt(&mut self, run: ChannelInstanceId, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get(&run) else { return };
         let (end, in_flight) = (instance.channel_end(), &instance.in_flight);
         let current = LastBatch { luwid: in_flight.luwid, sequence: in_flight.sequence };
@@ -129,7 +129,7 @@ impl QueueManager {
     pub fn channel_dispose_unsendable(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         id: Id,
         undeliverable: UndeliverableMessage,
         batch: &mut Batch,
@@ -154,7 +154,7 @@ impl QueueManager {
 
     /// Removes a message from the current batch. If it is still on its queue because it is unreadable, it
     /// stays locked until the queue manager restarts.
-    pub fn channel_skip_message(&mut self, run: ChannelRun, id: Id, batch: &mut Batch) {
+    pub fn channel_skip_message(&mut self, run: ChannelInstanceId, id: Id, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get_mut(&run) else { return };
         let (wrap, in_flight) = (
             instance.negotiated.as_ref().map_or(u32::MAX, |negotiated| negotiated.wrap),
@@ -168,14 +168,14 @@ impl QueueManager {
     }
 
     /// Records that the partner is being asked to confirm the current batch.
-    pub fn channel_confirm_requested(&mut self, run: ChannelRun) {
+    pub fn channel_confirm_requested(&mut self, run: ChannelInstanceId) {
         if let Some(run) = self.channels.instances.get_mut(&run) {
             run.in_flight.confirm_requested = true;
         }
     }
 
     /// Deletes the messages of the current batch, which the partner has confirmed.
-    pub fn channel_committed(&mut self, run: ChannelRun, batch: &mut Batch) {
+    pub fn channel_committed(&mut self, run: ChannelInstanceId, batch: &mut Batch) {
         let Some(instance) = self.channels.instances.get_mut(&run) else { return };
         let in_flight = std::mem::take(&mut instance.in_flight);
         instance.stats.batches += 1;
@@ -190,7 +190,7 @@ impl QueueManager {
     pub fn channel_resolved(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         committed: bool,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
@@ -210,7 +210,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Option<usize> {
-        let InDoubtBatch { batch: in_doubt, ids } = self.channels.syncs.get(&end)?.in_doubt.clone()?;
+        let InDoubtBatch { batch: in_doubt, ids } = self.channels.sync_by_end.get(&end)?.in_doubt.clone()?;
         let count = ids.len();
         if committed {
             self.clear_in_doubt(end, Some(in_doubt), ids, batch);
@@ -237,7 +237,7 @@ impl QueueManager {
         let sync = self.channels.sync_state(end);
         sync.in_doubt = None;
         if let Some(last) = last {
-            (sync.last, sync.next) = (last, None);
+            (sync.last_batch, sync.next_sequence) = (last, None);
         }
         commit.set(end.key(), sync.encode());
         batch.commit(commit);
@@ -247,7 +247,7 @@ impl QueueManager {
     pub fn channel_backed_out(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
@@ -258,7 +258,7 @@ impl QueueManager {
     }
 
     /// Returns the sending instances that have messages available. Each is returned once.
-    pub fn ready_channels(&mut self) -> Vec<ChannelRun> {
+    pub fn ready_channels(&mut self) -> Vec<ChannelInstanceId> {
         std::mem::take(&mut self.channels.ready).into_iter().collect()
     }
 }

@@ -4,7 +4,7 @@
 use mq_wire::pcf::{Parameter, ParameterId, ParameterValue};
 use mqsc::Attribute;
 
-use super::{ChannelEnd, ChannelRun};
+use super::{ChannelEnd, ChannelInstanceId};
 use crate::manager::QueueManager;
 use crate::monitoring::settings::own_setting;
 
@@ -36,7 +36,7 @@ pub(super) enum ChannelActivity {
 }
 
 impl QueueManager {
-    pub(super) fn count_for_channel(&mut self, run: ChannelRun, activity: ChannelActivity) {
+    pub(super) fn count_for_channel(&mut self, run: ChannelInstanceId, activity: ChannelActivity) {
         let Some(instance) = self.channels.instances.get(&run) else { return };
         if !self.monitoring.channel_statistics.is_on(own_setting(&instance.attributes, Attribute::STATCHL)) {
             return;

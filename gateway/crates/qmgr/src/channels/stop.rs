@@ -11,7 +11,9 @@ use mqsc::{
 use store::{Batch, Commit};
 
 use super::record::{IdleState, RetryCounts, SavedState, encode_state, state_key};
-use super::{ChannelEnding, ChannelInstance, ChannelRequest, ChannelRun, ChannelState, InFlightBatch};
+use super::{
+    ChannelEndReason, ChannelInstance, ChannelInstanceId, ChannelRequest, ChannelState, InFlightBatch,
+};
 use crate::manager::QueueManager;
 use crate::monitoring::events::Qualifier;
 use crate::mqi::verb::{Effect, Now};
@@ -36,11 +38,15 @@ impl QueueManager {
             stop.queue_manager.is_none_or(|wanted| wanted == Name::from(run.partner))
                 && stop.connection.as_ref().is_none_or(|wanted| matches_conname(&run.connection, wanted))
         };
-        let runs: Vec<ChannelRun> =
-            self.channels.instances_of(name).filter(|(_, run)| is_selected(run)).map(|(id, _)| id).collect();
+        let runs: Vec<ChannelInstanceId> = self
+            .channels
+            .channel_instances(name)
+            .filter(|(_, run)| is_selected(run))
+            .map(|(id, _)| id)
+            .collect();
         for run in &runs {
             if let Some(instance) = self.channels.instances.get_mut(run) {
-                (instance.state, instance.stop) = (ChannelState::Stopping, Some(stop.stays_stopped));
+                (instance.state, instance.stop_request) = (ChannelState::Stopping, Some(stop.stays_stopped));
                 let event = instance.event(Reason::CHANNEL_STOPPED_BY_USER);
                 self.raise_event(event.qualified(Qualifier::ChannelStoppedDisabled));
             }
@@ -48,7 +54,7 @@ impl QueueManager {
             out.push(Effect::Channel(Box::new(ChannelRequest::Stop { run: *run, at_once })));
             if stop.mode == StopMode::Terminate {
                 // End the instance immediately, and ignore any later activity on its connection.
-                self.channel_ended(now, *run, ChannelEnding::Failed { in_doubt: true }, batch, out);
+                self.channel_ended(now, *run, ChannelEndReason::Failed { in_doubt: true }, batch, out);
             }
         }
         let had_clients = self.stop_clients(now, stop, batch, out);
@@ -57,7 +63,7 @@ impl QueueManager {
             // A channel that is not running is disabled too, so that it cannot start.
             if !runs.iter().any(|run| self.channels.instances.contains_key(run)) {
                 self.disable_channel(now, name, &attributes, String::new(), batch, out);
-            } else if !is_idle && self.channels.instances_of(name).count() == runs.len() {
+            } else if !is_idle && self.channels.channel_instances(name).count() == runs.len() {
                 // Store the state now, so that a crash during STOPPING does not restart the channel.
                 let mut commit = Commit::default();
                 commit.set(state_key(name), encode_state(SavedState::Stopped, RetryCounts::NONE, false));
@@ -101,7 +107,7 @@ impl QueueManager {
             } else {
                 // Fail the waiting gets of all clients before backing out any of them. Otherwise a backed-out
                 // message could be delivered to the next client's get, and be lost with that client.
-                self.end_waits_where(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
+                self.fail_waiting_gets_if(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
                 addresses.insert(address);
             }
         }
@@ -158,20 +164,20 @@ impl QueueManager {
     pub fn channel_ended(
         &mut self,
         now: Now,
-        run: ChannelRun,
-        ending: ChannelEnding,
+        run: ChannelInstanceId,
+        ending: ChannelEndReason,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
         let Some(instance) = self.channels.instances.get_mut(&run) else { return };
         let in_flight = std::mem::take(&mut instance.in_flight);
         let end = instance.channel_end();
-        if instance.sends {
+        if instance.is_sender {
             let in_doubt = matches!(
                 ending,
-                ChannelEnding::Failed { in_doubt: true }
-                    | ChannelEnding::ByExit { in_doubt: true }
-                    | ChannelEnding::WithQueueManager { in_doubt: true }
+                ChannelEndReason::Failed { in_doubt: true }
+                    | ChannelEndReason::ByExit { in_doubt: true }
+                    | ChannelEndReason::WithQueueManager { in_doubt: true }
             );
             if !in_doubt && !in_flight.luwid.is_none() {
                 self.resolve_in_doubt(now, end, false, batch, out);
@@ -187,17 +193,18 @@ impl QueueManager {
         }
         self.closed(now, instance.conn, batch, out);
         // A receiver stays active while it has an instance for another partner.
-        if self.channels.instances_of(instance.name).next().is_some() {
+        if self.channels.channel_instances(instance.name).next().is_some() {
             return;
         }
-        let retries = instance.sends && instance.is_outbound && instance.retries_left != RetryCounts::NONE;
+        let retries =
+            instance.is_sender && instance.is_outbound && instance.retries_left != RetryCounts::NONE;
         let stopped_by_exit =
-            instance.sends && instance.is_outbound && matches!(ending, ChannelEnding::ByExit { .. });
-        let stop = instance.stop.or(stopped_by_exit.then_some(true));
+            instance.is_sender && instance.is_outbound && matches!(ending, ChannelEndReason::ByExit { .. });
+        let stop = instance.stop_request.or(stopped_by_exit.then_some(true));
         let qualifier = match (stop, ending) {
             (Some(true), _) => Qualifier::ChannelStoppedDisabled,
-            (None, ChannelEnding::Failed { .. }) if retries => Qualifier::ChannelStoppedRetry,
-            (None, ChannelEnding::Failed { .. } | ChannelEnding::ByExit { .. }) => {
+            (None, ChannelEndReason::Failed { .. }) if retries => Qualifier::ChannelStoppedRetry,
+            (None, ChannelEndReason::Failed { .. } | ChannelEndReason::ByExit { .. }) => {
                 Qualifier::ChannelStoppedError
             }
             _ => Qualifier::ChannelStoppedOk,
@@ -212,12 +219,12 @@ impl QueueManager {
                 batch,
                 out,
             ),
-            (_, ChannelEnding::WithQueueManager { .. }) => {}
-            (None, ChannelEnding::CallsBack) => {
+            (_, ChannelEndReason::WithQueueManager { .. }) => {}
+            (None, ChannelEndReason::CallsBack) => {
                 let connection = instance.connection;
                 self.channels.idle.insert(instance.name, IdleState::Requesting { connection });
             }
-            (None, ChannelEnding::Failed { .. }) if instance.sends && instance.is_outbound => {
+            (None, ChannelEndReason::Failed { .. }) if instance.is_sender && instance.is_outbound => {
                 self.schedule_retry(now, instance, batch, out);
             }
             _ if instance.is_outbound => self.remove_saved_state(instance.name, batch),
@@ -236,7 +243,7 @@ impl QueueManager {
     ) {
         let ChannelInstance { name, attributes, connection, retries_left, .. } = instance;
         // Retries require a running channel initiator.
-        if self.channels.is_initiator_due && !self.has_initiator() {
+        if self.channels.reached_initiator_startup && !self.has_initiator() {
             return self.remove_saved_state(name, batch);
         }
         let (retries_left, timer) = match retries_left {

@@ -8,7 +8,7 @@ use mq_wire::{ApplType, Chars, Feedback, Mqmd, QMgrName, QName, Reason, ReportOp
 use mqsc::{Attribute, Keyword};
 use store::{Batch, Commit};
 
-use super::{ChannelRun, MCA_APPL_NAME};
+use super::{ChannelInstanceId, MCA_APPL_NAME};
 use crate::manager::QueueManager;
 use crate::message::report::ReportKind;
 use crate::mqi::verb::Now;
@@ -93,7 +93,7 @@ impl QueueManager {
     pub(super) fn dispose(
         &mut self,
         now: Now,
-        run: ChannelRun,
+        run: ChannelInstanceId,
         undeliverable: UndeliverableMessage,
         in_batch: bool,
         commit: &mut Commit,
@@ -125,9 +125,9 @@ impl QueueManager {
         let outcome =
             outcome.or_else(|error| if in_batch { Err(error) } else { Ok(Disposal::Dropped(error)) });
         match outcome {
-            Ok(Disposal::DeadLetter) => self.tallies.for_unit(unit).dead_letters += 1,
-            Ok(Disposal::Discarded) => self.tallies.for_unit(unit).discarded += 1,
-            Ok(Disposal::Dropped(_)) => self.tallies.for_unit(unit).dropped += 1,
+            Ok(Disposal::DeadLetter) => self.undelivered_counters.for_unit(unit).dead_letters += 1,
+            Ok(Disposal::Discarded) => self.undelivered_counters.for_unit(unit).discarded += 1,
+            Ok(Disposal::Dropped(_)) => self.undelivered_counters.for_unit(unit).dropped += 1,
             Err(_) => self.channels.backed_out += 1,
         }
         outcome

@@ -172,7 +172,7 @@ mod tests {
         md
     }
 
-    fn wrapped(md: &Mqmd) -> (Mqmd, Bytes) {
+    fn wrap_test_message(md: &Mqmd) -> (Mqmd, Bytes) {
         let now = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let to = Destination {
             queue: QName::new("ORDERS%DEV00042").unwrap(),
@@ -187,7 +187,7 @@ mod tests {
     /// Checks the MQXQH and the descriptor inside it.
     #[test]
     fn transmission_header_matches_golden_bytes() {
-        let (_, data) = wrapped(&md());
+        let (_, data) = wrap_test_message(&md());
         let blanks = [b' '; 48];
         let mut expected = Vec::new();
         expected.extend(hex!("58514820 01000000")); // XQH, version 1
@@ -221,7 +221,7 @@ mod tests {
     /// Checks the outer descriptor on the transmission queue.
     #[test]
     fn outer_descriptor_has_expected_fields() {
-        let (outer, _) = wrapped(&md());
+        let (outer, _) = wrap_test_message(&md());
         let mut expected = Mqmd {
             report: ReportOptions::EXPIRATION,
             encoding: Encoding::NATIVE,
@@ -245,7 +245,7 @@ mod tests {
         grouped.msg_flags = MessageFlags::MSG_IN_GROUP;
         grouped.msg_seq_number = 3;
         grouped.group_id.0[0] = 0xD4;
-        let (outer, data) = wrapped(&grouped);
+        let (outer, data) = wrap_test_message(&grouped);
         assert_eq!(
             (outer.msg_flags, outer.msg_seq_number, outer.group_id.is_none()),
             (MessageFlags::empty(), 1, true)

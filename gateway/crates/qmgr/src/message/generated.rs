@@ -55,7 +55,7 @@ impl QueueManager {
             body,
             file: None,
             options: PutOptions::empty(),
-            put_order: None,
+            put_group_state: None,
             header_allowance: HEADER_ALLOWANCE,
             skip_descriptor_checks: true,
             check_headers: false,

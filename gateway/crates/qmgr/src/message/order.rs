@@ -16,7 +16,7 @@ const ACCEPTED_IF_XMIT: u32 = 0x000F_F000;
 
 /// A handle's state after a put that left a group or logical message incomplete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PutOrder {
+pub(crate) struct PutGroupState {
     group_id: GroupId,
     /// The sequence number of the logical message that was put last.
     seq_number: i32,
@@ -29,7 +29,7 @@ pub(crate) struct PutOrder {
     logical: bool,
 }
 
-impl PutOrder {
+impl PutGroupState {
     /// Returns 2242 for an incomplete logical message, or 2241 for an incomplete group.
     pub(crate) fn incomplete_reason(&self) -> Reason {
         if self.next_offset.is_some() { Reason::INCOMPLETE_MSG } else { Reason::INCOMPLETE_GROUP }
@@ -84,11 +84,11 @@ pub(crate) fn check_numbers(md: &Mqmd, logical: bool) -> Result<(), Reason> {
 /// 2 descriptor. Returns a warning, and the state for the handle to keep. `new_id` generates a unique group
 /// id.
 pub(crate) fn assign_group_position(
-    previous: Option<&PutOrder>,
+    previous: Option<&PutGroupState>,
     md: &mut Mqmd,
     mode: PutMode,
     new_id: impl FnOnce() -> GroupId,
-) -> Result<(Reason, Option<PutOrder>), Reason> {
+) -> Result<(Reason, Option<PutGroupState>), Reason> {
     let flags = md.msg_flags;
     let segment = flags.contains(MessageFlags::SEGMENT);
     let last = flags.contains(MessageFlags::LAST_SEGMENT);
@@ -104,7 +104,7 @@ pub(crate) fn assign_group_position(
             (md.group_id, md.msg_seq_number, md.offset) = (GroupId::NONE, 1, 0);
         }
         previous => {
-            warning = previous.and_then(PutOrder::incomplete_warning).unwrap_or(Reason::NONE);
+            warning = previous.and_then(PutGroupState::incomplete_warning).unwrap_or(Reason::NONE);
             if !grouped {
                 md.msg_seq_number = 1;
             }
@@ -125,7 +125,7 @@ pub(crate) fn assign_group_position(
     let end = end.filter(|end| *end <= POSITION_MAX).ok_or(Reason::OFFSET_ERROR)?;
     let ends_message = !segment || last;
     let ends_group = !grouped || (ends_message && flags.contains(MessageFlags::LAST_MSG_IN_GROUP));
-    let next = (!(ends_message && ends_group)).then(|| PutOrder {
+    let next = (!(ends_message && ends_group)).then(|| PutGroupState {
         group_id: md.group_id,
         seq_number: md.msg_seq_number,
         next_offset: (!ends_message).then_some(end),
@@ -138,7 +138,7 @@ pub(crate) fn assign_group_position(
 }
 
 /// Continues an incomplete group or logical message in logical order.
-fn continue_logical_order(previous: &PutOrder, md: &mut Mqmd, mode: PutMode) -> Result<(), Reason> {
+fn continue_logical_order(previous: &PutGroupState, md: &mut Mqmd, mode: PutMode) -> Result<(), Reason> {
     let same = |flag| previous.flags.contains(flag) == md.msg_flags.contains(flag);
     match previous.next_offset {
         Some(offset) => {

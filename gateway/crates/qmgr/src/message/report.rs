@@ -256,7 +256,7 @@ impl QueueManager {
         let mut held = Vec::new();
         match self.put_report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held) {
             Err(failure) if !is_report_discardable(md) => return Err(failure.reason),
-            Err(failure) => self.tallies.drop_report(Some(unit), failure),
+            Err(failure) => self.undelivered_counters.drop_report(Some(unit), failure),
             Ok(()) => self.hold_until_commit(unit, held, commit),
         }
         Ok(())
@@ -264,13 +264,13 @@ impl QueueManager {
 
     /// Returns the number of reports that neither their reply-to queue nor the dead-letter queue accepted.
     pub fn reports_dropped(&self) -> u64 {
-        self.tallies.committed.reports_dropped
+        self.undelivered_counters.committed.reports_dropped
     }
 
     /// Returns the reports that were dropped since the last call, up to a limit.
     #[doc(hidden)]
     pub fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
-        self.tallies.take_dropped_reports()
+        self.undelivered_counters.take_dropped_reports()
     }
 
     /// Puts a delivery report, either in the unit of work of the connection that got the message, or
@@ -341,11 +341,11 @@ impl QueueManager {
         if let Some((md, body)) = decode_if_requested(kind, record) {
             let unit = batch.new_unit();
             self.report(now, kind, &md, &body, expiry, Some(unit), batch, &mut held);
-            self.tallies.commit(unit);
+            self.undelivered_counters.commit(unit);
             deletion.unit = (!held.is_empty()).then_some(unit);
         }
         for held in &held {
-            self.specials.write(&held.entry, &mut deletion);
+            self.extra_attributes.write(&held.entry, &mut deletion);
         }
         batch.commit(deletion);
         let persistent = held.iter().any(|held| held.entry.persistent());
@@ -370,7 +370,7 @@ impl QueueManager {
     ) -> Option<Reason> {
         let failure = self.put_report(now, kind, md, data, expiry, unit, batch, held).err()?;
         let reason = failure.reason;
-        self.tallies.drop_report(unit, failure);
+        self.undelivered_counters.drop_report(unit, failure);
         (!is_report_discardable(md)).then_some(reason)
     }
 

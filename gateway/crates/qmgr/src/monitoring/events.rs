@@ -30,7 +30,7 @@ pub(crate) struct PendingEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The queue manager attribute that enables the event.
-    switch: Attribute,
+    enabled_by: Attribute,
     reason: Reason,
     /// The PCF parameters that follow the queue manager's name.
     parameters: Vec<Parameter>,
@@ -53,9 +53,9 @@ pub enum Qualifier {
 }
 
 impl Event {
-    /// Creates an event that the queue manager attribute `switch` enables.
-    pub(crate) fn new(switch: Attribute, reason: Reason) -> Self {
-        Self { switch, reason, parameters: Vec::new() }
+    /// Creates an event that the queue manager attribute `enabled_by` enables.
+    pub(crate) fn new(enabled_by: Attribute, reason: Reason) -> Self {
+        Self { enabled_by, reason, parameters: Vec::new() }
     }
 
     /// Creates a channel event. CHADEV enables the two auto-definition events. CHLEV enables all others, such
@@ -116,7 +116,7 @@ impl Event {
 
     /// Returns the event's queue and PCF command id.
     fn destination(&self) -> (&'static str, CommandId) {
-        match self.switch {
+        match self.enabled_by {
             Attribute::PERFMEV => ("SYSTEM.ADMIN.PERFM.EVENT", CommandId::PERFM_EVENT),
             Attribute::CHLEV | Attribute::CHADEV => ("SYSTEM.ADMIN.CHANNEL.EVENT", CommandId::CHANNEL_EVENT),
             Attribute::CMDEV => ("SYSTEM.ADMIN.COMMAND.EVENT", CommandId::COMMAND_EVENT),
@@ -129,7 +129,7 @@ impl Event {
 impl QueueManager {
     /// Raises an event, if the queue manager's attributes enable it.
     pub fn raise_event(&mut self, event: Event) {
-        let is_enabled = match self.own_definition.attributes.keyword(event.switch) {
+        let is_enabled = match self.qmgr_definition.attributes.keyword(event.enabled_by) {
             None | Some(Keyword::DISABLED) => false,
             Some(Keyword::EXCEPTION) => event.is_exception(),
             Some(_) => true,
@@ -146,7 +146,7 @@ impl QueueManager {
 
     /// Returns whether `switch` enables any events. Check this before building an expensive one.
     pub(crate) fn is_event_enabled(&self, switch: Attribute) -> bool {
-        !matches!(self.own_definition.attributes.keyword(switch), None | Some(Keyword::DISABLED))
+        !matches!(self.qmgr_definition.attributes.keyword(switch), None | Some(Keyword::DISABLED))
     }
 
     /// Puts the pending monitoring messages. These puts may raise further events, such as a depth event for

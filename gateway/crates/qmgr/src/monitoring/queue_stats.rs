@@ -73,7 +73,7 @@ const EVENT_ATTRIBUTES: &[Attribute] = &[
 
 /// A queue operation that can raise a performance event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum QueueOperation {
     Put,
     Get,
     Full,
@@ -110,7 +110,7 @@ impl QueueManager {
     /// [`QueueStats::record_put`] has already counted it.
     pub(crate) fn monitor_put(&mut self, now: Now, number: u64, id: Id) {
         self.ages.record_arrival(now, id);
-        self.raise_performance_events(now, number, Change::Put);
+        self.raise_performance_events(now, number, QueueOperation::Put);
     }
 
     /// Updates the counters and performance events after gets, which may be uncommitted.
@@ -129,17 +129,17 @@ impl QueueManager {
             }
         }
         *last_get_ms = Some(now.wall_ms);
-        self.raise_performance_events(now, number, Change::Get);
+        self.raise_performance_events(now, number, QueueOperation::Get);
     }
 
     /// Raises the queue-full event, if armed, after a put found the queue full.
     pub(crate) fn monitor_queue_full(&mut self, now: Now, number: u64) {
-        self.raise_performance_events(now, number, Change::Full);
+        self.raise_performance_events(now, number, QueueOperation::Full);
     }
 
     /// Returns the queue's effective MONQ level.
     pub(crate) fn monitoring_level(&self, object: &QueueObject) -> Keyword {
-        let inherited = self.own_definition.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
+        let inherited = self.qmgr_definition.attributes.keyword(Attribute::MONQ).unwrap_or(Keyword::OFF);
         match object.definition.attributes.keyword(Attribute::MONQ) {
             _ if inherited == Keyword::NONE => Keyword::NONE,
             Some(Keyword::QMGR) | None => inherited,
@@ -148,7 +148,7 @@ impl QueueManager {
     }
 
     /// Raises the depth and service interval events that a change to the queue triggers.
-    fn raise_performance_events(&mut self, now: Now, number: u64, change: Change) {
+    fn raise_performance_events(&mut self, now: Now, number: u64, change: QueueOperation) {
         if !self.monitoring.performance {
             return;
         }
@@ -164,15 +164,15 @@ impl QueueManager {
         };
         let mut reasons = Vec::new();
         match change {
-            Change::Put if armed.high && depth * 100 >= percent(Attribute::QDEPTHHI) => {
+            QueueOperation::Put if armed.high && depth * 100 >= percent(Attribute::QDEPTHHI) => {
                 (armed.high, armed.low, armed.full) = (false, true, true);
                 reasons.push(Reason::Q_DEPTH_HIGH);
             }
-            Change::Get if armed.low && depth * 100 <= percent(Attribute::QDEPTHLO) => {
+            QueueOperation::Get if armed.low && depth * 100 <= percent(Attribute::QDEPTHLO) => {
                 (armed.high, armed.low, armed.full) = (true, false, true);
                 reasons.push(Reason::Q_DEPTH_LOW);
             }
-            Change::Full if armed.full => {
+            QueueOperation::Full if armed.full => {
                 (armed.low, armed.full) = (true, false);
                 reasons.push(Reason::Q_FULL);
             }
@@ -182,18 +182,18 @@ impl QueueManager {
         let waited = stats.waiting_since.map(|since| now.instant.saturating_duration_since(since));
         let is_late = waited.map(|waited| waited > Duration::from_millis(interval));
         match (change, armed.service, is_late) {
-            (Change::Put, ..) if depth <= 1 => stats.waiting_since = Some(now.instant),
-            (Change::Put | Change::Get, Keyword::HIGH, Some(true)) => {
+            (QueueOperation::Put, ..) if depth <= 1 => stats.waiting_since = Some(now.instant),
+            (QueueOperation::Put | QueueOperation::Get, Keyword::HIGH, Some(true)) => {
                 armed.service = Keyword::OK;
                 reasons.push(Reason::Q_SERVICE_INTERVAL_HIGH);
             }
-            (Change::Get, Keyword::OK, Some(false)) => {
+            (QueueOperation::Get, Keyword::OK, Some(false)) => {
                 armed.service = Keyword::HIGH;
                 reasons.push(Reason::Q_SERVICE_INTERVAL_OK);
             }
             _ => {}
         }
-        if change == Change::Get {
+        if change == QueueOperation::Get {
             stats.waiting_since = (depth > 0).then_some(now.instant);
         }
         stats.armed = Some(armed);

@@ -47,7 +47,7 @@ pub(crate) struct Statistics {
 #[derive(Debug, Default)]
 pub(crate) struct QueueStatistics {
     counters: CallCounters,
-    expired_before: u64,
+    expired_baseline: u64,
 }
 
 /// The accounting data of a connection.
@@ -120,7 +120,7 @@ impl QueueManager {
     pub(crate) fn count_call(&mut self, conn: ConnId, call: CallKind, reply: Result<&Reply, Reason>) {
         let succeeded = !matches!(reply, Err(_) | Ok(Reply::NotGot(_)));
         let queue = match reply {
-            Ok(Reply::Opened(opened)) => self.handle_queue(conn, opened.handle),
+            Ok(Reply::Opened(opened)) => self.queue_for_handle(conn, opened.handle),
             _ => None,
         };
         let by_type = |pick: fn(&mut CallCounters) -> &mut ObjectCounts, object_type: usize| {
@@ -156,7 +156,7 @@ impl QueueManager {
         }
     }
 
-    fn handle_queue(&self, conn: ConnId, handle: i32) -> Option<u64> {
+    fn queue_for_handle(&self, conn: ConnId, handle: i32) -> Option<u64> {
         match &self.connections.get(&conn)?.handles.get(&handle)?.target {
             Target::Queue(route) => Some(route.local_queue),
             _ => None,
@@ -176,9 +176,9 @@ impl QueueManager {
         if let Some(object) = object.filter(|object| enabled.queue_statistics.is_on(object.attrs.statistics))
             && let Some(local) = object.local.as_deref_mut()
         {
-            let expired_before = local.expired;
+            let expired_baseline = local.expired;
             let collected = local.statistics.get_or_insert_with(|| {
-                Box::new(QueueStatistics { expired_before, ..QueueStatistics::default() })
+                Box::new(QueueStatistics { expired_baseline, ..QueueStatistics::default() })
             });
             add(&mut collected.counters);
             self.schedule_statistics();
@@ -257,7 +257,7 @@ impl QueueManager {
             let mut members = queue_parameters(object);
             let Some(local) = object.local.as_deref_mut() else { continue };
             let Some(collected) = local.statistics.take() else { continue };
-            let expired = local.expired.saturating_sub(collected.expired_before);
+            let expired = local.expired.saturating_sub(collected.expired_baseline);
             members.extend(collected.counters.queue_parameters());
             members.push(Parameter::int(ParameterId::IAMO_MSGS_EXPIRED, number(expired as usize)));
             queues.push(Parameter::group(ParameterId::GACF_Q_STATISTICS_DATA, members));

@@ -12,7 +12,7 @@ const LISTED_MAX: usize = 1_000;
 
 /// The outcomes of messages that could not be delivered.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub(crate) struct UndeliveredTally {
     /// Messages that channels put to the dead-letter queue.
     pub(crate) dead_letters: u64,
     /// Messages that channels discarded as their report options asked.
@@ -25,16 +25,16 @@ pub(crate) struct Tally {
 
 /// The totals since the start, and the counts of open units.
 #[derive(Debug, Default)]
-pub(crate) struct Tallies {
-    pub(crate) committed: Tally,
-    open: BTreeMap<UnitId, Tally>,
+pub(crate) struct UndeliveredCounters {
+    pub(crate) committed: UndeliveredTally,
+    open: BTreeMap<UnitId, UndeliveredTally>,
     /// The reports dropped by each open unit. The committed ones are under `None`.
     dropped_reports: BTreeMap<Option<UnitId>, Vec<DroppedReport>>,
 }
 
-impl Tallies {
+impl UndeliveredCounters {
     /// Returns the counts of an open unit.
-    pub(crate) fn for_unit(&mut self, unit: UnitId) -> &mut Tally {
+    pub(crate) fn for_unit(&mut self, unit: UnitId) -> &mut UndeliveredTally {
         self.open.entry(unit).or_default()
     }
 
@@ -43,7 +43,7 @@ impl Tallies {
             Some(unit) => self.for_unit(unit).reports_dropped += 1,
             None => self.committed.reports_dropped += 1,
         }
-        self.list(unit, [report]);
+        self.record_dropped_reports(unit, [report]);
     }
 
     pub(crate) fn take_dropped_reports(&mut self) -> Vec<DroppedReport> {
@@ -51,7 +51,8 @@ impl Tallies {
     }
 
     pub(crate) fn commit(&mut self, unit: UnitId) {
-        let Some(Tally { dead_letters, discarded, dropped, reports_dropped }) = self.open.remove(&unit)
+        let Some(UndeliveredTally { dead_letters, discarded, dropped, reports_dropped }) =
+            self.open.remove(&unit)
         else {
             return;
         };
@@ -60,7 +61,7 @@ impl Tallies {
         self.committed.dropped += dropped;
         self.committed.reports_dropped += reports_dropped;
         if let Some(reports) = self.dropped_reports.remove(&Some(unit)) {
-            self.list(None, reports);
+            self.record_dropped_reports(None, reports);
         }
     }
 
@@ -69,7 +70,11 @@ impl Tallies {
         self.dropped_reports.remove(&Some(unit));
     }
 
-    fn list(&mut self, unit: Option<UnitId>, reports: impl IntoIterator<Item = DroppedReport>) {
+    fn record_dropped_reports(
+        &mut self,
+        unit: Option<UnitId>,
+        reports: impl IntoIterator<Item = DroppedReport>,
+    ) {
         let listed = self.dropped_reports.entry(unit).or_default();
         listed.extend(reports.into_iter().take(LISTED_MAX - listed.len()));
     }

@@ -36,20 +36,25 @@ impl QueueManager {
     }
 
     /// Puts the handle's locked messages back in the index for the duration of its call, and returns them.
-    pub(crate) fn reveal_locked(&mut self, now: Now, conn: ConnId, plan: &GetPlan) -> Vec<(Key, Id)> {
+    pub(crate) fn reindex_locked_messages(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        plan: &GetPlan,
+    ) -> Vec<(Key, Id)> {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         let ids = handle.map(|handle| std::mem::take(&mut handle.locked)).unwrap_or_default();
-        ids.into_iter().filter_map(|id| self.reveal_message(now, id)).collect()
+        ids.into_iter().filter_map(|id| self.reindex_message(now, id)).collect()
     }
 
-    fn reveal_message(&mut self, now: Now, id: Id) -> Option<(Key, Id)> {
+    fn reindex_message(&mut self, now: Now, id: Id) -> Option<(Key, Id)> {
         let held = self.held.take(id)?;
         let object = self.directory.get_mut(held.queue)?;
         // The queue's delivery order may have been altered in the meantime.
         let key = object.key(held.entry.priority, held.key.order);
         let local = object.local.as_deref_mut()?;
         local.locked.decrement(held.entry.priority);
-        local.insert(key, held.entry, &self.specials);
+        local.insert(key, held.entry, &self.extra_attributes);
         if held.entry.is_expired(now.wall_ms) {
             self.expired.expire(held.queue, local, &[key]);
             return None;
@@ -59,7 +64,7 @@ impl QueueManager {
         Some((key, id))
     }
 
-    /// Locks the messages from [`Self::reveal_locked`] again after the call, or releases them to other gets.
+    /// Locks the messages from [`Self::reindex_locked_messages`] again after the call, or releases them to other gets.
     #[expect(clippy::too_many_arguments, reason = "takes the call, its outcome and both output buffers")]
     pub(crate) fn relock_or_release(
         &mut self,
@@ -77,7 +82,7 @@ impl QueueManager {
             Outcome::Nothing | Outcome::NeedsScan => {
                 !matches!(plan.action, GetAction::BrowseFirst | GetAction::BrowseNext)
             }
-            Outcome::Got { .. } | Outcome::Read { .. } => !plan.browses(),
+            Outcome::Got { .. } | Outcome::Read { .. } => !plan.is_browse(),
         };
         let present = |(key, id): &(Key, Id)| {
             let local = self.directory.local(plan.queue);
@@ -92,7 +97,7 @@ impl QueueManager {
             self.lock_browsed((conn, plan.handle), plan.queue, entries);
         } else {
             let available = remaining.into_iter().map(|(key, _)| (plan.queue, key)).collect();
-            self.offer(now, available, batch, out);
+            self.dispatch_to_waiters(now, available, batch, out);
         }
     }
 
@@ -119,12 +124,12 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.restore_held(now, ids, |local, priority| local.locked.decrement(priority), batch, out);
+        self.requeue_held_messages(now, ids, |local, priority| local.locked.decrement(priority), batch, out);
     }
 
     /// Makes held messages available again, without counting a back-out. Deletes those whose queue has been
     /// deleted. `decrement` decrements the queue's counter for one held message of the given priority.
-    pub(crate) fn restore_held(
+    pub(crate) fn requeue_held_messages(
         &mut self,
         now: Now,
         ids: Vec<Id>,
@@ -139,14 +144,14 @@ impl QueueManager {
         for held in self.held.take_all(ids) {
             let Some(local) = self.directory.local_mut(held.queue) else {
                 delete_message(&held.entry, &mut deletions);
-                self.specials.remove(&held.entry);
+                self.extra_attributes.remove(&held.entry);
                 continue;
             };
             decrement(local, held.entry.priority);
             available.extend(self.enqueue(now, held));
         }
         batch.commit(deletions);
-        self.offer(now, available, batch, out);
+        self.dispatch_to_waiters(now, available, batch, out);
     }
 
     /// Returns when a co-operative browse mark that is set now expires, according to MARKINT.
@@ -196,11 +201,11 @@ impl QueueManager {
             return;
         };
         let expired = local.marks.expire(now.instant);
-        self.offer_unmarked(now, queue, expired, batch, out);
+        self.dispatch_unmarked_messages(now, queue, expired, batch, out);
     }
 
     /// Dispatches messages whose browse marks were removed to waiting gets.
-    pub(crate) fn offer_unmarked(
+    pub(crate) fn dispatch_unmarked_messages(
         &mut self,
         now: Now,
         queue: u64,
@@ -216,7 +221,7 @@ impl QueueManager {
         };
         let present = keys.into_iter().filter(|key| local.index.get(*key).is_some());
         let available = present.map(|key| (queue, key)).collect();
-        self.offer(now, available, batch, out);
+        self.dispatch_to_waiters(now, available, batch, out);
     }
 
     /// Releases the browse locks and browse marks of a handle that is closed or has lost its connection.
@@ -236,6 +241,6 @@ impl QueueManager {
         };
         let unmarked = local.marks.close((conn, number));
         self.update_mark_timer(queue);
-        self.offer_unmarked(now, queue, unmarked, batch, out);
+        self.dispatch_unmarked_messages(now, queue, unmarked, batch, out);
     }
 }

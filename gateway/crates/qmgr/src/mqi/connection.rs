@@ -10,10 +10,10 @@ use mqsc::{Name, Namespace};
 use store::{Id, UnitId};
 
 use crate::authority::Rights;
-use crate::message::order::PutOrder;
+use crate::message::order::PutGroupState;
 use crate::monitoring::statistics::Accounting;
 use crate::mqi::get::GroupProgress;
-use crate::mqi::own_puts::OwnPuts;
+use crate::mqi::own_puts::UncommittedPutIndex;
 use crate::mqi::verb::{Connect, ConnectionKind, Now};
 use crate::mqi::waiting::Turn;
 use crate::queue::Directory;
@@ -32,7 +32,7 @@ pub(crate) struct Connection {
     next_handle: i32,
     pub(crate) unit: Unit,
     /// The connection's waiting gets, by queue and waiter sequence number.
-    pub(crate) waits: BTreeSet<(u64, Turn)>,
+    pub(crate) waiting_gets: BTreeSet<(u64, Turn)>,
     /// The lowest `CallExtras::listener_round` that is still served. A message listener's gets with a lower
     /// number are cancelled.
     pub(crate) listener_round: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Unit {
     pub(crate) gets: Vec<Id>,
     /// An index of `puts` for the unit's own gets. A message that the unit has put and then retrieved is in
     /// both `puts` and `gets`.
-    pub(crate) own_puts: OwnPuts,
+    pub(crate) uncommitted_put_index: UncommittedPutIndex,
     /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
     /// The group state from before the unit, for each handle that advanced within it.
@@ -64,7 +64,7 @@ pub(crate) struct Unit {
 pub(crate) struct GroupSnapshot {
     handle: i32,
     get_progress: Option<Box<GroupProgress>>,
-    put_order: Option<Box<PutOrder>>,
+    put_group_state: Option<Box<PutGroupState>>,
 }
 
 impl Unit {
@@ -87,7 +87,7 @@ pub(crate) struct Handle {
     /// The browse cursor, which is the key of the message last browsed.
     pub(crate) cursor: Option<Key>,
     /// Whether the last browse was in logical order.
-    pub(crate) browsed_logically: Option<bool>,
+    pub(crate) last_browse_in_logical_order: Option<bool>,
     /// The position of destructive gets in their group or logical message. `browse_progress` is the position
     /// of browses.
     pub(crate) get_progress: Option<Box<GroupProgress>>,
@@ -99,7 +99,7 @@ pub(crate) struct Handle {
     /// Whether the handle created its temporary dynamic queue, which is deleted when the handle closes.
     pub(crate) created_queue: bool,
     /// The group or logical message that puts have left incomplete.
-    pub(crate) put_order: Option<Box<PutOrder>>,
+    pub(crate) put_group_state: Option<Box<PutGroupState>>,
 }
 
 impl Handle {
@@ -108,13 +108,13 @@ impl Handle {
             options,
             target,
             cursor: None,
-            browsed_logically: None,
+            last_browse_in_logical_order: None,
             get_progress: None,
             browse_progress: None,
             locked: Vec::new(),
             input: None,
             created_queue: false,
-            put_order: None,
+            put_group_state: None,
         }
     }
 
@@ -129,7 +129,7 @@ impl Handle {
 
     /// Returns the warning for a close that leaves a group or logical message incomplete (2241, 2242).
     pub(crate) fn incomplete_warning(&self) -> Option<Reason> {
-        let put = self.put_order.as_ref().and_then(|order| order.incomplete_warning());
+        let put = self.put_group_state.as_ref().and_then(|order| order.incomplete_warning());
         put.or_else(|| self.get_progress.as_ref().and_then(|get_progress| get_progress.incomplete_warning()))
     }
 }
@@ -193,7 +193,7 @@ impl Connection {
             handles: BTreeMap::new(),
             next_handle: 1,
             unit: Unit::default(),
-            waits: BTreeSet::new(),
+            waiting_gets: BTreeSet::new(),
             listener_round: 0,
             quiescing: false,
             accounting: Accounting::new(connected_ms),
@@ -219,16 +219,17 @@ impl Connection {
             return;
         }
         if let Some(handle) = self.handles.get(&number) {
-            let (get_progress, put_order) = (handle.get_progress.clone(), handle.put_order.clone());
-            self.unit.group_snapshots.push(GroupSnapshot { handle: number, get_progress, put_order });
+            let (get_progress, put_group_state) =
+                (handle.get_progress.clone(), handle.put_group_state.clone());
+            self.unit.group_snapshots.push(GroupSnapshot { handle: number, get_progress, put_group_state });
         }
     }
 
     /// Restores the saved group state of handles after a back-out.
     pub(crate) fn restore_group_state(&mut self, saved: Vec<GroupSnapshot>) {
-        for GroupSnapshot { handle, get_progress, put_order } in saved {
+        for GroupSnapshot { handle, get_progress, put_group_state } in saved {
             if let Some(handle) = self.handles.get_mut(&handle) {
-                (handle.get_progress, handle.put_order) = (get_progress, put_order);
+                (handle.get_progress, handle.put_group_state) = (get_progress, put_group_state);
             }
         }
     }

@@ -9,10 +9,10 @@ use crate::manager::QueueManager;
 use crate::mqi::get::{GetAction, GetPlan, GroupProgress, Outcome, encode_token};
 use crate::mqi::marks::MarkScope;
 use crate::mqi::read_first::PendingRead;
-use crate::mqi::verb::{CallId, ConnId, GetResult, Now, Part};
+use crate::mqi::verb::{CallId, ConnId, GetResult, Now, SegmentLocation};
+use crate::queue::extra_attributes::ExtraAttributes;
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags, Key};
-use crate::queue::extra_attributes::SpecialAttributes;
 use crate::queue::{QueueObject, delete_message};
 
 /// The length of an MQMDE in bytes.
@@ -23,9 +23,9 @@ const EXTENSION_LENGTH: u32 = 72;
 struct FoundMessage {
     key: Key,
     entry: Entry,
-    special: Option<SpecialAttributes>,
+    extra_attributes: Option<ExtraAttributes>,
     /// The segments after the first.
-    rest: Vec<(Key, Entry)>,
+    remaining_segments: Vec<(Key, Entry)>,
     /// Whether this is a complete logical message that is reassembled from one or more segments.
     reassembled: bool,
     /// The reason why reassembly stopped early (2243, 2244), or `Reason::NONE`.
@@ -34,11 +34,11 @@ struct FoundMessage {
 
 impl FoundMessage {
     fn entries(&self) -> impl Iterator<Item = &Entry> {
-        std::iter::once(&self.entry).chain(self.rest.iter().map(|(_, entry)| entry))
+        std::iter::once(&self.entry).chain(self.remaining_segments.iter().map(|(_, entry)| entry))
     }
 
-    fn all(&self) -> impl Iterator<Item = (Key, Entry)> {
-        std::iter::once((self.key, self.entry)).chain(self.rest.iter().copied())
+    fn keyed_entries(&self) -> impl Iterator<Item = (Key, Entry)> {
+        std::iter::once((self.key, self.entry)).chain(self.remaining_segments.iter().copied())
     }
 }
 
@@ -69,8 +69,8 @@ impl QueueManager {
         };
         let lengths = self.delivery_lengths(plan, &found);
         let fits = lengths.length <= plan.buffer_length;
-        let is_delivered = fits || plan.has(GetOptions::ACCEPT_TRUNCATED_MSG);
-        let taken = is_delivered && !plan.browses();
+        let is_delivered = fits || plan.has_option(GetOptions::ACCEPT_TRUNCATED_MSG);
+        let taken = is_delivered && !plan.is_browse();
         let in_unit = taken && plan.syncpoint.applies_to(found.entry.persistent());
         if let Err(reason) =
             self.check_deliverable(conn, plan, &found, is_delivered, taken.then_some(in_unit))
@@ -92,29 +92,29 @@ impl QueueManager {
         let Some(local) = self.directory.local(plan.queue) else { return Outcome::Nothing };
         let required_position = |entry: &Entry| local.required_position(entry, batch.start());
         let mut after_durable = found.entries().filter_map(required_position).max();
-        let got = Box::new(self.build_get_reply(now, plan, &found, lengths, reason, taken));
+        let result = Box::new(self.build_get_reply(now, plan, &found, lengths, reason, taken));
         if !is_delivered {
             if plan.action == GetAction::BrowseFirst {
                 self.rewind_cursor(conn, plan);
             }
-            return Outcome::Got { got, after_durable };
+            return Outcome::Got { got: result, after_durable };
         }
-        let (persistent, length) = (found.entry.persistent(), got.deliver_length);
+        let (persistent, length) = (found.entry.persistent(), result.deliver_length);
         self.count(conn, Some(plan.queue), |counters| {
-            let messages = if plan.browses() { &mut counters.browses } else { &mut counters.gets };
+            let messages = if plan.is_browse() { &mut counters.browses } else { &mut counters.gets };
             messages.count(persistent, length);
         });
-        if plan.browses() {
+        if plan.is_browse() {
             self.record_browse(now, conn, plan, &found);
-            return Outcome::Got { got, after_durable };
+            return Outcome::Got { got: result, after_durable };
         }
         let cod = found.entry.flags.contains(Flags::COD);
-        if cod || (got.check.is_some() && !found.rest.is_empty()) {
+        if cod || (result.check.is_some() && !found.remaining_segments.is_empty()) {
             let ids = self.hold_message(now, plan.queue, &found);
             let first = self.begin_read(
                 conn,
                 call,
-                PendingRead { ids, in_unit, cod, plan: plan.clone(), got, after_durable },
+                PendingRead { ids, in_unit, cod, plan: plan.clone(), result, after_durable },
             );
             return Outcome::Read { first, after_durable };
         }
@@ -127,34 +127,34 @@ impl QueueManager {
         } else if let Some(position) = self.remove_message(now, plan.queue, &found, batch) {
             after_durable = Some(position);
         }
-        Outcome::Got { got, after_durable }
+        Outcome::Got { got: result, after_durable }
     }
 
     /// Returns the message at `key`, with the other segments of its logical message if the get requests them.
     fn collect_message(&self, plan: &GetPlan, key: Key) -> Result<Option<FoundMessage>, Reason> {
         let Some(local) = self.directory.local(plan.queue) else { return Ok(None) };
         let Some(entry) = local.index.get(key).copied() else { return Ok(None) };
-        let special = self.specials.for_entry(&entry).copied();
+        let special = self.extra_attributes.for_entry(&entry).copied();
         let mut found = FoundMessage {
             key,
             entry,
-            special,
-            rest: Vec::new(),
+            extra_attributes: special,
+            remaining_segments: Vec::new(),
             reassembled: false,
             reassembly_warning: Reason::NONE,
         };
         let Some((position, member)) = local.index.member(key) else { return Ok(Some(found)) };
-        if !plan.has(GetOptions::COMPLETE_MSG) || !member.is_segment() {
+        if !plan.has_option(GetOptions::COMPLETE_MSG) || !member.is_segment() {
             return Ok(Some(found));
         }
-        if position.offset > 0 && plan.action.under_cursor() {
+        if position.offset > 0 && plan.action.is_under_cursor() {
             return Err(Reason::INVALID_MSG_UNDER_CURSOR);
         }
         let Some(rest) = local.index.remaining_segments(key) else { return Ok(None) };
         let first_group = special.and_then(|special| special.group);
         for key in rest {
             let Some(entry) = local.index.get(key).copied() else { return Ok(None) };
-            let group = self.specials.for_entry(&entry).and_then(|special| special.group);
+            let group = self.extra_attributes.for_entry(&entry).and_then(|special| special.group);
             let differs = match (first_group, group) {
                 (Some(first_group), Some(group)) if first_group.ccsid != group.ccsid => {
                     Reason::INCONSISTENT_CCSIDS
@@ -168,7 +168,7 @@ impl QueueManager {
                 found.reassembly_warning = differs;
                 return Ok(Some(found));
             }
-            found.rest.push((key, entry));
+            found.remaining_segments.push((key, entry));
         }
         found.reassembled = true;
         Ok(Some(found))
@@ -192,18 +192,18 @@ impl QueueManager {
             let local = self.directory.local(plan.queue);
             local.is_some_and(|local| local.marks.is_marked(MarkScope::CoOp, found.key))
         };
-        if is_delivered && plan.has(GetOptions::MARK_BROWSE_CO_OP) && marked() {
+        if is_delivered && plan.has_option(GetOptions::MARK_BROWSE_CO_OP) && marked() {
             return Err(crate::error::reason::MSG_MARKED_BROWSE_CO_OP);
         }
         let (Some(in_unit), Some(connection)) = (taken, self.connections.get(&conn)) else { return Ok(()) };
-        if plan.has(GetOptions::LOGICAL_ORDER)
+        if plan.has_option(GetOptions::LOGICAL_ORDER)
             && let Some(progress) =
                 connection.handles.get(&plan.handle).and_then(|handle| handle.progress(false))
         {
             progress.check_unit(in_unit)?;
         }
         let messages = connection.unit.messages();
-        if !found.rest.is_empty() && found.entry.persistent() && !in_unit && messages > 0 {
+        if !found.remaining_segments.is_empty() && found.entry.persistent() && !in_unit && messages > 0 {
             return Err(Reason::UOW_NOT_AVAILABLE);
         }
         // The delivery report counts towards the unit's limit too.
@@ -217,7 +217,7 @@ impl QueueManager {
     /// Computes the delivered length, excluding any properties that are stripped.
     fn delivery_lengths(&self, plan: &GetPlan, found: &FoundMessage) -> DeliveryLengths {
         let mut lengths = DeliveryLengths { skip: 0, extension_length: 0, length: 0 };
-        if let Some(special) = &found.special {
+        if let Some(special) = &found.extra_attributes {
             if found.entry.flags.contains(Flags::PROPERTIES) {
                 let control = self
                     .directory
@@ -257,18 +257,18 @@ impl QueueManager {
         let deliver_length = lengths.length.min(plan.buffer_length);
         let name = |object: &QueueObject| object.definition.queue_name();
         let part = |(_, entry): &(Key, Entry)| {
-            let Entry { id, place: location, body_length, .. } = *entry;
-            Part { id, place: location, body_length }
+            let Entry { id, location, body_length, .. } = *entry;
+            SegmentLocation { id, place: location, body_length }
         };
         let token = encode_token(plan.queue, found.key);
-        let flags = found.special.and_then(|special| special.group).map(|group| group.flags);
+        let flags = found.extra_attributes.and_then(|special| special.group).map(|group| group.flags);
         let has = |flag| flags.is_some_and(|flags: MessageFlags| flags.contains(flag));
         GetResult {
             cc: if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING },
             reason,
             id: entry.id,
-            place: entry.place,
-            parts: found.rest.iter().map(part).collect(),
+            place: entry.location,
+            parts: found.remaining_segments.iter().map(part).collect(),
             whole: found.reassembled,
             skip: lengths.skip,
             extension_length: lengths.extension_length,
@@ -298,7 +298,7 @@ impl QueueManager {
             check: plan.id_check.map(Box::new),
             taken,
             handle: plan.handle,
-            special: found.special.map(Box::new),
+            extra_attributes: found.extra_attributes.map(Box::new),
         }
     }
 
@@ -315,26 +315,27 @@ impl QueueManager {
             // Browsing under the cursor does not change the position.
             return None;
         }
-        let logical = plan.has(GetOptions::LOGICAL_ORDER);
+        let logical = plan.has_option(GetOptions::LOGICAL_ORDER);
         let connection = self.connections.get_mut(&conn)?;
         let handle = connection.handles.get_mut(&plan.handle)?;
-        if plan.browses() {
-            handle.browsed_logically = Some(logical);
+        if plan.is_browse() {
+            handle.last_browse_in_logical_order = Some(logical);
         }
-        let previous = handle.progress(plan.browses()).copied();
+        let previous = handle.progress(plan.is_browse()).copied();
         let index = &self.directory.local(plan.queue)?.index;
         if previous.is_none() && !logical && !found.entry.flags.contains(Flags::GROUPED) {
             // Fast path for handles that have not encountered a group, which is the usual case.
             return None;
         }
-        let last = index.member(found.rest.last().map_or(found.key, |(key, _)| *key));
+        let last = index.member(found.remaining_segments.last().map_or(found.key, |(key, _)| *key));
         let next_offset = last.map_or(0, |(position, member)| index.next_offset(position, member));
-        let after = GroupProgress::after(previous.as_ref(), found.key, last, next_offset, in_unit, logical);
+        let after =
+            GroupProgress::from_last_get(previous.as_ref(), found.key, last, next_offset, in_unit, logical);
         if in_unit {
             connection.save_group_state(plan.handle);
         }
         let handle = connection.handles.get_mut(&plan.handle)?;
-        *handle.progress_mut(plan.browses()) = Some(Box::new(after));
+        *handle.progress_mut(plan.is_browse()) = Some(Box::new(after));
         if logical { None } else { previous.and_then(|previous| previous.incomplete_warning()) }
     }
 
@@ -343,15 +344,15 @@ impl QueueManager {
     fn rewind_cursor(&mut self, conn: ConnId, plan: &GetPlan) {
         let handle = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle));
         if let Some(handle) = handle {
-            (handle.cursor, handle.browse_progress, handle.browsed_logically) = (None, None, None);
+            (handle.cursor, handle.browse_progress, handle.last_browse_in_logical_order) = (None, None, None);
         }
     }
 
     /// Updates the cursor, marks and lock after a browse.
     fn record_browse(&mut self, now: Now, conn: ConnId, plan: &GetPlan, found: &FoundMessage) {
         let handle_id = (conn, plan.handle);
-        if plan.has(GetOptions::LOCK) {
-            self.lock_browsed(handle_id, plan.queue, found.all().collect());
+        if plan.has_option(GetOptions::LOCK) {
+            self.lock_browsed(handle_id, plan.queue, found.keyed_entries().collect());
         }
         let deadline = self.mark_deadline(now);
         let Some(handle) = self.connections.get_mut(&conn).and_then(|c| c.handles.get_mut(&plan.handle))
@@ -363,16 +364,16 @@ impl QueueManager {
         handle.cursor = Some(found.key);
         let co_op = handle.options.contains(OpenOptions::CO_OP);
         let Some(local) = self.directory.local_mut(plan.queue) else { return };
-        if plan.has(GetOptions::UNMARK_BROWSE_HANDLE) {
+        if plan.has_option(GetOptions::UNMARK_BROWSE_HANDLE) {
             local.marks.unmark(MarkScope::Handle(handle_id), found.key);
         }
-        if plan.has(GetOptions::UNMARK_BROWSE_CO_OP) && co_op {
+        if plan.has_option(GetOptions::UNMARK_BROWSE_CO_OP) && co_op {
             local.marks.unmark(MarkScope::CoOp, found.key);
         }
-        if plan.has(GetOptions::MARK_BROWSE_HANDLE) {
+        if plan.has_option(GetOptions::MARK_BROWSE_HANDLE) {
             local.marks.mark(MarkScope::Handle(handle_id), found.key, handle_id, None);
         }
-        if plan.has(GetOptions::MARK_BROWSE_CO_OP) {
+        if plan.has_option(GetOptions::MARK_BROWSE_CO_OP) {
             local.marks.mark(MarkScope::CoOp, found.key, handle_id, deadline);
         }
         self.update_mark_timer(plan.queue);
@@ -381,8 +382,8 @@ impl QueueManager {
     /// Moves messages from their queue to the held table, and returns their ids.
     fn hold_message(&mut self, now: Now, queue: u64, found: &FoundMessage) -> Vec<Id> {
         let Some(local) = self.directory.local_mut(queue) else { return Vec::new() };
-        let mut ids = Vec::with_capacity(1 + found.rest.len());
-        for (key, _) in found.all() {
+        let mut ids = Vec::with_capacity(1 + found.remaining_segments.len());
+        for (key, _) in found.keyed_entries() {
             let Some(entry) = local.remove(key) else { continue };
             local.uncommitted_gets += 1;
             ids.push(self.held.add(HeldMessage { queue, key, entry }));
@@ -402,15 +403,15 @@ impl QueueManager {
     ) -> Option<Position> {
         let local = self.directory.local_mut(queue)?;
         let mut commit = Commit::default();
-        for (key, entry) in found.all() {
+        for (key, entry) in found.keyed_entries() {
             local.remove(key);
             delete_message(&entry, &mut commit);
-            self.specials.remove(&entry);
+            self.extra_attributes.remove(&entry);
         }
         batch.commit(commit);
         let survives = found.entries().any(Entry::survives_restart);
         if survives {
-            local.changed = batch.position();
+            local.last_change_position = batch.position();
         }
         self.monitor_gets(now, queue, found.entries().map(|entry| entry.id));
         survives.then(|| batch.position())

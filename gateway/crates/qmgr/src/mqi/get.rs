@@ -16,7 +16,8 @@ use crate::mqi::connection::{Route, Target};
 use crate::mqi::marks::MarkScope;
 use crate::mqi::scan::SearchResult;
 use crate::mqi::verb::{
-    CallExtras, CallId, ConnId, Effect, GetRequest, GetResult, IdCheck, NoMessage, Now, ReadFirst, Reply,
+    CallExtras, CallId, ConnId, Effect, GetRequest, GetResult, IdCheck, NoMessage, Now, RecordReadRequest,
+    Reply,
 };
 use crate::mqi::waiting::Waiter;
 use crate::queue::index::{Key, MatchCriteria};
@@ -39,12 +40,12 @@ pub(crate) struct GetPlan {
     /// The MsgId and CorrelId hashes that the next message in logical order must have (2247).
     pub(crate) required_hashes: [Option<u64>; 2],
     /// Only messages after this key match.
-    pub(crate) after: Option<Key>,
+    pub(crate) start_after: Option<Key>,
     /// The browse mark scopes to skip. A message that is marked in any of them does not match.
-    pub(crate) unmarked_for: Vec<MarkScope>,
+    pub(crate) skip_mark_scopes: Vec<MarkScope>,
     /// The newest message that must be examined before the get can finish. Set only if the handle's selector
     /// applies.
-    pub(crate) horizon: Option<Id>,
+    pub(crate) max_scan_id: Option<Id>,
     /// The number shared by the gets that a message listener issues together. See [`CallExtras`].
     pub(crate) listener_round: Option<u64>,
     pub(crate) read_ahead: bool,
@@ -63,11 +64,11 @@ pub(crate) enum GetAction {
 }
 
 impl GetAction {
-    pub(crate) fn browses(self) -> bool {
+    pub(crate) fn is_browse(self) -> bool {
         matches!(self, Self::BrowseFirst | Self::BrowseNext | Self::BrowseUnderCursor)
     }
 
-    pub(crate) fn under_cursor(self) -> bool {
+    pub(crate) fn is_under_cursor(self) -> bool {
         matches!(self, Self::TakeUnderCursor | Self::BrowseUnderCursor)
     }
 }
@@ -91,28 +92,28 @@ impl SyncpointMode {
 }
 
 impl GetPlan {
-    pub(crate) fn browses(&self) -> bool {
-        self.action.browses()
+    pub(crate) fn is_browse(&self) -> bool {
+        self.action.is_browse()
     }
 
-    pub(crate) fn has(&self, option: GetOptions) -> bool {
+    pub(crate) fn has_option(&self, option: GetOptions) -> bool {
         self.gmo.options.contains(option)
     }
 
     /// Returns whether the get needs the message exclusively, because it removes or locks it.
     pub(crate) fn is_exclusive(&self) -> bool {
-        !self.browses() || self.has(GetOptions::LOCK)
+        !self.is_browse() || self.has_option(GetOptions::LOCK)
     }
 
     /// Returns whether the get must search the queue when a message arrives, because its match may be a
     /// different message.
     pub(crate) fn needs_search(&self) -> bool {
-        !self.criteria.match_key().1 || !self.unmarked_for.is_empty() || self.horizon.is_some()
+        !self.criteria.match_key().1 || !self.skip_mark_scopes.is_empty() || self.max_scan_id.is_some()
     }
 
     /// Returns whether the get waits if no message is available.
-    pub(crate) fn waits(&self) -> bool {
-        self.has(GetOptions::WAIT) && self.gmo.wait_interval != 0 && !self.action.under_cursor()
+    pub(crate) fn should_wait(&self) -> bool {
+        self.has_option(GetOptions::WAIT) && self.gmo.wait_interval != 0 && !self.action.is_under_cursor()
     }
 }
 
@@ -124,7 +125,7 @@ pub(crate) enum Outcome {
     },
     /// The message's record must be read before the get can complete.
     Read {
-        first: Box<ReadFirst>,
+        first: Box<RecordReadRequest>,
         after_durable: Option<Position>,
     },
     Nothing,
@@ -152,7 +153,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) -> Result<Option<Response>, Reason> {
         let mut plan = self.plan_get(conn, request)?;
-        plan.after = plan.after.max(after);
+        plan.start_after = plan.start_after.max(after);
         (plan.listener_round, plan.read_ahead) = (extras.listener_round, extras.read_ahead);
         if plan.action == GetAction::Unlock {
             let locked = self.unlock_browsed(now, (conn, plan.handle), batch, out);
@@ -180,31 +181,37 @@ impl QueueManager {
             })))));
         }
         self.expire_queue_marks(now, plan.queue, batch, out);
-        let locked = self.reveal_locked(now, conn, &plan);
+        let locked = self.reindex_locked_messages(now, conn, &plan);
         let outcome = self.try_get(now, conn, call, &plan, batch);
         if !locked.is_empty() {
             self.relock_or_release(now, conn, &plan, locked, &outcome, batch, out);
         }
         if matches!(outcome, Outcome::Got { .. } | Outcome::Read { .. }) {
-            self.end_round(conn, &plan, out);
+            self.cancel_other_listener_gets(conn, &plan, out);
         }
         let needs_scan = matches!(outcome, Outcome::NeedsScan);
         match outcome {
             Outcome::Got { got, after_durable } => {
                 if plan.gmo.options.intersects(options::UNMARK) {
-                    self.offer_unmarked(now, plan.queue, vec![decode_token(got.token).1], batch, out);
+                    self.dispatch_unmarked_messages(
+                        now,
+                        plan.queue,
+                        vec![decode_token(got.token).1],
+                        batch,
+                        out,
+                    );
                 }
-                return Ok(Some(Response::after(after_durable, Reply::Got(got))));
+                return Ok(Some(Response::deferred(after_durable, Reply::Got(got))));
             }
             Outcome::Read { first, after_durable } => {
-                return Ok(Some(Response::after(after_durable, Reply::ReadFirst(first))));
+                return Ok(Some(Response::deferred(after_durable, Reply::ReadFirst(first))));
             }
             Outcome::Failed(reason) => return Err(reason),
             Outcome::Nothing | Outcome::NeedsScan => {}
         }
-        let under_cursor = plan.action.under_cursor();
-        if plan.waits() || needs_scan {
-            let ms = u64::try_from(plan.gmo.wait_interval).ok().filter(|_| plan.waits());
+        let under_cursor = plan.action.is_under_cursor();
+        if plan.should_wait() || needs_scan {
+            let ms = u64::try_from(plan.gmo.wait_interval).ok().filter(|_| plan.should_wait());
             let deadline = ms.and_then(|ms| now.instant.checked_add(Duration::from_millis(ms)));
             self.add_waiter(Waiter { conn, call, plan, deadline }, needs_scan);
             return Ok(None);
@@ -220,7 +227,7 @@ impl QueueManager {
         let action = options::parse_action(gmo)?;
         let Target::Queue(route) = &handle.target else { return Err(Reason::NOT_OPEN_FOR_INPUT) };
         let browse_open = handle.options.contains(OpenOptions::BROWSE);
-        if (action.browses() || action == GetAction::TakeUnderCursor) && !browse_open {
+        if (action.is_browse() || action == GetAction::TakeUnderCursor) && !browse_open {
             return Err(Reason::NOT_OPEN_FOR_BROWSE);
         }
         if matches!(action, GetAction::Take | GetAction::TakeUnderCursor) && handle.input.is_none() {
@@ -245,36 +252,37 @@ impl QueueManager {
             _ => SyncpointMode::No,
         };
         let (mut criteria, id_check) = self.match_criteria(route.local_queue, request, matching);
-        let (mut required_hashes, mut after) = ([None; 2], None);
+        let (mut required_hashes, mut start_after) = ([None; 2], None);
         if action == GetAction::BrowseNext {
-            after = handle.cursor;
+            start_after = handle.cursor;
             let logical = gmo.options.contains(GetOptions::LOGICAL_ORDER);
-            if handle.browsed_logically.is_some_and(|before| before != logical) {
+            if handle.last_browse_in_logical_order.is_some_and(|before| before != logical) {
                 return Err(reason::INCONSISTENT_BROWSE);
             }
         }
-        if action.under_cursor() {
+        if action.is_under_cursor() {
             criteria = MatchCriteria::default();
         } else if gmo.options.contains(GetOptions::LOGICAL_ORDER) {
             let order = logical::apply_order(handle, action, request, matching, criteria)?;
-            (criteria, required_hashes, after) = (order.criteria, order.required_hashes, order.after);
+            (criteria, required_hashes, start_after) =
+                (order.criteria, order.required_hashes, order.start_after);
         } else {
             criteria.ready = logical::required_readiness(gmo.options);
         }
-        let selections = self.directory.local(route.local_queue).map(|local| &local.selections);
+        let selections = self.directory.local(route.local_queue).map(|local| &local.selector_caches);
         let selection =
-            selections.and_then(|all| all.get(&(conn, request.handle))).filter(|_| !action.under_cursor());
+            selections.and_then(|all| all.get(&(conn, request.handle))).filter(|_| !action.is_under_cursor());
         if let Some(MatchCriteria { msg_id, correl_id, .. }) = selection.map(|selection| selection.ids) {
             for (wanted, required) in [(&mut criteria.msg_id, msg_id), (&mut criteria.correl_id, correl_id)] {
                 if required.is_some_and(|required| *wanted.get_or_insert(required) != required) {
-                    criteria.at = Some(UNMATCHABLE_KEY);
+                    criteria.token_key = Some(UNMATCHABLE_KEY);
                 }
             }
         }
-        let mut unmarked_for = Vec::new();
+        let mut skip_mark_scopes = Vec::new();
         if gmo.options.contains(GetOptions::UNMARKED_BROWSE_MSG) {
-            unmarked_for.push(MarkScope::Handle((conn, request.handle)));
-            unmarked_for.extend(co_op.then_some(MarkScope::CoOp));
+            skip_mark_scopes.push(MarkScope::Handle((conn, request.handle)));
+            skip_mark_scopes.extend(co_op.then_some(MarkScope::CoOp));
         }
         Ok(GetPlan {
             handle: request.handle,
@@ -287,11 +295,11 @@ impl QueueManager {
             md_version: request.md_version,
             gmo: gmo.clone(),
             // Ids are not matched for the message under the cursor.
-            id_check: id_check.filter(|_| !action.under_cursor()),
+            id_check: id_check.filter(|_| !action.is_under_cursor()),
             required_hashes,
-            after,
-            unmarked_for,
-            horizon: selection.map(|_| self.highest_id),
+            start_after,
+            skip_mark_scopes,
+            max_scan_id: selection.map(|_| self.highest_id),
             listener_round: None,
             read_ahead: false,
         })
@@ -316,7 +324,7 @@ impl QueueManager {
         let msg_id = Some(request.msg_id).filter(|id| is_set(MatchOptions::MSG_ID) && !id.is_none());
         let correl_id = Some(request.correl_id).filter(|id| is_set(MatchOptions::CORREL_ID) && !id.is_none());
         let criteria = MatchCriteria {
-            at: is_set(MatchOptions::MSG_TOKEN).then(|| match decode_token(request.gmo.msg_token) {
+            token_key: is_set(MatchOptions::MSG_TOKEN).then(|| match decode_token(request.gmo.msg_token) {
                 (number, key) if number == queue => key,
                 _ => UNMATCHABLE_KEY,
             }),
@@ -343,20 +351,20 @@ impl QueueManager {
         plan: &GetPlan,
         batch: &mut Batch,
     ) -> Outcome {
-        let cursor = match plan.action.under_cursor() {
+        let cursor = match plan.action.is_under_cursor() {
             true => self.connections.get(&conn).and_then(|c| c.handles.get(&plan.handle)?.cursor),
             false => None,
         };
-        let criteria = MatchCriteria { at: cursor.or(plan.criteria.at), ..plan.criteria };
-        let own_puts = self.show_own_puts(now, conn, plan, &criteria);
+        let criteria = MatchCriteria { token_key: cursor.or(plan.criteria.token_key), ..plan.criteria };
+        let own_puts = self.expose_uncommitted_puts(now, conn, plan, &criteria);
         let Some(local) = self.directory.local_mut(plan.queue) else {
             return Outcome::Failed(Reason::Q_DELETED);
         };
         let mut expired = Vec::new();
-        let found = match (plan.action.under_cursor(), cursor) {
+        let found = match (plan.action.is_under_cursor(), cursor) {
             (true, None) => SearchResult::Nothing,
             (true, Some(_)) => {
-                let found = local.find(&criteria, &plan.unmarked_for, None, now.wall_ms, &mut expired);
+                let found = local.find(&criteria, &plan.skip_mark_scopes, None, now.wall_ms, &mut expired);
                 found.map_or(SearchResult::Nothing, SearchResult::Found)
             }
             _ => local.select((conn, plan.handle), plan, now.wall_ms, &mut expired),
@@ -370,13 +378,14 @@ impl QueueManager {
                 Outcome::NeedsScan
             }
         };
-        self.hide_own_puts(own_puts);
+        self.hide_uncommitted_puts(own_puts);
         outcome
     }
 
     pub(crate) fn no_message_response(&self, plan: GetPlan, reason: Reason) -> Response {
-        let changed = self.directory.local(plan.queue).map_or(Position::default(), |local| local.changed);
-        Response::after(
+        let changed =
+            self.directory.local(plan.queue).map_or(Position::default(), |local| local.last_change_position);
+        Response::deferred(
             position_to_await(changed),
             Reply::NotGot(Box::new(NoMessage { reason, gmo: plan.gmo })),
         )

@@ -40,12 +40,12 @@ impl QueueManager {
         }
         let ((definition, local), position) = match &handle.target {
             Target::QueueManager => {
-                ((&self.own_definition, None), position_to_await(self.own_definition_position))
+                ((&self.qmgr_definition, None), position_to_await(self.qmgr_definition_position))
             }
             Target::Other(namespace, name) => {
                 let definition =
                     self.other_definitions.get(&(*namespace, *name)).ok_or(Reason::OBJECT_CHANGED)?;
-                ((definition, None), position_to_await(self.own_definition_position))
+                ((definition, None), position_to_await(self.qmgr_definition_position))
             }
             Target::Queue(route) => {
                 route.check(&self.directory)?;
@@ -59,7 +59,7 @@ impl QueueManager {
         let (mut for_other_type, mut too_few, mut too_short) = (false, false, false);
         for selector in selectors {
             let value = match self.selector_value(definition, local, *selector)? {
-                SelectorValue::NotForType(length) => {
+                SelectorValue::NotApplicable(length) => {
                     for_other_type = true;
                     match length {
                         None => SelectorValue::Integer(NOT_APPLICABLE),
@@ -78,7 +78,7 @@ impl QueueManager {
                     characters.put_slice(&value);
                 }
                 SelectorValue::Integer(_) => too_few = true,
-                SelectorValue::Characters(_) | SelectorValue::NotForType(_) => too_short = true,
+                SelectorValue::Characters(_) | SelectorValue::NotApplicable(_) => too_short = true,
             }
         }
         let (cc, reason) = match (for_other_type, too_few, too_short) {
@@ -88,7 +88,7 @@ impl QueueManager {
             _ => (CompCode::OK, Reason::NONE),
         };
         let inquired = InquireResult { cc, reason, integers, characters: characters.freeze() };
-        Ok(Response::after(position, Reply::Inquired(Box::new(inquired))))
+        Ok(Response::deferred(position, Reply::Inquired(Box::new(inquired))))
     }
 
     fn selector_value(
@@ -142,13 +142,13 @@ impl QueueManager {
             others.filter_map(|other| row_by_selector(*other, selector).map(|row| (*other, row))).next();
         let (other, row) = row.ok_or(Reason::SELECTOR_ERROR)?;
         if selector < FIRST_CHARACTER_SELECTOR {
-            return Ok(SelectorValue::NotForType(None));
+            return Ok(SelectorValue::NotApplicable(None));
         }
         let value = Attributes::defaults(other).get(row.attribute()).cloned();
         let length = value
             .and_then(|value| row.characters(&value))
             .map_or(ObjectName::BLANK.0.as_bytes().len(), |c| c.len());
-        Ok(SelectorValue::NotForType(Some(length)))
+        Ok(SelectorValue::NotApplicable(Some(length)))
     }
 
     /// Returns the value of an attribute, for MQINQ and DISPLAY.
@@ -206,5 +206,5 @@ enum SelectorValue {
     Integer(i32),
     Characters(Vec<u8>),
     /// The attribute does not apply to this type of queue. Holds the length if it is a character attribute.
-    NotForType(Option<usize>),
+    NotApplicable(Option<usize>),
 }

@@ -36,7 +36,7 @@ pub(crate) struct Marks {
 struct MarkSet {
     marked: BTreeMap<Key, Mark>,
     /// The high-water mark. All messages up to this key are marked, except those in `unmarked`.
-    up_to: Option<Key>,
+    high_water_mark: Option<Key>,
     /// Keys up to `up_to` whose messages are unmarked or have been removed.
     unmarked: BTreeSet<Key>,
 }
@@ -82,7 +82,7 @@ impl Marks {
         if let Some(expires_at) = mark.expires_at {
             self.by_time.remove(&(expires_at, key));
         }
-        if set.up_to.is_some_and(|up_to| key <= up_to) {
+        if set.high_water_mark.is_some_and(|up_to| key <= up_to) {
             set.unmarked.insert(key);
         }
         if set.marked.is_empty() {
@@ -94,7 +94,7 @@ impl Marks {
     /// Records that a message was inserted at `key`.
     pub(crate) fn on_insert(&mut self, key: Key) {
         for set in self.sets.values_mut() {
-            if set.up_to.is_some_and(|up_to| key <= up_to) && !set.marked.contains_key(&key) {
+            if set.high_water_mark.is_some_and(|up_to| key <= up_to) && !set.marked.contains_key(&key) {
                 set.unmarked.insert(key);
             }
         }
@@ -159,18 +159,18 @@ impl MarkSet {
     /// Returns the key after which to search for the next unmarked message. The message at `key` must be
     /// marked.
     fn resume_key(&mut self, index: &Index, key: Key) -> Key {
-        match self.up_to {
+        match self.high_water_mark {
             Some(up_to) if key <= up_to => {
                 let next_unmarked = self.unmarked.range((Excluded(key), Unbounded)).next();
                 next_unmarked
-                    .and_then(|next_unmarked| next_unmarked.before())
+                    .and_then(|next_unmarked| next_unmarked.predecessor())
                     .map_or(up_to, |next_unmarked| next_unmarked.min(up_to))
                     .max(key)
             }
             up_to => {
                 let next = index.iter_after(up_to).next().map(|(next, _)| next);
                 if next == Some(key) {
-                    self.up_to = Some(key);
+                    self.high_water_mark = Some(key);
                 }
                 key
             }

@@ -18,7 +18,7 @@ use crate::queue::owner_id;
 
 /// A retrieved message whose ids differ from those requested.
 #[derive(Debug, Clone)]
-pub struct Mismatch {
+pub struct IdMismatch {
     /// The reply that named the message. It must not be sent to the client.
     pub got: GetResult,
     /// The envelope and body that were read.
@@ -35,15 +35,15 @@ impl QueueManager {
         now: Now,
         conn: ConnId,
         call: CallId,
-        mismatch: Mismatch,
+        mismatch: IdMismatch,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        let Mismatch { got, record: (envelope, body), request } = mismatch;
+        let IdMismatch { got, record: (envelope, body), request } = mismatch;
         let (_, key) = decode_token(got.token);
         let ids = std::iter::once(got.id).chain(got.parts.iter().map(|part| part.id)).collect();
         if got.taken && !self.undo_gets(now, conn, ids, batch, out) {
-            self.store_again(now, &got, envelope, body, batch, out);
+            self.rewrite_deleted_message(now, &got, envelope, body, batch, out);
         }
         let get = GetCall { conn, call, request: &request, extras: &CallExtras::default() };
         let response = match self.get(now, get, Some(key), batch, out) {
@@ -90,7 +90,7 @@ impl QueueManager {
         true
     }
 
-    fn store_again(
+    fn rewrite_deleted_message(
         &mut self,
         now: Now,
         got: &GetResult,
@@ -113,7 +113,7 @@ impl QueueManager {
         let expiry_ms = crate::queue::expiry_ms(now, got.expiry);
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         // The extra attributes are committed together with the message, as in the original put.
-        let unit = got.special.is_some().then(|| batch.new_unit());
+        let unit = got.extra_attributes.is_some().then(|| batch.new_unit());
         let stored = batch.message(NewMessage {
             unit,
             owner: owner_id(queue),
@@ -132,10 +132,10 @@ impl QueueManager {
         if persistent && backouts > 0 {
             commit.set(crate::object::key::backouts(stored.id), backouts.to_le_bytes().to_vec());
         }
-        let flags = got.special.as_ref().map_or(Flags::default(), |special| special.flags());
-        if let Some(special) = got.special.as_deref() {
-            commit.set(crate::object::key::special(stored.id), special.encode());
-            self.specials.add(stored.id, *special);
+        let flags = got.extra_attributes.as_ref().map_or(Flags::default(), |special| special.flags());
+        if let Some(special) = got.extra_attributes.as_deref() {
+            commit.set(crate::object::key::extra_attributes(stored.id), special.encode());
+            self.extra_attributes.add(stored.id, *special);
         }
         batch.commit(commit);
         let flags = flags.with(Flags::PERSISTENT, persistent);
@@ -143,7 +143,7 @@ impl QueueManager {
             id: stored.id,
             expiry_ms,
             tags,
-            place: stored.place,
+            location: stored.place,
             body_length: length,
             batch: u32::try_from(batch.position().batch).unwrap_or(Entry::BATCH_OVERFLOW),
             backouts,
@@ -151,9 +151,9 @@ impl QueueManager {
             flags,
         };
         if let Some(local) = self.directory.local_mut(queue) {
-            local.changed = batch.position();
+            local.last_change_position = batch.position();
         }
         let enqueued = self.enqueue(now, HeldMessage { queue, key, entry }).into_iter().collect();
-        self.offer(now, enqueued, batch, out);
+        self.dispatch_to_waiters(now, enqueued, batch, out);
     }
 }

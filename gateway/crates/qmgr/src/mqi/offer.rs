@@ -13,18 +13,19 @@ use crate::queue::index::{Entry, Key};
 
 impl QueueManager {
     pub(crate) fn add_waiter(&mut self, waiter: Waiter, needs_scan: bool) {
-        self.next_turn += 1;
-        let (turn, queue, conn, deadline) = (self.next_turn, waiter.plan.queue, waiter.conn, waiter.deadline);
+        self.next_waiter_seq += 1;
+        let (turn, queue, conn, deadline) =
+            (self.next_waiter_seq, waiter.plan.queue, waiter.conn, waiter.deadline);
         let Some(local) = self.directory.local_mut(queue) else { return };
         local.waiting.add(turn, waiter);
         if needs_scan {
-            local.waiting.mark_scanning(turn);
+            local.waiting.mark_awaiting_scan(turn);
         }
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, queue, turn));
         }
         if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.waits.insert((queue, turn));
+            connection.waiting_gets.insert((queue, turn));
         }
     }
 
@@ -42,20 +43,20 @@ impl QueueManager {
         for HeldMessage { queue, key, mut entry } in puts {
             self.triggers.resolve(entry.id, true);
             let Some(local) = self.directory.local_mut(queue) else {
-                self.specials.remove(&entry);
+                self.extra_attributes.remove(&entry);
                 continue;
             };
             local.uncommitted_puts.decrement(entry.priority);
             if let Some(position) = position {
-                local.changed = position;
+                local.last_change_position = position;
                 entry.batch = u32::try_from(position.batch).unwrap_or(Entry::BATCH_OVERFLOW);
             }
-            match self.specials.pending_due_time(&entry, now) {
+            match self.extra_attributes.pending_due_time(&entry, now) {
                 Some(due_ms) => self.delay(now, HeldMessage { queue, key, entry }, due_ms),
                 None => enqueued.extend(self.enqueue(now, HeldMessage { queue, key, entry })),
             }
         }
-        self.offer(now, enqueued, batch, out);
+        self.dispatch_to_waiters(now, enqueued, batch, out);
     }
 
     /// Inserts a message into its queue's index. Returns its queue and key, or `None` if the message has
@@ -66,7 +67,7 @@ impl QueueManager {
         // The queue's delivery sequence (MSGDLVSQ) may have been altered since the key was computed.
         let key = object.key(entry.priority, key.order);
         let local = object.local.as_deref_mut()?;
-        local.insert(key, entry, &self.specials);
+        local.insert(key, entry, &self.extra_attributes);
         if entry.is_expired(now.wall_ms) {
             self.expired.expire(queue, local, &[key]);
             return None;
@@ -76,7 +77,7 @@ impl QueueManager {
     }
 
     /// Offers newly inserted messages to waiting gets.
-    pub(crate) fn offer(
+    pub(crate) fn dispatch_to_waiters(
         &mut self,
         now: Now,
         mut enqueued: Vec<(u64, Key)>,
@@ -85,11 +86,11 @@ impl QueueManager {
     ) {
         enqueued.sort_unstable();
         for (queue, key) in enqueued {
-            self.offer_one(now, queue, key, batch, out);
+            self.dispatch_message(now, queue, key, batch, out);
             if self.is_watched(queue)
                 && self.directory.local(queue).is_some_and(|local| local.index.get(key).is_some())
             {
-                self.arrived.insert(queue);
+                self.queues_with_arrivals.insert(queue);
             }
         }
     }
@@ -98,12 +99,12 @@ impl QueueManager {
         let object = self.directory.get(queue);
         object.is_some_and(|object| {
             self.watched.contains(&object.definition.queue_name())
-                || self.drained.contains(object)
+                || self.drain_set.contains(object)
                 || self.channels.queue_readers.contains_key(&queue)
         })
     }
 
-    fn offer_one(&mut self, now: Now, queue: u64, key: Key, batch: &mut Batch, out: &mut Vec<Effect>) {
+    fn dispatch_message(&mut self, now: Now, queue: u64, key: Key, batch: &mut Batch, out: &mut Vec<Effect>) {
         let Some(local) = self.directory.local(queue).filter(|local| !local.waiting.is_empty()) else {
             return;
         };
@@ -150,19 +151,19 @@ impl QueueManager {
         };
         let (conn, call, plan) = (waiter.conn, waiter.call, waiter.plan.clone());
         let outcome = match key {
-            Some(key) if plan.after.is_some_and(|after| key <= after) => Outcome::Nothing,
+            Some(key) if plan.start_after.is_some_and(|after| key <= after) => Outcome::Nothing,
             Some(key) => self.deliver_message(now, conn, call, &plan, key, batch),
             None => self.try_get(now, conn, call, &plan, batch),
         };
         let (after_durable, reply) = match outcome {
             // The get was waiting only for a selector scan.
-            Outcome::Nothing if !plan.waits() => {
-                return self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
+            Outcome::Nothing if !plan.should_wait() => {
+                return self.fail_waiting_get(queue, turn, Reason::NO_MSG_AVAILABLE, out);
             }
             Outcome::Nothing => return,
             Outcome::NeedsScan => {
                 if let Some(local) = self.directory.local_mut(queue) {
-                    local.waiting.mark_scanning(turn);
+                    local.waiting.mark_awaiting_scan(turn);
                 }
                 return;
             }
@@ -170,25 +171,25 @@ impl QueueManager {
             Outcome::Read { first, after_durable } => (after_durable, Reply::ReadFirst(first)),
             Outcome::Failed(reason) => (None, failure_reply(reason)),
         };
-        self.remove_wait(queue, turn);
+        self.remove_waiter(queue, turn);
         if !matches!(reply, Reply::Plain { .. }) {
-            self.end_round(conn, &plan, out);
+            self.cancel_other_listener_gets(conn, &plan, out);
         }
         out.push(Effect::Answer { conn, call, needs: after_durable, reply });
     }
 
     /// Cancels the other gets that a message listener issued together, after one of them has received a
     /// message.
-    pub(crate) fn end_round(&mut self, conn: ConnId, plan: &GetPlan, out: &mut Vec<Effect>) {
+    pub(crate) fn cancel_other_listener_gets(&mut self, conn: ConnId, plan: &GetPlan, out: &mut Vec<Effect>) {
         if let Some((connection, round)) = self.connections.get_mut(&conn).zip(plan.listener_round) {
             connection.listener_round = round.saturating_add(1);
-            self.cancel_waits(conn, |waiter| waiter.plan.listener_round.is_some(), out);
+            self.cancel_waiting_gets(conn, |waiter| waiter.plan.listener_round.is_some(), out);
         }
     }
 
     /// Cancels a get with reason 2107 if it is still waiting.
     pub fn cancel_get(&mut self, conn: ConnId, call: CallId, out: &mut Vec<Effect>) {
-        self.cancel_waits(conn, |waiter| waiter.call == call, out);
+        self.cancel_waiting_gets(conn, |waiter| waiter.call == call, out);
     }
 
     /// Cancels the waiting gets of connection `target` with reason 2107. Connection ids are easy to guess, so
@@ -196,15 +197,20 @@ impl QueueManager {
     pub fn interrupt(&mut self, by: ConnId, target: ConnId, out: &mut Vec<Effect>) {
         let user = |conn| self.connections.get(&conn).map(|connection| connection.user);
         if user(by) == user(target) {
-            self.cancel_waits(target, |_| true, out);
+            self.cancel_waiting_gets(target, |_| true, out);
         }
     }
 
-    fn cancel_waits(&mut self, conn: ConnId, predicate: impl Fn(&Waiter) -> bool, out: &mut Vec<Effect>) {
-        let waits = self.connections.get(&conn).map(|connection| connection.waits.clone());
+    fn cancel_waiting_gets(
+        &mut self,
+        conn: ConnId,
+        predicate: impl Fn(&Waiter) -> bool,
+        out: &mut Vec<Effect>,
+    ) {
+        let waits = self.connections.get(&conn).map(|connection| connection.waiting_gets.clone());
         for (queue, turn) in waits.into_iter().flatten() {
             if self.directory.local(queue).and_then(|local| local.waiting.get(turn)).is_some_and(&predicate)
-                && let Some(Waiter { call, plan, .. }) = self.remove_wait(queue, turn)
+                && let Some(Waiter { call, plan, .. }) = self.remove_waiter(queue, turn)
             {
                 let reply =
                     Reply::NotGot(Box::new(NoMessage { reason: Reason::XWAIT_CANCELED, gmo: plan.gmo }));
@@ -219,24 +225,24 @@ impl QueueManager {
         let newest = self.highest_id;
         if !self.directory.local_mut(queue).is_some_and(|local| local.waiting.expire_after_scan(turn, newest))
         {
-            self.end_wait(queue, turn, Reason::NO_MSG_AVAILABLE, out);
+            self.fail_waiting_get(queue, turn, Reason::NO_MSG_AVAILABLE, out);
         }
     }
 
-    fn remove_wait(&mut self, queue: u64, turn: Turn) -> Option<Waiter> {
+    fn remove_waiter(&mut self, queue: u64, turn: Turn) -> Option<Waiter> {
         let waiter = self.directory.local_mut(queue)?.waiting.remove(turn)?;
         if let Some(deadline) = waiter.deadline {
             self.deadlines.remove(&(deadline, queue, turn));
         }
         if let Some(connection) = self.connections.get_mut(&waiter.conn) {
-            connection.waits.remove(&(queue, turn));
+            connection.waiting_gets.remove(&(queue, turn));
         }
         Some(waiter)
     }
 
     /// Fails a waiting get with `reason`.
-    pub(crate) fn end_wait(&mut self, queue: u64, turn: Turn, reason: Reason, out: &mut Vec<Effect>) {
-        let Some(waiter) = self.remove_wait(queue, turn) else { return };
+    pub(crate) fn fail_waiting_get(&mut self, queue: u64, turn: Turn, reason: Reason, out: &mut Vec<Effect>) {
+        let Some(waiter) = self.remove_waiter(queue, turn) else { return };
         let Waiter { conn, call, plan, .. } = waiter;
         self.count(conn, Some(queue), |traffic| traffic.gets.fail());
         let response = self.no_message_response(plan, reason);
@@ -244,25 +250,25 @@ impl QueueManager {
     }
 
     /// Fails all waiting gets on a queue with `reason`.
-    pub(crate) fn end_waits_on(&mut self, queue: u64, reason: Reason, out: &mut Vec<Effect>) {
+    pub(crate) fn fail_waiting_gets_on_queue(&mut self, queue: u64, reason: Reason, out: &mut Vec<Effect>) {
         let Some(local) = self.directory.local(queue) else { return };
         for turn in local.waiting.iter().map(|(turn, _)| turn).collect::<Vec<_>>() {
-            self.end_wait(queue, turn, reason, out);
+            self.fail_waiting_get(queue, turn, reason, out);
         }
     }
 
     /// Fails all waiting gets whose handle's route satisfies `predicate`.
-    pub(crate) fn end_waits_by_route(
+    pub(crate) fn fail_waiting_gets_by_route(
         &mut self,
         predicate: impl Fn(&Route) -> bool,
         reason: Reason,
         out: &mut Vec<Effect>,
     ) {
-        self.end_waits_where(|_, route| predicate(route), reason, out);
+        self.fail_waiting_gets_if(|_, route| predicate(route), reason, out);
     }
 
     /// Fails all waiting gets for which `predicate` returns `true`.
-    pub(crate) fn end_waits_where(
+    pub(crate) fn fail_waiting_gets_if(
         &mut self,
         predicate: impl Fn(&Waiter, &Route) -> bool,
         reason: Reason,
@@ -283,15 +289,15 @@ impl QueueManager {
         }
         to_fail.sort_unstable();
         for (turn, number) in to_fail {
-            self.end_wait(number, turn, reason, out);
+            self.fail_waiting_get(number, turn, reason, out);
         }
     }
 
     /// Drops a connection's waiting gets without replying to them.
-    pub(crate) fn drop_waits(&mut self, conn: ConnId) {
+    pub(crate) fn drop_waiting_gets(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        for (queue, turn) in connection.waits.clone() {
-            self.remove_wait(queue, turn);
+        for (queue, turn) in connection.waiting_gets.clone() {
+            self.remove_waiter(queue, turn);
         }
     }
 }

@@ -10,18 +10,18 @@ use mq_wire::{
 use mqsc::{Attribute, Keyword, Name, Namespace, ObjectKind, row};
 use store::{Batch, Commit, Id};
 
-use crate::authority::{AccessRequest, ObjectType as Protected, is_system, queue_manager_profile};
+use crate::authority::{AccessRequest, ObjectType as Protected, is_system_name, queue_manager_profile};
 use crate::error::reason;
 use crate::manager::{QueueManager, Response, success_reply, written_position};
 use crate::mqi::connection::{Handle, Route, Target};
 use crate::mqi::marks::HandleId;
 use crate::mqi::put::reject_distribution_list;
-use crate::mqi::verb::{ConnId, Effect, Now, OpenRequest, Opened, QueueDefaults, Reply, Rights};
+use crate::mqi::verb::{ConnId, Effect, Now, OpenRequest, OpenResponse, QueueDefaults, Reply, Rights};
 use crate::object::resolve::{DestinationKind, Resolution};
 use crate::object::{Definition, DefinitionType};
 use crate::queue::QueueObject;
 use crate::queue::index::MatchCriteria;
-use crate::queue::selection::Selection;
+use crate::queue::selection::SelectorCache;
 use crate::selector::MessageSelector;
 use crate::trigger::TriggerEvent;
 
@@ -112,16 +112,16 @@ impl QueueManager {
         let selection = selector.filter(|selector| !selector.is_always_true()).map(|selector| {
             let msg_id = selector.required_msg_id().map(|id| self.hash_id(&id.0));
             let correl_id = selector.required_correl_id().map(|id| self.hash_id(&id.0));
-            Selection::new(selector, MatchCriteria { msg_id, correl_id, ..MatchCriteria::default() })
+            SelectorCache::new(selector, MatchCriteria { msg_id, correl_id, ..MatchCriteria::default() })
         });
         let (queue, target) = (route.local_queue, Target::Queue(Arc::new(route)));
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.add_handle(Handle { input, created_queue, ..Handle::new(options, target) });
         if let Some((local, selection)) = self.directory.local_mut(queue).zip(selection) {
-            local.selections.insert((conn, handle), selection);
+            local.selector_caches.insert((conn, handle), selection);
         }
-        let opened = Opened { handle, od, options: effective_options, defaults };
-        Ok(Response::after(after_durable, Reply::Opened(Box::new(opened))))
+        let opened = OpenResponse { handle, od, options: effective_options, defaults };
+        Ok(Response::deferred(after_durable, Reply::Opened(Box::new(opened))))
     }
 
     /// Resolves the names in an object descriptor, then checks permissions and options against the result.
@@ -151,7 +151,7 @@ impl QueueManager {
                 });
             }
         }
-        let found = match self.diverted.filter(|_| options.contains(OpenOptions::PASS_ALL_CONTEXT)) {
+        let found = match self.xmitq_override.filter(|_| options.contains(OpenOptions::PASS_ALL_CONTEXT)) {
             Some(via) => self.resolver().resolve_via(via, od.object_q_mgr_name, name)?,
             None => self.resolver().resolve(od.object_q_mgr_name, name, &mut ())?,
         };
@@ -182,8 +182,8 @@ impl QueueManager {
             // A forged trigger message could make a trigger monitor start any program.
             let is_initiation_queue = destination_kind != DestinationKind::Remote
                 && self.directory.queues_with_init_q(queue).into_iter().next().is_some();
-            if raw || is_initiation_queue || is_system(queue.into()) {
-                return Err(self.refuse_device(rights, queue.into()));
+            if raw || is_initiation_queue || is_system_name(queue.into()) {
+                return Err(self.deny_device_put(rights, queue.into()));
             }
         }
         if destination_kind == DestinationKind::Remote && options.intersects(LOCAL_ONLY) {
@@ -233,7 +233,7 @@ impl QueueManager {
     fn unregister_open(&mut self, handle_id: HandleId, handle: &Handle) {
         let Target::Queue(route) = &handle.target else { return };
         let Some(local) = self.directory.local_mut(route.local_queue) else { return };
-        local.selections.remove(&handle_id);
+        local.selector_caches.remove(&handle_id);
         local.open = local.open.saturating_sub(1);
         if handle.options.contains(OpenOptions::OUTPUT) {
             local.open_output = local.open_output.saturating_sub(1);
@@ -243,7 +243,7 @@ impl QueueManager {
             local.exclusive = local.exclusive && !exclusive;
             if local.open_input == 0 {
                 if exclusive && local.index.len() > 0 && self.is_watched(route.local_queue) {
-                    self.arrived.insert(route.local_queue);
+                    self.queues_with_arrivals.insert(route.local_queue);
                 }
                 self.queue_trigger_event(route.local_queue, TriggerEvent::Closed);
             }
@@ -270,12 +270,12 @@ impl QueueManager {
             (od.resolved_q_name, od.resolved_q_mgr_name) = (ObjectName::BLANK, QMgrName::BLANK);
         }
         let handle = Handle::new(options, Target::QueueManager);
-        let after_durable = crate::queue::position_to_await(self.own_definition_position);
+        let after_durable = crate::queue::position_to_await(self.qmgr_definition_position);
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.add_handle(handle);
-        Ok(Response::after(
+        Ok(Response::deferred(
             after_durable,
-            Reply::Opened(Box::new(Opened { handle, od, options, defaults: None })),
+            Reply::Opened(Box::new(OpenResponse { handle, od, options, defaults: None })),
         ))
     }
 
@@ -309,7 +309,7 @@ impl QueueManager {
         }
         let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.add_handle(Handle::new(options, Target::Other(namespace, name)));
-        Ok(Response::immediate(Reply::Opened(Box::new(Opened { handle, od, options, defaults: None }))))
+        Ok(Response::immediate(Reply::Opened(Box::new(OpenResponse { handle, od, options, defaults: None }))))
     }
 
     fn is_this_q_mgr(&self, q_mgr: QMgrName) -> bool {
@@ -412,7 +412,7 @@ impl QueueManager {
             None => success_reply(),
             Some(reason) => Reply::Plain { cc: CompCode::WARNING, reason },
         };
-        Ok(Response::after(after_durable, reply))
+        Ok(Response::deferred(after_durable, reply))
     }
 
     /// Checks that MQCO_DELETE is allowed for the handle. Fails with 2045 or 2055 otherwise.
@@ -445,10 +445,10 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        for (queue, turn) in connection.waits.clone() {
+        for (queue, turn) in connection.waiting_gets.clone() {
             let waits = self.directory.local(queue).and_then(|local| local.waiting.get(turn));
             if waits.is_some_and(|waiter| waiter.plan.handle == number) {
-                self.end_wait(queue, turn, Reason::HOBJ_ERROR, out);
+                self.fail_waiting_get(queue, turn, Reason::HOBJ_ERROR, out);
             }
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return };
@@ -496,10 +496,10 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        self.end_waits_on(number, Reason::Q_DELETED, out);
+        self.fail_waiting_gets_on_queue(number, Reason::Q_DELETED, out);
         self.move_delayed_to_index(number);
         let Some(object) = self.directory.remove(number) else { return };
-        self.arrived.remove(&number);
+        self.queues_with_arrivals.remove(&number);
         let durable = object.definition.dynamic != DefinitionType::Temporary;
         if durable {
             commit.remove(object.definition.key());

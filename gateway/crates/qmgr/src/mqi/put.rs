@@ -14,10 +14,12 @@ use self::check::{Call, check_options};
 pub(crate) use self::store::Message;
 use crate::manager::{QueueManager, Response};
 use crate::message::context::{Sender, check_context, returned_descriptor, select_context};
-use crate::message::order::PutOrder;
+use crate::message::order::PutGroupState;
 use crate::mqi::connection::{Route, Target};
 use crate::mqi::open::check_selector;
-use crate::mqi::verb::{ConnId, Context, Effect, Now, Properties, Put1Request, PutDone, PutRequest, Reply};
+use crate::mqi::verb::{
+    ConnId, Context, Effect, Now, Properties, Put1Request, PutRequest, PutResponse, Reply,
+};
 
 /// The arguments common to MQPUT and MQPUT1.
 struct PutArgs {
@@ -26,9 +28,9 @@ struct PutArgs {
     body: Bytes,
     properties: Properties,
     file: Option<BodyFile>,
-    passed: Option<Box<Context>>,
+    passed_context: Option<Box<Context>>,
     /// The handle's incomplete group or logical message, if any.
-    put_order: Option<Box<PutOrder>>,
+    put_group_state: Option<Box<PutGroupState>>,
     /// Whether the call is MQPUT1.
     is_put1: bool,
     delay_ms: u32,
@@ -50,7 +52,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Response, Reason> {
-        let PutRequest { handle: number, md, pmo, body, passed, properties } = request;
+        let PutRequest { handle: number, md, pmo, body, passed: passed_context, properties } = request;
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
         let handle = connection.handle(number)?;
         check_options(Call::Put, &pmo)?;
@@ -59,16 +61,27 @@ impl QueueManager {
             return Err(Reason::NOT_OPEN_FOR_OUTPUT);
         }
         check_context(handle, pmo.options)?;
-        let (route, put_order) = (route.clone(), handle.put_order.clone());
-        let (in_unit, had_put_order) = (pmo.options.contains(PutOptions::SYNCPOINT), put_order.is_some());
-        let put = PutArgs { md, pmo, body, properties, file, passed, put_order, is_put1: false, delay_ms };
+        let (route, put_group_state) = (route.clone(), handle.put_group_state.clone());
+        let (in_unit, had_put_order) =
+            (pmo.options.contains(PutOptions::SYNCPOINT), put_group_state.is_some());
+        let put = PutArgs {
+            md,
+            pmo,
+            body,
+            properties,
+            file,
+            passed_context,
+            put_group_state,
+            is_put1: false,
+            delay_ms,
+        };
         let (response, order) = self.put_to_route(now, conn, &route, put, batch, out)?;
         if let Some(connection) = self.connections.get_mut(&conn) {
             if in_unit && (had_put_order || order.is_some()) {
                 connection.save_group_state(number);
             }
             if let Some(handle) = connection.handles.get_mut(&number) {
-                handle.put_order = order;
+                handle.put_group_state = order;
             }
         }
         Ok(response)
@@ -83,7 +96,7 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Result<Response, Reason> {
-        let Put1Request { od, md, pmo, body, passed, properties } = request;
+        let Put1Request { od, md, pmo, body, passed: passed_context, properties } = request;
         let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
         check_options(Call::Put1, &pmo)?;
         self.check_quiescing(conn, pmo.options.contains(PutOptions::FAIL_IF_QUIESCING))?;
@@ -106,8 +119,17 @@ impl QueueManager {
         }
         let route = self.route(&od, options, rights)?;
         self.check_not_model(&route)?;
-        let put =
-            PutArgs { md, pmo, body, properties, file, passed, put_order: None, is_put1: true, delay_ms };
+        let put = PutArgs {
+            md,
+            pmo,
+            body,
+            properties,
+            file,
+            passed_context,
+            put_group_state: None,
+            is_put1: true,
+            delay_ms,
+        };
         self.put_to_route(now, conn, &route, put, batch, out).map(|(response, _)| response)
     }
 
@@ -126,14 +148,16 @@ impl QueueManager {
         put: PutArgs,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<(Response, Option<Box<PutOrder>>), Reason> {
-        let PutArgs { md, pmo, body, properties, file, passed, put_order, is_put1, delay_ms } = put;
+    ) -> Result<(Response, Option<Box<PutGroupState>>), Reason> {
+        let PutArgs { md, pmo, body, properties, file, passed_context, put_group_state, is_put1, delay_ms } =
+            put;
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let options = pmo.options;
         self.check_quiescing(conn, options.contains(PutOptions::FAIL_IF_QUIESCING))?;
         let messages_max = self.unit_messages_max();
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let context = select_context(connection.handles.get(&pmo.context), options, passed.as_deref())?;
+        let context =
+            select_context(connection.handles.get(&pmo.context), options, passed_context.as_deref())?;
         let sender = Sender {
             user: connection.user,
             appl_name: connection.appl_name,
@@ -147,7 +171,7 @@ impl QueueManager {
             body,
             file,
             options,
-            put_order,
+            put_group_state,
             header_allowance: 0,
             skip_descriptor_checks: false,
             check_headers: true,
@@ -167,7 +191,7 @@ impl QueueManager {
         }
         let unit = in_unit.then(|| unit_id.unwrap_or_else(|| batch.new_unit()));
         let (reason, persistent, order) =
-            (prepared.reason, prepared.is_persistent(), prepared.put_order.take());
+            (prepared.reason, prepared.is_persistent(), prepared.put_group_state.take());
         let md = returned_descriptor(md, &prepared.md);
         let held = self.write(now, route, prepared, unit, batch)?;
         self.count(conn, Some(route.local_queue), |traffic| {
@@ -186,8 +210,8 @@ impl QueueManager {
         let pmo = self.with_pmo_output(pmo, route);
         let cc = if reason == Reason::NONE { CompCode::OK } else { CompCode::WARNING };
         let after_durable = (persistent && !in_unit).then(|| batch.position());
-        let put = PutDone { cc, reason, md, pmo };
-        Ok((Response::after(after_durable, Reply::Put(Box::new(put))), order))
+        let put = PutResponse { cc, reason, md, pmo };
+        Ok((Response::deferred(after_durable, Reply::Put(Box::new(put))), order))
     }
 
     /// Sets the output fields of the put options to the resolved destination.

@@ -10,7 +10,7 @@ use crate::manager::{QueueManager, Response, failure_reply};
 use crate::message::envelope::encode_envelope;
 use crate::mqi::delivery::remaining_expiry;
 use crate::mqi::get::{GetPlan, decode_token};
-use crate::mqi::verb::{CallId, ConnId, Effect, GetResult, Now, Part, ReadFirst, Reply};
+use crate::mqi::verb::{CallId, ConnId, Effect, GetResult, Now, RecordReadRequest, Reply, SegmentLocation};
 use crate::queue::held::HeldMessage;
 use crate::queue::{LocalQueue, delete_message};
 
@@ -24,15 +24,20 @@ pub(crate) struct PendingRead {
     pub(crate) cod: bool,
     pub(crate) plan: GetPlan,
     /// The reply to send once the record has been read. It must also wait until `after_durable` is durable.
-    pub(crate) got: Box<GetResult>,
+    pub(crate) result: Box<GetResult>,
     pub(crate) after_durable: Option<Position>,
 }
 
 impl QueueManager {
     /// Holds the message for the call, and returns the records to read.
-    pub(crate) fn begin_read(&mut self, conn: ConnId, call: CallId, pending: PendingRead) -> Box<ReadFirst> {
-        let got = &pending.got;
-        let first = ReadFirst { id: got.id, place: got.place, parts: got.parts.clone() };
+    pub(crate) fn begin_read(
+        &mut self,
+        conn: ConnId,
+        call: CallId,
+        pending: PendingRead,
+    ) -> Box<RecordReadRequest> {
+        let got = &pending.result;
+        let first = RecordReadRequest { id: got.id, place: got.place, parts: got.parts.clone() };
         self.pending_reads.insert((conn, call), pending);
         Box::new(first)
     }
@@ -51,7 +56,7 @@ impl QueueManager {
     ) {
         let Some(pending) = self.pending_reads.remove(&(conn, call)) else { return };
         let descriptor = record.as_ref().and_then(|(envelope, _)| descriptor(envelope));
-        let is_mismatch = match (&pending.got.check, &descriptor) {
+        let is_mismatch = match (&pending.result.check, &descriptor) {
             (Some(check), Some(md)) => !check.matches(md),
             _ => false,
         };
@@ -65,7 +70,7 @@ impl QueueManager {
         } else if is_mismatch {
             // The hashes match but the ids do not, so the get continues after this message.
             let mut plan = pending.plan;
-            plan.after = Some(decode_token(pending.got.token).1);
+            plan.start_after = Some(decode_token(pending.result.token).1);
             self.requeue_read_messages(now, conn, pending.ids, batch, out);
             self.run_get(now, conn, call, plan, batch, out)
         } else {
@@ -93,12 +98,12 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Response {
-        let PendingRead { ids, in_unit, mut got, after_durable, .. } = pending;
+        let PendingRead { ids, in_unit, mut result, after_durable, .. } = pending;
         let all: Vec<HeldMessage> = ids.iter().filter_map(|id| self.held.get(*id).copied()).collect();
         // Compaction may have moved the records during the read.
         if let Some((first, rest)) = all.split_first() {
-            got.place = first.entry.place;
-            got.parts = rest.iter().map(to_part).collect();
+            result.place = first.entry.location;
+            result.parts = rest.iter().map(to_part).collect();
         }
         let expiry = all.first().map_or(-1, |held| remaining_expiry(now, &held.entry));
         let mut commit = Commit::default();
@@ -111,12 +116,12 @@ impl QueueManager {
         } else {
             for held in self.held.take_all(ids) {
                 delete_message(&held.entry, &mut commit);
-                self.specials.remove(&held.entry);
+                self.extra_attributes.remove(&held.entry);
                 survives |= held.entry.survives_restart();
                 if let Some(local) = self.directory.local_mut(held.queue) {
                     local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
                     if held.entry.survives_restart() {
-                        local.changed = batch.position();
+                        local.last_change_position = batch.position();
                     }
                 }
             }
@@ -124,15 +129,15 @@ impl QueueManager {
         // A reassembled logical message gets one report, which covers the whole message (IBM MQ
         // documentation, "Reports and segmented messages").
         let record = record.map(|(mut stored, body)| {
-            if let Some(mut md) = descriptor(&stored).filter(|_| got.whole) {
-                got.amend(&mut md);
+            if let Some(mut md) = descriptor(&stored).filter(|_| result.whole) {
+                result.amend(&mut md);
                 stored = encode_envelope(&md);
             }
             (stored, body)
         });
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
         survives |= self.report_cod(now, conn, in_unit, record, expiry, commit, batch, out);
-        Response::after(after_durable.max(survives.then(|| batch.position())), Reply::Got(got))
+        Response::deferred(after_durable.max(survives.then(|| batch.position())), Reply::Got(result))
     }
 
     /// Returns messages that were held for a call to their queue positions, as if they had not been
@@ -145,10 +150,10 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) {
-        ids.retain(|id| !self.return_own_put(conn, *id));
+        ids.retain(|id| !self.undo_get_of_uncommitted_put(conn, *id));
         let decrement_gets =
             |local: &mut LocalQueue, _| local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-        self.restore_held(now, ids, decrement_gets, batch, out);
+        self.requeue_held_messages(now, ids, decrement_gets, batch, out);
     }
 
     /// Requeues the messages held for the calls of a closed connection, without increasing their backout
@@ -174,15 +179,17 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         let record = record.as_ref().map(|(envelope, body)| (envelope, body));
-        if let Some(commit) = self.expired.finish_read(id, &mut self.directory, &mut self.specials, batch) {
+        if let Some(commit) =
+            self.expired.finish_read(id, &mut self.directory, &mut self.extra_attributes, batch)
+        {
             self.report_expiration(now, record, commit, batch, out);
         }
         self.finish_step(now, batch, out);
     }
 }
 
-fn to_part(held: &HeldMessage) -> Part {
-    Part { id: held.entry.id, place: held.entry.place, body_length: held.entry.body_length }
+fn to_part(held: &HeldMessage) -> SegmentLocation {
+    SegmentLocation { id: held.entry.id, place: held.entry.location, body_length: held.entry.body_length }
 }
 
 fn descriptor(envelope: &Bytes) -> Option<Mqmd> {

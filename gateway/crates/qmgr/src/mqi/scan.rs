@@ -27,12 +27,12 @@ const SHARE_MIN: usize = 8;
 /// A set of messages to read and evaluate. It must be passed back to [`QueueManager::scanned`], even if
 /// reading fails.
 #[derive(Debug)]
-pub struct Scan {
+pub struct SelectorScan {
     queue: u64,
     messages: Vec<ScannedMessage>,
 }
 
-/// A message of a [`Scan`].
+/// A message of a [`SelectorScan`].
 #[derive(Debug)]
 pub struct ScannedMessage {
     /// The message's id in the store.
@@ -47,7 +47,7 @@ pub struct ScannedMessage {
     selectors: Vec<(HandleId, Arc<MessageSelector>, bool)>,
 }
 
-impl Scan {
+impl SelectorScan {
     /// Returns the messages in queue order. A message that is not evaluated matches no selector.
     pub fn messages(&mut self) -> &mut [ScannedMessage] {
         &mut self.messages
@@ -67,13 +67,13 @@ impl ScannedMessage {
 
 /// The pending and running scans of all queues.
 #[derive(Debug, Default)]
-pub(crate) struct Scans {
+pub(crate) struct ScanScheduler {
     /// The handles that need a scan, by queue.
     pending: BTreeMap<u64, BTreeSet<HandleId>>,
     running: BTreeSet<u64>,
 }
 
-impl Scans {
+impl ScanScheduler {
     pub(crate) fn request(&mut self, queue: u64, handle_id: HandleId) {
         self.pending.entry(queue).or_default().insert(handle_id);
     }
@@ -100,14 +100,15 @@ impl LocalQueue {
         wall_ms: u64,
         expired: &mut Vec<Key>,
     ) -> SearchResult {
-        let (mut after, mut has_skipped) = (plan.after, false);
-        while let Some(key) = self.find(&plan.criteria, &plan.unmarked_for, after, wall_ms, expired) {
-            let (Some(selection), Some(horizon)) = (self.selections.get(&handle_id), plan.horizon) else {
+        let (mut after, mut has_skipped) = (plan.start_after, false);
+        while let Some(key) = self.find(&plan.criteria, &plan.skip_mark_scopes, after, wall_ms, expired) {
+            let (Some(selection), Some(horizon)) = (self.selector_caches.get(&handle_id), plan.max_scan_id)
+            else {
                 return SearchResult::Found(key);
             };
             let possible = selection.next_possible_match(key);
             if possible.key != key {
-                after = possible.key.before();
+                after = possible.key.predecessor();
             } else if possible.is_match {
                 return SearchResult::Found(key);
             } else if self.index.get(key).is_some_and(|entry| entry.id <= horizon) {
@@ -116,7 +117,7 @@ impl LocalQueue {
                 (after, has_skipped) = (Some(Key { order: u64::MAX, ..key }), true);
             }
         }
-        if has_skipped && plan.waits() { SearchResult::NeedsScan } else { SearchResult::Nothing }
+        if has_skipped && plan.should_wait() { SearchResult::NeedsScan } else { SearchResult::Nothing }
     }
 
     /// Adds up to `count` messages that the handle's selector has not examined.
@@ -126,12 +127,12 @@ impl LocalQueue {
         count: usize,
         messages: &mut BTreeMap<Key, ScannedMessage>,
     ) {
-        let Some(selection) = self.selections.get_mut(&handle_id) else { return };
+        let Some(selection) = self.selector_caches.get_mut(&handle_id) else { return };
         for key in selection.next_to_scan(&mut self.index, count) {
             let Some(entry) = self.index.get(key) else { continue };
             let message = messages.entry(key).or_insert_with(|| ScannedMessage {
                 id: entry.id,
-                place: entry.place,
+                place: entry.location,
                 body_length: entry.body_length,
                 key,
                 backouts: entry.backouts,
@@ -145,9 +146,9 @@ impl LocalQueue {
 impl QueueManager {
     /// Returns the next scan that the caller must run. Call this until it returns `None`, whenever the
     /// messages put so far can be read.
-    pub fn next_scan(&mut self) -> Option<Scan> {
+    pub fn next_scan(&mut self) -> Option<SelectorScan> {
         loop {
-            let Scans { pending, running } = &mut self.scans;
+            let ScanScheduler { pending, running } = &mut self.scans;
             let queue = *pending.keys().find(|queue| !running.contains(queue))?;
             let handles = pending.remove(&queue)?;
             if self.directory.local(queue).is_none() {
@@ -156,31 +157,31 @@ impl QueueManager {
             let share = (MESSAGES_MAX / handles.len()).max(SHARE_MIN);
             let mut messages = BTreeMap::new();
             for handle_id in handles {
-                let own_puts = self.show_all_own_puts(handle_id.0, queue);
+                let own_puts = self.expose_all_uncommitted_puts(handle_id.0, queue);
                 if let Some(local) = self.directory.local_mut(queue) {
                     local.add_to_scan(handle_id, share, &mut messages);
                 }
-                self.hide_own_puts(own_puts);
+                self.hide_uncommitted_puts(own_puts);
             }
             // Even an empty scan runs, because the waiting gets resume only when a scan completes.
             self.scans.running.insert(queue);
-            return Some(Scan { queue, messages: messages.into_values().collect() });
+            return Some(SelectorScan { queue, messages: messages.into_values().collect() });
         }
     }
 
     /// Records the results of a scan, and continues the gets that waited for one.
-    pub fn scanned(&mut self, now: Now, scan: Scan, batch: &mut Batch, out: &mut Vec<Effect>) {
-        let Scan { queue, messages } = scan;
+    pub fn scanned(&mut self, now: Now, scan: SelectorScan, batch: &mut Batch, out: &mut Vec<Effect>) {
+        let SelectorScan { queue, messages } = scan;
         self.scans.running.remove(&queue);
         let Some(local) = self.directory.local_mut(queue) else { return };
         for ScannedMessage { key, selectors, .. } in messages {
             for (handle_id, _, matches) in selectors {
-                if let Some(selection) = local.selections.get_mut(&handle_id) {
+                if let Some(selection) = local.selector_caches.get_mut(&handle_id) {
                     selection.record_result(key, matches);
                 }
             }
         }
-        for turn in local.waiting.take_scanning() {
+        for turn in local.waiting.take_awaiting_scan() {
             self.wake(now, queue, turn, None, batch, out);
         }
         self.finish_step(now, batch, out);

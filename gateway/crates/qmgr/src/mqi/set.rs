@@ -32,11 +32,11 @@ impl QueueManager {
         let object = self.directory.get(number).ok_or(Reason::OBJECT_CHANGED)?;
         let attributes = parse_attributes(object.definition.kind, request)?;
         if attributes.is_empty() {
-            return Ok(Response::after(self.required_position(number), success_reply()));
+            return Ok(Response::deferred(self.required_position(number), success_reply()));
         }
         self.check_space_for_definition()?;
         self.alter_queue(now, number, &attributes, batch, out);
-        Ok(Response::after(written_position(batch), success_reply()))
+        Ok(Response::deferred(written_position(batch), success_reply()))
     }
 }
 

@@ -19,31 +19,31 @@ impl QueueManager {
         batch: &mut Batch,
         out: &mut Vec<Effect>,
     ) -> Response {
-        self.interrupt_reads_of_own_puts(now, conn, batch, out);
+        self.interrupt_uncommitted_put_reads(now, conn, batch, out);
         let Some(connection) = self.connections.get_mut(&conn) else {
             return Response::immediate(success_reply());
         };
         let mut unit = std::mem::take(&mut connection.unit);
         if let Some(id) = unit.id {
-            self.tallies.commit(id);
+            self.undelivered_counters.commit(id);
         }
         if unit.messages() == 0 {
             return Response::immediate(success_reply());
         }
         let mut commit = Commit { unit: unit.id.filter(|_| !unit.puts.is_empty()), ..Commit::default() };
         // A message that the unit has both put and retrieved is stored and deleted by one commit record.
-        unit.puts.retain(|id| !unit.own_puts.taken.contains(id));
-        for id in &unit.own_puts.taken {
+        unit.puts.retain(|id| !unit.uncommitted_put_index.retrieved.contains(id));
+        for id in &unit.uncommitted_put_index.retrieved {
             self.triggers.resolve(*id, true);
         }
         let unit = self.held.take_unit(unit);
         self.add_deletions(&unit, &mut commit);
         for held in unit.puts.iter().filter(|held| self.directory.local(held.queue).is_some()) {
-            self.specials.write(&held.entry, &mut commit);
+            self.extra_attributes.write(&held.entry, &mut commit);
         }
         batch.commit(commit);
         self.apply_committed_unit(now, unit, batch, out);
-        Response::after(Some(batch.position()), success_reply())
+        Response::deferred(Some(batch.position()), success_reply())
     }
 
     pub(crate) fn handle_mqback(
@@ -60,13 +60,13 @@ impl QueueManager {
     /// Backs out a connection's unit of work. Its puts are discarded, and the messages that it retrieved
     /// return to their queue positions.
     pub(crate) fn back_out(&mut self, now: Now, conn: ConnId, batch: &mut Batch, out: &mut Vec<Effect>) {
-        self.interrupt_reads_of_own_puts(now, conn, batch, out);
-        self.back_out_own_gets(conn);
+        self.interrupt_uncommitted_put_reads(now, conn, batch, out);
+        self.undo_uncommitted_put_gets(conn);
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let mut unit = std::mem::take(&mut connection.unit);
         connection.restore_group_state(std::mem::take(&mut unit.group_snapshots));
         if let Some(id) = unit.id {
-            self.tallies.back_out(id);
+            self.undelivered_counters.back_out(id);
         }
         let unit = self.held.take_unit(unit);
         self.discard_puts(&unit, batch);
@@ -94,10 +94,10 @@ impl QueueManager {
     ) {
         let position = batch.position();
         for held in unit.gets {
-            self.specials.remove(&held.entry);
+            self.extra_attributes.remove(&held.entry);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.uncommitted_gets = local.uncommitted_gets.saturating_sub(1);
-                local.changed = position;
+                local.last_change_position = position;
             }
         }
         self.make_visible(now, unit.puts, Some(position), batch, out);
@@ -106,14 +106,14 @@ impl QueueManager {
     /// Discards the puts of a backed-out unit.
     pub(crate) fn discard_puts(&mut self, unit: &UnitMessages, batch: &mut Batch) {
         for held in &unit.puts {
-            self.trigger_backed_out(held.entry.id);
-            self.specials.remove(&held.entry);
+            self.on_put_backed_out(held.entry.id);
+            self.extra_attributes.remove(&held.entry);
             if let Some(local) = self.directory.local_mut(held.queue) {
                 local.uncommitted_puts.decrement(held.entry.priority);
             }
         }
         if let (Some(id), false) = (unit.id, unit.puts.is_empty()) {
-            let deletion = |held: &HeldMessage| Deletion { id: held.entry.id, place: held.entry.place };
+            let deletion = |held: &HeldMessage| Deletion { id: held.entry.id, place: held.entry.location };
             batch.back_out(id, unit.puts.iter().map(deletion).collect());
         }
     }
@@ -133,11 +133,11 @@ impl QueueManager {
         for mut held in gets {
             let Some(object) = self.directory.get_mut(held.queue) else {
                 delete_message(&held.entry, &mut commit);
-                self.specials.remove(&held.entry);
+                self.extra_attributes.remove(&held.entry);
                 continue;
             };
             held.entry.backouts = held.entry.backouts.saturating_add(1);
-            if held.entry.persistent() && object.attrs.harden {
+            if held.entry.persistent() && object.attrs.harden_backout {
                 commit.set(key::backouts(held.entry.id), held.entry.backouts.to_le_bytes().to_vec());
             }
             if let Some(local) = object.local.as_deref_mut() {
@@ -147,6 +147,6 @@ impl QueueManager {
         }
         batch.commit(commit);
         let enqueued = requeued.into_iter().filter_map(|held| self.enqueue(now, held)).collect();
-        self.offer(now, enqueued, batch, out);
+        self.dispatch_to_waiters(now, enqueued, batch, out);
     }
 }

@@ -14,7 +14,7 @@ use crate::admin::running::RunRequest;
 pub(crate) use crate::authority::Rights;
 use crate::authority::{AccessRefusal, ConnectionOrigin};
 use crate::channels::ChannelRequest;
-use crate::queue::extra_attributes::SpecialAttributes;
+use crate::queue::extra_attributes::ExtraAttributes;
 use crate::selector::MessageSelector;
 
 /// The current time, supplied by the caller.
@@ -314,16 +314,16 @@ pub enum Effect {
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// The result of a successful [`Verb::Connect`].
-    Connected(Box<Connected>),
+    Connected(Box<ConnectResponse>),
     /// The result of a successful [`Verb::Open`].
-    Opened(Box<Opened>),
+    Opened(Box<OpenResponse>),
     /// The result of a put that succeeded, possibly with a warning.
-    Put(Box<PutDone>),
+    Put(Box<PutResponse>),
     /// The result of a get that found a message.
     Got(Box<GetResult>),
     /// An intermediate result of a get that needs the message's records. The caller must read them and pass
     /// them to `QueueManager::record_read`, which emits the final reply.
-    ReadFirst(Box<ReadFirst>),
+    ReadFirst(Box<RecordReadRequest>),
     /// The result of a get that found no message.
     NotGot(Box<NoMessage>),
     /// The result of [`Verb::Inquire`].
@@ -345,7 +345,7 @@ pub enum Reply {
 
 /// The result of MQCONN, which describes the queue manager.
 #[derive(Debug, Clone)]
-pub struct Connected {
+pub struct ConnectResponse {
     /// The queue manager's name.
     pub q_mgr: QMgrName,
     /// The queue manager's identifier (QMID).
@@ -356,7 +356,7 @@ pub struct Connected {
 
 /// The result of MQOPEN.
 #[derive(Debug, Clone)]
-pub struct Opened {
+pub struct OpenResponse {
     /// The new handle.
     pub handle: i32,
     /// The object descriptor to return to the application.
@@ -390,7 +390,7 @@ pub struct Properties {
 
 /// A further segment of a reassembled message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
+pub struct SegmentLocation {
     /// The segment's id in the store.
     pub id: Id,
     /// The location of the segment's record.
@@ -401,7 +401,7 @@ pub struct Part {
 
 /// The result of a successful put.
 #[derive(Debug, Clone)]
-pub struct PutDone {
+pub struct PutResponse {
     /// The completion code: OK or warning.
     pub cc: CompCode,
     /// The reason for a warning.
@@ -426,7 +426,7 @@ pub struct GetResult {
     /// The location of the message's record.
     pub place: Location,
     /// The further segments, in order. Their data is appended to that of the first record.
-    pub parts: Vec<Part>,
+    pub parts: Vec<SegmentLocation>,
     /// Whether this is a complete logical message that was put or stored in segments. See
     /// [`GetResult::amend`].
     pub whole: bool,
@@ -456,7 +456,7 @@ pub struct GetResult {
     /// context.
     pub handle: i32,
     /// The message's attributes that are stored outside its index entry.
-    pub(crate) special: Option<Box<SpecialAttributes>>,
+    pub(crate) extra_attributes: Option<Box<ExtraAttributes>>,
 }
 
 impl GetResult {
@@ -476,13 +476,13 @@ impl GetResult {
 
 /// The records that must be read before a get can complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadFirst {
+pub struct RecordReadRequest {
     /// The message's id in the store.
     pub id: Id,
     /// The location of the message's record.
     pub place: Location,
     /// The further segments, in order.
-    pub parts: Vec<Part>,
+    pub parts: Vec<SegmentLocation>,
 }
 
 /// The ids that a get requested. They must be verified because the index matches only their hashes.

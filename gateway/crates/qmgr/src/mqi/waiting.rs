@@ -33,9 +33,9 @@ pub(crate) struct WaitList {
     browsers: BTreeSet<(MatchKey, Turn)>,
     /// Gets and browses that must repeat their search when a message arrives, because it may make a different
     /// message eligible.
-    searchers: BTreeSet<(MatchKey, Turn)>,
+    rescan_waiters: BTreeSet<(MatchKey, Turn)>,
     /// Gets that resume when the queue's next scan completes.
-    scanning: BTreeSet<Turn>,
+    awaiting_scan: BTreeSet<Turn>,
 }
 
 /// A waiter that may be served after a message arrives.
@@ -59,7 +59,7 @@ impl WaitList {
     pub(crate) fn add(&mut self, turn: Turn, waiter: Waiter) {
         let (match_key, _) = waiter.plan.criteria.match_key();
         let set = match (waiter.plan.needs_search(), waiter.plan.is_exclusive()) {
-            (true, _) => &mut self.searchers,
+            (true, _) => &mut self.rescan_waiters,
             (false, true) => &mut self.consumers,
             (false, false) => &mut self.browsers,
         };
@@ -70,26 +70,28 @@ impl WaitList {
     pub(crate) fn remove(&mut self, turn: Turn) -> Option<Waiter> {
         let waiter = self.waiters.remove(&turn)?;
         let (match_key, _) = waiter.plan.criteria.match_key();
-        for set in [&mut self.consumers, &mut self.browsers, &mut self.searchers] {
+        for set in [&mut self.consumers, &mut self.browsers, &mut self.rescan_waiters] {
             set.remove(&(match_key, turn));
         }
-        self.scanning.remove(&turn);
+        self.awaiting_scan.remove(&turn);
         Some(waiter)
     }
 
-    pub(crate) fn mark_scanning(&mut self, turn: Turn) {
-        self.scanning.insert(turn);
+    pub(crate) fn mark_awaiting_scan(&mut self, turn: Turn) {
+        self.awaiting_scan.insert(turn);
     }
 
-    pub(crate) fn take_scanning(&mut self) -> BTreeSet<Turn> {
-        std::mem::take(&mut self.scanning)
+    pub(crate) fn take_awaiting_scan(&mut self) -> BTreeSet<Turn> {
+        std::mem::take(&mut self.awaiting_scan)
     }
 
     /// If the get is waiting for a scan, makes it end once the messages up to `newest` have been examined,
     /// and returns `true`.
     pub(crate) fn expire_after_scan(&mut self, turn: Turn, newest: Id) -> bool {
-        let waiter = self.waiters.get_mut(&turn).filter(|_| self.scanning.contains(&turn));
-        waiter.map(|Waiter { plan, .. }| (plan.gmo.wait_interval, plan.horizon) = (0, Some(newest))).is_some()
+        let waiter = self.waiters.get_mut(&turn).filter(|_| self.awaiting_scan.contains(&turn));
+        waiter
+            .map(|Waiter { plan, .. }| (plan.gmo.wait_interval, plan.max_scan_id) = (0, Some(newest)))
+            .is_some()
     }
 
     pub(crate) fn get(&self, turn: Turn) -> Option<&Waiter> {
@@ -116,11 +118,11 @@ impl WaitList {
         let consumer = MatchKey::all_matching(key, entry, group_id)
             .filter_map(|match_key| first(&self.consumers, match_key))
             .min();
-        if self.searchers.is_empty() {
+        if self.rescan_waiters.is_empty() {
             return consumer.map(Candidate::Matches);
         }
         let searcher = MatchKey::all_matching(key, entry, group_id)
-            .filter_map(|match_key| first(&self.searchers, match_key))
+            .filter_map(|match_key| first(&self.rescan_waiters, match_key))
             .min();
         match (consumer, searcher) {
             (Some(consumer), Some(searcher)) if searcher < consumer => Some(Candidate::MustSearch(searcher)),

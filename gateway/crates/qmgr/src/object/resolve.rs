@@ -37,15 +37,15 @@ pub(crate) enum DestinationKind {
 
 /// Collects the steps of a resolution. The implementation for `()` discards them at no cost.
 pub(crate) trait Trace {
-    fn note(&mut self, step: impl FnOnce() -> String);
+    fn record_step(&mut self, step: impl FnOnce() -> String);
 }
 
 impl Trace for () {
-    fn note(&mut self, _: impl FnOnce() -> String) {}
+    fn record_step(&mut self, _: impl FnOnce() -> String) {}
 }
 
 impl Trace for Vec<String> {
-    fn note(&mut self, step: impl FnOnce() -> String) {
+    fn record_step(&mut self, step: impl FnOnce() -> String) {
         self.push(step());
     }
 }
@@ -68,11 +68,11 @@ impl Resolver<'_> {
         trace: &mut impl Trace,
     ) -> Result<Resolution, Reason> {
         if !q_mgr.is_valid() {
-            trace.note(|| format!("The queue manager name '{q_mgr}' is invalid."));
+            trace.record_step(|| format!("The queue manager name '{q_mgr}' is invalid."));
             return Err(Reason::UNKNOWN_OBJECT_Q_MGR);
         }
         if self.is_local(q_mgr) {
-            trace.note(|| match q_mgr.is_blank() {
+            trace.record_step(|| match q_mgr.is_blank() {
                 true => {
                     format!("No queue manager is specified: {} resolves the queue locally.", self.local_q_mgr)
                 }
@@ -81,38 +81,38 @@ impl Resolver<'_> {
             return self.resolve_local(queue, Vec::new(), trace);
         }
         if queue.is_blank() {
-            trace.note(|| format!("{q_mgr} is another queue manager, and no queue is specified."));
+            trace.record_step(|| format!("{q_mgr} is another queue manager, and no queue is specified."));
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
-        trace.note(|| {
+        trace.record_step(|| {
             format!("{q_mgr} is not the local queue manager, so the queue of that name decides the route.")
         });
         let Some(object) = self.find(QName(q_mgr.0)) else {
-            trace.note(|| format!("There is no queue {q_mgr}."));
+            trace.record_step(|| format!("There is no queue {q_mgr}."));
             let local_queue = self.default_xmitq(trace)?;
             return Ok(remote_resolution(queue, q_mgr, local_queue, Vec::new()));
         };
         match object.definition.kind {
             ObjectKind::LocalQueue if object.attrs.transmission => {
-                trace.note(|| format!("{q_mgr} is a transmission queue, so the message goes there."));
+                trace.record_step(|| format!("{q_mgr} is a transmission queue, so the message goes there."));
                 Ok(remote_resolution(queue, q_mgr, object.number(), Vec::new()))
             }
             ObjectKind::LocalQueue => {
-                trace.note(|| format!("{q_mgr} is a local queue, but not with USAGE(XMITQ)."));
+                trace.record_step(|| format!("{q_mgr} is a local queue, but not with USAGE(XMITQ)."));
                 Err(Reason::XMIT_Q_USAGE_ERROR)
             }
             ObjectKind::RemoteQueue if object.attrs.rname.is_blank() => {
                 let replacement = QMgrName(object.attrs.rqmname.0);
                 if self.is_local(replacement) {
-                    trace.note(|| format!("{q_mgr} is a queue manager alias of this queue manager."));
+                    trace.record_step(|| format!("{q_mgr} is a queue manager alias of this queue manager."));
                     return self.resolve_local(queue, vec![object.number()], trace);
                 }
-                trace.note(|| format!("{q_mgr} is a queue manager alias of {replacement}."));
+                trace.record_step(|| format!("{q_mgr} is a queue manager alias of {replacement}."));
                 let local_queue = self.transmission_queue(object.attrs.xmitq, replacement, trace)?;
                 Ok(remote_resolution(queue, replacement, local_queue, vec![object.number()]))
             }
             kind => {
-                trace.note(|| match kind {
+                trace.record_step(|| match kind {
                     ObjectKind::RemoteQueue => {
                         format!(
                             "{q_mgr} is a remote queue with an RNAME, so it is not a queue manager alias."
@@ -149,21 +149,21 @@ impl Resolver<'_> {
         // visible only to MQSC.
         let is_policy_queue = queue.0.as_bytes().starts_with(b"SYSTEM.PROTECTION.POLICY.QUEUE ");
         let Some(mut object) = self.find(queue).filter(|_| !is_policy_queue) else {
-            trace.note(|| format!("There is no queue '{queue}'."));
+            trace.record_step(|| format!("There is no queue '{queue}'."));
             return Err(Reason::UNKNOWN_OBJECT_NAME);
         };
         path.push(object.number());
         if object.definition.kind == ObjectKind::AliasQueue {
             let target = object.attrs.target;
-            trace.note(|| format!("{queue} is an alias queue: its TARGET is '{target}'."));
+            trace.record_step(|| format!("{queue} is an alias queue: its TARGET is '{target}'."));
             let Some(base) = self.find(target) else {
-                trace.note(|| format!("There is no queue '{target}'."));
+                trace.record_step(|| format!("There is no queue '{target}'."));
                 return Err(Reason::UNKNOWN_ALIAS_BASE_Q);
             };
             object = base;
             let kind = object.definition.kind;
             if matches!(kind, ObjectKind::AliasQueue | ObjectKind::ModelQueue) {
-                trace.note(|| {
+                trace.record_step(|| {
                     format!("{target} is {}, which cannot be the target of an alias.", describe_kind(kind))
                 });
                 return Err(Reason::ALIAS_BASE_Q_TYPE_ERROR);
@@ -174,11 +174,13 @@ impl Resolver<'_> {
         let destination_kind = match object.definition.kind {
             ObjectKind::RemoteQueue => return self.resolve_remote_definition(object, path, trace),
             ObjectKind::ModelQueue => {
-                trace.note(|| format!("{queue} is a model queue: MQOPEN creates a dynamic queue from it."));
+                trace.record_step(|| {
+                    format!("{queue} is a model queue: MQOPEN creates a dynamic queue from it.")
+                });
                 DestinationKind::Model
             }
             _ => {
-                trace.note(|| match object.attrs.transmission {
+                trace.record_step(|| match object.attrs.transmission {
                     true => {
                         format!("{queue} is a transmission queue: the application must supply the MQXQH.")
                     }
@@ -206,14 +208,14 @@ impl Resolver<'_> {
         let (attrs, name) = (&object.attrs, object.definition.queue_name());
         let q_mgr = QMgrName(attrs.rqmname.0);
         if attrs.rname.is_blank() {
-            trace.note(|| {
+            trace.record_step(|| {
                 format!("{name} is a remote queue without an RNAME, so it cannot be opened as a queue.")
             });
             return Err(Reason::REMOTE_Q_NAME_ERROR);
         }
-        trace.note(|| format!("{name} is a remote queue: {} at '{q_mgr}'.", attrs.rname));
+        trace.record_step(|| format!("{name} is a remote queue: {} at '{q_mgr}'.", attrs.rname));
         if self.is_local(q_mgr) {
-            trace.note(|| "Its RQMNAME does not name another queue manager.".to_owned());
+            trace.record_step(|| "Its RQMNAME does not name another queue manager.".to_owned());
             return Err(Reason::UNKNOWN_REMOTE_Q_MGR);
         }
         let local_queue = self.transmission_queue(attrs.xmitq, q_mgr, trace)?;
@@ -230,18 +232,18 @@ impl Resolver<'_> {
     ) -> Result<u64, Reason> {
         const REASONS: [Reason; 2] = [Reason::XMIT_Q_TYPE_ERROR, Reason::XMIT_Q_USAGE_ERROR];
         if xmitq.is_blank() {
-            trace.note(|| format!("It has no XMITQ: a queue named {q_mgr} is looked up."));
+            trace.record_step(|| format!("It has no XMITQ: a queue named {q_mgr} is looked up."));
             return match self.find(QName(q_mgr.0)) {
                 Some(object) => check_transmission_queue(object, REASONS, trace),
                 None => {
-                    trace.note(|| format!("There is no queue {q_mgr}."));
+                    trace.record_step(|| format!("There is no queue {q_mgr}."));
                     self.default_xmitq(trace)
                 }
             };
         }
-        trace.note(|| format!("Its XMITQ is {xmitq}."));
+        trace.record_step(|| format!("Its XMITQ is {xmitq}."));
         let Some(object) = self.find(xmitq) else {
-            trace.note(|| format!("There is no queue {xmitq}."));
+            trace.record_step(|| format!("There is no queue {xmitq}."));
             return Err(Reason::UNKNOWN_XMIT_Q);
         };
         check_transmission_queue(object, REASONS, trace)
@@ -250,12 +252,12 @@ impl Resolver<'_> {
     fn default_xmitq(&self, trace: &mut impl Trace) -> Result<u64, Reason> {
         let name = self.default_xmitq;
         if name.is_blank() {
-            trace.note(|| "The queue manager has no DEFXMITQ, and belongs to no cluster.".to_owned());
+            trace.record_step(|| "The queue manager has no DEFXMITQ, and belongs to no cluster.".to_owned());
             return Err(Reason::UNKNOWN_REMOTE_Q_MGR);
         }
-        trace.note(|| format!("The DEFXMITQ of the queue manager is {name}."));
+        trace.record_step(|| format!("The DEFXMITQ of the queue manager is {name}."));
         let Some(object) = self.find(name) else {
-            trace.note(|| format!("There is no queue {name}."));
+            trace.record_step(|| format!("There is no queue {name}."));
             return Err(Reason::UNKNOWN_DEF_XMIT_Q);
         };
         check_transmission_queue(
@@ -283,14 +285,14 @@ fn check_transmission_queue(
 ) -> Result<u64, Reason> {
     let (name, kind) = (object.definition.queue_name(), object.definition.kind);
     if kind != ObjectKind::LocalQueue {
-        trace.note(|| format!("{name} is {}, not a local queue.", describe_kind(kind)));
+        trace.record_step(|| format!("{name} is {}, not a local queue.", describe_kind(kind)));
         return Err(not_local);
     }
     if !object.attrs.transmission {
-        trace.note(|| format!("{name} is a local queue, but not with USAGE(XMITQ)."));
+        trace.record_step(|| format!("{name} is a local queue, but not with USAGE(XMITQ)."));
         return Err(not_transmission);
     }
-    trace.note(|| format!("{name} is a transmission queue, so the message goes there."));
+    trace.record_step(|| format!("{name} is a transmission queue, so the message goes there."));
     Ok(object.number())
 }
 

@@ -61,7 +61,7 @@ impl QueueManager {
     /// with `None`. The caller sets it around a single call, for a destination that the queue manager cannot
     /// resolve itself.
     pub fn divert(&mut self, transmission_queue: Option<QName>) {
-        self.diverted = transmission_queue;
+        self.xmitq_override = transmission_queue;
     }
 
     /// Returns `true` if the connection has all permissions.

@@ -16,7 +16,7 @@ use crate::mqi::verb::Now;
 const PRECISION: u64 = 64;
 const STORED_PRECISION: u64 = 8;
 /// The number of samples at which downsampling first runs.
-const THIN_THRESHOLD: usize = 1_024;
+const DOWNSAMPLE_THRESHOLD: usize = 1_024;
 /// The minimum interval between writes to the store, in microseconds.
 const STORE_INTERVAL_US: u64 = 60_000_000;
 /// The format version of the record.
@@ -31,24 +31,30 @@ struct Sample {
 
 /// The arrival time samples. Times are microseconds since 1970, advanced by the monotonic clock.
 #[derive(Debug)]
-pub(crate) struct Ages {
+pub(crate) struct MessageAgeTracker {
     samples: Vec<Sample>,
-    thin_at: usize,
+    downsample_threshold: usize,
     /// The start time by the wall clock. `instant` is the same moment by the monotonic clock.
-    wall: u64,
+    start_wall_us: u64,
     instant: Instant,
     last_stored: u64,
 }
 
-impl Ages {
+impl MessageAgeTracker {
     pub(crate) fn new(now: Now) -> Self {
-        let wall = now.wall_ms.saturating_mul(1_000);
-        Self { samples: Vec::new(), thin_at: THIN_THRESHOLD, wall, instant: now.instant, last_stored: wall }
+        let start_wall_us = now.wall_ms.saturating_mul(1_000);
+        Self {
+            samples: Vec::new(),
+            downsample_threshold: DOWNSAMPLE_THRESHOLD,
+            start_wall_us,
+            instant: now.instant,
+            last_stored: start_wall_us,
+        }
     }
 
     fn time(&self, instant: Instant) -> u64 {
         let elapsed = instant.saturating_duration_since(self.instant);
-        self.wall.saturating_add(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
+        self.start_wall_us.saturating_add(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Records the arrival of a message.
@@ -58,9 +64,9 @@ impl Ages {
             return;
         }
         self.samples.push(Sample { id: id.as_u64(), at });
-        if self.samples.len() >= self.thin_at {
-            self.samples = thin_samples(&self.samples, at, PRECISION);
-            self.thin_at = THIN_THRESHOLD.max(2 * self.samples.len());
+        if self.samples.len() >= self.downsample_threshold {
+            self.samples = downsample(&self.samples, at, PRECISION);
+            self.downsample_threshold = DOWNSAMPLE_THRESHOLD.max(2 * self.samples.len());
         }
     }
 
@@ -80,7 +86,7 @@ impl Ages {
             return None;
         }
         self.last_stored = at;
-        let samples = thin_samples(&self.samples, at, STORED_PRECISION);
+        let samples = downsample(&self.samples, at, STORED_PRECISION);
         let numbers = samples.iter().flat_map(|sample| [sample.id, sample.at]);
         Some(std::iter::once(VERSION).chain(numbers.flat_map(u64::to_le_bytes)).collect())
     }
@@ -98,7 +104,7 @@ impl Ages {
                 let number = |bytes: &[u8; 8]| u64::from_le_bytes(*bytes);
                 let samples =
                     numbers.chunks_exact(2).map(|pair| Sample { id: number(&pair[0]), at: number(&pair[1]) });
-                self.samples = samples.take_while(|sample| sample.at < self.wall).collect();
+                self.samples = samples.take_while(|sample| sample.at < self.start_wall_us).collect();
                 Ok(())
             }
             Some((&version, _)) => Err(RecordError::Version { key: key(), version }),
@@ -108,7 +114,7 @@ impl Ages {
 }
 
 /// Drops each sample whose neighbours are close together in time, and returns the rest.
-fn thin_samples(samples: &[Sample], now: u64, precision: u64) -> Vec<Sample> {
+fn downsample(samples: &[Sample], now: u64, precision: u64) -> Vec<Sample> {
     let mut kept: Vec<Sample> = Vec::new();
     for (at, sample) in samples.iter().enumerate().rev() {
         let min_gap = now.saturating_sub(sample.at) / precision;
@@ -135,7 +141,7 @@ mod tests {
     fn ages_are_accurate_with_few_samples() {
         let start = Now { wall_ms: 1_735_689_600_000, instant: Instant::now() };
         let later = |us: u64| Now { instant: start.instant + Duration::from_micros(us), ..start };
-        let mut ages = Ages::new(start);
+        let mut ages = MessageAgeTracker::new(start);
         // One message every 700 microseconds, for a minute and a half.
         let at = |number: u64| number * 700;
         for number in 1..=130_000 {
@@ -154,7 +160,7 @@ mod tests {
         assert!(record.len() < 5_000, "{}", record.len());
         assert_eq!(ages.encode_if_due(now), None, "once a minute");
         let restart = Now { wall_ms: start.wall_ms + 600_000, instant: start.instant };
-        let mut recovered = Ages::new(restart);
+        let mut recovered = MessageAgeTracker::new(restart);
         recovered.recover(b"qt", &record.into()).unwrap();
         let age = recovered.age(restart, Id::new(1, 1)).unwrap();
         assert!((600_000_000 - 700..=690_000_000).contains(&age), "{age}");

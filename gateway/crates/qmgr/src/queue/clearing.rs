@@ -12,15 +12,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mq_wire::QName;
 use mqsc::{Name, ObjectKind, Refusal};
-use store::{Batch, Commit, Id, Moved};
+use store::{Batch, Commit, Id, MovedMessage};
 
 use crate::error::RecordError;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 use crate::object::key;
 use crate::queue::delete_message;
+use crate::queue::extra_attributes::ExtraAttributeTable;
 use crate::queue::index::{Entry, Index, Key};
-use crate::queue::extra_attributes::SpecialsTable;
 
 /// Cleared messages that await deletion, by queue number. Queue numbers are never reused.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct ClearedMessages(BTreeMap<u64, Backlog>);
 struct Backlog {
     /// Whether a clearing record is stored. Temporary dynamic queues have none, because their messages do not
     /// survive a restart.
-    recorded: bool,
+    has_clear_record: bool,
     /// One index for each command that cleared the queue.
     indexes: Vec<Index>,
 }
@@ -44,7 +44,7 @@ impl ClearedMessages {
     /// Adds a recovered message that was being cleared when the process stopped.
     pub(crate) fn recover(&mut self, number: u64, priority: u8, order: u64, entry: Entry) {
         let backlog = self.0.entry(number).or_default();
-        backlog.recorded = true;
+        backlog.has_clear_record = true;
         if backlog.indexes.is_empty() {
             backlog.indexes.push(Index::default());
         }
@@ -58,7 +58,7 @@ impl ClearedMessages {
     }
 
     /// Updates a message's location after compaction. Returns `true` if the message was found.
-    pub(crate) fn set_location(&mut self, moved: &Moved) -> bool {
+    pub(crate) fn set_location(&mut self, moved: &MovedMessage) -> bool {
         let Some(backlog) = self.0.get_mut(&moved.owner.0) else { return false };
         // The queue may have been in FIFO or priority order when it was cleared, so try both keys.
         let keys = [0, 9 - moved.priority.min(9)].map(|class| Key { class, order: moved.order });
@@ -69,13 +69,13 @@ impl ClearedMessages {
     fn add(&mut self, number: u64, mut index: Index, recorded: bool) {
         index.drop_secondary_indexes();
         let backlog = self.0.entry(number).or_default();
-        backlog.recorded |= recorded;
+        backlog.has_clear_record |= recorded;
         backlog.indexes.push(index);
     }
 
     /// Returns the commit for the next step. It deletes up to `messages_max` messages, and the clearing
     /// record once a queue is finished.
-    fn step(&mut self, messages_max: usize, specials: &mut SpecialsTable) -> Commit {
+    fn step(&mut self, messages_max: usize, specials: &mut ExtraAttributeTable) -> Commit {
         let mut commit = Commit::default();
         let Some(mut first) = self.0.first_entry() else { return commit };
         let number = *first.key();
@@ -90,7 +90,7 @@ impl ClearedMessages {
             }
         }
         if backlog.indexes.is_empty() {
-            if backlog.recorded {
+            if backlog.has_clear_record {
                 commit.remove(key::clearing(number));
             }
             first.remove();
@@ -146,7 +146,7 @@ impl QueueManager {
         self.move_delayed_to_index(number);
         // Clearing an empty queue writes nothing, so no reply may wait for this batch.
         if let Some(local) = self.directory.local_mut(number).filter(|local| local.index.len() > 0) {
-            local.changed = batch.position();
+            local.last_change_position = batch.position();
             let index = std::mem::take(&mut local.index);
             let mut commit = Commit::default();
             self.discard(now, number, index, Some(up_to), &mut commit);
@@ -176,7 +176,7 @@ impl QueueManager {
         if index.len() <= messages_max {
             for entry in index.take_first(messages_max) {
                 delete_message(&entry, commit);
-                self.specials.remove(&entry);
+                self.extra_attributes.remove(&entry);
             }
             return;
         }
@@ -190,7 +190,7 @@ impl QueueManager {
     /// Runs one deletion step, and schedules the next if messages remain.
     pub(crate) fn clear_step(&mut self, now: Now, batch: &mut Batch) {
         let messages_max = self.settings.limits.clear_messages_max.max(1);
-        batch.commit(self.clearing.step(messages_max, &mut self.specials));
+        batch.commit(self.clearing.step(messages_max, &mut self.extra_attributes));
         self.clear_at = (!self.clearing.is_empty()).then_some(now.instant);
     }
 }

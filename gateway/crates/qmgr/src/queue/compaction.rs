@@ -1,6 +1,6 @@
 //! Updates the locations of messages that compaction has moved.
 
-use store::{Id, Location, Moved};
+use store::{Id, Location, MovedMessage};
 
 use crate::manager::QueueManager;
 
@@ -11,7 +11,7 @@ impl QueueManager {
     /// compaction may have moved the record.
     pub fn current_location(&self, id: Id) -> Option<(Location, u32)> {
         let held = self.held.get(id).map(|held| &held.entry);
-        held.or_else(|| self.expired.unread(id)).map(|entry| (entry.place, entry.body_length))
+        held.or_else(|| self.expired.unread(id)).map(|entry| (entry.location, entry.body_length))
     }
 
     /// Records that compaction has rewritten a message at a new location. Always returns `true`, which means
@@ -19,7 +19,7 @@ impl QueueManager {
     /// old location, and are read from there.
     ///
     /// The message is always looked up by key or id, never by a linear search.
-    pub fn moved(&mut self, moved: &Moved) -> bool {
+    pub fn moved(&mut self, moved: &MovedMessage) -> bool {
         if let Some(object) = self.directory.get_mut(moved.owner.0) {
             let key = object.key(moved.priority, moved.order);
             let local = object.local.as_deref_mut();

@@ -62,7 +62,7 @@ impl QueueManager {
             enqueued.extend(inserted);
         }
         self.delayed.schedule(now);
-        self.offer(now, enqueued, batch, out);
+        self.dispatch_to_waiters(now, enqueued, batch, out);
     }
 
     /// Moves the delayed messages of a queue into its index, which is about to be discarded.
@@ -79,7 +79,7 @@ impl QueueManager {
             };
             let key = object.key(entry.priority, key.order);
             if let Some(local) = &mut object.local {
-                local.insert(key, entry, &self.specials);
+                local.insert(key, entry, &self.extra_attributes);
             }
             self.held.take(*id);
             false

@@ -31,7 +31,7 @@ use crate::queue::index::{Entry, Flags};
 
 /// The attributes of a message that are kept outside its index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SpecialAttributes {
+pub(crate) struct ExtraAttributes {
     /// The descriptor's report options, without the reports that will not be generated.
     pub(crate) report: ReportOptions,
     /// The message properties at the start of the data.
@@ -58,7 +58,7 @@ pub(crate) struct GroupFields {
     pub(crate) feedback: Option<Feedback>,
 }
 
-impl SpecialAttributes {
+impl ExtraAttributes {
     /// Returns the extra attributes of a message, or `None` if it has none.
     pub(crate) fn from_message(md: &Mqmd, properties: Properties, due_ms: u64) -> Option<Self> {
         let mut report = md.report;
@@ -77,7 +77,7 @@ impl SpecialAttributes {
 
     /// Returns the index entry flags that summarize these attributes.
     pub(crate) fn flags(&self) -> Flags {
-        Flags::SPECIAL
+        Flags::EXTRA_ATTRIBUTES
             .with(Flags::COD, self.report.contains(ReportOptions::COD))
             .with(Flags::EXPIRATION, self.report.contains(ReportOptions::EXPIRATION))
             .with(Flags::PROPERTIES, self.properties != Properties::default())
@@ -179,20 +179,20 @@ const VERSION: u8 = 1;
 
 /// The extra attributes of all messages, whether queued, held, expired or being cleared.
 #[derive(Debug, Default)]
-pub(crate) struct SpecialsTable(BTreeMap<Id, SpecialAttributes>);
+pub(crate) struct ExtraAttributeTable(BTreeMap<Id, ExtraAttributes>);
 
-impl SpecialsTable {
-    pub(crate) fn add(&mut self, id: Id, special: SpecialAttributes) {
+impl ExtraAttributeTable {
+    pub(crate) fn add(&mut self, id: Id, special: ExtraAttributes) {
         self.0.insert(id, special);
     }
 
-    pub(crate) fn get(&self, id: Id) -> Option<&SpecialAttributes> {
+    pub(crate) fn get(&self, id: Id) -> Option<&ExtraAttributes> {
         self.0.get(&id)
     }
 
     /// Returns the extra attributes of the message with this entry.
-    pub(crate) fn for_entry(&self, entry: &Entry) -> Option<&SpecialAttributes> {
-        if entry.flags.contains(Flags::SPECIAL) { self.get(entry.id) } else { None }
+    pub(crate) fn for_entry(&self, entry: &Entry) -> Option<&ExtraAttributes> {
+        if entry.flags.contains(Flags::EXTRA_ATTRIBUTES) { self.get(entry.id) } else { None }
     }
 
     /// Returns the due time of a message whose delivery delay has not passed.
@@ -202,18 +202,18 @@ impl SpecialsTable {
 
     /// Drops the attributes of a deleted message.
     pub(crate) fn remove(&mut self, entry: &Entry) {
-        if entry.flags.contains(Flags::SPECIAL) {
+        if entry.flags.contains(Flags::EXTRA_ATTRIBUTES) {
             self.0.remove(&entry.id);
         }
     }
 
     /// Adds a message's extra attributes to the record that commits it, if the message survives a restart.
     pub(crate) fn write(&self, entry: &Entry, commit: &mut Commit) {
-        if !entry.flags.contains(Flags::SPECIAL) || !entry.survives_restart() {
+        if !entry.flags.contains(Flags::EXTRA_ATTRIBUTES) || !entry.survives_restart() {
             return;
         }
         if let Some(special) = self.get(entry.id) {
-            commit.set(key::special(entry.id), special.encode());
+            commit.set(key::extra_attributes(entry.id), special.encode());
         }
     }
 }
@@ -238,33 +238,33 @@ mod tests {
         for (group, length) in [(None, 11), (Some(group), 63), (Some(report), 63)] {
             let properties = Properties { length: 40, compatible: true };
             let special =
-                SpecialAttributes { report: ReportOptions::COD_WITH_DATA, properties, group, due_ms: 0 };
+                ExtraAttributes { report: ReportOptions::COD_WITH_DATA, properties, group, due_ms: 0 };
             let record = special.encode();
-            assert_eq!((SpecialAttributes::decode(b"qs", &record).unwrap(), record.len()), (special, length));
-            assert_eq!(SpecialAttributes::decode(b"qs", &[&record[..], b"later"].concat()).unwrap(), special);
+            assert_eq!((ExtraAttributes::decode(b"qs", &record).unwrap(), record.len()), (special, length));
+            assert_eq!(ExtraAttributes::decode(b"qs", &[&record[..], b"later"].concat()).unwrap(), special);
             for length in 0..record.len() {
-                let decoded = SpecialAttributes::decode(b"qs", &record[..length]);
+                let decoded = ExtraAttributes::decode(b"qs", &record[..length]);
                 assert!(matches!(decoded, Err(RecordError::Damaged { .. })), "{length}");
             }
             for at in [9, 10] {
                 let mut other = record.to_vec();
                 other[at] = 2;
-                assert!(SpecialAttributes::decode(b"qs", &other).is_err(), "{at}");
+                assert!(ExtraAttributes::decode(b"qs", &other).is_err(), "{at}");
             }
         }
-        assert!(matches!(SpecialAttributes::decode(b"qs", &[2]), Err(RecordError::Version { .. })));
+        assert!(matches!(ExtraAttributes::decode(b"qs", &[2]), Err(RecordError::Version { .. })));
     }
 
     #[test]
-    fn plain_messages_have_no_special_attributes() {
+    fn plain_messages_have_no_extra_attributes() {
         let plain = Mqmd { version: 2, report: ReportOptions::COA, ..Mqmd::default() };
-        assert_eq!(SpecialAttributes::from_message(&plain, Properties::default(), 0), None);
+        assert_eq!(ExtraAttributes::from_message(&plain, Properties::default(), 0), None);
         let grouped = Mqmd { msg_flags: MessageFlags::LAST_MSG_IN_GROUP, ..plain.clone() };
-        let flags = SpecialAttributes::from_message(&grouped, Properties::default(), 0).unwrap().flags();
+        let flags = ExtraAttributes::from_message(&grouped, Properties::default(), 0).unwrap().flags();
         assert!(flags.contains(Flags::GROUPED) && !flags.contains(Flags::COD));
         let reported = Mqmd { report: ReportOptions::COD_WITH_DATA, ..plain };
         assert!(
-            SpecialAttributes::from_message(&reported, Properties::default(), 0)
+            ExtraAttributes::from_message(&reported, Properties::default(), 0)
                 .unwrap()
                 .flags()
                 .contains(Flags::COD)

@@ -29,9 +29,9 @@ pub(crate) struct UnitMessages {
 
 /// All held messages, by id.
 #[derive(Debug, Default)]
-pub(crate) struct HeldTable(BTreeMap<Id, HeldMessage>);
+pub(crate) struct HeldMessageTable(BTreeMap<Id, HeldMessage>);
 
-impl HeldTable {
+impl HeldMessageTable {
     /// Adds a message, and returns its id.
     pub(crate) fn add(&mut self, held: HeldMessage) -> Id {
         self.0.insert(held.entry.id, held);
@@ -61,7 +61,7 @@ impl HeldTable {
     /// Updates a message's location after compaction. Returns `true` if the message was found.
     pub(crate) fn set_location(&mut self, id: Id, location: Location) -> bool {
         let Some(held) = self.0.get_mut(&id) else { return false };
-        held.entry.place = location;
+        held.entry.location = location;
         true
     }
 }

@@ -20,8 +20,8 @@ use store::{Id, Location};
 
 use self::chunks::Chunks;
 use self::groups::Groups;
-pub(crate) use self::groups::{GroupPosition, Member, Readiness};
-use crate::queue::extra_attributes::SpecialAttributes;
+pub(crate) use self::groups::{GroupPosition, GroupReadiness, Member};
+use crate::queue::extra_attributes::ExtraAttributes;
 
 /// The position of a message in its queue: first its class, then the store's order key. The class is 9 minus
 /// the priority, or 0 on a FIFO queue. Class 0 is delivered first.
@@ -33,7 +33,7 @@ pub(crate) struct Key {
 
 impl Key {
     /// Returns the key immediately before this one.
-    pub(crate) fn before(self) -> Option<Self> {
+    pub(crate) fn predecessor(self) -> Option<Self> {
         match (self.class, self.order) {
             (0, 0) => None,
             (class, 0) => Some(Self { class: class - 1, order: u64::MAX }),
@@ -50,7 +50,7 @@ pub(crate) struct Entry {
     pub(crate) expiry_ms: u64,
     /// The hashes of MsgId and CorrelId.
     pub(crate) tags: [u64; 2],
-    pub(crate) place: Location,
+    pub(crate) location: Location,
     pub(crate) body_length: u32,
     /// The number of the batch that committed the message in this run. Replies that reveal the message wait
     /// until that batch is durable. 0 means that no wait is needed, and [`Entry::BATCH_OVERFLOW`] that the
@@ -69,7 +69,7 @@ impl Flags {
     /// The message is persistent.
     pub(crate) const PERSISTENT: Self = Self(1);
     /// The message has further attributes. See [`crate::queue::special`].
-    pub(crate) const SPECIAL: Self = Self(2);
+    pub(crate) const EXTRA_ATTRIBUTES: Self = Self(2);
     /// The message requests a report when it is consumed (COD).
     pub(crate) const COD: Self = Self(4);
     /// The message requests a report when it expires.
@@ -118,7 +118,7 @@ pub(crate) enum MatchKey {
     CorrelId(u64),
     Both(u64, u64),
     /// A match by message token, which encodes the key.
-    At(Key),
+    Token(Key),
     Group(GroupId),
 }
 
@@ -135,7 +135,7 @@ impl MatchKey {
             Self::MsgId(msg_id),
             Self::CorrelId(correl_id),
             Self::Both(msg_id, correl_id),
-            Self::At(key),
+            Self::Token(key),
         ];
         always.into_iter().chain(group_id.map(Self::Group))
     }
@@ -145,7 +145,7 @@ impl MatchKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct MatchCriteria {
     /// The key encoded in the requested message token.
-    pub(crate) at: Option<Key>,
+    pub(crate) token_key: Option<Key>,
     /// The hash of the requested MsgId. `correl_id` is also a hash.
     pub(crate) msg_id: Option<u64>,
     pub(crate) correl_id: Option<u64>,
@@ -153,7 +153,7 @@ pub(crate) struct MatchCriteria {
     pub(crate) seq_number: Option<i32>,
     pub(crate) offset: Option<i32>,
     /// The required completeness of the message's group or logical message.
-    pub(crate) ready: Option<Readiness>,
+    pub(crate) ready: Option<GroupReadiness>,
 }
 
 impl MatchCriteria {
@@ -169,7 +169,7 @@ impl MatchCriteria {
     /// get must search again, because the new message may make a different one eligible.
     pub(crate) fn match_key(&self) -> (MatchKey, bool) {
         let has_other_criteria = self.seq_number.is_some() || self.offset.is_some() || self.ready.is_some();
-        match (self.at, self.msg_id, self.correl_id, self.group_id) {
+        match (self.token_key, self.msg_id, self.correl_id, self.group_id) {
             (None, None, None, None) => (MatchKey::Any, !has_other_criteria),
             (None, Some(msg_id), None, None) if !has_other_criteria => (MatchKey::MsgId(msg_id), true),
             (None, None, Some(correl_id), None) if !has_other_criteria => {
@@ -178,7 +178,7 @@ impl MatchCriteria {
             (None, Some(msg_id), Some(correl_id), None) if !has_other_criteria => {
                 (MatchKey::Both(msg_id, correl_id), true)
             }
-            (Some(key), None, None, None) if !has_other_criteria => (MatchKey::At(key), true),
+            (Some(key), None, None, None) if !has_other_criteria => (MatchKey::Token(key), true),
             (at, msg_id, correl_id, Some(group_id)) => {
                 let all = !has_other_criteria && at.is_none() && msg_id.is_none() && correl_id.is_none();
                 (MatchKey::Group(group_id), all)
@@ -257,12 +257,12 @@ impl Index {
         else {
             return false;
         };
-        entry.place = location;
+        entry.location = location;
         true
     }
 
     /// Inserts a message. `special` holds its extra attributes, if the entry is flagged as having any.
-    pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&SpecialAttributes>) {
+    pub(crate) fn insert(&mut self, key: Key, entry: Entry, special: Option<&ExtraAttributes>) {
         let at = self.classes.partition_point(|(class, _)| *class < key.class);
         if self.classes.get(at).is_none_or(|(class, _)| *class != key.class) {
             self.classes.reserve_exact(1);
@@ -389,7 +389,7 @@ impl Index {
 
     /// Returns `true` if the message at `key` matches `criteria`.
     pub(crate) fn matches(&self, criteria: &MatchCriteria, key: Key, entry: &Entry) -> bool {
-        criteria.at.is_none_or(|at| at == key)
+        criteria.token_key.is_none_or(|at| at == key)
             && criteria.tags_match(entry)
             && self.group_matches(criteria, key)
     }
@@ -408,7 +408,7 @@ impl Index {
 
     /// Returns the first message after `after` that matches `criteria`, even if it has expired.
     pub(crate) fn next_match(&mut self, criteria: &MatchCriteria, after: Option<Key>) -> Option<Key> {
-        if let Some(key) = criteria.at {
+        if let Some(key) = criteria.token_key {
             let is_after = after.is_none_or(|after| after < key);
             return self.get(key).filter(|entry| is_after && self.matches(criteria, key, entry)).map(|_| key);
         }
@@ -449,7 +449,7 @@ impl Index {
                 seq_number: Some(seq_number),
                 offset: Some(offset),
                 ..
-            } => self.groups.next_at(GroupPosition { group_id, seq_number, offset }, after),
+            } => self.groups.next_at_position(GroupPosition { group_id, seq_number, offset }, after),
             MatchCriteria { group_id: Some(group_id), .. } => self.groups.next_in_group(group_id, after),
             MatchCriteria { seq_number, offset, ready, .. } => {
                 let grouped = self.groups.next_ready(ready, after);
@@ -518,7 +518,7 @@ pub(crate) mod tests {
             id: Id::from_u64(number),
             expiry_ms,
             tags,
-            place: Location::default(),
+            location: Location::default(),
             body_length: 0,
             batch: 0,
             backouts: 0,
@@ -532,7 +532,7 @@ pub(crate) mod tests {
     }
 
     const ANY: MatchCriteria = MatchCriteria {
-        at: None,
+        token_key: None,
         msg_id: None,
         correl_id: None,
         group_id: None,
@@ -556,7 +556,7 @@ pub(crate) mod tests {
         assert_eq!(keys, [key(0, 7), key(3, 5), key(9, 0), key(9, 1)]);
         assert_eq!(index.find(&ANY, Some(key(3, 5)), 0, &mut Vec::new()), Some(key(9, 0)));
         assert_eq!(index.find(&ANY, Some(key(9, 1)), 0, &mut Vec::new()), None);
-        let at = MatchCriteria { at: Some(key(9, 0)), ..ANY };
+        let at = MatchCriteria { token_key: Some(key(9, 0)), ..ANY };
         assert_eq!(index.find(&at, None, 0, &mut Vec::new()), Some(key(9, 0)));
     }
 

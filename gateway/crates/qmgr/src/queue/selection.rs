@@ -12,7 +12,7 @@ const CLASSES: usize = 10;
 
 /// A selector and its results. A message at or before `scanned_up_to` that is in neither set does not match.
 #[derive(Debug)]
-pub(crate) struct Selection {
+pub(crate) struct SelectorCache {
     pub(crate) selector: Arc<MessageSelector>,
     /// The ids that the selector requires. Only messages with these ids are examined.
     pub(crate) ids: MatchCriteria,
@@ -31,7 +31,7 @@ pub(crate) struct PossibleMatch {
     pub(crate) is_match: bool,
 }
 
-impl Selection {
+impl SelectorCache {
     pub(crate) fn new(selector: Arc<MessageSelector>, ids: MatchCriteria) -> Self {
         Self {
             selector,
@@ -80,7 +80,7 @@ impl Selection {
             let known = self.unknown.range(start..=Key { class, order: u64::MAX });
             keys.extend(known.take(messages_max - keys.len()));
             let mut after =
-                self.scanned_up_to(class).map_or(start.before(), |order| Some(Key { class, order }));
+                self.scanned_up_to(class).map_or(start.predecessor(), |order| Some(Key { class, order }));
             while keys.len() < messages_max
                 && let Some(key) = index.next_match(&self.ids, after).filter(|key| key.class == class)
             {

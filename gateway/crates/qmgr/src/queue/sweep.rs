@@ -13,7 +13,7 @@ use crate::queue::LocalQueue;
 
 /// The schedule of the expiry sweep.
 #[derive(Debug, Default)]
-pub(crate) struct Sweep {
+pub(crate) struct ExpirySweep {
     /// The time of the next sweep step, or `None` if no message can expire.
     pub(crate) next_step: Option<Instant>,
     /// The queues with messages that can expire, ordered by [`LocalQueue::next_expiry`]. The time may be
@@ -23,7 +23,7 @@ pub(crate) struct Sweep {
     pub(crate) steps: u64,
 }
 
-impl Sweep {
+impl ExpirySweep {
     /// Records that a message on the queue expires at `expiry_ms`.
     pub(crate) fn schedule(&mut self, number: u64, local: &mut LocalQueue, expiry_ms: u64) {
         if local.next_expiry.is_some_and(|due| due <= expiry_ms) {
@@ -99,7 +99,7 @@ impl QueueManager {
     }
 
     /// Schedules an immediate sweep step if deletions of expired messages are pending.
-    pub(crate) fn sweep_soon(&mut self, now: Now) {
+    pub(crate) fn schedule_immediate_sweep(&mut self, now: Now) {
         if !self.expired.is_empty() {
             self.sweep.next_step = Some(now.instant);
         }

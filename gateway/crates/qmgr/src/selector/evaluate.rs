@@ -44,7 +44,7 @@ impl Expr {
             }
             Self::Or(terms) => combine_terms(true, terms.iter().map(|term| term.evaluate_condition(lookup)))?,
             Self::Compare(comparison, sides) => {
-                comparison.holds(&sides[0].evaluate(lookup)?, &sides[1].evaluate(lookup)?)
+                comparison.is_satisfied(&sides[0].evaluate(lookup)?, &sides[1].evaluate(lookup)?)
             }
             Self::Between { negated, operands } => {
                 let [value, low, high] = operands.each_ref().map(|operand| operand.evaluate(lookup));
@@ -53,7 +53,7 @@ impl Expr {
                     true => [(Comparison::Less, low), (Comparison::Greater, high)],
                 };
                 let results =
-                    tests.map(|(comparison, bound)| Some(comparison.holds(value.as_ref()?, &bound?)));
+                    tests.map(|(comparison, bound)| Some(comparison.is_satisfied(value.as_ref()?, &bound?)));
                 combine_terms(*negated, results.into_iter())?
             }
             Self::In(field, list) => matches!(lookup(field)?, Value::Text(text) if list.contains(&text)),
@@ -81,7 +81,7 @@ fn combine_terms(decisive: bool, terms: impl Iterator<Item = Option<bool>>) -> O
 }
 
 impl Comparison {
-    fn holds(self, left: &Value, right: &Value) -> bool {
+    fn is_satisfied(self, left: &Value, right: &Value) -> bool {
         let order = match (left, right) {
             (Value::Text(_), Value::Text(_)) | (Value::Bool(_), Value::Bool(_)) => {
                 return if left == right { self == Self::Equal } else { self == Self::NotEqual };

@@ -57,17 +57,17 @@ const COMPARISONS: [(&str, Comparison); 6] = [
     (">=", Comparison::GreaterOrEqual),
 ];
 
-type Parsed = Result<Expr, SelectorError>;
+type ParseResult = Result<Expr, SelectorError>;
 
 /// Parses a whole selector.
-pub(super) fn condition(text: &str) -> Parsed {
+pub(super) fn condition(text: &str) -> ParseResult {
     let mut parser = Parser { tokens: tokens(text)?, at: 0, end: text.len(), depth: 0 };
     if parser.tokens.is_empty() {
         return Ok(Expr::Literal(Value::Bool(true)));
     }
     let condition = parser.or()?;
     if parser.peek().is_some() {
-        return Err(parser.expected("AND, OR or the end"));
+        return Err(parser.syntax_error("AND, OR or the end"));
     }
     parser.boolean(0, condition)
 }
@@ -81,20 +81,20 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn or(&mut self) -> Parsed {
+    fn or(&mut self) -> ParseResult {
         self.chain("OR", Self::and, Expr::Or)
     }
 
-    fn and(&mut self) -> Parsed {
+    fn and(&mut self) -> ParseResult {
         self.chain("AND", Self::not, Expr::And)
     }
 
     fn chain(
         &mut self,
         word: &'static str,
-        term: fn(&mut Self) -> Parsed,
+        term: fn(&mut Self) -> ParseResult,
         join: fn(Vec<Expr>) -> Expr,
-    ) -> Parsed {
+    ) -> ParseResult {
         let (start, first) = (self.at, term(self)?);
         if self.peek() != Some(&Token::Symbol(word)) {
             return Ok(first);
@@ -107,15 +107,15 @@ impl<'a> Parser<'a> {
         Ok(join(terms))
     }
 
-    fn not(&mut self) -> Parsed {
+    fn not(&mut self) -> ParseResult {
         if !self.take("NOT") {
             return self.predicate();
         }
-        let (start, operand) = (self.at, self.nested(Self::not)?);
+        let (start, operand) = (self.at, self.parse_nested(Self::not)?);
         Ok(Expr::Not(Box::new(self.boolean(start, operand)?)))
     }
 
-    fn predicate(&mut self) -> Parsed {
+    fn predicate(&mut self) -> ParseResult {
         let (start, left) = (self.at, self.sum()?);
         if let Some(comparison) = self.take_one_of(&COMPARISONS) {
             let sides = match comparison {
@@ -143,7 +143,7 @@ impl<'a> Parser<'a> {
         } else if self.take("LIKE") {
             Expr::Like(self.field(start, left)?, self.pattern()?)
         } else if negated {
-            return Err(self.expected("BETWEEN, IN or LIKE"));
+            return Err(self.syntax_error("BETWEEN, IN or LIKE"));
         } else {
             left
         };
@@ -165,26 +165,26 @@ impl<'a> Parser<'a> {
         let mut escape = None;
         if self.take("ESCAPE") {
             let [single] = self.string()?.chars().collect::<Vec<_>>()[..] else {
-                return Err(self.expected_at(self.at - 1, "one escape character"));
+                return Err(self.syntax_error_at(self.at - 1, "one escape character"));
             };
             escape = Some(single);
         }
-        Pattern::new(&text, escape, self.offset_of(start))
+        Pattern::new(&text, escape, self.token_offset(start))
     }
 
-    fn sum(&mut self) -> Parsed {
+    fn sum(&mut self) -> ParseResult {
         self.arithmetic(&[("+", Operator::Add), ("-", Operator::Subtract)], Self::product)
     }
 
-    fn product(&mut self) -> Parsed {
-        self.arithmetic(&[("*", Operator::Multiply), ("/", Operator::Divide)], Self::signed)
+    fn product(&mut self) -> ParseResult {
+        self.arithmetic(&[("*", Operator::Multiply), ("/", Operator::Divide)], Self::parse_unary)
     }
 
     fn arithmetic(
         &mut self,
         operators: &[(&'static str, Operator)],
-        term: fn(&mut Self) -> Parsed,
-    ) -> Parsed {
+        term: fn(&mut Self) -> ParseResult,
+    ) -> ParseResult {
         let (start, first) = (self.at, term(self)?);
         let mut rest = Vec::new();
         while let Some(operator) = self.take_one_of(operators) {
@@ -197,22 +197,22 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn signed(&mut self) -> Parsed {
+    fn parse_unary(&mut self) -> ParseResult {
         let Some(sign) = self.take_one_of(&[("+", 1), ("-", -1)]) else { return self.primary() };
         if sign < 0 && self.peek() == Some(&Token::Integer(i64::MIN.unsigned_abs())) {
             self.at += 1;
             return Ok(Expr::Literal(Value::Integer(i64::MIN)));
         }
-        let operand = self.nested(|parser| parser.operand(Self::signed))?;
+        let operand = self.parse_nested(|parser| parser.operand(Self::parse_unary))?;
         Ok(Expr::Arithmetic(
             Box::new(Expr::Literal(Value::Integer(sign))),
             vec![(Operator::Multiply, operand)],
         ))
     }
 
-    fn primary(&mut self) -> Parsed {
+    fn primary(&mut self) -> ParseResult {
         if self.take("(") {
-            let inner = self.nested(Self::or)?;
+            let inner = self.parse_nested(Self::or)?;
             self.require(")")?;
             return Ok(inner);
         }
@@ -221,18 +221,19 @@ impl<'a> Parser<'a> {
             Some(Token::Text(text)) => Expr::Literal(Value::Text(text.clone())),
             Some(Token::Float(number)) => Expr::Literal(Value::Float(*number)),
             Some(Token::Integer(number)) => Expr::Literal(Value::Integer(
-                i64::try_from(*number).map_err(|_| self.expected("a number in the range of a long"))?,
+                i64::try_from(*number).map_err(|_| self.syntax_error("a number in the range of a long"))?,
             )),
             Some(Token::Name(name)) => Expr::Field(
-                Field::from_name(name).ok_or_else(|| self.expected("a property or a supported header"))?,
+                Field::from_name(name)
+                    .ok_or_else(|| self.syntax_error("a property or a supported header"))?,
             ),
-            _ => return Err(self.expected("a name or a literal")),
+            _ => return Err(self.syntax_error("a name or a literal")),
         };
         self.at += 1;
         Ok(primary)
     }
 
-    fn nested(&mut self, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
+    fn parse_nested(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
         if self.depth == DEPTH_MAX {
             return Err(SelectorError::TooDeep);
         }
@@ -243,27 +244,27 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a numeric operand.
-    fn operand(&mut self, parse: fn(&mut Self) -> Parsed) -> Parsed {
+    fn operand(&mut self, parse: fn(&mut Self) -> ParseResult) -> ParseResult {
         let (start, operand) = (self.at, parse(self)?);
         self.numeric(start, operand)
     }
 
-    fn numeric(&self, start: usize, expr: Expr) -> Parsed {
+    fn numeric(&self, start: usize, expr: Expr) -> ParseResult {
         let is_valid = expr.is_number() || matches!(expr, Expr::Field(_));
-        if is_valid { Ok(expr) } else { Err(self.expected_at(start, "a number")) }
+        if is_valid { Ok(expr) } else { Err(self.syntax_error_at(start, "a number")) }
     }
 
-    fn boolean(&self, start: usize, expr: Expr) -> Parsed {
+    fn boolean(&self, start: usize, expr: Expr) -> ParseResult {
         let is_valid = !expr.is_number() && !matches!(expr, Expr::Literal(Value::Text(_)));
-        if is_valid { Ok(expr) } else { Err(self.expected_at(start, "a condition")) }
+        if is_valid { Ok(expr) } else { Err(self.syntax_error_at(start, "a condition")) }
     }
 
     fn field(&self, start: usize, expr: Expr) -> Result<Field, SelectorError> {
-        if let Expr::Field(field) = expr { Ok(field) } else { Err(self.expected_at(start, "a name")) }
+        if let Expr::Field(field) = expr { Ok(field) } else { Err(self.syntax_error_at(start, "a name")) }
     }
 
     fn string(&mut self) -> Result<String, SelectorError> {
-        let Some(Token::Text(text)) = self.peek().cloned() else { return Err(self.expected("a string")) };
+        let Some(Token::Text(text)) = self.peek().cloned() else { return Err(self.syntax_error("a string")) };
         self.at += 1;
         Ok(text)
     }
@@ -283,18 +284,18 @@ impl<'a> Parser<'a> {
     }
 
     fn require(&mut self, symbol: &'static str) -> Result<(), SelectorError> {
-        if self.take(symbol) { Ok(()) } else { Err(self.expected(symbol)) }
+        if self.take(symbol) { Ok(()) } else { Err(self.syntax_error(symbol)) }
     }
 
-    fn expected(&self, expected: &'static str) -> SelectorError {
-        self.expected_at(self.at, expected)
+    fn syntax_error(&self, expected: &'static str) -> SelectorError {
+        self.syntax_error_at(self.at, expected)
     }
 
-    fn expected_at(&self, token: usize, expected: &'static str) -> SelectorError {
-        SelectorError::Syntax { offset: self.offset_of(token), expected }
+    fn syntax_error_at(&self, token: usize, expected: &'static str) -> SelectorError {
+        SelectorError::Syntax { offset: self.token_offset(token), expected }
     }
 
-    fn offset_of(&self, token: usize) -> usize {
+    fn token_offset(&self, token: usize) -> usize {
         self.tokens.get(token).map_or(self.end, |(offset, _)| *offset)
     }
 }

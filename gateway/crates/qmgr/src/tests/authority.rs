@@ -162,7 +162,7 @@ fn authorev_enables_not_authorized_events() {
         };
         qm.try_connect("eve", ConnectionKind::Channel(origin)).unwrap_err();
         let command = mqsc::read_command("CLEAR QLOCAL(DEV.QUEUE.1)").unwrap();
-        qm.turn(|qm, now, batch, out| qm.run_as(Chars::truncated("bob"), now, &command, batch, out));
+        qm.run_step(|qm, now, batch, out| qm.run_as(Chars::truncated("bob"), now, &command, batch, out));
         qm.advance(0);
     };
     refuse(&mut qm);
@@ -182,7 +182,7 @@ fn chlauth_applies_to_channel_partners() {
     let check = |rules: &str, expected: Option<&str>| {
         let mut qm = Qm::new();
         qm.script(&format!("DEFINE CHANNEL(IN) CHLTYPE(RCVR)\n{rules}"));
-        let call = PartnerCall {
+        let call = PartnerConnectRequest {
             channel: ChannelName::new("IN").unwrap(),
             partner: QMgrName::new("QM2").unwrap(),
             connection: "192.0.2.7".to_owned(),
@@ -191,11 +191,11 @@ fn chlauth_applies_to_channel_partners() {
             wrap: 999_999_999,
             exit_user: None,
         };
-        let user = match qm.turn(|qm, now, batch, out| qm.channel_called(now, &call, batch, out)) {
-            CallOutcome::Accepted { attributes, .. } => {
+        let user = match qm.run_step(|qm, now, batch, out| qm.channel_called(now, &call, batch, out)) {
+            PartnerConnectOutcome::Accepted { attributes, .. } => {
                 Some(attributes.text(Attribute::MCAUSER).unwrap_or_default().to_owned())
             }
-            CallOutcome::Refused(CallRefusal::Blocked) => None,
+            PartnerConnectOutcome::Refused(PartnerConnectError::Blocked) => None,
             other => panic!("{other:?}"),
         };
         assert_eq!(user.as_deref(), expected, "{rules}");
@@ -303,7 +303,7 @@ fn command_decisions_match_table() {
     check_table("command.tsv", |qm, row| {
         let command = mqsc::read_command(row.get("command")).unwrap();
         let user = Chars::truncated(row.get("user"));
-        match qm.turn(|qm, now, batch, out| qm.run_as(user, now, &command, batch, out)) {
+        match qm.run_step(|qm, now, batch, out| qm.run_as(user, now, &command, batch, out)) {
             Outcome::Failed(mqsc::Refusal::Reason { reason, .. }) => reason.0.to_string(),
             Outcome::Failed(refusal) => format!("{refusal:?}"),
             Outcome::Displayed(objects) => {

@@ -18,7 +18,7 @@ fn setup() -> (Qm, ConnId, i32) {
 
 fn browse(qm: &mut Qm, conn: ConnId, handle: i32, options: GetOptions) -> Result<String, Reason> {
     qm.get(conn, handle, options).map(|taken| {
-        assert!(!taken.got.taken || options.contains(GetOptions::MSG_UNDER_CURSOR));
+        assert!(!taken.result.taken || options.contains(GetOptions::MSG_UNDER_CURSOR));
         text(&taken.body)
     })
 }
@@ -71,10 +71,10 @@ fn failed_truncation_does_not_move_cursor() {
     browse(&mut qm, conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     let mut small = request(handle, GetOptions::BROWSE_NEXT, 0);
     small.buffer_length = 0;
-    assert_eq!(qm.get_with(conn, small.clone()).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
+    assert_eq!(qm.get_with(conn, small.clone()).unwrap().result.reason, Reason::TRUNCATED_MSG_FAILED);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT).unwrap(), "b");
     small.gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
-    assert_eq!(qm.get_with(conn, small).unwrap().got.reason, Reason::TRUNCATED_MSG_ACCEPTED);
+    assert_eq!(qm.get_with(conn, small).unwrap().result.reason, Reason::TRUNCATED_MSG_ACCEPTED);
     assert_eq!(browse(&mut qm, conn, handle, GetOptions::BROWSE_NEXT), Err(Reason::NO_MSG_AVAILABLE));
 }
 

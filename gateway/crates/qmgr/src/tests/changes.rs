@@ -50,10 +50,10 @@ fn uncommitted_work_blocks_delete_and_clear() {
         assert!(matches!(refused, Outcome::Failed(Refusal::InUse { .. })), "{command}: {refused:?}");
     }
     let name = QName::new("Q").unwrap();
-    assert!(qm.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out)).is_err());
+    assert!(qm.run_step(|qm, now, batch, out| qm.clear(now, &name, batch, out)).is_err());
     assert_eq!(reason(&qm.commit(conn).reply), Reason::NONE);
     assert_eq!(qm.depth("Q"), 1);
-    qm.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out)).unwrap();
+    qm.run_step(|qm, now, batch, out| qm.clear(now, &name, batch, out)).unwrap();
     qm.script("DELETE QLOCAL(Q)");
 }
 
@@ -103,7 +103,7 @@ fn connections_have_independent_units_of_work() {
     qm.commit(two);
     qm.get(one, first, GetOptions::SYNCPOINT).unwrap();
     assert_eq!(qm.next(two, second), Err(Reason::NO_MSG_AVAILABLE));
-    qm.closed(one);
+    qm.close_socket(one);
     assert_eq!(qm.next(two, second).unwrap(), "two");
 }
 
@@ -115,7 +115,7 @@ fn commit_survives_disconnect_before_reply() {
     qm.put_sync(conn, handle, "a");
     qm.put_sync(conn, handle, "b");
     let call = qm.send(conn, Verb::Commit);
-    qm.closed(conn);
+    qm.close_socket(conn);
     assert!(qm.take_response(call).after_durable.is_some(), "the reply waits until the commit is durable");
     assert_eq!(qm.depth("Q"), 2, "a disconnect does not back out committed puts");
     assert_eq!(qm.restart().depth("Q"), 2);

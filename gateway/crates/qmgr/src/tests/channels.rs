@@ -28,7 +28,7 @@ fn setup() -> Qm {
          DEFINE CHANNEL(ASK.QM2) CHLTYPE(RQSTR) CONNAME('10.0.0.2(1414)')
          DEFINE CHANNEL(FROM.QM2) CHLTYPE(RCVR)",
     );
-    qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
+    qm.run_step(|qm, now, _, out| qm.start_with_queue_manager(now, out));
     qm.qm.serve_channels();
     qm
 }
@@ -48,8 +48,8 @@ fn negotiated(fast: bool) -> NegotiatedParameters {
     }
 }
 
-fn partner_call(channel: &str, requests: bool) -> PartnerCall {
-    PartnerCall {
+fn partner_request(channel: &str, requests: bool) -> PartnerConnectRequest {
+    PartnerConnectRequest {
         channel: name(channel).channel(),
         partner: partner(),
         connection: "10.0.0.2".to_owned(),
@@ -62,7 +62,7 @@ fn partner_call(channel: &str, requests: bool) -> PartnerCall {
 
 impl Qm {
     /// Returns the channel instance from the most recent start request.
-    fn take_start_request(&mut self) -> ChannelRun {
+    fn take_start_request(&mut self) -> ChannelInstanceId {
         match self.channels.pop() {
             Some(ChannelRequest::Start { run, .. }) => run,
             other => panic!("{other:?}"),
@@ -70,38 +70,45 @@ impl Qm {
     }
 
     /// Opens and binds a started channel, so that it can transfer messages.
-    fn bind_channel(&mut self, run: ChannelRun, fast: bool) -> ResyncInfo {
-        self.turn(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
+    fn bind_channel(&mut self, run: ChannelInstanceId, fast: bool) -> ResyncInfo {
+        self.run_step(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
         self.qm.channel_connected(run, "10.0.0.2(1414)".to_owned());
-        self.turn(|qm, _, batch, _| qm.channel_bound(run, negotiated(fast), batch).unwrap()).unwrap()
+        self.run_step(|qm, _, batch, _| qm.channel_bound(run, negotiated(fast), batch).unwrap()).unwrap()
     }
 
     /// Issues START CHANNEL and brings the channel to RUNNING.
-    fn run_channel(&mut self, channel: &str) -> ChannelRun {
+    fn run_channel(&mut self, channel: &str) -> ChannelInstanceId {
         self.script(&format!("START CHANNEL({channel})"));
         let run = self.take_start_request();
         self.bind_channel(run, true);
         run
     }
 
-    fn end_channel(&mut self, run: ChannelRun, ending: ChannelEnding) {
-        self.turn(|qm, now, batch, out| qm.channel_ended(now, run, ending, batch, out));
+    fn end_channel(&mut self, run: ChannelInstanceId, ending: ChannelEndReason) {
+        self.run_step(|qm, now, batch, out| qm.channel_ended(now, run, ending, batch, out));
     }
 
     /// Simulates an inbound connection from the partner, including a successful negotiation.
-    fn accept_partner(&mut self, channel: &str, requests: bool) -> Result<ChannelRun, CallOutcome> {
-        self.accept_partner_call(partner_call(channel, requests))
+    fn accept_partner(
+        &mut self,
+        channel: &str,
+        requests: bool,
+    ) -> Result<ChannelInstanceId, PartnerConnectOutcome> {
+        self.accept_partner_request(partner_request(channel, requests))
     }
 
-    fn accept_partner_call(&mut self, call: PartnerCall) -> Result<ChannelRun, CallOutcome> {
-        let found = self.turn(|qm, now, batch, out| qm.called_channel(now, &call, batch, out));
-        if let CalledChannel::Automatic(definition) = found.map_err(CallOutcome::Refused)? {
-            self.turn(|qm, now, batch, out| qm.auto_define(now, definition, Ok(()), batch, out)).unwrap();
+    fn accept_partner_request(
+        &mut self,
+        call: PartnerConnectRequest,
+    ) -> Result<ChannelInstanceId, PartnerConnectOutcome> {
+        let found = self.run_step(|qm, now, batch, out| qm.called_channel(now, &call, batch, out));
+        if let RequestedChannel::Automatic(definition) = found.map_err(PartnerConnectOutcome::Refused)? {
+            self.run_step(|qm, now, batch, out| qm.auto_define(now, definition, Ok(()), batch, out)).unwrap();
         }
-        match self.turn(|qm, now, batch, out| qm.channel_called(now, &call, batch, out)) {
-            CallOutcome::Accepted { run, .. } => {
+        match self.run_step(|qm, now, batch, out| qm.channel_called(now, &call, batch, out)) {
+            PartnerConnectOutcome::Accepted { run, .. } => {
                 let bound = NegotiatedParameters { partner: call.partner, ..negotiated(true) };
-                self.turn(|qm, _, batch, _| qm.channel_bound(run, bound, batch).unwrap()).unwrap();
+                self.run_step(|qm, _, batch, _| qm.channel_bound(run, bound, batch).unwrap()).unwrap();
                 Ok(run)
             }
             other => Err(other),

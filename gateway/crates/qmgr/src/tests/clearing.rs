@@ -20,7 +20,7 @@ fn name(queue: &str) -> QName {
 
 fn clear(qm: &mut Qm, queue: &str) -> Result<(), Refusal> {
     let name = name(queue);
-    qm.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out))
+    qm.run_step(|qm, now, batch, out| qm.clear(now, &name, batch, out))
 }
 
 /// Creates a queue manager whose `queue` holds `messages` persistent messages of two priorities.
@@ -52,7 +52,7 @@ fn clearing_records(qm: &Qm) -> usize {
 /// Checks that a step is due, and runs it.
 fn step(qm: &mut Qm) {
     assert!(qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant), "the next step is due immediately");
-    qm.turn(QueueManager::handle_timeout);
+    qm.run_step(QueueManager::handle_timeout);
 }
 
 #[test]

@@ -262,22 +262,22 @@ fn listener_commands_emit_run_requests() {
     assert!(matches!(expect_refusal(qm.mqsc("STOP LISTENER(L)")), Refusal::State { .. }));
     assert!(matches!(expect_refusal(qm.mqsc("START LISTENER(M)")), Refusal::NotFound { .. }));
     qm.script("STOP LISTENER(L) IGNSTATE(YES)\nSTART LISTENER(L)");
-    let requests = std::mem::take(&mut qm.runs);
+    let requests = std::mem::take(&mut qm.run_requests);
     assert_eq!((requests.len(), requests[0].start.is_some()), (1, true));
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(STARTING)"]);
     let (kind, name) = (requests[0].kind, requests[0].name);
-    qm.turn(|qm, now, _, _| qm.set_running_process(now, kind, name, Some(7)));
+    qm.run_step(|qm, now, _, _| qm.set_running_process(now, kind, name, Some(7)));
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(RUNNING)"]);
     assert!(matches!(expect_refusal(qm.mqsc("START LISTENER(L)")), Refusal::State { .. }));
     assert!(matches!(expect_refusal(qm.mqsc("DELETE LISTENER(L)")), Refusal::InUse { .. }));
     qm.script("STOP LISTENER(L)");
-    assert!(std::mem::take(&mut qm.runs)[0].start.is_none());
+    assert!(std::mem::take(&mut qm.run_requests)[0].start.is_none());
     assert_eq!(state(&mut qm), ["L PORT=Int(2414) STATUS=Keyword(STOPPING)"]);
-    qm.turn(|qm, now, _, _| qm.set_running_process(now, kind, name, None));
+    qm.run_step(|qm, now, _, _| qm.set_running_process(now, kind, name, None));
     assert!(state(&mut qm).is_empty());
     // A listener with CONTROL(QMGR) starts with the queue manager.
-    qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
-    assert!(qm.runs.iter().any(|run| (run.kind, run.name) == (kind, name)));
+    qm.run_step(|qm, now, _, out| qm.start_with_queue_manager(now, out));
+    assert!(qm.run_requests.iter().any(|run| (run.kind, run.name) == (kind, name)));
 }
 
 #[test]
@@ -356,7 +356,7 @@ fn status_commands_show_open_handles() {
         ["QM1 CONNS=Int(1) STATUS=Keyword(RUNNING)"]
     );
     assert!(display_lines(&mut qm, "DISPLAY QSTATUS(DEV.*) WHERE(CURDEPTH GT 1) CURDEPTH").is_empty());
-    qm.closed(conn);
+    qm.close_socket(conn);
     assert!(display_lines(&mut qm, "DISPLAY CONN(*) ALL").is_empty());
 }
 
@@ -370,7 +370,7 @@ fn upgrade_adds_newer_default_objects() {
     };
     let mut qm = qm.restart();
     assert_eq!(found(&mut qm), [0, 0], "deleted default objects are not recreated");
-    qm.turn(|_, _, batch, _| {
+    qm.run_step(|_, _, batch, _| {
         let mut commit = store::Commit::default();
         commit.remove(object::key::DEFAULTS.to_vec());
         batch.commit(commit);

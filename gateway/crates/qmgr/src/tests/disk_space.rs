@@ -94,10 +94,10 @@ fn low_space_refuses_definitions_but_allows_deletes() {
 fn low_space_refuses_put_in_unit() {
     let mut qm = Qm::new();
     qm.qm.set_disk_space(DiskSpace::Short);
-    qm.turn(|qm, now, batch, _| {
+    qm.run_step(|qm, now, batch, _| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let putter = Putter {
+        let putter = PutIdentity {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::USER,
@@ -105,7 +105,8 @@ fn low_space_refuses_put_in_unit() {
             context: PutContext::SetAll,
         };
         let queue = qm.dead_letter_queue().unwrap();
-        let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md: persistent(), body: bytes::Bytes::new() };
+        let put =
+            TransactionalPut { queue, q_mgr: QMgrName::BLANK, md: persistent(), body: bytes::Bytes::new() };
         let outcome = qm.put_in_unit(now, &putter, put, &mut commit, batch);
         assert_eq!(outcome.map(|_| ()), Err(Reason::STORAGE_MEDIUM_FULL));
         qm.unit_dropped(unit, batch);

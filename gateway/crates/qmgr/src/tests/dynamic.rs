@@ -34,7 +34,7 @@ fn closing_handle_deletes_temporary_queue() {
     assert_eq!(qm.close(conn, handle, CloseOptions::empty()), Reason::NONE);
     assert_eq!(qm.put(writer, writing, "x"), Reason::Q_DELETED);
     assert_eq!(qm.try_open(conn, "", &name, IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
-    qm.closed(conn);
+    qm.close_socket(conn);
     assert_eq!(qm.try_open(writer, "", &other, IO).unwrap_err(), Reason::UNKNOWN_OBJECT_NAME);
     assert!(qm.store().recovered().messages.is_empty());
 }

@@ -35,22 +35,22 @@ pub(super) fn drain_events(qm: &mut Qm, class: &str) -> Vec<String> {
         line
     });
     let lines = lines.collect();
-    qm.closed(conn);
+    qm.close_socket(conn);
     lines
 }
 
 #[test]
 fn strstpev_enables_start_and_stop_events() {
     let start = |qm: &mut Qm| {
-        qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
+        qm.run_step(|qm, now, _, out| qm.start_with_queue_manager(now, out));
         qm.advance(0);
     };
     let mut qm = Qm::new();
     start(&mut qm);
     assert_eq!(drain_events(&mut qm, "QMGR"), ["2222"]);
     qm.script("ALTER QLOCAL(SYSTEM.ADMIN.QMGR.EVENT) DEFPSIST(YES)");
-    qm.turn(|qm, _, _, out| qm.quiesce(out));
-    qm.turn(|qm, _, _, out| qm.stopping(out));
+    qm.run_step(|qm, _, _, out| qm.quiesce(out));
+    qm.run_step(|qm, _, _, out| qm.stopping(out));
     qm.advance(0);
     let mut qm = qm.restart();
     start(&mut qm);
@@ -135,7 +135,7 @@ fn chlev_enables_channel_events() {
     for (switch, expected) in [("DISABLED", &all[..0]), ("EXCEPTION", &all[2..]), ("ENABLED", &all[..])] {
         qm.script(&format!("ALTER QMGR CHLEV({switch})"));
         for event in events() {
-            qm.turn(|qm, _, _, _| qm.raise_event(event));
+            qm.run_step(|qm, _, _, _| qm.raise_event(event));
         }
         qm.advance(0);
         assert_eq!(drain_events(&mut qm, "CHANNEL"), expected, "{switch}");

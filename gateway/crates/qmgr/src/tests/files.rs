@@ -36,7 +36,7 @@ fn put_references_body_file() {
         assert_eq!(put_file(&mut qm, conn, handle, &body, &file), Reason::NONE);
         assert_eq!(only_message(&qm), (Some(file), body.clone()));
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
-        assert_eq!((taken.body, taken.got.body_length), (body.clone(), 3_000));
+        assert_eq!((taken.body, taken.result.body_length), (body.clone(), 3_000));
     }
 }
 
@@ -80,10 +80,10 @@ fn put_in_unit_references_body_file() {
     let body = Bytes::from(vec![7; 3_000]);
     let file = qm.store().body_files().write(&body).unwrap();
     let referenced = file.clone();
-    qm.turn(|qm, now, batch, out| {
+    qm.run_step(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let putter = Putter {
+        let putter = PutIdentity {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::USER,
@@ -91,7 +91,7 @@ fn put_in_unit_references_body_file() {
             context: PutContext::Default,
         };
         let queue = QName::new("DEV.QUEUE.1").unwrap();
-        let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md: persistent(), body: body.clone() };
+        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md: persistent(), body: body.clone() };
         qm.put_in_unit_with_file(now, &putter, put, Some(file), &mut commit, batch).unwrap();
         batch.commit(commit);
         qm.on_commit(now, unit, batch, out);

@@ -111,7 +111,7 @@ fn get_matches_group_sequence_and_offset() {
 fn token_match_checks_other_get_options() {
     let (mut qm, conn, handle) = start();
     qm.put(conn, handle, "x");
-    let token = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap().got.token;
+    let token = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap().result.token;
     let mut base_request = request(handle, GetOptions::empty(), 0);
     base_request.gmo.match_options = MatchOptions::MSG_TOKEN;
     base_request.gmo.msg_token = token;
@@ -136,7 +136,7 @@ fn logical_order_returns_one_group_at_a_time() {
     let texts: Vec<String> = (0..5)
         .map(|_| {
             let taken = qm.get(conn, handle, LOGICAL).unwrap();
-            format!("{}{}", text(&taken.body), char::from(taken.got.gmo.group_status))
+            format!("{}{}", text(&taken.body), char::from(taken.result.gmo.group_status))
         })
         .collect();
     assert_eq!(texts, ["b1G", "b2L", "alone ", "a1G", "a2L"]);
@@ -196,10 +196,10 @@ fn logical_order_reports_inconsistent_gets() {
     assert_eq!(qm.get_with(conn, by_id).unwrap_err(), Reason::MATCH_OPTIONS_ERROR);
     assert_eq!(get(&mut qm, conn, handle, LOGICAL | GetOptions::SYNCPOINT), Err(2245));
     let warned = qm.get(conn, handle, GetOptions::NO_SYNCPOINT).unwrap();
-    assert_eq!((text(&warned.body).as_str(), warned.got.reason), ("a2", Reason::INCOMPLETE_GROUP));
-    assert_eq!(warned.got.cc, CompCode::WARNING);
+    assert_eq!((text(&warned.body).as_str(), warned.result.reason), ("a2", Reason::INCOMPLETE_GROUP));
+    assert_eq!(warned.result.cc, CompCode::WARNING);
     let again = qm.get(conn, handle, GetOptions::NO_SYNCPOINT).unwrap();
-    assert_eq!((text(&again.body).as_str(), again.got.reason), ("b1", Reason::NONE), "once");
+    assert_eq!((text(&again.body).as_str(), again.result.reason), ("b1", Reason::NONE), "once");
     // Logical order resumes from the handle's current position.
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "b2");
     put_segments(&mut qm, conn, handle, 3);
@@ -258,7 +258,7 @@ fn complete_msg_reassembles_segments() {
     let mut small = request(handle, COMPLETE | GetOptions::SYNCPOINT, 0);
     small.buffer_length = 6;
     let failed = qm.get_with(conn, small.clone()).unwrap();
-    assert_eq!((failed.got.reason, failed.got.body_length), (Reason::TRUNCATED_MSG_FAILED, 10));
+    assert_eq!((failed.result.reason, failed.result.body_length), (Reason::TRUNCATED_MSG_FAILED, 10));
     small.gmo.options |= GetOptions::ACCEPT_TRUNCATED_MSG;
     assert_eq!(text(&qm.get_with(conn, small).unwrap().body), "aaaabb");
     assert_eq!(qm.depth("Q"), 1);
@@ -268,7 +268,7 @@ fn complete_msg_reassembles_segments() {
     let (both, md) = (MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT, &taken.md);
     assert_eq!((text(&taken.body).as_str(), md.offset, md.original_length), ("aaaabbbbcc", 0, -1));
     assert!(md.msg_flags.contains(both), "a reassembled message is both a segment and the last segment");
-    assert_eq!((taken.got.backout_count, taken.got.gmo.segment_status), (1, b'L'));
+    assert_eq!((taken.result.backout_count, taken.result.gmo.segment_status), (1, b'L'));
     assert_eq!(qm.depth("Q"), 1);
     let mut qm = qm.restart();
     assert_eq!(qm.depth("Q"), 1, "every segment is deleted");
@@ -304,8 +304,8 @@ fn segments_with_different_ccsids_are_not_reassembled() {
         "c",
     );
     let taken = qm.get(conn, handle, COMPLETE | LOGICAL).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.reason), ("aaaa", Reason::INCONSISTENT_CCSIDS));
-    assert_eq!(taken.got.gmo.segment_status, b'S');
+    assert_eq!((text(&taken.body).as_str(), taken.result.reason), ("aaaa", Reason::INCONSISTENT_CCSIDS));
+    assert_eq!(taken.result.gmo.segment_status, b'S');
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "bbbb", "the other segments remain");
     assert_eq!(get(&mut qm, conn, handle, LOGICAL).unwrap(), "c");
 }
@@ -375,10 +375,10 @@ fn version_1_mqmd_gets_group_extension() {
     let mut old = request(handle, GetOptions::empty(), 0);
     old.md_version = 1;
     let taken = qm.get_with(conn, old.clone()).unwrap();
-    assert_eq!((taken.got.extension_length, taken.got.body_length), (72, 74));
+    assert_eq!((taken.result.extension_length, taken.result.body_length), (72, 74));
     qm.get(conn, handle, GetOptions::empty()).unwrap();
     let taken = qm.get_with(conn, old).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.extension_length), ("alone", 0));
+    assert_eq!((text(&taken.body).as_str(), taken.result.extension_length), ("alone", 0));
 }
 
 /// Incomplete groups add no cost to a get, however many there are.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mq_wire::*;
 use mqsc::Outcome;
 use store::mem::MemStore;
-use store::{Batch, Deletion, Id, Location, Moved, Op, Position, Store};
+use store::{Batch, Deletion, Id, Location, MovedMessage, Op, Position, Store};
 
 use crate::{Properties, *};
 
@@ -21,7 +21,7 @@ pub(super) struct Qm {
     pub(super) responses: BTreeMap<CallId, Response>,
     pub(super) arrived: Vec<String>,
     /// Requests to start or stop listeners, services and channel initiators.
-    pub(super) runs: Vec<RunRequest>,
+    pub(super) run_requests: Vec<RunRequest>,
     /// Warnings emitted for the log.
     pub(super) warnings: Vec<String>,
     /// Requests for the channel tasks.
@@ -32,14 +32,14 @@ pub(super) struct Qm {
     pub(super) defer_reads: bool,
     pub(super) pending_reads: Vec<PendingRead>,
     /// Every stored message that has not been deleted, in the form in which compaction reports it.
-    live: BTreeMap<Id, Moved>,
+    live: BTreeMap<Id, MovedMessage>,
     compactions: u32,
 }
 
 /// A record read that the queue manager has requested.
 #[derive(Debug)]
 pub(super) enum PendingRead {
-    Get(ConnId, CallId, Box<ReadFirst>),
+    Get(ConnId, CallId, Box<RecordReadRequest>),
     Expired(Id, Location),
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Response {
 pub(super) struct Retrieved {
     pub(super) md: Mqmd,
     pub(super) body: Bytes,
-    pub(super) got: GetResult,
+    pub(super) result: GetResult,
 }
 
 pub(super) fn settings() -> Settings {
@@ -86,10 +86,11 @@ impl Qm {
         store.submit(batch);
         let found = store.recovered().messages.into_iter().map(|message| {
             let store::RecoveredMessage { id, owner, order, priority, place: location, .. } = message;
-            (id, Moved { id, owner, order, priority, from: location, to: location })
+            (id, MovedMessage { id, owner, order, priority, from: location, to: location })
         });
         let live = found.collect();
-        let (responses, arrived, runs, warnings) = (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
+        let (responses, arrived, run_requests, warnings) =
+            (BTreeMap::new(), Vec::new(), Vec::new(), Vec::new());
         let (defer_reads, pending) = (false, Vec::new());
         Self {
             qm,
@@ -98,7 +99,7 @@ impl Qm {
             next: 0,
             responses,
             arrived,
-            runs,
+            run_requests,
             warnings,
             channels: Vec::new(),
             refused: Vec::new(),
@@ -122,7 +123,7 @@ impl Qm {
 
     /// Runs `act` on the queue manager with a new write batch, then submits the batch and collects the
     /// effects.
-    pub(super) fn turn<T>(
+    pub(super) fn run_step<T>(
         &mut self,
         act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T,
     ) -> T {
@@ -152,7 +153,7 @@ impl Qm {
                     let before = self.responses.insert(call, Response { after_durable: needs, reply });
                     assert!(before.is_none(), "two responses to one call");
                 }
-                Effect::Run(request) => self.runs.push(*request),
+                Effect::Run(request) => self.run_requests.push(*request),
                 Effect::Warn(warning) => self.warnings.push(warning),
                 Effect::Channel(request) => self.channels.push(*request),
                 Effect::Refused(refused) => self.refused.push(*refused),
@@ -172,17 +173,19 @@ impl Qm {
         match pending {
             PendingRead::Get(conn, call, first) => {
                 let record = self.read_records(first.id, first.place, &first.parts);
-                self.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
+                self.run_step(|qm, now, batch, out| {
+                    qm.record_read(now, conn, call, Some(record), batch, out);
+                });
             }
             PendingRead::Expired(id, location) => {
                 let record = self.read_records(id, location, &[]);
-                self.turn(|qm, now, batch, out| qm.expired_read(now, id, Some(record), batch, out));
+                self.run_step(|qm, now, batch, out| qm.expired_read(now, id, Some(record), batch, out));
             }
         }
     }
 
     /// Returns the envelope of the first record, and its body joined with the bodies of `parts`.
-    fn read_records(&self, id: Id, location: Location, parts: &[Part]) -> (Bytes, Bytes) {
+    fn read_records(&self, id: Id, location: Location, parts: &[SegmentLocation]) -> (Bytes, Bytes) {
         let record = self.store().body(id, location).read().unwrap();
         let mut body = record.body.to_vec();
         for part in parts {
@@ -199,7 +202,7 @@ impl Qm {
         for (id, live) in &mut self.live {
             if id.counter() % 2 == u64::from(self.compactions) % 2 {
                 let to = Location { segment: 1_000 + self.compactions, ..live.from };
-                *live = Moved { from: live.to, to, ..*live };
+                *live = MovedMessage { from: live.to, to, ..*live };
                 assert!(self.qm.moved(live), "the queue manager holds a stale location");
             }
         }
@@ -210,7 +213,7 @@ impl Qm {
         self.now.wall_ms += ms;
         self.now.instant += Duration::from_millis(ms);
         while self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
-            self.turn(QueueManager::handle_timeout);
+            self.run_step(QueueManager::handle_timeout);
         }
     }
 
@@ -218,7 +221,7 @@ impl Qm {
     pub(super) fn send(&mut self, conn: ConnId, verb: Verb) -> CallId {
         self.next += 1;
         let call = CallId(self.next);
-        self.turn(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
+        self.run_step(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
         call
     }
 
@@ -256,14 +259,14 @@ impl Qm {
         }
     }
 
-    pub(super) fn closed(&mut self, conn: ConnId) {
-        self.turn(|qm, now, batch, out| qm.closed(now, conn, batch, out));
+    pub(super) fn close_socket(&mut self, conn: ConnId) {
+        self.run_step(|qm, now, batch, out| qm.closed(now, conn, batch, out));
     }
 
     /// Runs one MQSC command.
     pub(super) fn mqsc(&mut self, text: &str) -> Outcome {
         let command = mqsc::read_command(text).unwrap();
-        self.turn(|qm, now, batch, out| qm.run(now, &command, batch, out))
+        self.run_step(|qm, now, batch, out| qm.run(now, &command, batch, out))
     }
 
     /// Runs one MQSC command per line, and asserts that each succeeds.
@@ -280,11 +283,16 @@ impl Qm {
         q_mgr: &str,
         queue: &str,
         options: OpenOptions,
-    ) -> Result<Opened, Reason> {
+    ) -> Result<OpenResponse, Reason> {
         self.open_od(conn, od(q_mgr, queue), options)
     }
 
-    pub(super) fn open_od(&mut self, conn: ConnId, od: Mqod, options: OpenOptions) -> Result<Opened, Reason> {
+    pub(super) fn open_od(
+        &mut self,
+        conn: ConnId,
+        od: Mqod,
+        options: OpenOptions,
+    ) -> Result<OpenResponse, Reason> {
         match self.call(conn, Verb::Open(Box::new(OpenRequest { od, options }))).reply {
             Reply::Opened(opened) => Ok(*opened),
             other => Err(reason(&other)),
@@ -347,7 +355,7 @@ impl Qm {
         queue: &str,
         options: PutOptions,
         md: Mqmd,
-    ) -> Result<PutDone, Reason> {
+    ) -> Result<PutResponse, Reason> {
         let pmo = Mqpmo { options, ..Mqpmo::default() };
         let (od, body) = (od(q_mgr, queue), Bytes::from_static(b"data"));
         match self
@@ -383,14 +391,14 @@ impl Qm {
     }
 
     /// Reads the message for a get response, as a connection task would.
-    pub(super) fn read(&self, got: GetResult) -> Retrieved {
-        let (envelope, body) = self.read_records(got.id, got.place, &got.parts);
+    pub(super) fn read(&self, result: GetResult) -> Retrieved {
+        let (envelope, body) = self.read_records(result.id, result.place, &result.parts);
         let mut md = Mqmd::decode(&mut Reader::new(&envelope, Coding::NATIVE)).unwrap();
-        got.amend(&mut md);
-        let extension = vec![b'E'; got.extension_length as usize];
-        let body = Bytes::from([&extension, &body[got.skip as usize..]].concat());
-        assert_eq!(body.len(), got.body_length as usize);
-        Retrieved { md, body: body.slice(..got.deliver_length as usize), got }
+        result.amend(&mut md);
+        let extension = vec![b'E'; result.extension_length as usize];
+        let body = Bytes::from([&extension, &body[result.skip as usize..]].concat());
+        assert_eq!(body.len(), result.body_length as usize);
+        Retrieved { md, body: body.slice(..result.deliver_length as usize), result }
     }
 
     pub(super) fn get(
@@ -430,7 +438,7 @@ impl Qm {
 }
 
 /// Asserts that each get response refers to the message's current location.
-fn assert_current_locations(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
+fn assert_current_locations(live: &BTreeMap<Id, MovedMessage>, out: &[Effect]) {
     for effect in out {
         if let Effect::Answer { reply: Reply::Got(got), .. } = effect
             && let Some(moved) = live.get(&got.id)
@@ -441,12 +449,12 @@ fn assert_current_locations(live: &BTreeMap<Id, Moved>, out: &[Effect]) {
 }
 
 /// Applies `op` to `live`, and asserts that each deletion refers to the message's current location.
-fn track_op(live: &mut BTreeMap<Id, Moved>, op: &Op) {
+fn track_op(live: &mut BTreeMap<Id, MovedMessage>, op: &Op) {
     let deletions: &[Deletion] = match op {
         Op::Message(stored, message) => {
             let (id, order, location) = (stored.id, stored.order, stored.place);
             let (owner, priority) = (message.owner, message.priority);
-            live.insert(id, Moved { id, owner, order, priority, from: location, to: location });
+            live.insert(id, MovedMessage { id, owner, order, priority, from: location, to: location });
             &[]
         }
         Op::Commit(commit) => &commit.kills,

@@ -9,11 +9,11 @@ use crate::*;
 /// Acknowledges the pending initiator requests. Returns each request's initiation queue, with `true` for a
 /// start and `false` for a stop.
 fn ack_initiator_requests(qm: &mut Qm) -> Vec<(String, bool)> {
-    let runs = std::mem::take(&mut qm.runs);
+    let runs = std::mem::take(&mut qm.run_requests);
     let initiators = runs.into_iter().filter(|run| run.kind == mqsc::ObjectKind::LocalQueue);
     let acknowledge = |run: RunRequest| {
         let starts = run.start.is_some();
-        qm.turn(|qm, now, _, _| qm.set_running_process(now, run.kind, run.name, starts.then_some(1)));
+        qm.run_step(|qm, now, _, _| qm.set_running_process(now, run.kind, run.name, starts.then_some(1)));
         (run.name.to_string(), starts)
     };
     initiators.map(acknowledge).collect()
@@ -34,10 +34,10 @@ fn initiators_start_by_schinit_or_command() {
         other => panic!("{other:?}"),
     };
     qm.script("ALTER QMGR SCHINIT(MANUAL)");
-    qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
+    qm.run_step(|qm, now, _, out| qm.start_with_queue_manager(now, out));
     assert_eq!((ack_initiator_requests(&mut qm), state(&mut qm).as_str()), (vec![], "Keyword(STOPPED)"));
     qm.script("ALTER QMGR SCHINIT(QMGR)");
-    qm.turn(|qm, now, _, out| qm.start_with_queue_manager(now, out));
+    qm.run_step(|qm, now, _, out| qm.start_with_queue_manager(now, out));
     let default = "SYSTEM.CHANNEL.INITQ".to_owned();
     assert_eq!(
         (ack_initiator_requests(&mut qm), state(&mut qm).as_str()),
@@ -76,7 +76,7 @@ fn trigdata_userdata_or_xmitq_selects_channel() {
             user_data: Chars::truncated(user_data),
             ..Mqtm::default()
         };
-        let started = qm.turn(|qm, now, batch, out| qm.start_triggered(now, &message, batch, out));
+        let started = qm.run_step(|qm, now, batch, out| qm.start_triggered(now, &message, batch, out));
         let actual = started.map_or_else(|error| error.to_string(), |name| name.to_string());
         assert!(actual.starts_with(expected), "{trigger_data:?} {user_data:?} {queue}: {actual}");
     };
@@ -95,10 +95,10 @@ fn services_start_only_when_enabled() {
     for services in [false, true] {
         let mut qm = Qm::with_settings(Settings { services, ..settings() });
         qm.script("DEFINE SERVICE(S) STARTCMD('/bin/true') SERVTYPE(SERVER) CONTROL(QMGR)\nSTART SERVICE(S)");
-        assert_eq!(qm.runs.len(), usize::from(services));
+        assert_eq!(qm.run_requests.len(), usize::from(services));
         let again = qm.mqsc("START SERVICE(S)");
         assert_eq!(matches!(again, Outcome::Failed(Refusal::State { .. })), services, "{again:?}");
         qm.script("DEFINE SERVICE(C) STARTCMD('/bin/true')\nSTART SERVICE(C)\nSTART SERVICE(C)");
-        assert_eq!(qm.runs.len(), if services { 3 } else { 0 }, "a command may run several times");
+        assert_eq!(qm.run_requests.len(), if services { 3 } else { 0 }, "a command may run several times");
     }
 }

@@ -40,7 +40,7 @@ impl Fixture {
     fn send(&mut self, conn: ConnId, verb: Verb, extras: CallExtras) -> CallId {
         self.calls += 1;
         let call = CallId(self.calls);
-        self.qm.turn(|qm, now, batch, out| qm.apply_with(now, conn, call, verb, extras, batch, out));
+        self.qm.run_step(|qm, now, batch, out| qm.apply_with(now, conn, call, verb, extras, batch, out));
         call
     }
 
@@ -79,13 +79,13 @@ impl Fixture {
 
     /// Runs one pending selector scan. Returns `false` if there is none.
     fn scan(&mut self) -> bool {
-        let Some(mut scan) = self.qm.turn(|qm, _, _, _| qm.next_scan()) else { return false };
+        let Some(mut scan) = self.qm.run_step(|qm, _, _, _| qm.next_scan()) else { return false };
         for message in scan.messages() {
             let record = store::Store::body(self.qm.store(), message.id, message.place).read().unwrap();
             message.evaluate(&record.envelope, &record.body);
             self.reads += 1;
         }
-        self.qm.turn(|qm, now, batch, out| qm.scanned(now, scan, batch, out));
+        self.qm.run_step(|qm, now, batch, out| qm.scanned(now, scan, batch, out));
         true
     }
 
@@ -141,9 +141,9 @@ fn no_wait_get_returns_despite_new_arrivals() {
     fixture.put_all(0..1);
     let consumer = fixture.consumer("FALSE");
     let call = fixture.get(consumer, 0, CallExtras::default());
-    let scan = fixture.qm.turn(|qm, _, _, _| qm.next_scan()).unwrap();
+    let scan = fixture.qm.run_step(|qm, _, _, _| qm.next_scan()).unwrap();
     fixture.put_all(1..2);
-    fixture.qm.turn(|qm, now, batch, out| qm.scanned(now, scan, batch, out));
+    fixture.qm.run_step(|qm, now, batch, out| qm.scanned(now, scan, batch, out));
     assert_eq!(fixture.qm.get_result(call).err(), NO_MESSAGE.err());
 }
 
@@ -173,7 +173,7 @@ fn put_wakes_one_of_many_consumers() {
 }
 
 #[test]
-fn listener_round_serves_only_one_get() {
+fn listener_receives_one_message_across_pending_gets() {
     let mut fixture = Fixture::new();
     let OpenQueue { conn, handle: first } = fixture.consumer("");
     let second = fixture.qm.open_all(conn, "Q");
@@ -203,7 +203,7 @@ fn only_same_user_can_interrupt_get() {
     let stranger =
         fixture.qm.try_connect("stranger", crate::ConnectionKind::Owner(crate::Rights::Admin)).unwrap();
     for (caller, response_count) in [(stranger, 0), (fixture.producer.conn, 1)] {
-        fixture.qm.turn(|qm, _, _, out| qm.interrupt(caller, consumer.conn, out));
+        fixture.qm.run_step(|qm, _, _, out| qm.interrupt(caller, consumer.conn, out));
         assert_eq!(fixture.qm.responses.len(), response_count);
     }
     assert_eq!(fixture.outcome(call), Err(Reason::XWAIT_CANCELED));
@@ -233,7 +233,7 @@ fn delayed_messages_count_toward_depth_until_purged() {
         fixture.qm.script("ALTER QLOCAL(Q) MAXDEPTH(1)");
         let outcomes = [0, 1].map(|number| fixture.put(number, persistent(), PutOptions::empty(), 1_000));
         assert_eq!(outcomes, [Reason::NONE, Reason::Q_FULL]);
-        fixture.qm.closed(fixture.producer.conn);
+        fixture.qm.close_socket(fixture.producer.conn);
         fixture.qm.script(command);
         fixture.qm.advance(2_000);
         assert_eq!(fixture.qm.depth("Q"), 0);

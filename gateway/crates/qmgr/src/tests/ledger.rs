@@ -162,7 +162,7 @@ impl Run {
             Step::LoseConnection { conn: app } => {
                 if let Some((conn, _)) = self.apps[app].conn {
                     self.apps[app] = App::default();
-                    self.qm().closed(conn);
+                    self.qm().close_socket(conn);
                 }
             }
             Step::Lock { messages } => {
@@ -170,12 +170,12 @@ impl Run {
                 let lock = |qm: &mut QueueManager, now, _: &mut _, _: &mut _| {
                     qm.lock_next(now, &queue, LOCK_OWNER, messages, usize::MAX).unwrap()
                 };
-                let locked = self.qm().turn(lock);
+                let locked = self.qm().run_step(lock);
                 self.locked.extend(locked.iter().map(|locked| locked.id));
             }
             Step::Unlock => {
                 let ids = std::mem::take(&mut self.locked);
-                self.qm().turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
+                self.qm().run_step(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
             }
             Step::Transfer { committed } => self.transfer(committed),
             Step::AdvanceTime { ms } => self.qm().advance(ms),
@@ -197,10 +197,10 @@ impl Run {
         let clear =
             |qm: &mut QueueManager, now, batch: &mut _, out: &mut _| qm.clear(now, &queue, batch, out);
         if !self.locked.is_empty() {
-            assert!(self.qm().turn(clear).is_err(), "a queue with locked messages cannot be cleared");
+            assert!(self.qm().run_step(clear).is_err(), "a queue with locked messages cannot be cleared");
             self.step(Step::Unlock);
         }
-        self.qm().turn(clear).unwrap();
+        self.qm().run_step(clear).unwrap();
         assert_eq!(self.qm().depth("Q"), 0);
         self.consumed.clone_from(&self.committed);
     }
@@ -212,11 +212,11 @@ impl Run {
             self.committed.insert(number);
         }
         let numbers: Vec<u32> = ids.iter().map(|id| self.stored_number(*id)).collect();
-        let taken = self.qm().turn(|qm, now, batch, out| {
+        let taken = self.qm().run_step(|qm, now, batch, out| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let taken = qm.take_locked(LOCK_OWNER, &ids, &mut commit);
-            let putter = Putter {
+            let putter = PutIdentity {
                 user: Chars::BLANK,
                 appl_name: Chars::BLANK,
                 appl_type: ApplType::USER,
@@ -225,7 +225,7 @@ impl Run {
             };
             let md = Mqmd { correl_id: CorrelId(id(1)), ..persistent() };
             let body = number.to_string().into();
-            let put = UnitPut { queue: QName::new("Q").unwrap(), q_mgr: QMgrName::BLANK, md, body };
+            let put = TransactionalPut { queue: QName::new("Q").unwrap(), q_mgr: QMgrName::BLANK, md, body };
             qm.put_in_unit(now, &putter, put, &mut commit, batch).unwrap();
             if committed {
                 batch.commit(commit);

@@ -25,14 +25,14 @@ fn start(messages: usize) -> Qm {
 }
 
 fn lock(qm: &mut Qm, messages_max: usize, bytes_max: usize) -> Vec<Id> {
-    let locked = qm.turn(|qm, now, _, _| {
+    let locked = qm.run_step(|qm, now, _, _| {
         qm.lock_next(now, &gateway_queue(), LOCK_OWNER, messages_max, bytes_max).unwrap()
     });
     locked.iter().map(|locked| locked.id).collect()
 }
 
-fn putter(rights: Rights) -> Putter {
-    Putter {
+fn putter(rights: Rights) -> PutIdentity {
+    PutIdentity {
         user: Chars::truncated("device"),
         appl_name: Chars::truncated("DEV1"),
         appl_type: ApplType::USER,
@@ -41,8 +41,8 @@ fn putter(rights: Rights) -> Putter {
     }
 }
 
-fn unit_put(queue: &str, q_mgr: &str, body: &str) -> UnitPut {
-    UnitPut {
+fn unit_put(queue: &str, q_mgr: &str, body: &str) -> TransactionalPut {
+    TransactionalPut {
         queue: QName(Chars::truncated(queue)),
         q_mgr: QMgrName(Chars::truncated(q_mgr)),
         md: persistent(),
@@ -60,21 +60,21 @@ fn locks_are_ordered_and_bounded() {
     assert_eq!(lock(&mut qm, 10, 1).len(), 1, "at least one message is locked, regardless of the byte limit");
     assert!(lock(&mut qm, 10, usize::MAX).is_empty());
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (0, 5));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &first, batch, out));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, LockOwner(2), &first, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &first, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock(now, LockOwner(2), &first, batch, out));
     assert_eq!(lock(&mut qm, 10, usize::MAX), first, "unlocked messages keep their positions");
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     assert_eq!((qm.depth("GATE1"), qm.view("GATE1").uncommitted), (5, 0));
 }
 
 /// A transfer rechecks its locks, then writes the new records and deletes the old ones in one unit. See
 /// exactly-once.md#sources.
 #[test]
-fn transfer_commits_in_one_unit() {
+fn transfer_commits_atomically() {
     let mut qm = start(3);
     let mut ids = lock(&mut qm, 2, usize::MAX);
     ids.push(Id::new(1, 999));
-    let taken = qm.turn(|qm, now, batch, out| {
+    let taken = qm.run_step(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let taken = qm.take_locked(LOCK_OWNER, &ids, &mut commit);
@@ -90,10 +90,10 @@ fn transfer_commits_in_one_unit() {
 }
 
 #[test]
-fn dropped_unit_keeps_locks() {
+fn aborted_transaction_keeps_locks() {
     let mut qm = start(2);
     let ids = lock(&mut qm, 2, usize::MAX);
-    qm.turn(|qm, now, batch, _| {
+    qm.run_step(|qm, now, batch, _| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         qm.take_locked(LOCK_OWNER, &ids, &mut commit);
@@ -102,17 +102,17 @@ fn dropped_unit_keeps_locks() {
         qm.unit_dropped(unit, batch);
     });
     assert_eq!((qm.depth("DEV.QUEUE.1"), qm.view("DEV.QUEUE.1").uncommitted), (0, 0));
-    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
     assert_eq!(qm.depth("GATE1"), 2);
     let qm = qm.restart();
     assert_eq!((qm.depth("GATE1"), qm.depth("DEV.QUEUE.1")), (2, 0));
 }
 
 #[test]
-fn take_without_unit_is_immediately_final() {
+fn non_transactional_delete_is_immediate() {
     let mut qm = start(1);
     let ids = lock(&mut qm, 1, usize::MAX);
-    qm.turn(|qm, _, batch, _| {
+    qm.run_step(|qm, _, batch, _| {
         let mut commit = Commit::default();
         qm.take_locked(LOCK_OWNER, &ids, &mut commit);
         batch.commit(commit);
@@ -128,13 +128,13 @@ fn take_without_unit_is_immediately_final() {
 }
 
 #[test]
-fn unit_put_is_visible_after_commit() {
+fn transactional_put_is_visible_after_commit() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let handle = qm.open_all(conn, "DEV.QUEUE.1");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::WAIT, -1))));
-    let put_in_new_unit = |qm: &mut Qm, put: UnitPut| -> (UnitId, Commit, PutOutcome) {
-        qm.turn(|qm, now, batch, _| {
+    let put_in_new_unit = |qm: &mut Qm, put: TransactionalPut| -> (UnitId, Commit, PutOutcome) {
+        qm.run_step(|qm, now, batch, _| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let outcome = qm.put_in_unit(now, &putter(Rights::Device), put, &mut commit, batch).unwrap();
@@ -147,7 +147,7 @@ fn unit_put_is_visible_after_commit() {
         ("DEV.QUEUE.1", "QM1")
     );
     assert!(qm.responses.is_empty());
-    qm.turn(|qm, now, batch, out| {
+    qm.run_step(|qm, now, batch, out| {
         batch.commit(commit);
         qm.on_commit(now, unit, batch, out);
     });
@@ -165,7 +165,7 @@ fn device_cannot_put_to_restricted_queues() {
     let mut qm = Qm::new();
     qm.script("DEFINE QALIAS(RAW) TARGET(GATE1)");
     qm.script("DEFINE QALIAS(COMMANDS) TARGET(SYSTEM.ADMIN.COMMAND.QUEUE)");
-    qm.turn(|qm, now, batch, _| {
+    qm.run_step(|qm, now, batch, _| {
         let mut commit = Commit { unit: Some(batch.new_unit()), ..Commit::default() };
         let mut check = |queue, q_mgr, expected| {
             let outcome =
@@ -187,17 +187,17 @@ fn device_cannot_put_to_restricted_queues() {
 /// A dead letter keeps its originator's context, and can be as long as a maximum-size message plus its
 /// headers.
 #[test]
-fn dead_letter_keeps_context_and_fits_headers() {
+fn dead_letter_keeps_context_and_may_exceed_maxmsgl() {
     let mut qm = Qm::new();
     let queue = qm.qm.dead_letter_queue().unwrap();
     assert_eq!(queue.to_string(), "DEV.DEAD.LETTER.QUEUE");
-    qm.turn(|qm, now, batch, out| {
+    qm.run_step(|qm, now, batch, out| {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let preserving_putter = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
+        let preserving_putter = PutIdentity { context: PutContext::SetAll, ..putter(Rights::Admin) };
         let md = Mqmd { user_identifier: Chars::truncated("originator"), ..persistent() };
         let body = Bytes::from(vec![0; 4_194_304 + 428 + 172]);
-        let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md, body };
+        let put = TransactionalPut { queue, q_mgr: QMgrName::BLANK, md, body };
         let outcome = qm.put_in_unit(now, &preserving_putter, put, &mut commit, batch).unwrap();
         assert_eq!(outcome.md.user_identifier.text(), "originator");
         batch.commit(commit);
@@ -212,8 +212,8 @@ fn dead_letter_keeps_context_and_fits_headers() {
 fn watched_queue_notifies_on_arrival() {
     let mut qm = start(1);
     assert!(qm.arrived.is_empty());
-    assert!(qm.turn(|qm, _, _, _| qm.watch(&gateway_queue())));
-    assert!(!qm.turn(|qm, _, _, _| qm.watch(&QName::new("NOT.THERE").unwrap())));
+    assert!(qm.run_step(|qm, _, _, _| qm.watch(&gateway_queue())));
+    assert!(!qm.run_step(|qm, _, _, _| qm.watch(&QName::new("NOT.THERE").unwrap())));
     let conn = qm.connect();
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "existing messages cause a notification");
     qm.put1(conn, "GATE1", "Q%D", PutOptions::empty(), Mqmd::default()).unwrap();
@@ -224,7 +224,7 @@ fn watched_queue_notifies_on_arrival() {
     qm.commit(conn);
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"], "one notification for both messages");
     let ids = lock(&mut qm, 1, usize::MAX);
-    qm.turn(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock(now, LOCK_OWNER, &ids, batch, out));
     assert_eq!(std::mem::take(&mut qm.arrived), ["GATE1"]);
 }
 
@@ -234,14 +234,14 @@ fn watch_applies_to_redefined_queue() {
     let mut qm = Qm::new();
     let conn = qm.connect();
     let later = QName::new("LATER").unwrap();
-    assert!(!qm.turn(|qm, _, _, _| qm.watch(&later)), "there is no such queue yet");
+    assert!(!qm.run_step(|qm, _, _, _| qm.watch(&later)), "there is no such queue yet");
     for _ in 0..2 {
         qm.script("DEFINE QLOCAL(LATER)");
         qm.put1(conn, "", "LATER", PutOptions::empty(), Mqmd::default()).unwrap();
         assert_eq!(std::mem::take(&mut qm.arrived), ["LATER"]);
         qm.script("DELETE QLOCAL(LATER) PURGE");
     }
-    qm.turn(|qm, _, _, _| qm.unwatch(&later));
+    qm.run_step(|qm, _, _, _| qm.unwatch(&later));
     qm.script("DEFINE QLOCAL(LATER)");
     qm.put1(conn, "", "LATER", PutOptions::empty(), Mqmd::default()).unwrap();
     assert!(qm.arrived.is_empty());
@@ -249,7 +249,7 @@ fn watch_applies_to_redefined_queue() {
 
 fn drain(qm: &mut Qm, messages_max: usize, bytes_max: usize) -> Vec<Id> {
     let names = [Pattern::Generic(QName::new("DEV").unwrap().into())];
-    let locked = qm.turn(|qm, now, _, _| {
+    let locked = qm.run_step(|qm, now, _, _| {
         qm.drain(gateway_queue(), &names);
         qm.lock_next_of_drained(now, LOCK_OWNER, messages_max, bytes_max).unwrap()
     });
@@ -268,7 +268,7 @@ fn drains_all_xmitqs_matching_pattern() {
     }
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 4, "only GATE1 and DEV1 are drained");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty());
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     // A queue that is defined later is also drained.
     qm.script("DEFINE QLOCAL(DEV2) USAGE(XMITQ)");
     qm.arrived.clear();
@@ -279,7 +279,7 @@ fn drains_all_xmitqs_matching_pattern() {
     let turns: Vec<Vec<Id>> =
         std::iter::from_fn(|| Some(drain(&mut qm, 1, usize::MAX)).filter(|ids| !ids.is_empty())).collect();
     assert_eq!(turns.len(), 2 + 2 + 3);
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     let all: Vec<Id> =
         std::iter::from_fn(|| Some(drain(&mut qm, 100, 1)).filter(|ids| !ids.is_empty())).flatten().collect();
     assert_eq!(all.len(), 7, "at least one message is locked, regardless of the byte limit");
@@ -312,9 +312,9 @@ fn draining_resumes_when_gets_are_enabled() {
     assert_eq!(std::mem::take(&mut qm.arrived), ["DEV1"]);
     assert_eq!(drain(&mut qm, 100, usize::MAX).len(), 1);
     qm.script("ALTER QLOCAL(GATE1) GET(DISABLED)");
-    let refused = qm.turn(|qm, now, _, _| qm.lock_next_of_drained(now, LOCK_OWNER, 1, 1).map(drop));
+    let refused = qm.run_step(|qm, now, _, _| qm.lock_next_of_drained(now, LOCK_OWNER, 1, 1).map(drop));
     assert_eq!(refused, Err(Reason::GET_INHIBITED));
-    qm.turn(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.unlock_all(now, LOCK_OWNER, batch, out));
     qm.script("ALTER QLOCAL(GATE1) GET(ENABLED)\nDELETE QLOCAL(DEV1) PURGE");
     assert!(drain(&mut qm, 100, usize::MAX).is_empty(), "it was deleted");
 }
@@ -336,13 +336,18 @@ fn dead_letter_accepts_invalid_descriptor() {
     for (md, refusal) in invalid {
         let mut qm = Qm::new();
         let queue = qm.qm.dead_letter_queue().unwrap();
-        let put = UnitPut { queue, q_mgr: QMgrName::BLANK, md: md.clone(), body: Bytes::from_static(b"x") };
-        qm.turn(|qm, now, batch, out| {
+        let put = TransactionalPut {
+            queue,
+            q_mgr: QMgrName::BLANK,
+            md: md.clone(),
+            body: Bytes::from_static(b"x"),
+        };
+        qm.run_step(|qm, now, batch, out| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             let outcome = qm.put_in_unit(now, &putter(Rights::Admin), put.clone(), &mut commit, batch);
             assert_eq!(outcome.unwrap_err(), refusal, "as an application: {md:?}");
-            let preserving_putter = Putter { context: PutContext::SetAll, ..putter(Rights::Admin) };
+            let preserving_putter = PutIdentity { context: PutContext::SetAll, ..putter(Rights::Admin) };
             qm.put_in_unit(now, &preserving_putter, put, &mut commit, batch).unwrap();
             batch.commit(commit);
             qm.on_commit(now, unit, batch, out);

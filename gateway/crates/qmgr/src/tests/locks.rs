@@ -84,7 +84,7 @@ fn unlock_browse_and_close_release_lock() {
     lock(&mut qm);
     let mut small = request(my_handle, NEXT | LOCK, 0);
     small.buffer_length = 0;
-    assert_eq!(qm.get_with(me, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
+    assert_eq!(qm.get_with(me, small).unwrap().result.reason, Reason::TRUNCATED_MSG_FAILED);
     assert_eq!(first(&mut qm), "b", "2080 keeps the lock");
     assert_eq!(get(&mut qm, me, my_handle, FIRST | NEXT), Err(2046));
     assert_eq!(first(&mut qm), "b", "a failed call keeps the lock");
@@ -98,7 +98,7 @@ fn unlock_browse_and_close_release_lock() {
     qm.close(me, my_handle, CloseOptions::empty());
     assert_eq!(first(&mut qm), "a");
     assert_eq!(get(&mut qm, me, another, FIRST | LOCK).unwrap(), "a");
-    qm.closed(me);
+    qm.close_socket(me);
     assert_eq!(first(&mut qm), "a");
     assert_eq!(qm.drain(other, other_handle), ["a", "b", "c"]);
     let taken: Vec<_> = qm.store().recovered().messages;
@@ -132,7 +132,7 @@ fn unlock_wakes_waiting_get() {
     assert!(qm.responses.is_empty());
     unlock(&mut qm, me, my_handle);
     let taken = qm.get_result(call).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 0));
+    assert_eq!((text(&taken.body).as_str(), taken.result.backout_count), ("x", 0));
     // Only one of the waiting browses with MQGMO_LOCK receives the message.
     let calls = [(me, my_handle), (other, other_handle)].map(|(conn, handle)| {
         qm.send(conn, Verb::Get(Box::new(request(handle, NEXT | LOCK | GetOptions::WAIT, 1_000))))
@@ -216,7 +216,7 @@ fn truncated_browse_first_resets_cursor() {
     while get(&mut qm, me, my_handle, NEXT).is_ok() {}
     let mut small = request(my_handle, FIRST, 0);
     small.buffer_length = 0;
-    assert_eq!(qm.get_with(me, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
+    assert_eq!(qm.get_with(me, small).unwrap().result.reason, Reason::TRUNCATED_MSG_FAILED);
     assert_eq!(get(&mut qm, me, my_handle, NEXT).unwrap(), "a");
 }
 

@@ -20,7 +20,7 @@ fn with_priority(priority: i32) -> Mqmd {
 }
 
 #[test]
-fn get_returns_message_as_put() {
+fn get_returns_message_unchanged() {
     let (mut qm, conn, handle) = with_queue("");
     let md = Mqmd { version: 2, format: Chars::truncated("MQSTR"), priority: 3, ..persistent() };
     let Reply::Put(put) = qm.put_md(conn, handle, md, PutOptions::empty(), "hello").reply else { panic!() };
@@ -28,8 +28,8 @@ fn get_returns_message_as_put() {
     assert_eq!(text(&taken.body), "hello");
     assert_eq!((taken.md.msg_id, taken.md.priority), (put.md.msg_id, 3));
     assert_eq!(taken.md.format.text(), "MQSTR");
-    assert_eq!(taken.got.gmo.resolved_q_name.to_string(), "Q");
-    assert_eq!((taken.got.expiry, taken.got.backout_count, taken.got.taken), (-1, 0, true));
+    assert_eq!(taken.result.gmo.resolved_q_name.to_string(), "Q");
+    assert_eq!((taken.result.expiry, taken.result.backout_count, taken.result.taken), (-1, 0, true));
     assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap_err(), Reason::NO_MSG_AVAILABLE);
 }
 
@@ -87,7 +87,7 @@ fn get_matches_msg_id_and_correl_id() {
         (get_request.gmo.version, get_request.gmo.match_options) = (version, match_options);
         (get_request.msg_id, get_request.correl_id) = (MsgId(id(msg)), CorrelId(id(correl)));
         qm.get_with(conn, get_request).map(|taken| {
-            assert!(taken.got.check.is_none_or(|check| check.matches(&taken.md)));
+            assert!(taken.result.check.is_none_or(|check| check.matches(&taken.md)));
             text(&taken.body)
         })
     };
@@ -118,7 +118,8 @@ fn get_matches_message_token() {
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     let second = qm.get(conn, handle, GetOptions::BROWSE_NEXT).unwrap();
     let mut get_request = request(handle, GetOptions::empty(), 0);
-    (get_request.gmo.match_options, get_request.gmo.msg_token) = (MatchOptions::MSG_TOKEN, second.got.token);
+    (get_request.gmo.match_options, get_request.gmo.msg_token) =
+        (MatchOptions::MSG_TOKEN, second.result.token);
     assert_eq!(text(&qm.get_with(conn, get_request.clone()).unwrap().body), "b");
     assert_eq!(qm.get_with(conn, get_request).unwrap_err(), Reason::NO_MSG_AVAILABLE);
 }
@@ -130,13 +131,13 @@ fn short_buffer_truncates_message() {
     let mut small = request(handle, GetOptions::empty(), 0);
     small.buffer_length = 4;
     let taken = qm.get_with(conn, small.clone()).unwrap();
-    assert_eq!((taken.got.cc, taken.got.reason), (CompCode::WARNING, Reason::TRUNCATED_MSG_FAILED));
-    assert_eq!((taken.got.body_length, taken.got.deliver_length, taken.got.taken), (10, 4, false));
+    assert_eq!((taken.result.cc, taken.result.reason), (CompCode::WARNING, Reason::TRUNCATED_MSG_FAILED));
+    assert_eq!((taken.result.body_length, taken.result.deliver_length, taken.result.taken), (10, 4, false));
     assert_eq!(qm.depth("Q"), 1);
     small.gmo.options = GetOptions::ACCEPT_TRUNCATED_MSG;
     let taken = qm.get_with(conn, small).unwrap();
-    assert_eq!((taken.got.cc, taken.got.reason), (CompCode::WARNING, Reason::TRUNCATED_MSG_ACCEPTED));
-    assert_eq!((taken.got.body_length, text(&taken.body).as_str()), (10, "0123"));
+    assert_eq!((taken.result.cc, taken.result.reason), (CompCode::WARNING, Reason::TRUNCATED_MSG_ACCEPTED));
+    assert_eq!((taken.result.body_length, text(&taken.body).as_str()), (10, "0123"));
     assert_eq!(qm.depth("Q"), 0);
 }
 
@@ -365,7 +366,7 @@ fn expired_message_is_not_delivered() {
         "expired messages are removed before the depth check"
     );
     let browsed = qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
-    assert_eq!((text(&browsed.body).as_str(), browsed.got.expiry), ("b", 40));
+    assert_eq!((text(&browsed.body).as_str(), browsed.result.expiry), ("b", 40));
     qm.now.wall_ms += 4_000;
     assert_eq!(qm.next(conn, handle).unwrap(), "c");
     assert_eq!(qm.view("Q").expired, 2);
@@ -395,7 +396,7 @@ fn expiry_sweep_runs_in_bounded_steps() {
     qm.now.instant += std::time::Duration::from_millis(1);
     let (mut remaining, mut steps) = (3_501, 0);
     while qm.qm.poll_timeout().is_some_and(|at| at <= qm.now.instant) {
-        qm.turn(QueueManager::handle_timeout);
+        qm.run_step(QueueManager::handle_timeout);
         let (depth, other) = depths(&qm);
         assert!(remaining - (depth + other) <= 1_000, "a step is bounded");
         (remaining, steps) = (depth + other, steps + 1);
@@ -518,8 +519,8 @@ fn id_hash_collision_restores_message() {
         let Reply::Got(got) = qm.take_response(call).reply else { panic!() };
         // Simulate a hash collision, in which the reader finds a different id in the record.
         let record = store::Store::body(qm.store(), got.id, got.place).read().unwrap();
-        let mismatch = Mismatch { got: *got, record: (record.envelope, record.body), request: get_request };
-        qm.turn(|qm, now, batch, out| qm.handle_mismatch(now, conn, call, mismatch, batch, out));
+        let mismatch = IdMismatch { got: *got, record: (record.envelope, record.body), request: get_request };
+        qm.run_step(|qm, now, batch, out| qm.handle_mismatch(now, conn, call, mismatch, batch, out));
         assert_eq!(text(&qm.get_result(call).unwrap().body), "second");
         qm.commit(conn);
         assert_eq!(qm.drain(conn, handle), ["first", "other"]);

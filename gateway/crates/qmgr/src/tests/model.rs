@@ -180,7 +180,7 @@ impl Run {
             }
             Step::LoseConnection { conn } => {
                 let id = self.conns[conn].0;
-                self.qm().closed(id);
+                self.qm().close_socket(id);
                 self.model.back_out(conn);
                 self.connect(conn);
             }
@@ -213,7 +213,7 @@ impl Run {
             get_request.correl_id = CorrelId(id(priority + 1));
         }
         let found = self.qm().get_with(conn, get_request);
-        let found = found.ok().map(|taken| (text(&taken.body).parse().unwrap(), taken.got.backout_count));
+        let found = found.ok().map(|taken| (text(&taken.body).parse().unwrap(), taken.result.backout_count));
         assert_eq!(found, expected);
     }
 }

@@ -135,7 +135,7 @@ fn stop_conn_backs_out_and_breaks_the_connection() {
     assert_eq!(reason(&qm.take_response(wait).reply), Reason::CONNECTION_BROKEN);
     assert_eq!(qm.put(conn, handle, "x"), Reason::CONNECTION_BROKEN);
     assert_eq!((qm.depth("DEV.QUEUE.1"), qm.qm.connections()), (0, 0));
-    qm.closed(conn);
+    qm.close_socket(conn);
     assert_eq!(qm.put(conn, handle, "x"), Reason::HCONN_ERROR);
 }
 
@@ -149,7 +149,7 @@ pub(super) fn drain_records(qm: &mut Qm, queue: &str) -> Vec<Message> {
         Message::decode(Coding::new(taken.md.encoding, taken.md.ccsid), &taken.body).unwrap()
     });
     let messages = messages.collect();
-    qm.closed(conn);
+    qm.close_socket(conn);
     messages
 }
 

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use mq_wire::*;
 
 use super::harness::*;
-use crate::{ConnId, Put1Request, PutDone, PutRequest, Reply, Verb};
+use crate::{ConnId, Put1Request, PutRequest, PutResponse, Reply, Verb};
 
 fn with_queue(attributes: &str) -> (Qm, ConnId, i32) {
     let mut qm = Qm::new();
@@ -22,7 +22,7 @@ fn put(
     md: Mqmd,
     pmo: Mqpmo,
     body: impl Into<Bytes>,
-) -> Result<PutDone, Reason> {
+) -> Result<PutResponse, Reason> {
     let (body, properties) = (body.into(), crate::Properties::default());
     let request = PutRequest { handle, md, pmo, body, passed: None, properties };
     match qm.call(conn, Verb::Put(Box::new(request))).reply {
@@ -31,7 +31,7 @@ fn put(
     }
 }
 
-fn put1(qm: &mut Qm, conn: ConnId, od: Mqod, pmo: Mqpmo) -> Result<PutDone, Reason> {
+fn put1(qm: &mut Qm, conn: ConnId, od: Mqod, pmo: Mqpmo) -> Result<PutResponse, Reason> {
     let (md, body, properties) = (Mqmd::default(), Bytes::new(), crate::Properties::default());
     let request = Put1Request { od, md, pmo, body, passed: None, properties };
     match qm.call(conn, Verb::Put1(Box::new(request))).reply {
@@ -84,7 +84,7 @@ fn put_errors_are_reported_in_order() {
 #[test]
 fn fail_if_quiescing_rejects_puts() {
     let (mut qm, conn, handle) = with_queue("");
-    qm.turn(|qm, _, _, out| qm.quiesce(out));
+    qm.run_step(|qm, _, _, out| qm.quiesce(out));
     let requested = pmo_with(PutOptions::FAIL_IF_QUIESCING);
     assert_eq!(put(&mut qm, conn, handle, persistent(), requested.clone(), "x").unwrap_err().0, 2161);
     put(&mut qm, conn, handle, persistent(), Mqpmo::default(), "x").unwrap();

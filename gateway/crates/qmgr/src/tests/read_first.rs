@@ -15,7 +15,7 @@ fn start() -> (Qm, ConnId, i32, i32) {
     (qm, conn, handles.0, handles.1)
 }
 
-fn requesting_report(report: ReportOptions) -> Mqmd {
+fn md_with_report(report: ReportOptions) -> Mqmd {
     Mqmd { report, reply_to_q: QName::new("REPORTS").unwrap(), ..persistent() }
 }
 
@@ -30,10 +30,10 @@ fn get_report(qm: &mut Qm, conn: ConnId, reports: i32) -> Result<(Feedback, Stri
 #[test]
 fn cod_report_commits_with_get() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD_WITH_FULL_DATA), "x");
+    put(&mut qm, conn, handle, md_with_report(ReportOptions::COD_WITH_FULL_DATA), "x");
     let mut small = request(handle, GetOptions::empty(), 0);
     small.buffer_length = 0;
-    assert_eq!(qm.get_with(conn, small).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
+    assert_eq!(qm.get_with(conn, small).unwrap().result.reason, Reason::TRUNCATED_MSG_FAILED);
     qm.get(conn, handle, GetOptions::BROWSE_FIRST).unwrap();
     assert_eq!(
         get_report(&mut qm, conn, reports),
@@ -41,7 +41,7 @@ fn cod_report_commits_with_get() {
         "a truncated get or a browse is not a delivery"
     );
     let taken = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.taken), ("x", true));
+    assert_eq!((text(&taken.body).as_str(), taken.result.taken), ("x", true));
     assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE), "not yet");
     qm.backout(conn);
     assert_eq!(
@@ -52,7 +52,7 @@ fn cod_report_commits_with_get() {
     qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap();
     qm.commit(conn);
     assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, "x".to_owned())));
-    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD_WITH_FULL_DATA), "y");
+    put(&mut qm, conn, handle, md_with_report(ReportOptions::COD_WITH_FULL_DATA), "y");
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
     let response = qm.take_response(call);
     assert!(matches!(response.reply, Reply::Got(_)) && response.after_durable.is_some(), "{response:?}");
@@ -65,7 +65,7 @@ fn waiting_get_receives_cod_message() {
     let (mut qm, conn, handle, reports) = start();
     let waiting = request(handle, GetOptions::WAIT | GetOptions::NO_SYNCPOINT, -1);
     let call = qm.send(conn, Verb::Get(Box::new(waiting)));
-    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    put(&mut qm, conn, handle, md_with_report(ReportOptions::COD), "x");
     assert_eq!(text(&qm.get_result(call).unwrap().body), "x");
     assert_eq!(get_report(&mut qm, conn, reports), Ok((Feedback::COD, String::new())));
 }
@@ -73,14 +73,14 @@ fn waiting_get_receives_cod_message() {
 #[test]
 fn message_is_reserved_during_read() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    put(&mut qm, conn, handle, md_with_report(ReportOptions::COD), "x");
     qm.defer_reads = true;
     let lost = qm.connect();
     let lost_handle = qm.open_all(lost, "Q");
     let call = qm.send(lost, Verb::Get(Box::new(request(lost_handle, GetOptions::empty(), 0))));
     assert!(matches!(qm.take_response(call).reply, Reply::ReadFirst(_)));
     assert_eq!(qm.get(conn, handle, GetOptions::empty()).unwrap_err(), Reason::NO_MSG_AVAILABLE);
-    qm.closed(lost);
+    qm.close_socket(lost);
     qm.defer_reads = false;
     qm.compact();
     for pending in std::mem::take(&mut qm.pending_reads) {
@@ -88,7 +88,7 @@ fn message_is_reserved_during_read() {
     }
     let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
     assert_eq!(
-        (text(&taken.body).as_str(), taken.got.backout_count),
+        (text(&taken.body).as_str(), taken.result.backout_count),
         ("x", 0),
         "the message is restored without counting a backout"
     );
@@ -100,13 +100,13 @@ fn message_is_reserved_during_read() {
 fn commit_or_backout_during_read_restarts_get() {
     for commits in [true, false] {
         let (mut qm, conn, handle, reports) = start();
-        qm.put_md(conn, handle, requesting_report(ReportOptions::COD), PutOptions::SYNCPOINT, "x");
+        qm.put_md(conn, handle, md_with_report(ReportOptions::COD), PutOptions::SYNCPOINT, "x");
         qm.defer_reads = true;
         let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::SYNCPOINT, 0))));
         let Reply::ReadFirst(_) = qm.take_response(call).reply else { panic!("no read was requested") };
         qm.call(conn, if commits { Verb::Commit } else { Verb::Back });
         qm.defer_reads = false;
-        qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
+        qm.run_step(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
         assert_eq!(qm.get_result(call).is_ok(), commits);
         qm.commit(conn);
         assert_eq!(get_report(&mut qm, conn, reports).is_ok(), commits);
@@ -115,11 +115,11 @@ fn commit_or_backout_during_read_restarts_get() {
 }
 
 #[test]
-fn unreadable_own_put_stays_uncommitted() {
+fn unreadable_uncommitted_message_stays_in_transaction() {
     let (mut qm, conn, handle, _) = start();
     qm.put_sync(conn, handle, "x");
-    let id = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap().got.id;
-    qm.turn(|qm, now, batch, out| qm.handle_unreadable(now, conn, vec![id], batch, out));
+    let id = qm.get(conn, handle, GetOptions::SYNCPOINT).unwrap().result.id;
+    qm.run_step(|qm, now, batch, out| qm.handle_unreadable(now, conn, vec![id], batch, out));
     assert_eq!(qm.next(conn, handle), Err(Reason::NO_MSG_AVAILABLE));
     qm.commit(conn);
     assert_eq!(qm.drain(conn, handle), ["x"]);
@@ -128,22 +128,22 @@ fn unreadable_own_put_stays_uncommitted() {
 #[test]
 fn unreadable_message_stays_on_queue() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, requesting_report(ReportOptions::COD), "x");
+    put(&mut qm, conn, handle, md_with_report(ReportOptions::COD), "x");
     qm.defer_reads = true;
     let call = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::empty(), 0))));
     qm.take_response(call);
-    qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::OBJECT_DAMAGED);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (1, 0));
     assert_eq!(get_report(&mut qm, conn, reports), Err(Reason::NO_MSG_AVAILABLE));
-    qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
+    qm.run_step(|qm, now, batch, out| qm.record_read(now, conn, call, None, batch, out));
     assert!(qm.responses.is_empty(), "a read for a finished call is ignored");
 }
 
 #[test]
 fn expiry_is_reported_once() {
     let (mut qm, conn, handle, reports) = start();
-    let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION_WITH_FULL_DATA) };
+    let md = Mqmd { expiry: 10, ..md_with_report(ReportOptions::EXPIRATION_WITH_FULL_DATA) };
     put(&mut qm, conn, handle, md.clone(), "x");
     put(&mut qm, conn, handle, Mqmd { expiry: 10, ..persistent() }, "no report");
     qm.defer_reads = true;
@@ -168,7 +168,7 @@ fn expiry_is_reported_once() {
 fn get_or_browse_triggers_expiry_report() {
     for options in [GetOptions::empty(), GetOptions::BROWSE_FIRST] {
         let (mut qm, conn, handle, reports) = start();
-        let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION) };
+        let md = Mqmd { expiry: 10, ..md_with_report(ReportOptions::EXPIRATION) };
         put(&mut qm, conn, handle, md, "x");
         qm.now.wall_ms += 2_000;
         assert_eq!(qm.get(conn, handle, options).unwrap_err(), Reason::NO_MSG_AVAILABLE);
@@ -213,8 +213,8 @@ fn propctl_and_options_control_property_stripping() {
         for expected in expected.into_iter().chain(["none"]) {
             let taken = qm.get(conn, alias, GetOptions::BROWSE_NEXT | options).unwrap();
             assert_eq!(text(&taken.body), expected, "{control} {options:?}");
-            assert_eq!(taken.got.body_length as usize, expected.len());
-            assert_eq!(taken.got.reason, Reason::NONE);
+            assert_eq!(taken.result.body_length as usize, expected.len());
+            assert_eq!(taken.result.reason, Reason::NONE);
         }
         qm.close(conn, alias, CloseOptions::empty());
     }
@@ -250,7 +250,7 @@ fn segment_ids_are_verified_before_removal() {
     // Simulate a different id with the same hash.
     let md = Mqmd { version: 2, msg_id: MsgId(id(8)), ..persistent() };
     let record = (message::envelope::encode_envelope(&md), bytes::Bytes::from_static(b"firstfirst"));
-    qm.turn(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
+    qm.run_step(|qm, now, batch, out| qm.record_read(now, conn, call, Some(record), batch, out));
     let Reply::ReadFirst(next_read) = qm.take_response(call).reply else {
         panic!("the get did not continue with the next candidate")
     };
@@ -259,5 +259,5 @@ fn segment_ids_are_verified_before_removal() {
     assert_eq!(text(&qm.get_result(call).unwrap().body), "otherother");
     assert_eq!(qm.depth("Q"), 2);
     let rest = qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap();
-    assert_eq!((text(&rest.body).as_str(), rest.got.backout_count), ("firstfirst", 0));
+    assert_eq!((text(&rest.body).as_str(), rest.result.backout_count), ("firstfirst", 0));
 }

@@ -21,7 +21,7 @@ fn start() -> (Qm, ConnId, i32, i32) {
 }
 
 /// Returns a descriptor that requests the given reports.
-fn requesting_report(report: ReportOptions) -> Mqmd {
+fn md_with_report(report: ReportOptions) -> Mqmd {
     Mqmd {
         version: 2,
         report,
@@ -45,7 +45,7 @@ fn dead_letter_header(taken: &Retrieved) -> Mqdlh {
 /// Runs COD reporting as if a message with descriptor `md` had been retrieved.
 fn report_delivery(qm: &mut Qm, conn: ConnId, in_unit: bool, md: &Mqmd, expiry: i32) {
     let (envelope, body) = (message::envelope::encode_envelope(md), Bytes::from_static(b"data"));
-    qm.turn(|qm, now, batch, out| {
+    qm.run_step(|qm, now, batch, out| {
         qm.report_cod(now, conn, in_unit, Some((&envelope, &body)), expiry, Commit::default(), batch, out);
     });
 }
@@ -76,7 +76,7 @@ fn report_descriptor_has_expected_fields() {
         group_id: GroupId(id(4)),
         msg_seq_number: 5,
         msg_flags: MessageFlags::MSG_IN_GROUP,
-        ..requesting_report(COA)
+        ..md_with_report(COA)
     };
     put(&mut qm, conn, handle, md.clone(), PutOptions::SET_ALL_CONTEXT, "hello");
     let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
@@ -113,7 +113,7 @@ fn report_data_length_follows_options() {
         (ReportOptions::COA_WITH_DATA, 5, 5),
         (ReportOptions::COA_WITH_FULL_DATA, 250, 250),
     ] {
-        put(&mut qm, conn, handle, requesting_report(report), PutOptions::empty(), &long[..length]);
+        put(&mut qm, conn, handle, md_with_report(report), PutOptions::empty(), &long[..length]);
         let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
         assert_eq!(report.body, long.as_bytes()[..expected]);
         assert_eq!(report.md.original_length, -1, "OriginalLength is set only for segments");
@@ -122,7 +122,7 @@ fn report_data_length_follows_options() {
     let mut header = BytesMut::from(&b"RFH \x02\0\0\0\x24\0\0\0\x22\x02\0\0\xB8\x04\0\0MQSTR   "[..]);
     header.extend_from_slice(&[0, 0, 0, 0, 0xB8, 4, 0, 0]);
     let data = format!("{}{long}", header.iter().map(|byte| char::from(*byte)).collect::<String>());
-    let md = Mqmd { format: FormatName::RF_HEADER_2, ..requesting_report(ReportOptions::COA_WITH_DATA) };
+    let md = Mqmd { format: FormatName::RF_HEADER_2, ..md_with_report(ReportOptions::COA_WITH_DATA) };
     let pmo = Mqpmo::default();
     let body = Bytes::from(data.chars().map(|c| c as u8).collect::<Vec<_>>());
     let properties = crate::Properties::default();
@@ -140,8 +140,7 @@ fn report_ids_follow_pass_options() {
         (ReportOptions::PASS_CORREL_ID, None, id(2)),
         (ReportOptions::PASS_MSG_ID | ReportOptions::PASS_CORREL_ID, Some(id(1)), id(2)),
     ] {
-        let ids =
-            Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..requesting_report(COA | passed) };
+        let ids = Mqmd { msg_id: MsgId(id(1)), correl_id: CorrelId(id(2)), ..md_with_report(COA | passed) };
         put(&mut qm, conn, handle, ids, PutOptions::empty(), "x");
         let md = qm.get(conn, reports, GetOptions::empty()).unwrap().md;
         assert_eq!(md.correl_id.0, correl_id, "{passed:?}");
@@ -155,16 +154,16 @@ fn report_ids_follow_pass_options() {
 #[test]
 fn coa_report_commits_with_put() {
     let (mut qm, conn, handle, reports) = start();
-    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "never");
+    put(&mut qm, conn, handle, md_with_report(COA), PutOptions::SYNCPOINT, "never");
     assert_eq!(qm.depth("REPORTS"), 1, "not committed");
     assert_eq!(qm.next(conn, reports), Err(Reason::NO_MSG_AVAILABLE));
     qm.backout(conn);
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (0, 0));
-    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "a");
+    put(&mut qm, conn, handle, md_with_report(COA), PutOptions::SYNCPOINT, "a");
     assert!(qm.commit(conn).after_durable.is_some());
     assert_eq!(qm.get(conn, reports, GetOptions::empty()).unwrap().md.feedback, Feedback::COA);
-    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::SYNCPOINT, "lost");
-    qm.closed(conn);
+    put(&mut qm, conn, handle, md_with_report(COA), PutOptions::SYNCPOINT, "lost");
+    qm.close_socket(conn);
     let qm = qm.restart();
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (1, 0));
 }
@@ -172,8 +171,8 @@ fn coa_report_commits_with_put() {
 #[test]
 fn report_inherits_message_persistence() {
     let (mut qm, conn, handle, _) = start();
-    put(&mut qm, conn, handle, requesting_report(COA), PutOptions::empty(), "a");
-    let non_persistent = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..requesting_report(COA) };
+    put(&mut qm, conn, handle, md_with_report(COA), PutOptions::empty(), "a");
+    let non_persistent = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md_with_report(COA) };
     put(&mut qm, conn, handle, non_persistent, PutOptions::empty(), "b");
     assert_eq!((qm.depth("Q"), qm.depth("REPORTS")), (2, 2));
     let qm = qm.restart();
@@ -185,7 +184,7 @@ fn coa_report_counts_toward_maxumsgs() {
     let (mut qm, conn, handle, _) = start();
     qm.script("ALTER QMGR MAXUMSGS(3)");
     let put = |qm: &mut Qm, report| {
-        let md = if report { requesting_report(COA) } else { persistent() };
+        let md = if report { md_with_report(COA) } else { persistent() };
         reason(&qm.put_md(conn, handle, md, PutOptions::SYNCPOINT, "x").reply)
     };
     assert_eq!(put(&mut qm, true), Reason::NONE);
@@ -207,7 +206,7 @@ fn report_inherits_expiry_and_discard_on_request() {
         (COA | passed | ReportOptions::DISCARD_MSG, 600, 600, true),
         (COA | passed, -1, -1, false),
     ] {
-        let md = Mqmd { expiry, ..requesting_report(report) };
+        let md = Mqmd { expiry, ..md_with_report(report) };
         put(&mut qm, conn, handle, md, PutOptions::empty(), "x");
         let taken = qm.get(conn, reports, GetOptions::empty()).unwrap();
         assert_eq!((taken.md.expiry, taken.md.report == ReportOptions::DISCARD_MSG), (expected, discard));
@@ -218,7 +217,7 @@ fn report_inherits_expiry_and_discard_on_request() {
 fn cod_report_follows_syncpoint_of_get() {
     let (mut qm, conn, handle, reports) = start();
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY;
-    let md = Mqmd { expiry: 600, ..requesting_report(COD | passed) };
+    let md = Mqmd { expiry: 600, ..md_with_report(COD | passed) };
     report_delivery(&mut qm, conn, false, &md, 250);
     let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
     assert_eq!((report.md.feedback, report.md.expiry), (Feedback::COD, 250));
@@ -232,7 +231,7 @@ fn cod_report_follows_syncpoint_of_get() {
     qm.commit(conn);
     assert_eq!(qm.get(conn, reports, GetOptions::empty()).unwrap().md.feedback, Feedback::COD);
     assert_eq!(qm.depth("Q"), 1);
-    report_delivery(&mut qm, conn, false, &requesting_report(COA), 250);
+    report_delivery(&mut qm, conn, false, &md_with_report(COA), 250);
     assert_eq!(qm.depth("REPORTS"), 0, "no COD report was requested");
 }
 
@@ -240,10 +239,10 @@ fn cod_report_follows_syncpoint_of_get() {
 fn expiration_report_has_data_and_expiry() {
     let (mut qm, conn, _, reports) = start();
     for (passed, expiry) in [(ReportOptions::empty(), -1), (ReportOptions::PASS_DISCARD_AND_EXPIRY, 600)] {
-        let md = requesting_report(ReportOptions::EXPIRATION_WITH_DATA | passed);
+        let md = md_with_report(ReportOptions::EXPIRATION_WITH_DATA | passed);
         let envelope = message::envelope::encode_envelope(&md);
         let body = Bytes::from(vec![7; 250]);
-        qm.turn(|qm, now, batch, out| {
+        qm.run_step(|qm, now, batch, out| {
             qm.report_expiration(now, Some((&envelope, &body)), Commit::default(), batch, out);
         });
         let report = qm.get(conn, reports, GetOptions::empty()).unwrap();
@@ -253,14 +252,14 @@ fn expiration_report_has_data_and_expiry() {
 }
 
 #[test]
-fn exception_report_commits_with_callers_unit() {
+fn exception_report_joins_caller_transaction() {
     let (mut qm, conn, _, reports) = start();
     let body = Bytes::from_static(b"not delivered");
     let report = |qm: &mut Qm, report: ReportOptions, commits: bool| {
-        qm.turn(|qm, now, batch, out| {
+        qm.run_step(|qm, now, batch, out| {
             let unit: UnitId = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-            let md = requesting_report(report);
+            let md = md_with_report(report);
             let feedback = Feedback::from(Reason::Q_FULL);
             let disposition = qm.exception_report(now, &md, &body, feedback, &mut commit, batch).unwrap();
             if commits {
@@ -281,8 +280,8 @@ fn exception_report_commits_with_callers_unit() {
     assert_eq!(report(&mut qm, ReportOptions::DISCARD_MSG, true), UndeliveredAction::Discard);
     assert_eq!(qm.depth("REPORTS"), 0, "no exception report was requested");
     let mut commit = Commit::default();
-    let refused = qm.turn(|qm, now, batch, _| {
-        qm.exception_report(now, &requesting_report(all), &body, Feedback::NONE, &mut commit, batch)
+    let refused = qm.run_step(|qm, now, batch, _| {
+        qm.exception_report(now, &md_with_report(all), &body, Feedback::NONE, &mut commit, batch)
     });
     assert_eq!(refused, Err(Reason::UOW_NOT_AVAILABLE));
 }
@@ -308,7 +307,7 @@ fn undeliverable_report_is_dead_lettered() {
             format: FormatName::STRING,
             reply_to_q: QName::new(queue).unwrap(),
             reply_to_q_mgr: QMgrName(Chars::truncated(q_mgr)),
-            ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
+            ..md_with_report(ReportOptions::COA_WITH_FULL_DATA)
         };
         put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
         let taken = qm.get(conn, dlq, GetOptions::empty()).unwrap();
@@ -328,7 +327,7 @@ fn undeliverable_report_is_dead_lettered() {
         reply_to_q: QName::new("NOQ").unwrap(),
         msg_flags: MessageFlags::MSG_IN_GROUP,
         msg_seq_number: 5,
-        ..requesting_report(ReportOptions::COA_WITH_FULL_DATA)
+        ..md_with_report(ReportOptions::COA_WITH_FULL_DATA)
     };
     put(&mut qm, conn, handle, md, PutOptions::empty(), "data");
     let taken = qm.get(conn, dlq, GetOptions::empty()).unwrap();
@@ -339,7 +338,7 @@ fn undeliverable_report_is_dead_lettered() {
 #[test]
 fn dropped_report_is_counted_and_put_succeeds() {
     let (mut qm, conn, handle, _) = start();
-    let undeliverable = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..requesting_report(COA) };
+    let undeliverable = Mqmd { reply_to_q: QName::new("NOQ").unwrap(), ..md_with_report(COA) };
     let passed = ReportOptions::PASS_DISCARD_AND_EXPIRY | ReportOptions::DISCARD_MSG;
     let discard = Mqmd { report: COA | passed, ..undeliverable.clone() };
     put(&mut qm, conn, handle, discard, PutOptions::empty(), "x");
@@ -359,7 +358,7 @@ fn dropped_report_is_counted_and_put_succeeds() {
 fn report_is_routed_to_remote_qmgr() {
     let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ)");
-    let md = Mqmd { reply_to_q_mgr: QMgrName::new("QM2").unwrap(), ..requesting_report(COA) };
+    let md = Mqmd { reply_to_q_mgr: QMgrName::new("QM2").unwrap(), ..md_with_report(COA) };
     put(&mut qm, conn, handle, md, PutOptions::empty(), "x");
     let transmission = qm.open_all(conn, "QM2");
     let taken = qm.get(conn, transmission, GetOptions::empty()).unwrap();
@@ -373,14 +372,14 @@ fn transmission_and_dead_letter_headers_suppress_reports() {
     let (mut qm, conn, handle, _) = start();
     qm.script("DEFINE QLOCAL(QM2) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(AWAY) RNAME(Q) RQMNAME(QM2)");
-    qm.put1(conn, "", "AWAY", PutOptions::empty(), requesting_report(COA | COD)).unwrap();
+    qm.put1(conn, "", "AWAY", PutOptions::empty(), md_with_report(COA | COD)).unwrap();
     let transmission = qm.open_all(conn, "QM2");
     let taken = qm.get(conn, transmission, GetOptions::empty()).unwrap();
     assert_eq!(taken.md.report, ReportOptions::empty());
     let header = Mqxqh::decode(&mut Reader::new(&taken.body, Coding::NATIVE)).unwrap();
     assert_eq!(header.msg_desc.report, COA | COD, "for the queue manager at the other end");
     for format in [FormatName::XMIT_Q_HEADER, FormatName::DEAD_LETTER_HEADER] {
-        let md = Mqmd { version: 1, format, ..requesting_report(COA | COD) };
+        let md = Mqmd { version: 1, format, ..md_with_report(COA | COD) };
         put(&mut qm, conn, handle, md.clone(), PutOptions::empty(), "x");
         report_delivery(&mut qm, conn, false, &md, -1);
     }
@@ -393,7 +392,7 @@ fn each_segment_gets_coa_report() {
     qm.script("DEFINE QLOCAL(S) MAXMSGL(200)");
     let handle = qm.open_all(conn, "S");
     let msg_flags = MessageFlags::SEGMENTATION_ALLOWED;
-    let md = Mqmd { msg_flags, ..requesting_report(ReportOptions::COA_WITH_DATA) };
+    let md = Mqmd { msg_flags, ..md_with_report(ReportOptions::COA_WITH_DATA) };
     let returned_md = put(&mut qm, conn, handle, md, PutOptions::empty(), &"x".repeat(500));
     let mut found = Vec::new();
     while let Ok(report) = qm.get(conn, reports, GetOptions::empty()) {
@@ -411,13 +410,13 @@ fn reassembled_message_gets_one_cod_report() {
     for (body, offset, flags) in [("aaaa", 0, 2), ("bb", 4, 4)] {
         let msg_flags = MessageFlags::from_bits_retain(flags);
         let group_id = GroupId(id(7));
-        let md = Mqmd { group_id, offset, msg_flags, ..requesting_report(ReportOptions::COD_WITH_FULL_DATA) };
+        let md = Mqmd { group_id, offset, msg_flags, ..md_with_report(ReportOptions::COD_WITH_FULL_DATA) };
         put(&mut qm, conn, handle, md, PutOptions::empty(), body);
     }
     assert_eq!(text(&qm.get(conn, handle, GetOptions::COMPLETE_MSG).unwrap().body), "aaaabb");
     let report = qm.get(conn, reports, GetOptions::COMPLETE_MSG).unwrap();
     assert_eq!((report.md.feedback, text(&report.body).as_str()), (Feedback::COD, "aaaabb"));
-    assert_eq!((report.md.original_length, report.got.gmo.segment_status), (6, b'L'));
+    assert_eq!((report.md.original_length, report.result.gmo.segment_status), (6, b'L'));
     assert_eq!(qm.depth("REPORTS"), 0, "one report covers the whole message");
 }
 
@@ -430,7 +429,7 @@ fn segment_reports_are_reassembled_by_type() {
         group_id: GroupId(id(7)),
         offset,
         msg_flags: MessageFlags::from_bits_retain(flags),
-        ..requesting_report(report)
+        ..md_with_report(report)
     };
     let get = |qm: &mut Qm, options: GetOptions| {
         let taken = qm.get(conn, reports, options).map_err(|reason| reason.0)?;
@@ -460,7 +459,7 @@ fn cod_report_counts_toward_maxumsgs() {
     let (mut qm, conn, handle, _) = start();
     qm.script("ALTER QMGR MAXUMSGS(2)");
     for _ in 0..2 {
-        put(&mut qm, conn, handle, requesting_report(COD), PutOptions::empty(), "x");
+        put(&mut qm, conn, handle, md_with_report(COD), PutOptions::empty(), "x");
     }
     let sync = GetOptions::SYNCPOINT;
     qm.get(conn, handle, sync).unwrap();
@@ -477,7 +476,7 @@ fn xmitq_expiry_is_reported_after_restart() {
     qm.script("DEFINE QLOCAL(XQ) USAGE(XMITQ)");
     qm.script("DEFINE QREMOTE(FAR) RNAME(FAR) RQMNAME(QM2) XMITQ(XQ)");
     let remote = qm.open(conn, "FAR", OpenOptions::OUTPUT);
-    let md = Mqmd { expiry: 10, ..requesting_report(ReportOptions::EXPIRATION) };
+    let md = Mqmd { expiry: 10, ..md_with_report(ReportOptions::EXPIRATION) };
     put(&mut qm, conn, remote, md, PutOptions::empty(), "x");
     let mut qm = qm.restart();
     qm.advance(5_000);
@@ -496,9 +495,9 @@ fn deleted_queue_leaves_no_message_state() {
     let opened = qm.open_od(creator, od, OpenOptions::INPUT_EXCLUSIVE).unwrap();
     let conn = qm.connect();
     let handle = qm.open(conn, &opened.od.object_name.to_string(), OpenOptions::OUTPUT);
-    let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..requesting_report(COD) };
+    let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md_with_report(COD) };
     put(&mut qm, conn, handle, md, PutOptions::SYNCPOINT, "x");
-    let message_state = |qm: &mut Qm| qm.turn(|qm, _, _, _| format!("{:?}", qm.specials));
+    let message_state = |qm: &mut Qm| qm.run_step(|qm, _, _, _| format!("{:?}", qm.extra_attributes));
     assert_ne!(message_state(&mut qm), "Specials({})");
     qm.close(creator, opened.handle, CloseOptions::empty());
     qm.commit(conn);

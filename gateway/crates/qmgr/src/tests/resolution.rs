@@ -64,7 +64,7 @@ fn check(qm: &mut Qm, q_mgr: &str, queue: &str, expected: &str) {
         }
         Err(reason) => assert_eq!(reason.0.to_string(), expected),
     }
-    qm.closed(conn);
+    qm.close_socket(conn);
 }
 
 /// Test vectors: DEFXMITQ, queue manager name, queue name, and the expected destination or reason code.

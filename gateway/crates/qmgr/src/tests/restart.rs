@@ -67,7 +67,7 @@ fn backout_counts_are_hardened() {
     for (queue, expected) in [("DEV.QUEUE.1", 2), ("SOFT", 0)] {
         let handle = qm.open_all(conn, queue);
         let taken = qm.get(conn, handle, GetOptions::empty()).unwrap();
-        assert_eq!(taken.got.backout_count, expected, "{queue}");
+        assert_eq!(taken.result.backout_count, expected, "{queue}");
     }
     assert!(qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")));
 }
@@ -78,12 +78,12 @@ fn definitions_survive_restart() {
     qm.script("DEFINE QLOCAL(Q) MAXDEPTH(3) DESCR('it''s mine')");
     qm.script("ALTER QMGR DEFXMITQ(GATE1) MAXUMSGS(5)");
     let before = (
-        qm.qm.own_definition.clone(),
+        qm.qm.qmgr_definition.clone(),
         qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone(),
     );
     let mut qm = qm.restart();
     let after = (
-        qm.qm.own_definition.clone(),
+        qm.qm.qmgr_definition.clone(),
         qm.qm.directory.by_name(QName::new("Q").unwrap()).unwrap().definition.clone(),
     );
     assert_eq!(before, after);
@@ -128,7 +128,7 @@ fn queue_numbers_stay_unique_after_refused_open() {
 fn queue_numbers_resume_after_highest_defined() {
     let mut qm = Qm::new();
     qm.script("DEFINE QLOCAL(Q)");
-    qm.turn(|_, _, batch, _| {
+    qm.run_step(|_, _, batch, _| {
         let mut commit = store::Commit::default();
         commit.set(object::key::NUMBER, 1_u64.to_le_bytes().to_vec());
         batch.commit(commit);
@@ -154,7 +154,7 @@ fn rejects_store_of_another_queue_manager() {
 /// The queue manager's messages have the top bit of their store owner id clear. Recovery ignores all other
 /// messages, which belong to other components.
 #[test]
-fn recovery_ignores_messages_of_other_owners() {
+fn recovery_ignores_messages_of_other_components() {
     let mut qm = Qm::new();
     let message = |owner| store::NewMessage {
         unit: None,
@@ -168,7 +168,7 @@ fn recovery_ignores_messages_of_other_owners() {
         body: bytes::Bytes::new(),
         file: None,
     };
-    qm.turn(|_, _, batch, _| {
+    qm.run_step(|_, _, batch, _| {
         batch.message(message(1 << 63));
         batch.message(message(987_654_321));
     });

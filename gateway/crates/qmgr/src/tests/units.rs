@@ -26,7 +26,7 @@ fn uncommitted_put_is_invisible_outside_its_unit() {
 }
 
 #[test]
-fn unit_gets_its_own_put() {
+fn transaction_can_get_its_uncommitted_put() {
     type EndUnit = fn(&mut Qm, ConnId);
     let cases: [(EndUnit, &[&str]); 3] =
         [(|qm, conn| drop(qm.commit(conn)), &["b"]), (Qm::backout, &["old"]), (|_, _| {}, &["old"])];
@@ -52,7 +52,7 @@ fn unit_gets_its_own_put() {
 }
 
 #[test]
-fn unit_reassembles_its_own_segments() {
+fn transaction_reassembles_its_uncommitted_segments() {
     let (mut qm, (one, handle), _) = two_connections();
     for (msg_flags, body) in [(MessageFlags::SEGMENT, "a"), (MessageFlags::LAST_SEGMENT, "b")] {
         let md = Mqmd { version: 2, msg_flags, ..persistent() };
@@ -81,7 +81,7 @@ fn backout_restores_message_positions() {
     for body in ["a", "b", "c"] {
         qm.put(one, handle, body);
     }
-    assert_eq!(qm.get(one, handle, GetOptions::SYNCPOINT).unwrap().got.backout_count, 0);
+    assert_eq!(qm.get(one, handle, GetOptions::SYNCPOINT).unwrap().result.backout_count, 0);
     qm.get(one, handle, GetOptions::SYNCPOINT).unwrap();
     qm.put_sync(one, handle, "never");
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (2, 3));
@@ -89,10 +89,10 @@ fn backout_restores_message_positions() {
     qm.backout(one);
     assert_eq!((qm.depth("Q"), qm.view("Q").uncommitted), (3, 0));
     let again = qm.get(other, reader, GetOptions::SYNCPOINT).unwrap();
-    assert_eq!((text(&again.body).as_str(), again.got.backout_count), ("a", 1));
+    assert_eq!((text(&again.body).as_str(), again.result.backout_count), ("a", 1));
     qm.backout(other);
     let again = qm.get(other, reader, GetOptions::SYNCPOINT).unwrap();
-    assert_eq!(again.got.backout_count, 2);
+    assert_eq!(again.result.backout_count, 2);
     qm.commit(other);
     assert_eq!(qm.drain(one, handle), ["b", "c"]);
 }
@@ -103,7 +103,7 @@ fn disconnect_commits_and_lost_connection_backs_out() {
     qm.put(one, handle, "got");
     qm.get(one, handle, GetOptions::SYNCPOINT).unwrap();
     qm.put_sync(one, handle, "put");
-    qm.closed(one);
+    qm.close_socket(one);
     assert_eq!(qm.drain(other, reader), ["got"]);
     let third = qm.connect();
     let handle = qm.open_all(third, "Q");

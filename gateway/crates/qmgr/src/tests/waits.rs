@@ -108,7 +108,7 @@ fn truncation_failure_passes_message_to_next_waiter() {
     let first = qm.send(conn, Verb::Get(Box::new(small)));
     let second = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.put(conn, handle, "long");
-    assert_eq!(qm.get_result(first).unwrap().got.reason, Reason::TRUNCATED_MSG_FAILED);
+    assert_eq!(qm.get_result(first).unwrap().result.reason, Reason::TRUNCATED_MSG_FAILED);
     assert_eq!(text(&qm.get_result(second).unwrap().body), "long");
 }
 
@@ -126,9 +126,9 @@ fn commit_and_backout_wake_waiting_gets() {
     // The consumer disconnects without committing, so the next waiting get receives the message with a
     // backout count of 1.
     let next = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
-    qm.closed(other);
+    qm.close_socket(other);
     let taken = qm.get_result(next).unwrap();
-    assert_eq!((text(&taken.body).as_str(), taken.got.backout_count), ("x", 1));
+    assert_eq!((text(&taken.body).as_str(), taken.result.backout_count), ("x", 1));
     assert!(
         qm.store().recovered().keyed.iter().all(|(key, _)| !key.starts_with(b"qb")),
         "the stored backout count is deleted"
@@ -136,7 +136,7 @@ fn commit_and_backout_wake_waiting_gets() {
 }
 
 #[test]
-fn altering_queue_ends_wait() {
+fn altering_queue_fails_waiting_get() {
     let check = |command: &str, expected| {
         let (mut qm, conn) = start(&["Q"]);
         qm.script("DEFINE QALIAS(A) TARGET(Q)");
@@ -153,14 +153,14 @@ fn altering_queue_ends_wait() {
 }
 
 #[test]
-fn quiescing_ends_waits_and_refuses_new_calls() {
+fn quiescing_fails_waiting_gets_and_new_calls() {
     let (mut qm, conn) = start(&["Q"]);
     let handle = qm.open_all(conn, "Q");
     let call = wait(&mut qm, conn, handle, GetOptions::FAIL_IF_QUIESCING, -1);
     let other = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.put_sync(conn, handle, "x");
     qm.put_sync(conn, handle, "z");
-    qm.turn(|qm, _, _, out| qm.quiesce(out));
+    qm.run_step(|qm, _, _, out| qm.quiesce(out));
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::Q_MGR_QUIESCING);
     let open_options = IO | OpenOptions::FAIL_IF_QUIESCING;
     assert_eq!(qm.try_open(conn, "", "Q", open_options).unwrap_err(), Reason::Q_MGR_QUIESCING);
@@ -177,7 +177,7 @@ fn quiescing_ends_waits_and_refuses_new_calls() {
     assert_eq!(qm.next(conn, handle).unwrap(), "z");
     let last = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
     qm.put_sync(conn, handle, "lost");
-    qm.turn(|qm, _, _, out| qm.stopping(out));
+    qm.run_step(|qm, _, _, out| qm.stopping(out));
     assert_eq!(qm.get_result(last).unwrap_err(), Reason::Q_MGR_STOPPING);
     assert_eq!(qm.put(conn, handle, "y"), Reason::Q_MGR_STOPPING);
     assert_eq!(reason(&qm.call(conn, Verb::Disconnect).reply), Reason::NONE);
@@ -190,7 +190,7 @@ fn quiescing_one_connection_leaves_others_running() {
     let (handle, other_handle) = (qm.open_all(conn, "Q"), qm.open_all(other, "Q"));
     let call = wait(&mut qm, conn, handle, GetOptions::FAIL_IF_QUIESCING, -1);
     let other_call = wait(&mut qm, other, other_handle, GetOptions::FAIL_IF_QUIESCING, -1);
-    qm.turn(|qm, _, _, out| qm.quiesce_connection(conn, out));
+    qm.run_step(|qm, _, _, out| qm.quiesce_connection(conn, out));
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::CONNECTION_QUIESCING);
     let failing = reason(&qm.put_md(conn, handle, persistent(), PutOptions::FAIL_IF_QUIESCING, "y").reply);
     assert_eq!(failing, Reason::CONNECTION_QUIESCING);
@@ -199,7 +199,7 @@ fn quiescing_one_connection_leaves_others_running() {
 }
 
 #[test]
-fn close_ends_wait() {
+fn close_fails_waiting_get() {
     let (mut qm, conn) = start(&["Q"]);
     let handle = qm.open_all(conn, "Q");
     let call = wait(&mut qm, conn, handle, GetOptions::empty(), -1);
@@ -207,14 +207,14 @@ fn close_ends_wait() {
     assert_eq!(qm.get_result(call).unwrap_err(), Reason::HOBJ_ERROR);
     let handle = qm.open_all(conn, "Q");
     let lost = wait(&mut qm, conn, handle, GetOptions::empty(), 5_000);
-    qm.closed(conn);
+    qm.close_socket(conn);
     qm.advance(10_000);
     assert!(!qm.responses.contains_key(&lost), "a closed connection receives no response");
     assert_eq!(qm.qm.poll_timeout(), None);
 }
 
 #[test]
-fn syncpoint_limit_ends_wait() {
+fn syncpoint_limit_fails_waiting_get() {
     let (mut qm, conn) = start(&["Q"]);
     let handle = qm.open_all(conn, "Q");
     let call = wait(&mut qm, conn, handle, GetOptions::SYNCPOINT, -1);

@@ -134,7 +134,7 @@ impl Condition {
     ];
 
     /// Returns `true` if the condition holds.
-    pub(crate) fn holds(self, context: &TriggerContext<'_>) -> bool {
+    pub(crate) fn is_met(self, context: &TriggerContext<'_>) -> bool {
         let attrs = &context.object.attrs;
         let (trigger, requires_no_consumer) = (&attrs.trigger, attrs.trigger.kind != TriggerType::Every);
         match self {
@@ -190,8 +190,8 @@ pub(crate) struct TriggerContext<'a> {
 
 impl<'a> TriggerContext<'a> {
     /// Returns the first condition that fails, or `None` if a trigger message is due.
-    pub(crate) fn first_unmet(&self) -> Option<Condition> {
-        Condition::EVALUATION_ORDER.into_iter().find(|condition| !condition.holds(self))
+    pub(crate) fn first_unmet_condition(&self) -> Option<Condition> {
+        Condition::EVALUATION_ORDER.into_iter().find(|condition| !condition.is_met(self))
     }
 
     fn is_count_met(&self) -> bool {
@@ -211,7 +211,7 @@ impl<'a> TriggerContext<'a> {
 
     /// Returns the time since the queue's last trigger message, or since the queue manager started.
     pub(crate) fn time_since_last_trigger(&self) -> Duration {
-        let last = self.object.local.as_ref().and_then(|local| local.trigger_history.triggered);
+        let last = self.object.local.as_ref().and_then(|local| local.trigger_history.last_triggered);
         self.now.saturating_duration_since(last.unwrap_or(self.manager.triggers.started))
     }
 

@@ -70,7 +70,7 @@ impl QueueManager {
         Ok(TriggerExplanation {
             queue: object.definition.queue_name(),
             conditions,
-            unmet: context.first_unmet(),
+            unmet: context.first_unmet_condition(),
             depth: local.map_or(0, crate::queue::LocalQueue::depth),
             past: local.map(|local| local.trigger_history.records().copied().collect()).unwrap_or_default(),
         })
@@ -81,7 +81,7 @@ impl TriggerContext<'_> {
     /// Evaluates and describes a condition.
     pub(super) fn condition_status(&self, condition: Condition) -> ConditionStatus {
         let (found, advice) = self.describe(condition);
-        let holds = condition.holds(self);
+        let holds = condition.is_met(self);
         ConditionStatus { condition, holds, found, advice: if holds { String::new() } else { advice } }
     }
 
@@ -135,7 +135,7 @@ impl TriggerContext<'_> {
             Condition::InitiationQueue => self.describe_initiation_queue(),
             Condition::Monitor => {
                 let init_q = trigger.init_q;
-                let found = match (self.initiation_queue(), Condition::Monitor.holds(self)) {
+                let found = match (self.initiation_queue(), Condition::Monitor.is_met(self)) {
                     (InitiationQueue::Ready(_), true) => format!("{init_q} is open for input"),
                     (InitiationQueue::Ready(_), false) => format!("no program has {init_q} open for input"),
                     _ => "there is no initiation queue to read".to_owned(),

@@ -96,7 +96,7 @@ impl fmt::Display for TriggerOutcome {
 #[derive(Debug, Default)]
 pub(crate) struct TriggerHistory {
     /// The time of the last trigger message.
-    pub(crate) triggered: Option<Instant>,
+    pub(crate) last_triggered: Option<Instant>,
     /// The condition that was last logged, so that the warning appears once per queue instead of once per
     /// message.
     pub(super) last_warning: Option<Condition>,

@@ -2,11 +2,11 @@
 //! reads the initiation queues.
 
 use mq_wire::{ChannelName, Chars, Mqtm, QName};
-use mqsc::{Amq, Attribute, Attributes, Keyword, Name, Namespace, ObjectKind, Refusal, Runnable, Start};
+use mqsc::{Amq, Attribute, Attributes, ComponentKind, Keyword, Name, Namespace, ObjectKind, Refusal, Start};
 use store::Batch;
 
 use crate::admin::running::RunRequest;
-use crate::channels::StartedBy;
+use crate::channels::ChannelStartSource;
 use crate::manager::QueueManager;
 use crate::mqi::verb::{Effect, Now};
 
@@ -17,7 +17,7 @@ const DEFAULT_QUEUE: &str = "SYSTEM.CHANNEL.INITQ";
 
 /// The reason why a trigger message started no channel.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotTriggered {
+pub enum TriggerStartError {
     /// The trigger message names no channel, and no channel uses the transmission queue.
     #[error(
         "no channel is named by TRIGDATA or by the USERDATA of a process, and no sender or server channel has XMITQ({queue})"
@@ -40,15 +40,15 @@ impl QueueManager {
         message: &Mqtm,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) -> Result<Name, NotTriggered> {
+    ) -> Result<Name, TriggerStartError> {
         let name = self.triggered_channel(message, out)?;
-        self.start_channel(now, name, StartedBy::Initiator, batch, out)?;
+        self.start_channel(now, name, ChannelStartSource::Initiator, batch, out)?;
         Ok(name)
     }
 
     /// Returns the channel named in TRIGDATA, otherwise the one in USERDATA, otherwise the first channel by
     /// name that sends from the queue.
-    fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, NotTriggered> {
+    fn triggered_channel(&self, message: &Mqtm, out: &mut Vec<Effect>) -> Result<Name, TriggerStartError> {
         let named = [message.trigger_data.text(), message.user_data.text()];
         if let Some(name) = named.iter().find(|text| !text.trim_end().is_empty()) {
             return Ok(Name::from(ChannelName(Chars::truncated(name))));
@@ -60,7 +60,7 @@ impl QueueManager {
                 && definition.attributes.name(Attribute::XMITQ) == Some(queue.into())
         });
         let mut names = senders.map(|((_, name), _)| *name);
-        let first = names.next().ok_or(NotTriggered::NoChannel { queue })?;
+        let first = names.next().ok_or(TriggerStartError::NoChannel { queue })?;
         let others: Vec<String> = names.map(|name| name.to_string()).collect();
         if !others.is_empty() {
             out.push(Effect::Warn(format!(
@@ -125,12 +125,12 @@ impl QueueManager {
 
     /// Starts the default channel initiator if the queue manager has SCHINIT(QMGR).
     pub(crate) fn start_default_initiator(&mut self, now: Now, out: &mut Vec<Effect>) {
-        if self.own_definition.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
+        if self.qmgr_definition.attributes.is(Attribute::SCHINIT, Keyword::QMGR) {
             let name = Name::from(QName(Chars::truncated(DEFAULT_QUEUE)));
             // If the queue is missing, no initiator starts. DISPLAY QMSTATUS shows this.
             let _ = self.start_initiator(
                 now,
-                &Start { what: Runnable::ChannelInitiator, name, ignore_state: true },
+                &Start { what: ComponentKind::ChannelInitiator, name, ignore_state: true },
                 out,
             );
         }

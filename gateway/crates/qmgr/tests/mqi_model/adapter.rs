@@ -17,8 +17,8 @@ use mq_wire::{
 };
 use mqsc::Refusal;
 use qmgr::{
-    CallId, ConnId, Connect, ConnectionKind, Context, Effect, GetRequest, Limits, Mismatch, Now, OpenRequest,
-    Properties, Put1Request, PutRequest, QueueManager, Reply, Rights, SetRequest, Verb,
+    CallId, ConnId, Connect, ConnectionKind, Context, Effect, GetRequest, IdMismatch, Limits, Now,
+    OpenRequest, Properties, Put1Request, PutRequest, QueueManager, Reply, Rights, SetRequest, Verb,
 };
 use store::mem::MemStore;
 use store::{Batch, Id, Location, Record, Store};
@@ -27,11 +27,11 @@ use crate::calls::value::*;
 use crate::calls::{Call, Conn, Gmo, Hobj, Md, Outcome, Output, Step};
 use crate::model::{Definition, Kind, Settings, TEMPORARY, program_name, user_name};
 use locations::Locations;
-use names::Names;
+use names::NameMapping;
 
 /// A call that is waiting for its response.
 #[derive(Debug, Clone)]
-struct Pending {
+struct PendingCall {
     conn: Conn,
     hobj: Hobj,
     get: Option<GetRequest>,
@@ -51,9 +51,9 @@ pub(crate) struct Engine {
     conns: BTreeMap<Conn, ConnId>,
     /// The real handle and its saved context, keyed by the model's handle number.
     handles: BTreeMap<Hobj, (i32, SavedContext)>,
-    pending: BTreeMap<CallId, Pending>,
+    pending: BTreeMap<CallId, PendingCall>,
     responses: BTreeMap<CallId, Reply>,
-    names: Names,
+    names: NameMapping,
 }
 
 impl Engine {
@@ -83,7 +83,7 @@ impl Engine {
             handles: BTreeMap::new(),
             pending: BTreeMap::new(),
             responses: BTreeMap::new(),
-            names: Names::default(),
+            names: NameMapping::default(),
         };
         for def in definitions {
             engine.define(def);
@@ -127,13 +127,16 @@ impl Engine {
 
     fn mqsc(&mut self, text: &str) {
         let command = mqsc::read_command(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));
-        let outcome = self.turn(|qm, now, batch, out| qm.run(now, &command, batch, out));
+        let outcome = self.run_step(|qm, now, batch, out| qm.run(now, &command, batch, out));
         assert!(matches!(outcome, mqsc::Outcome::Done { .. }), "{text}: {outcome:?}");
     }
 
     /// Runs `act` on the queue manager with a new write batch, then submits the batch and handles the
     /// effects.
-    fn turn<T>(&mut self, act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T) -> T {
+    fn run_step<T>(
+        &mut self,
+        act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T,
+    ) -> T {
         let store = self.store.as_mut().expect("a store");
         let (mut batch, mut out) = (store.begin(), Vec::new());
         let result = act(&mut self.qm, self.now, &mut batch, &mut out);
@@ -163,24 +166,24 @@ impl Engine {
                 | Effect::Refused(_) => {}
             }
         }
-        reads.into_iter().for_each(|(call, locations)| self.read_first(call, &locations));
+        reads.into_iter().for_each(|(call, locations)| self.read_requested_records(call, &locations));
         result
     }
 
     /// Reads the records that the queue manager requested, for the get in `call` or else for an expired
     /// message.
-    fn read_first(&mut self, call: Option<(ConnId, CallId)>, locations: &[(Id, Location)]) {
+    fn read_requested_records(&mut self, call: Option<(ConnId, CallId)>, locations: &[(Id, Location)]) {
         let records: Vec<_> =
             locations.iter().map(|(id, location)| self.read_record(*id, *location)).collect();
         let body: Vec<u8> = records.iter().flat_map(|record| record.body.to_vec()).collect();
         let record = Some((records[0].envelope.clone(), Bytes::from(body)));
         match call {
             Some((conn, call)) => {
-                self.turn(|qm, now, batch, out| qm.record_read(now, conn, call, record, batch, out));
+                self.run_step(|qm, now, batch, out| qm.record_read(now, conn, call, record, batch, out));
             }
             None => {
                 let id = locations[0].0;
-                self.turn(|qm, now, batch, out| qm.expired_read(now, id, record, batch, out));
+                self.run_step(|qm, now, batch, out| qm.expired_read(now, id, record, batch, out));
             }
         }
     }
@@ -202,13 +205,13 @@ impl Engine {
         let result = match call {
             Call::Clear { name } => {
                 let name = QName(Chars::truncated(self.names.queue(name)));
-                self.turn(|qm, now, batch, out| qm.clear(now, &name, batch, out))
+                self.run_step(|qm, now, batch, out| qm.clear(now, &name, batch, out))
             }
             Call::Delete { name, purge } => {
                 let purge = if *purge { "PURGE" } else { "NOPURGE" };
                 let text = format!("DELETE QLOCAL('{}') {purge}", self.names.queue(name));
                 let command = mqsc::read_command(&text).expect("a command");
-                match self.turn(|qm, now, batch, out| qm.run(now, &command, batch, out)) {
+                match self.run_step(|qm, now, batch, out| qm.run(now, &command, batch, out)) {
                     mqsc::Outcome::Failed(refusal) => Err(refusal),
                     _ => Ok(()),
                 }
@@ -237,7 +240,7 @@ impl Engine {
                 self.conns.clear();
                 self.handles.clear();
                 self.pending.clear();
-                self.names.forget_tokens();
+                self.names.clear_tokens();
                 None
             }
             Call::Advance { ms } => {
@@ -252,7 +255,7 @@ impl Engine {
                 let id = self.conns.remove(conn);
                 self.pending.retain(|_, pending| pending.conn != *conn);
                 if let Some(id) = id {
-                    self.turn(|qm, now, batch, out| qm.closed(now, id, batch, out));
+                    self.run_step(|qm, now, batch, out| qm.closed(now, id, batch, out));
                 }
                 None
             }
@@ -284,7 +287,7 @@ impl Engine {
     fn handle_timeouts(&mut self) {
         for _ in 0..3 {
             if self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
-                self.turn(QueueManager::handle_timeout);
+                self.run_step(QueueManager::handle_timeout);
             }
         }
     }
@@ -315,9 +318,9 @@ impl Engine {
         self.next += 1;
         let call = CallId(self.next);
         let get = if let Verb::Get(get) = &verb { Some((**get).clone()) } else { None };
-        self.pending.insert(call, Pending { conn, hobj, get });
+        self.pending.insert(call, PendingCall { conn, hobj, get });
         let id = self.conns[&conn];
-        self.turn(|qm, now, batch, out| qm.apply(now, id, call, verb, batch, out));
+        self.run_step(|qm, now, batch, out| qm.apply(now, id, call, verb, batch, out));
         call
     }
 
@@ -460,7 +463,7 @@ impl Engine {
     /// those requested.
     fn report_mismatch(
         &mut self,
-        pending: Pending,
+        pending: PendingCall,
         call: CallId,
         got: qmgr::GetResult,
         envelope: Bytes,
@@ -469,18 +472,18 @@ impl Engine {
         let Some(request) = pending.get.clone() else { return };
         let id = self.conns[&pending.conn];
         self.pending.insert(call, pending);
-        let mismatch = Mismatch { got, record: (envelope, body), request };
-        self.turn(|qm, now, batch, out| qm.handle_mismatch(now, id, call, mismatch, batch, out));
+        let mismatch = IdMismatch { got, record: (envelope, body), request };
+        self.run_step(|qm, now, batch, out| qm.handle_mismatch(now, id, call, mismatch, batch, out));
     }
 
     /// Returns `true` if every id and token in `call` is already mapped to one of the queue manager's.
     pub(crate) fn can_translate(&self, call: &Call) -> bool {
         let Call::Get { gmo, .. } = call else { return true };
         let ids = [&gmo.msg_id, &gmo.correl_id, &gmo.group_id];
-        if !ids.into_iter().all(|id| self.names.knows_id(id)) {
+        if !ids.into_iter().all(|id| self.names.has_id_mapping(id)) {
             return false;
         }
-        gmo.matches & MO_TOKEN == 0 || self.names.knows_token(gmo.token)
+        gmo.matches & MO_TOKEN == 0 || self.names.has_token_mapping(gmo.token)
     }
 
     /// Returns the CURDEPTH of each non-empty queue, keyed by the model's queue name.

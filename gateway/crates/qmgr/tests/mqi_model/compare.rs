@@ -18,7 +18,7 @@ pub(crate) fn env_number(name: &str, default: usize) -> usize {
 /// A hook that alters the actual result, to check that the comparison detects it.
 pub(crate) type Fault<'a> = &'a mut dyn FnMut(&Call, &mut Step);
 
-pub(crate) struct Pair {
+pub(crate) struct DifferentialRunner {
     seed: u64,
     step: usize,
     history_max: usize,
@@ -28,7 +28,7 @@ pub(crate) struct Pair {
     history: VecDeque<(usize, Call, Step)>,
 }
 
-impl Pair {
+impl DifferentialRunner {
     pub(crate) fn new(seed: u64, features: Features) -> Self {
         let (settings, definitions) = (generate::settings(), generate::definitions());
         let engine = Engine::new(&settings, &definitions);
@@ -86,7 +86,7 @@ impl Pair {
         }
         let mut text = format!("seed {} step {}\n", self.seed, self.step);
         for (number, call, step) in &self.history {
-            let _ = writeln!(text, "{number:>6} {call:?}\n         -> {:?}", Brief(step));
+            let _ = writeln!(text, "{number:>6} {call:?}\n         -> {:?}", StepSummary(step));
         }
         let _ = write!(text, "expected {a:?}\ncame     {b:?}");
         for name in expected_depths.keys().chain(actual_depths.keys()).collect::<BTreeSet<_>>() {
@@ -137,7 +137,7 @@ fn normalize(mut step: Step) -> Step {
     step.woken.sort_by_key(|(conn, _)| *conn);
     for outcome in step.woken.iter_mut().map(|(_, outcome)| outcome).chain([&mut step.outcome]) {
         match &mut outcome.output {
-            Output::Retrieved(got) => normalize_got(got),
+            Output::Retrieved(got) => normalize_retrieved(got),
             // For an ungrouped message, these fields only echo the input.
             Output::Put { group_id, seq, offset, .. } if *group_id == NO_ID => (*seq, *offset) = (1, 0),
             _ => {}
@@ -146,7 +146,7 @@ fn normalize(mut step: Step) -> Step {
     step
 }
 
-fn normalize_got(got: &mut Retrieved) {
+fn normalize_retrieved(got: &mut Retrieved) {
     let header = got.data.header_length();
     if got.returned < header {
         got.data.header = None;
@@ -162,9 +162,9 @@ fn normalize_got(got: &mut Retrieved) {
 }
 
 /// Formats a step on one line.
-struct Brief<'a>(&'a Step);
+struct StepSummary<'a>(&'a Step);
 
-impl std::fmt::Debug for Brief<'_> {
+impl std::fmt::Debug for StepSummary<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         fmt_outcome(f, &self.0.outcome)?;
         self.0.woken.iter().try_for_each(|(conn, outcome)| {

@@ -24,7 +24,7 @@ mod model;
 
 use calls::value::SEL_DEPTH;
 use calls::{Call, Outcome, Output, Retrieved, Step};
-use compare::{Pair, env_number};
+use compare::{DifferentialRunner, env_number};
 use generate::{Features, Generator};
 use model::Model;
 
@@ -68,7 +68,7 @@ fn random_calls_match_model() {
     let features = features();
     println!("seeds {seeds:?}, 5,000 calls each, {features:?}");
     for seed in seeds {
-        if let Err(text) = Pair::new(seed, features).run(5000, &mut |_, _| {}) {
+        if let Err(text) = DifferentialRunner::new(seed, features).run(5000, &mut |_, _| {}) {
             panic!("{text}");
         }
     }
@@ -95,7 +95,7 @@ fn comparison_detects_injected_faults() {
         (
             "a message has different data",
             Box::new(|_, step| {
-                modify_got(step, |got| match got.data.bytes.0.first_mut() {
+                modify_retrieved(step, |got| match got.data.bytes.0.first_mut() {
                     Some(byte) => {
                         *byte ^= 1;
                         true
@@ -107,7 +107,7 @@ fn comparison_detects_injected_faults() {
         (
             "the backout count is one too high",
             Box::new(|_, step| {
-                modify_got(step, |got| {
+                modify_retrieved(step, |got| {
                     got.md.backout += 1;
                     true
                 })
@@ -172,7 +172,7 @@ fn comparison_detects_injected_faults() {
     for (description, inject) in &mut injectors {
         let mut injected = false;
         let mut fault = |call: &Call, step: &mut Step| injected = injected || inject(call, step);
-        let found = Pair::new(1, Features::IMPLEMENTED).run(5000, &mut fault);
+        let found = DifferentialRunner::new(1, Features::IMPLEMENTED).run(5000, &mut fault);
         assert!(injected, "{description}: the fault was never injected");
         let text = found.expect_err(description).to_string();
         assert!(
@@ -182,6 +182,6 @@ fn comparison_detects_injected_faults() {
     }
 }
 
-fn modify_got(step: &mut Step, change: impl FnOnce(&mut Retrieved) -> bool) -> bool {
+fn modify_retrieved(step: &mut Step, change: impl FnOnce(&mut Retrieved) -> bool) -> bool {
     if let Output::Retrieved(got) = &mut step.outcome.output { change(got) } else { false }
 }

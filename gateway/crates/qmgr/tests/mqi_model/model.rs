@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use crate::calls::value::*;
 use crate::calls::{Call, Conn, Data, Gmo, Hobj, Id, Md, Outcome, Output, Step};
-pub(crate) use groups::Progress;
-pub(crate) use objects::{Definition, Kind, Resolved};
+pub(crate) use groups::GroupProgress;
+pub(crate) use objects::{Definition, Kind, Resolution};
 
 pub(crate) const PERMANENT: u8 = 2;
 pub(crate) const TEMPORARY: u8 = 3;
@@ -74,7 +74,7 @@ pub(crate) struct Context {
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     pub(crate) conn: Conn,
-    pub(crate) resolved: Resolved,
+    pub(crate) resolved: Resolution,
     pub(crate) options: i32,
     /// Whether this handle created the dynamic queue.
     pub(crate) creator: bool,
@@ -85,12 +85,12 @@ pub(crate) struct Handle {
     pub(crate) cursor_logical: bool,
     pub(crate) locked: Option<u64>,
     pub(crate) marks: Vec<u64>,
-    pub(crate) saved: Option<Context>,
-    /// The values of `putting` and `getting` before the current unit of work changed them.
-    pub(crate) before_unit: Option<(Option<Progress>, Option<Progress>)>,
-    pub(crate) putting: Option<Progress>,
-    pub(crate) getting: Option<Progress>,
-    pub(crate) browsing: Option<Progress>,
+    pub(crate) saved_context: Option<Context>,
+    /// The values of `put_position` and `get_position` before the current unit of work changed them.
+    pub(crate) saved_group_state: Option<(Option<GroupProgress>, Option<GroupProgress>)>,
+    pub(crate) put_position: Option<GroupProgress>,
+    pub(crate) get_position: Option<GroupProgress>,
+    pub(crate) browse_position: Option<GroupProgress>,
 }
 
 #[derive(Clone, Debug)]

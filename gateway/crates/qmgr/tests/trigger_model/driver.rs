@@ -51,7 +51,10 @@ impl Driver {
         driver
     }
 
-    fn turn<T>(&mut self, act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T) -> T {
+    fn run_step<T>(
+        &mut self,
+        act: impl FnOnce(&mut QueueManager, Now, &mut Batch, &mut Vec<Effect>) -> T,
+    ) -> T {
         let store = self.store.as_mut().expect("a store");
         let (mut batch, mut out) = (store.begin(), Vec::new());
         let result = act(&mut self.qm, self.now, &mut batch, &mut out);
@@ -66,14 +69,14 @@ impl Driver {
 
     fn mqsc(&mut self, text: &str) -> Outcome {
         let command = mqsc::read_command(text).expect("a command");
-        self.turn(|qm, now, batch, out| qm.run(now, &command, batch, out))
+        self.run_step(|qm, now, batch, out| qm.run(now, &command, batch, out))
     }
 
     fn call(&mut self, conn: usize, verb: Verb) -> Reply {
         let conn = self.conn(conn);
         self.next += 1;
         let call = CallId(self.next);
-        self.turn(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
+        self.run_step(|qm, now, batch, out| qm.apply(now, conn, call, verb, batch, out));
         let at = self.replies.iter().position(|(id, _)| *id == call).expect("a response");
         self.replies.remove(at).1
     }
@@ -147,7 +150,7 @@ impl Driver {
             Step::Backout { conn } => _ = self.call(conn, Verb::Back),
             Step::ConnectionLost { conn } => {
                 if let Some(id) = self.conns.remove(&conn) {
-                    self.turn(|qm, now, batch, out| qm.closed(now, id, batch, out));
+                    self.run_step(|qm, now, batch, out| qm.closed(now, id, batch, out));
                 }
                 self.inputs.retain(|((key, _), _)| *key != conn);
             }
@@ -159,7 +162,7 @@ impl Driver {
                 self.now.wall_ms += ms;
                 self.now.instant += Duration::from_millis(ms);
                 while self.qm.poll_timeout().is_some_and(|at| at <= self.now.instant) {
-                    self.turn(QueueManager::handle_timeout);
+                    self.run_step(QueueManager::handle_timeout);
                 }
             }
             Step::Restart => {

@@ -122,7 +122,7 @@ struct Queue {
 
 /// A trigger message that is waiting for its unit of work to end.
 #[derive(Debug, Clone, Copy)]
-struct Pending {
+struct PendingTrigger {
     conn: usize,
     trigger_for: usize,
     init_q: usize,
@@ -134,7 +134,7 @@ pub(crate) struct Model {
     queues: Vec<Queue>,
     /// The connection and queue of each handle that is open for input.
     inputs: Vec<(usize, usize)>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingTrigger>,
     process_exists: bool,
     trigger_interval: u64,
     now: u64,
@@ -195,7 +195,7 @@ impl Model {
         let next = |queue| {
             let before = self.qualifying_count(queue);
             let after = before + u64::from(self.queues[queue].priority == 0);
-            self.put_fires(queue, 0, before, after)
+            self.should_trigger_on_put(queue, 0, before, after)
         };
         (0..QUEUES.len()).map(next).collect()
     }
@@ -269,7 +269,7 @@ impl Model {
 
     /// Delivers the unit's trigger messages. For FIRST and DEPTH, they are delivered even after a backout.
     fn end_unit(&mut self, conn: usize, committed: bool) {
-        let (ended, others): (Vec<Pending>, Vec<_>) =
+        let (ended, others): (Vec<PendingTrigger>, Vec<_>) =
             self.pending.iter().partition(|pending| pending.conn == conn);
         self.pending = others;
         let due = ended.into_iter().filter(|pending| committed || !pending.every);
@@ -302,12 +302,12 @@ impl Model {
         }
         let state = if in_unit { State::PutBy(conn) } else { State::Available };
         let (before, after) = self.add(queue, Message { priority, state, trigger_for: None });
-        let fires = self.put_fires(queue, priority, before, after);
+        let fires = self.should_trigger_on_put(queue, priority, before, after);
         if let (true, Some(init_q)) = (fires, self.queues[queue].init_q) {
             let every = self.queues[queue].kind == Type::Every;
             self.record_trigger(queue);
             if in_unit {
-                self.pending.push(Pending { conn, trigger_for: queue, init_q, every });
+                self.pending.push(PendingTrigger { conn, trigger_for: queue, init_q, every });
             } else {
                 self.deliver([(queue, init_q)]);
             }
@@ -378,7 +378,7 @@ impl Model {
 
     /// Returns `true` if a put triggers. Checks the priority, the message count and TRIGINT, then the
     /// remaining conditions.
-    fn put_fires(&self, number: usize, priority: u8, before: u64, after: u64) -> bool {
+    fn should_trigger_on_put(&self, number: usize, priority: u8, before: u64, after: u64) -> bool {
         let queue = &self.queues[number];
         let count_ok = match queue.kind {
             Type::None => false,
@@ -457,7 +457,7 @@ impl Model {
             // Dead-letter the trigger message. This can trigger the dead-letter queue, but does not recurse
             // further.
             let (before, after) = self.add(DEAD, Message::trigger_for(triggered_queue));
-            if self.put_fires(DEAD, 0, before, after) {
+            if self.should_trigger_on_put(DEAD, 0, before, after) {
                 self.record_trigger(DEAD);
                 follow_ups.extend(self.queues[DEAD].init_q);
             }

@@ -45,7 +45,7 @@ const STEP_BYTES: u64 = 4 << 20;
 pub(crate) struct BaselineFile {
     file: File,
     mode: Mode,
-    at: u64,
+    offset: u64,
     reserved: u64,
 }
 
@@ -59,16 +59,16 @@ impl BaselineFile {
             }
         }
         file.sync_all().unwrap();
-        Self { file, mode, at: 0, reserved: 0 }
+        Self { file, mode, offset: 0, reserved: 0 }
     }
 
     /// Truncates the file if it has grown too long. Call this before each measurement, outside the timed
     /// part.
     pub(crate) fn reset_if_large(&mut self) {
-        if self.mode != Mode::Overwritten && self.at > LENGTH_MAX {
+        if self.mode != Mode::Overwritten && self.offset > LENGTH_MAX {
             self.file.set_len(0).unwrap();
             self.file.sync_all().unwrap();
-            (self.at, self.reserved) = (0, 0);
+            (self.offset, self.reserved) = (0, 0);
         }
     }
 
@@ -77,18 +77,18 @@ impl BaselineFile {
         let length = bytes.len() as u64;
         match self.mode {
             Mode::Growing => {}
-            Mode::Preallocated if self.at + length > self.reserved => {
-                let end = (self.at + length).next_multiple_of(STEP_BYTES);
+            Mode::Preallocated if self.offset + length > self.reserved => {
+                let end = (self.offset + length).next_multiple_of(STEP_BYTES);
                 let more = end - self.reserved;
                 rustix::fs::fallocate(&self.file, FallocateFlags::empty(), self.reserved, more).unwrap();
                 self.reserved = end;
             }
             Mode::Preallocated => {}
-            Mode::Overwritten if self.at + length > WRITTEN_BYTES => self.at = 0,
+            Mode::Overwritten if self.offset + length > WRITTEN_BYTES => self.offset = 0,
             Mode::Overwritten => {}
         }
-        self.file.write_all_at(bytes, self.at).unwrap();
+        self.file.write_all_at(bytes, self.offset).unwrap();
         self.file.sync_data().unwrap();
-        self.at += length;
+        self.offset += length;
     }
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use store::{
-    Batch, Commit, Id, Journal, Location, OpenOptions, Position, Recovered, Stat, Store, StoreError, Stored,
-    Watch,
+    Batch, Commit, Id, Journal, Location, MessagePlacement, OpenOptions, Position, Recovered, Stat, Store,
+    StoreError, Watch,
 };
 
 use super::message;
@@ -19,7 +19,7 @@ const MAINTAIN_EVERY_MS: u64 = 1000;
 #[derive(Debug, Default)]
 struct WatchState {
     durable: Position,
-    turn_wanted: bool,
+    wake_requested: bool,
     failed: Option<StoreError>,
 }
 
@@ -50,7 +50,7 @@ impl Watch for Watcher {
     }
 
     fn turn_wanted(&self) {
-        self.update(|state| state.turn_wanted = true);
+        self.update(|state| state.wake_requested = true);
     }
 }
 
@@ -86,14 +86,14 @@ impl Core {
         if maintain {
             self.maintain();
         }
-        if std::mem::take(&mut self.watcher.state().turn_wanted) || maintain {
+        if std::mem::take(&mut self.watcher.state().wake_requested) || maintain {
             self.compact(&mut batch);
         }
         self.store.submit(batch)
     }
 
     /// Runs one loop iteration without maintenance or compaction, even if they are due.
-    pub(crate) fn bare_turn(&mut self, fill: impl FnOnce(&mut BatchBuilder<'_>)) -> Position {
+    pub(crate) fn turn_without_maintenance(&mut self, fill: impl FnOnce(&mut BatchBuilder<'_>)) -> Position {
         let mut batch = self.store.begin();
         fill(&mut BatchBuilder { batch: &mut batch, locations: &mut self.locations });
         self.store.submit(batch)
@@ -137,14 +137,14 @@ impl Core {
                     .saturating_sub(self.started.elapsed().as_millis() as u64),
             );
             let state = self.watcher.state();
-            if !state.turn_wanted {
+            if !state.wake_requested {
                 drop(self.watcher.wake.wait_timeout(state, remaining.min(next)).unwrap());
             }
         }
     }
 
     /// Sleeps for 200 ms, so that the store's threads can finish their work.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn wait_for_background_work(&self) {
         let until = Instant::now() + Duration::from_millis(200);
         let mut state = self.watcher.state();
         loop {
@@ -211,7 +211,7 @@ pub(crate) struct BatchBuilder<'a> {
 
 impl BatchBuilder<'_> {
     /// Adds a message and records its location.
-    pub(crate) fn message(&mut self, owner: u64, body: &Bytes) -> Stored {
+    pub(crate) fn message(&mut self, owner: u64, body: &Bytes) -> MessagePlacement {
         let stored = self.batch.message(message(owner, body));
         debug_assert_eq!(stored.id.counter() as usize, self.locations.len());
         self.locations.push(stored.place);

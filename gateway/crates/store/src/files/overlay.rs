@@ -53,11 +53,11 @@ impl Overlay {
     }
 
     fn find(&self, path: &str) -> io::Result<Option<Arc<OverlayFile>>> {
-        let mut files = locked(&self.files);
+        let mut files = lock_mutex(&self.files);
         if let Some(known) = files.get(path) {
             return Ok(known.clone());
         }
-        let Some(real) = if_found(fs::File::open(self.root.join(path)))? else { return Ok(None) };
+        let Some(real) = ignore_not_found(fs::File::open(self.root.join(path)))? else { return Ok(None) };
         let length = real.metadata()?.len();
         let changes = Mutex::new(Changes { length, real_length: length, writes: Vec::new() });
         let file = Arc::new(OverlayFile { real: Some(RealFile(real)), changes });
@@ -76,10 +76,10 @@ impl Files for Overlay {
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let mut names = BTreeSet::new();
-        for entry in if_found(fs::read_dir(self.root.join(path)))?.into_iter().flatten() {
+        for entry in ignore_not_found(fs::read_dir(self.root.join(path)))?.into_iter().flatten() {
             names.extend(entry?.file_name().into_string());
         }
-        for (known, file) in &*locked(&self.files) {
+        for (known, file) in &*lock_mutex(&self.files) {
             let (directory, name) = known.rsplit_once('/').unwrap_or(("", known));
             if directory == path && file.is_some() {
                 names.insert(name.to_owned());
@@ -93,7 +93,7 @@ impl Files for Overlay {
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
         let file = Arc::<OverlayFile>::default();
         file.reserve(reserve)?;
-        locked(&self.files).insert(path.to_owned(), Some(Arc::clone(&file)));
+        lock_mutex(&self.files).insert(path.to_owned(), Some(Arc::clone(&file)));
         Ok(file)
     }
 
@@ -103,12 +103,12 @@ impl Files for Overlay {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let file = self.find(from)?.ok_or(io::ErrorKind::NotFound)?;
-        locked(&self.files).extend([(from.to_owned(), None), (to.to_owned(), Some(file))]);
+        lock_mutex(&self.files).extend([(from.to_owned(), None), (to.to_owned(), Some(file))]);
         Ok(())
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        locked(&self.files).insert(path.to_owned(), None);
+        lock_mutex(&self.files).insert(path.to_owned(), None);
         Ok(())
     }
 
@@ -117,7 +117,7 @@ impl Files for Overlay {
     }
 
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Lock>>> {
-        let file = if_found(fs::File::open(self.root.join(path)))?;
+        let file = ignore_not_found(fs::File::open(self.root.join(path)))?;
         match file.as_ref().map_or(Ok(()), fs::File::try_lock_shared) {
             Ok(()) => Ok(Some(Box::new(SharedLock(file)))),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -132,7 +132,7 @@ impl Files for Overlay {
 
 impl File for OverlayFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let changes = locked(&self.changes);
+        let changes = lock_mutex(&self.changes);
         let up_to = |end: u64| end.saturating_sub(offset).min(buffer.len() as u64) as usize;
         let (length, real_length) = (up_to(changes.length), up_to(changes.real_length));
         buffer[..length].fill(0);
@@ -151,7 +151,7 @@ impl File for OverlayFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.reserve(offset + bytes.len() as u64)?;
-        locked(&self.changes).writes.push((offset, bytes.to_vec()));
+        lock_mutex(&self.changes).writes.push((offset, bytes.to_vec()));
         Ok(())
     }
 
@@ -160,17 +160,17 @@ impl File for OverlayFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(locked(&self.changes).length)
+        Ok(lock_mutex(&self.changes).length)
     }
 
     fn reserve(&self, length: u64) -> io::Result<()> {
-        let mut changes = locked(&self.changes);
+        let mut changes = lock_mutex(&self.changes);
         changes.length = changes.length.max(length);
         Ok(())
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        let mut changes = locked(&self.changes);
+        let mut changes = lock_mutex(&self.changes);
         (changes.length, changes.real_length) = (length, changes.real_length.min(length));
         for (at, bytes) in &mut changes.writes {
             bytes.truncate(usize::try_from(length.saturating_sub(*at)).unwrap_or(usize::MAX));
@@ -179,13 +179,13 @@ impl File for OverlayFile {
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -100,7 +100,7 @@ enum Change {
 }
 
 impl Directory {
-    fn put(map: &mut BTreeMap<String, usize>, change: &Change) {
+    fn apply_to_map(map: &mut BTreeMap<String, usize>, change: &Change) {
         match change {
             Change::Set(name, inode) => drop(map.insert(name.clone(), *inode)),
             Change::Remove(name) => drop(map.remove(name)),
@@ -114,7 +114,7 @@ impl Directory {
     }
 
     fn apply(&mut self, change: Change) {
-        Self::put(&mut self.cache, &change);
+        Self::apply_to_map(&mut self.cache, &change);
         self.pending.push(change);
     }
 }
@@ -199,7 +199,7 @@ impl SimFiles {
         for directory in state.directories.values_mut() {
             for change in std::mem::take(&mut directory.pending) {
                 if state.random.one_in(2) {
-                    Directory::put(&mut directory.disk, &change);
+                    Directory::apply_to_map(&mut directory.disk, &change);
                 }
             }
             directory.cache.clone_from(&directory.disk);
@@ -207,7 +207,7 @@ impl SimFiles {
     }
 
     /// Allows written ranges to be overwritten, as a mirror follower does after truncating a file.
-    pub(crate) fn forget_writes(&self) {
+    pub(crate) fn clear_written_ranges(&self) {
         self.lock().inodes.iter_mut().for_each(|inode| inode.written.clear());
     }
 
@@ -236,7 +236,7 @@ impl SimFiles {
     }
 
     /// Flips the `mask` bits of one byte, on disk and in the cache.
-    pub(crate) fn flip(&self, path: &str, offset: usize, mask: u8) {
+    pub(crate) fn flip_bits(&self, path: &str, offset: usize, mask: u8) {
         let mut state = self.lock();
         let inode = state.find(path).unwrap();
         let inode = &mut state.inodes[inode];
@@ -326,7 +326,7 @@ impl State {
     }
 
     /// Counts and logs a mutating operation. Returns whether the crash occurs inside it.
-    fn tick(&mut self, operation: &str, path: &str) -> io::Result<bool> {
+    fn count_operation(&mut self, operation: &str, path: &str) -> io::Result<bool> {
         if self.crashed {
             return Err(io::Error::other("the simulated host has crashed"));
         }
@@ -344,10 +344,10 @@ impl State {
         }
     }
 
-    /// Like [`State::tick`], for an atomic operation.
-    fn tick_atomic(&mut self, operation: &str, path: &str) -> io::Result<()> {
+    /// Like [`State::count_operation`], for an atomic operation.
+    fn count_atomic_operation(&mut self, operation: &str, path: &str) -> io::Result<()> {
         let before = !self.crashed && self.random.one_in(2);
-        match self.tick(operation, path)? {
+        match self.count_operation(operation, path)? {
             // The crash precedes or follows the operation at random. In the second case, the next operation
             // reports it.
             true if before => Err(io::Error::other("the simulated host has crashed")),
@@ -362,7 +362,7 @@ impl State {
         }
     }
 
-    fn sync_fails(&mut self) -> bool {
+    fn should_fail_sync(&mut self) -> bool {
         let fails = self.failing_syncs > 0 && self.random.one_in(8);
         if fails {
             self.failing_syncs -= 1;
@@ -392,7 +392,7 @@ impl Files for SimFiles {
             let left = free.checked_sub(reserve.max(1)).ok_or(io::ErrorKind::StorageFull)?;
             state.free_space = Some(left);
         }
-        state.tick_atomic("create", path)?;
+        state.count_atomic_operation("create", path)?;
         let inode = state.inodes.len();
         let cache = vec![0; reserve as usize];
         state.inodes.push(Inode { name: path.to_owned(), cache, length_dirty: true, ..Inode::default() });
@@ -408,7 +408,7 @@ impl Files for SimFiles {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.tick_atomic("rename", to)?;
+        state.count_atomic_operation("rename", to)?;
         let inode = state.find(from).ok_or(io::ErrorKind::NotFound)?;
         let (directory, from) = split(from);
         let change = Change::Rename(from.to_owned(), split(to).1.to_owned(), inode);
@@ -420,7 +420,7 @@ impl Files for SimFiles {
 
     fn remove(&self, path: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.tick_atomic("remove", path)?;
+        state.count_atomic_operation("remove", path)?;
         let inode = state.find(path).ok_or(io::ErrorKind::NotFound)?;
         let bytes = state.inodes[inode].cache.len() as u64;
         state.free_space = state.free_space.map(|free| free + bytes);
@@ -431,8 +431,8 @@ impl Files for SimFiles {
 
     fn sync_directory(&self, path: &str) -> io::Result<()> {
         let mut state = self.lock();
-        state.tick_atomic("sync directory", path)?;
-        if state.sync_fails() {
+        state.count_atomic_operation("sync directory", path)?;
+        if state.should_fail_sync() {
             return state.failed_sync_result();
         }
         if state
@@ -443,7 +443,7 @@ impl Files for SimFiles {
         }
         let directory = state.directory(path);
         for change in std::mem::take(&mut directory.pending) {
-            Directory::put(&mut directory.disk, &change);
+            Directory::apply_to_map(&mut directory.disk, &change);
         }
         Ok(())
     }
@@ -500,7 +500,7 @@ impl File for SimFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let state = &mut *self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        let crashes = state.tick("write", &name)?;
+        let crashes = state.count_operation("write", &name)?;
         let count = if crashes { state.random.below(bytes.len() as u32 + 1) as usize } else { bytes.len() };
         let inode = &mut state.inodes[self.inode];
         let begin = offset as usize;
@@ -521,8 +521,8 @@ impl File for SimFile {
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        state.tick_atomic("sync", &name)?;
-        let fails = state.sync_fails();
+        state.count_atomic_operation("sync", &name)?;
+        let fails = state.should_fail_sync();
         let inode = &mut state.inodes[self.inode];
         if fails {
             // A random part of the data reaches the disk, but all of it is marked clean.
@@ -563,7 +563,7 @@ impl File for SimFile {
         if more == 0 {
             return Ok(());
         }
-        state.tick_atomic("reserve", &name)?;
+        state.count_atomic_operation("reserve", &name)?;
         let left = state.free_space.map(|free| free.checked_sub(more as u64));
         let allocated = if left == Some(None) { state.random.below(more as u32) as usize } else { more };
         let inode = &mut state.inodes[self.inode];
@@ -582,7 +582,7 @@ impl File for SimFile {
     fn set_length(&self, length: u64) -> io::Result<()> {
         let mut state = self.files.lock();
         let name = state.inodes[self.inode].name.clone();
-        state.tick_atomic("shorten", &name)?;
+        state.count_atomic_operation("shorten", &name)?;
         let state = &mut *state;
         let inode = &mut state.inodes[self.inode];
         let freed = inode.cache.len().saturating_sub(length as usize);

@@ -1,6 +1,6 @@
 //! The checkpoint format. The file holds two copies: one at offset 0, and one at half of its length.
 
-use super::{Append, BLOCK, Cursor};
+use super::{BLOCK, Cursor, WriteLittleEndian};
 use crate::layout::JournalOffset;
 use crate::{Id, Location, UnitId};
 
@@ -18,12 +18,12 @@ pub(crate) struct Checkpoint {
     /// The journal offset up to which the lists below are complete.
     pub(crate) position: JournalOffset,
     /// The checksum of the group that ends at `position`.
-    pub(crate) previous: u32,
+    pub(crate) previous_checksum: u32,
     /// The next message and unit counters under that start number.
     pub(crate) next_id: u64,
     pub(crate) next_unit: u64,
     pub(crate) segments: Vec<SegmentEntry>,
-    pub(crate) open: Vec<UnitId>,
+    pub(crate) open_units: Vec<UnitId>,
     pub(crate) prepared: Vec<UnitId>,
 }
 
@@ -47,7 +47,7 @@ impl SegmentEntry {
     }
 
     /// Counts the live records with an index below `record`.
-    pub(crate) fn live_before(&self, record: u32) -> u32 {
+    pub(crate) fn count_live_before(&self, record: u32) -> u32 {
         let record = record.min(self.records);
         let whole: u32 = self.dead.iter().take(record as usize / 8).map(|byte| byte.count_zeros()).sum();
         whole + (record & !7..record).filter(|record| !self.is_dead(*record)).count() as u32
@@ -65,11 +65,11 @@ impl Checkpoint {
 
     /// Returns whether a unit is open or prepared.
     pub(crate) fn is_undecided(&self, unit: UnitId) -> bool {
-        self.open.binary_search(&unit).is_ok() || self.prepared.binary_search(&unit).is_ok()
+        self.open_units.binary_search(&unit).is_ok() || self.prepared.binary_search(&unit).is_ok()
     }
 
     /// Counts the live records in the range `from..to`. Each bound is a segment number and a record index.
-    pub(crate) fn live_between(
+    pub(crate) fn count_live_between(
         &self,
         from_segment: u32,
         from_record: u32,
@@ -80,7 +80,7 @@ impl Checkpoint {
         let live = within.map(|entry| {
             let first = if entry.number == from_segment { from_record } else { 0 };
             let end = if entry.number == to_segment { to_record } else { entry.records };
-            u64::from(entry.live_before(end).saturating_sub(entry.live_before(first)))
+            u64::from(entry.count_live_before(end).saturating_sub(entry.count_live_before(first)))
         });
         live.sum()
     }
@@ -92,7 +92,7 @@ impl Checkpoint {
         payload.put_u64(self.nonce);
         payload.put_u32(self.position.segment);
         payload.put_u32(self.position.offset);
-        payload.put_u32(self.previous);
+        payload.put_u32(self.previous_checksum);
         payload.put_u64(self.next_id);
         payload.put_u64(self.next_unit);
         payload.put_u32(self.segments.len() as u32);
@@ -103,7 +103,7 @@ impl Checkpoint {
             payload.put_u64(segment.nonce.unwrap_or_default());
             payload.extend_from_slice(&segment.dead);
         }
-        for units in [&self.open, &self.prepared] {
+        for units in [&self.open_units, &self.prepared] {
             payload.put_u32(units.len() as u32);
             for unit in units {
                 payload.put_u64(unit.0.as_u64());
@@ -152,7 +152,7 @@ impl Checkpoint {
             start: cursor.u32()?,
             nonce: cursor.u64()?,
             position: JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? },
-            previous: cursor.u32()?,
+            previous_checksum: cursor.u32()?,
             next_id: cursor.u64()?,
             next_unit: cursor.u64()?,
             ..Self::default()
@@ -163,7 +163,7 @@ impl Checkpoint {
             let dead = cursor.bytes((records as usize).div_ceil(8))?.to_vec();
             checkpoint.segments.push(SegmentEntry { number, end, records, nonce, dead });
         }
-        for units in [&mut checkpoint.open, &mut checkpoint.prepared] {
+        for units in [&mut checkpoint.open_units, &mut checkpoint.prepared] {
             for _ in 0..cursor.u32()? {
                 units.push(UnitId(Id::from_u64(cursor.u64()?)));
             }
@@ -182,7 +182,7 @@ mod tests {
             start: 4,
             nonce: 99,
             position: JournalOffset { segment: 7, offset: 4096 },
-            previous: 5,
+            previous_checksum: 5,
             next_id: 6,
             next_unit: 7,
             segments: vec![SegmentEntry {
@@ -192,7 +192,7 @@ mod tests {
                 nonce: Some(5),
                 dead: vec![0b101, 1],
             }],
-            open: vec![UnitId(Id::new(4, 1))],
+            open_units: vec![UnitId(Id::new(4, 1))],
             prepared: vec![UnitId(Id::new(3, 1))],
         };
         let file = checkpoint.encode();

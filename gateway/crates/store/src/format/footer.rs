@@ -3,8 +3,8 @@
 //!
 //! The footer ends with a trailer, which is at the end of the file and identifies the segment.
 
-use super::record::{Head, SHORT_LINE};
-use super::{Append, Cursor};
+use super::record::{RecordHeader, SHORT_FOOTER_ENTRY};
+use super::{Cursor, WriteLittleEndian};
 
 /// The length of the trailer in bytes.
 pub(crate) const TRAILER: u64 = 40;
@@ -57,28 +57,28 @@ impl Trailer {
     }
 
     /// Verifies that `bytes` are the footer entries that this trailer describes.
-    pub(crate) fn verify_lines(&self, bytes: Vec<u8>) -> Option<Lines> {
+    pub(crate) fn verify_lines(&self, bytes: Vec<u8>) -> Option<FooterEntries> {
         if bytes.len() != self.lines_length as usize || crc32fast::hash(&bytes) != self.lines_checksum {
             return None;
         }
-        if u64::from(self.records) * SHORT_LINE > bytes.len() as u64 {
+        if u64::from(self.records) * SHORT_FOOTER_ENTRY > bytes.len() as u64 {
             return None;
         }
         let mut cursor = Cursor::new(&bytes);
-        let is_complete = (0..self.records).all(|_| Head::read_line(&mut cursor).is_some());
-        (is_complete && cursor.remaining() == 0).then_some(Lines(bytes))
+        let is_complete = (0..self.records).all(|_| RecordHeader::read_footer_entry(&mut cursor).is_some());
+        (is_complete && cursor.remaining() == 0).then_some(FooterEntries(bytes))
     }
 }
 
 /// The verified entries of a footer. They are parsed lazily, which takes a third of the memory of a parsed
 /// list.
 #[derive(Debug)]
-pub(crate) struct Lines(Vec<u8>);
+pub(crate) struct FooterEntries(Vec<u8>);
 
-impl Lines {
+impl FooterEntries {
     /// Returns the offset and head of each record.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, Head)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, RecordHeader)> {
         let mut cursor = Cursor::new(&self.0);
-        std::iter::from_fn(move || Head::read_line(&mut cursor))
+        std::iter::from_fn(move || RecordHeader::read_footer_entry(&mut cursor))
     }
 }

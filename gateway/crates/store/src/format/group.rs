@@ -1,22 +1,22 @@
 //! Group headers. A *group* is a checksummed, block-aligned run of records in a segment
 //! (store.md#records-units-and-groups).
 
-use super::{Append, Cursor};
+use super::{Cursor, WriteLittleEndian};
 use crate::layout::JournalOffset;
 
 /// The length of a group header in bytes.
 pub(crate) const HEADER: u64 = 80;
 
 const MAGIC: &[u8; 8] = b"MQEGRP01";
-const CHECKED: usize = HEADER as usize - 4;
+const CHECKSUMMED_BYTES: usize = HEADER as usize - 4;
 
 /// The purpose of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupKind {
     /// A group that holds records from batches.
     Records,
-    /// An empty group that only records how far the journal is synced, in its header's `claim` field.
-    Mark,
+    /// An empty group that only records how far the journal is synced, in its header's `synced_to` field.
+    SyncMarker,
     /// The first group written after the store is opened (the *start group*). The journal continues from the
     /// offset `from`, and the group holds copies of the records that survived after that offset.
     Start { from: JournalOffset },
@@ -31,21 +31,21 @@ pub(crate) struct GroupHeader {
     /// a group.
     pub(crate) nonce: u64,
     /// The checksum of the previous group's header, which may be in the previous segment.
-    pub(crate) previous: u32,
+    pub(crate) previous_checksum: u32,
     pub(crate) payload_checksum: u32,
     pub(crate) payload_length: u32,
     pub(crate) first_record: u32,
     pub(crate) records: u32,
     /// The offset up to which the journal was known to be synced when this header was written.
-    pub(crate) claim: JournalOffset,
+    pub(crate) synced_to: JournalOffset,
 }
 
 impl GroupHeader {
-    /// Encodes the header. The last four bytes are its checksum, which the next group stores in `previous`.
+    /// Encodes the header. The last four bytes are its checksum, which the next group stores in `previous_checksum`.
     pub(crate) fn encode(&self) -> [u8; HEADER as usize] {
         let (kind, from) = match self.kind {
             GroupKind::Records => (0, JournalOffset::default()),
-            GroupKind::Mark => (1, JournalOffset::default()),
+            GroupKind::SyncMarker => (1, JournalOffset::default()),
             GroupKind::Start { from } => (2, from),
         };
         let mut out = Vec::with_capacity(HEADER as usize);
@@ -55,13 +55,13 @@ impl GroupHeader {
         }
         out.put_u64(self.nonce);
         for number in [
-            self.previous,
+            self.previous_checksum,
             self.payload_checksum,
             self.payload_length,
             self.first_record,
             self.records,
-            self.claim.segment,
-            self.claim.offset,
+            self.synced_to.segment,
+            self.synced_to.offset,
             from.segment,
             from.offset,
             0,
@@ -78,7 +78,7 @@ impl GroupHeader {
 
     /// Decodes a header, and returns it with its checksum. Returns `None` if it is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
-        let checked = bytes.get(..CHECKED)?;
+        let checked = bytes.get(..CHECKSUMMED_BYTES)?;
         let mut cursor = Cursor::new(bytes);
         if cursor.bytes(8)? != MAGIC {
             return None;
@@ -87,12 +87,12 @@ impl GroupHeader {
         let position = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
         let kind = cursor.u32()?;
         let nonce = cursor.u64()?;
-        let previous = cursor.u32()?;
+        let previous_checksum = cursor.u32()?;
         let payload_checksum = cursor.u32()?;
         let payload_length = cursor.u32()?;
         let first_record = cursor.u32()?;
         let records = cursor.u32()?;
-        let claim = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
+        let synced_to = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
         let from = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
         cursor.bytes(8)?;
         let checksum = cursor.u32()?;
@@ -101,7 +101,7 @@ impl GroupHeader {
         }
         let kind = match kind {
             0 => GroupKind::Records,
-            1 => GroupKind::Mark,
+            1 => GroupKind::SyncMarker,
             2 => GroupKind::Start { from },
             _ => return None,
         };
@@ -110,17 +110,17 @@ impl GroupHeader {
             start,
             position,
             nonce,
-            previous,
+            previous_checksum,
             payload_checksum,
             payload_length,
             first_record,
             records,
-            claim,
+            synced_to,
         };
         Some((header, checksum))
     }
 
-    /// Returns the checksum of an encoded header, which the next group stores in `previous`.
+    /// Returns the checksum of an encoded header, which the next group stores in `previous_checksum`.
     pub(crate) fn checksum(bytes: &[u8; HEADER as usize]) -> u32 {
         let [.., a, b, c, d] = *bytes;
         u32::from_le_bytes([a, b, c, d])
@@ -149,12 +149,12 @@ mod tests {
             start: 7,
             position: JournalOffset { segment: 3, offset: 0 },
             nonce: 0x0123_4567_89ab_cdef,
-            previous: 1,
+            previous_checksum: 1,
             payload_checksum: 2,
             payload_length: 5000,
             first_record: 0,
             records: 3,
-            claim: JournalOffset { segment: 2, offset: 8192 },
+            synced_to: JournalOffset { segment: 2, offset: 8192 },
         }
     }
 

@@ -6,11 +6,12 @@
 
 use bytes::Bytes;
 
-use super::{Append, Cursor};
+use super::{Cursor, WriteLittleEndian};
 use crate::batch::MovedRecord;
 use crate::bodies::BodyFileRef;
 use crate::{
-    Commit, Id, KeyedChange, Location, NewMessage, OwnerId, Prepare, RecoveredMessage, Stored, UnitId,
+    Commit, Id, KeyedChange, Location, MessagePlacement, NewMessage, OwnerId, Prepare, RecoveredMessage,
+    UnitId,
 };
 
 /// The maximum length of a record, limited by the 32-bit offsets in a record location.
@@ -22,12 +23,12 @@ pub(crate) const MESSAGE_HEAD: u64 = 72;
 pub(crate) const SHORT_HEAD: u64 = 24;
 /// The length of the head of a commit, prepare or moved record.
 pub(crate) const LONG_HEAD: u64 = 32;
-/// The length of the footer entry for a message, and (`SHORT_LINE`) for any other record. An entry is the
+/// The length of the footer entry for a message, and (`SHORT_FOOTER_ENTRY`) for any other record. An entry is the
 /// record's header with the offset in place of the checksum.
-pub(crate) const MESSAGE_LINE: u64 = MESSAGE_HEAD;
-pub(crate) const SHORT_LINE: u64 = SHORT_HEAD;
+pub(crate) const MESSAGE_FOOTER_ENTRY: u64 = MESSAGE_HEAD;
+pub(crate) const SHORT_FOOTER_ENTRY: u64 = SHORT_HEAD;
 
-const CHECKED_FROM: usize = 8;
+const CHECKSUM_START: usize = 8;
 const PERSISTENT: u8 = 1;
 const SET: u8 = 1;
 /// The flag for a message whose body's tail is in a body file. The record then ends with a reference to that
@@ -70,7 +71,7 @@ impl Kind {
 
 /// The fixed-size fields of a record, which are stored at its beginning and in the footer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct RecordHeader {
     pub(crate) length: u32,
     pub(crate) kind: Kind,
     flags: u8,
@@ -78,11 +79,11 @@ pub(crate) struct Head {
     /// The length of the envelope or key, or the number of deletions or copies.
     count: u32,
     pub(crate) unit: Option<UnitId>,
-    message: Option<MessageHead>,
+    message: Option<MessageHeader>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct MessageHead {
+struct MessageHeader {
     id: Id,
     owner: OwnerId,
     order: u64,
@@ -90,7 +91,7 @@ struct MessageHead {
     tags: [u64; 2],
 }
 
-impl Head {
+impl RecordHeader {
     /// Reads the fields that follow the checksum. `length` is the length of the whole record.
     fn read(length: u32, cursor: &mut Cursor<'_>) -> Option<Self> {
         let kind = Kind::from_byte(cursor.u8()?)?;
@@ -101,7 +102,7 @@ impl Head {
         let unit = (unit != 0).then_some(UnitId(Id::from_u64(unit)));
         let mut head = Self { length, kind, flags, priority, count, unit, message: None };
         if kind == Kind::Message {
-            head.message = Some(MessageHead {
+            head.message = Some(MessageHeader {
                 id: Id::from_u64(cursor.u64()?),
                 owner: OwnerId(cursor.u64()?),
                 order: cursor.u64()?,
@@ -113,7 +114,7 @@ impl Head {
     }
 
     /// Reads one footer entry, and returns the record's offset and header.
-    pub(crate) fn read_line(cursor: &mut Cursor<'_>) -> Option<(u32, Self)> {
+    pub(crate) fn read_footer_entry(cursor: &mut Cursor<'_>) -> Option<(u32, Self)> {
         let offset = cursor.u32()?;
         let length = cursor.u32()?;
         Some((offset, Self::read(length, cursor)?))
@@ -125,7 +126,7 @@ impl Head {
     }
 
     /// Returns whether this is a message of `owner`.
-    pub(crate) fn is_message_of(&self, owner: OwnerId) -> bool {
+    pub(crate) fn is_owned_by(&self, owner: OwnerId) -> bool {
         self.message.is_some_and(|message| message.owner == owner)
     }
 
@@ -203,9 +204,9 @@ pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
 }
 
 /// Returns the length of the footer entries for a moved record and its copies.
-pub(crate) fn moved_lines_length(moved: &[MovedRecord]) -> u64 {
-    let line = |m: &MovedRecord| if is_message(&m.bytes) { MESSAGE_LINE } else { SHORT_LINE };
-    SHORT_LINE + moved.iter().map(line).sum::<u64>()
+pub(crate) fn moved_footer_length(moved: &[MovedRecord]) -> u64 {
+    let line = |m: &MovedRecord| if is_message(&m.bytes) { MESSAGE_FOOTER_ENTRY } else { SHORT_FOOTER_ENTRY };
+    SHORT_FOOTER_ENTRY + moved.iter().map(line).sum::<u64>()
 }
 
 /// Returns the locations of the copies within the moved record at `location`.
@@ -223,11 +224,11 @@ pub(crate) fn moved_locations(
 
 /// Returns the zero-based index of an encoded record's kind.
 pub(crate) fn kind_index(record: &[u8]) -> Option<usize> {
-    record.get(CHECKED_FROM).and_then(|kind| usize::from(*kind).checked_sub(1))
+    record.get(CHECKSUM_START).and_then(|kind| usize::from(*kind).checked_sub(1))
 }
 
 fn is_message(record: &[u8]) -> bool {
-    record.get(CHECKED_FROM) == Some(&(Kind::Message as u8))
+    record.get(CHECKSUM_START) == Some(&(Kind::Message as u8))
 }
 
 /// Returns the encoded length of a keyed record.
@@ -280,12 +281,12 @@ fn begin_record(
 fn finish_record(out: &mut [u8], at: usize) {
     let length = (out.len() - at) as u32;
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
-    let checksum = crc32fast::hash(&out[at + CHECKED_FROM..]);
+    let checksum = crc32fast::hash(&out[at + CHECKSUM_START..]);
     out[at + 4..at + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// Appends a message record to `out`.
-pub(crate) fn write_message(out: &mut Vec<u8>, stored: &Stored, message: &NewMessage) {
+pub(crate) fn write_message(out: &mut Vec<u8>, stored: &MessagePlacement, message: &NewMessage) {
     let persistent = if message.persistent { PERSISTENT } else { 0 };
     let flags = persistent | if message.file.is_some() { IN_FILE } else { 0 };
     let at = begin_record(out, Kind::Message, flags, message.priority, message.envelope.len(), message.unit);
@@ -361,7 +362,7 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
         out.put_u32(copy.from.segment);
         out.put_u32(copy.from.offset);
         out.put_u32(copy.from.record);
-        out.put_u32(if copy.undecided { UNDECIDED } else { 0 });
+        out.put_u32(if copy.is_unit_pending { UNDECIDED } else { 0 });
     }
     for copy in moved {
         out.extend_from_slice(&copy.bytes);
@@ -371,12 +372,12 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
 
 /// Appends the footer entries for `record` and for the changes or copies nested in it, and returns the number
 /// of entries. `offset` is the record's offset in its segment.
-pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 {
+pub(crate) fn write_footer_entries(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 {
     let mut line = |offset: u32, record: &[u8]| {
-        let head = if record[CHECKED_FROM] == Kind::Message as u8 { MESSAGE_HEAD } else { SHORT_HEAD };
+        let head = if record[CHECKSUM_START] == Kind::Message as u8 { MESSAGE_HEAD } else { SHORT_HEAD };
         out.put_u32(offset);
         out.extend_from_slice(&record[..4]);
-        out.extend_from_slice(&record[CHECKED_FROM..record.len().min(head as usize)]);
+        out.extend_from_slice(&record[CHECKSUM_START..record.len().min(head as usize)]);
     };
     line(offset, record);
     let mut records = 1;
@@ -390,7 +391,7 @@ pub(crate) fn write_lines(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 
 /// Returns the records nested in a verified commit or moved record, with their offsets. Other kinds have
 /// none.
 fn nested_records(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let entry_bytes = match record.get(CHECKED_FROM).copied().and_then(Kind::from_byte) {
+    let entry_bytes = match record.get(CHECKSUM_START).copied().and_then(Kind::from_byte) {
         Some(Kind::Commit) => Some(8),
         Some(Kind::Moved) => Some(OLD_LOCATION),
         _ => None,
@@ -414,18 +415,18 @@ fn declared_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Returns the first record in `bytes`, if it is complete and its checksum matches.
-pub(crate) fn first_verified(bytes: &[u8]) -> Option<&[u8]> {
+pub(crate) fn first_valid_record(bytes: &[u8]) -> Option<&[u8]> {
     let record = bytes.get(..declared_length(bytes)?)?;
     let checksum = record.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes)?;
-    (crc32fast::hash(&record[CHECKED_FROM..]) == checksum).then_some(record)
+    (crc32fast::hash(&record[CHECKSUM_START..]) == checksum).then_some(record)
 }
 
-/// Decodes the head of a record returned by [`first_verified`].
-pub(crate) fn head(record: &[u8]) -> Option<Head> {
-    Head::read(record.len() as u32, &mut Cursor::new(record.get(CHECKED_FROM..)?))
+/// Decodes the head of a record returned by [`first_valid_record`].
+pub(crate) fn head(record: &[u8]) -> Option<RecordHeader> {
+    RecordHeader::read(record.len() as u32, &mut Cursor::new(record.get(CHECKSUM_START..)?))
 }
 
-/// Decodes a record returned by [`first_verified`]. `location` is the record's location.
+/// Decodes a record returned by [`first_valid_record`]. `location` is the record's location.
 pub(crate) fn parse(record: &[u8], location: Location) -> Option<ParsedRecord> {
     let head = head(record)?;
     let mut cursor = Cursor::new(record);
@@ -458,7 +459,7 @@ pub(crate) fn parse(record: &[u8], location: Location) -> Option<ParsedRecord> {
                     offset: location.offset.checked_add(at as u32)?,
                     record: location.record.checked_add(number)?,
                 };
-                let Some(ParsedRecord::Keyed(None, change)) = parse(first_verified(change)?, at) else {
+                let Some(ParsedRecord::Keyed(None, change)) = parse(first_valid_record(change)?, at) else {
                     return None;
                 };
                 changes.push((change, at));
@@ -489,7 +490,7 @@ pub(crate) fn parse(record: &[u8], location: Location) -> Option<ParsedRecord> {
                     offset: location.offset.checked_add(at as u32)?,
                     record: location.record.checked_add(number)?,
                 };
-                let parsed = parse(first_verified(copy)?, to)?;
+                let parsed = parse(first_valid_record(copy)?, to)?;
                 let is_copyable = matches!(
                     parsed,
                     ParsedRecord::Message(..) | ParsedRecord::Keyed(..) | ParsedRecord::Prepare { .. }

@@ -14,7 +14,7 @@ pub(crate) use rebuild::rebuild_at_start;
 use super::manifest::{IndexStat, IndexedSegment, Manifest};
 use super::row::{Row, join, split};
 use super::run::{self, Run};
-use super::saved::{REOPENED_NOTE, SavedIndex};
+use super::saved::{RECENT_LOADS_FILE, SavedIndex};
 use super::{Buffer, IndexConfig, Summary};
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
@@ -42,7 +42,7 @@ pub(super) struct Flush {
     pub(super) buffers: Vec<Arc<Buffer>>,
     /// The changed summaries by queue id. A later entry replaces an earlier one.
     pub(super) summaries: Vec<(u64, Summary)>,
-    pub(super) open: Vec<u64>,
+    pub(super) loaded_owners: Vec<u64>,
     /// The checkpoint's segments, if the index must be rebuilt.
     pub(super) rebuild_from: Option<Vec<Arc<SegmentFile>>>,
     /// Whether the disk has free space. If not, the index is not written, to leave the remaining space to the
@@ -65,10 +65,10 @@ impl Flush {
         self.checkpoint.segments.last().map_or(0, |entry| join(entry.number, entry.records))
     }
 
-    fn live_between(&self, from: u64, to: u64) -> u64 {
+    fn count_live_between(&self, from: u64, to: u64) -> u64 {
         let (from_segment, from_record) = split(from);
         let (to_segment, to_record) = split(to);
-        self.checkpoint.live_between(from_segment, from_record, to_segment, to_record)
+        self.checkpoint.count_live_between(from_segment, from_record, to_segment, to_record)
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) struct PublishedState {
     /// The latest epoch whose buffer the core may drop.
     pub(super) epoch: u64,
     pub(super) view: Option<Arc<View>>,
-    pub(super) is_unsaved: bool,
+    pub(super) has_unsaved_rows: bool,
     pub(super) stat: IndexStat,
 }
 
@@ -95,8 +95,8 @@ pub(super) struct Shared {
     folder: Arc<dyn Folder>,
     published: Mutex<PublishedState>,
     /// The queues that were loaded since the saved manifest, with the epoch of each load. Their ids are also
-    /// in [`REOPENED_NOTE`].
-    reopened: Mutex<Vec<(u64, u64)>>,
+    /// in [`RECENT_LOADS_FILE`].
+    recent_loads: Mutex<Vec<(u64, u64)>>,
     /// Whether the next flush must rebuild the index.
     pub(super) is_damaged: AtomicBool,
     is_stopping: AtomicBool,
@@ -120,19 +120,19 @@ impl Shared {
         }
     }
 
-    pub(super) fn record_reopened(&self, owner: u64, epoch: u64) {
-        let mut reopened = lock(&self.reopened);
+    pub(super) fn record_load(&self, owner: u64, epoch: u64) {
+        let mut reopened = lock(&self.recent_loads);
         reopened.push((owner, epoch));
-        self.folder.append_note(REOPENED_NOTE, &owner.to_le_bytes());
+        self.folder.append_sidecar(RECENT_LOADS_FILE, &owner.to_le_bytes());
     }
 
     /// Removes the queue loads that a durable manifest already covers from the list of recent loads.
-    fn forget_reopened(&self, saved_epoch: u64) {
-        let mut reopened = lock(&self.reopened);
+    fn prune_saved_loads(&self, saved_epoch: u64) {
+        let mut reopened = lock(&self.recent_loads);
         reopened.retain(|(_, epoch)| *epoch > saved_epoch);
         reopened.shrink_to_fit();
         let owners: Vec<u8> = reopened.iter().flat_map(|(owner, _)| owner.to_le_bytes()).collect();
-        self.folder.write_note(REOPENED_NOTE, &owners);
+        self.folder.write_sidecar(RECENT_LOADS_FILE, &owners);
     }
 }
 
@@ -209,11 +209,11 @@ pub(super) struct Indexer {
 
 impl Indexer {
     pub(super) fn new(config: &IndexConfig, saved: Option<SavedIndex>) -> Self {
-        let reopened = saved.iter().flat_map(|saved| &saved.reopened).map(|owner| (*owner, 1)).collect();
+        let reopened = saved.iter().flat_map(|saved| &saved.recent_loads).map(|owner| (*owner, 1)).collect();
         let shared = Shared {
             folder: Arc::clone(&config.folder),
             published: Mutex::default(),
-            reopened: Mutex::new(reopened),
+            recent_loads: Mutex::new(reopened),
             is_damaged: AtomicBool::new(saved.is_none()),
             is_stopping: AtomicBool::new(false),
             entries_read: AtomicU64::new(0),
@@ -249,7 +249,7 @@ impl Indexer {
     }
 
     fn flush(&mut self, mut flush: Flush) {
-        flush.open.sort_unstable();
+        flush.loaded_owners.sort_unstable();
         if let Some(segments) = flush.rebuild_from.take() {
             let rebuilt = self.rebuild(&mut flush, &segments, |_| false);
             self.is_complete = rebuilt.is_ok();
@@ -276,7 +276,7 @@ impl Indexer {
         self.publish(flush.epoch, self.is_complete && !is_saved);
         if is_saved {
             self.remove_retired();
-            self.stat.write_note(&*self.config.folder);
+            self.stat.write_stats_file(&*self.config.folder);
         }
     }
 
@@ -287,7 +287,7 @@ impl Indexer {
             tracing::warn!(%error, "cannot update the queue index; its entries stay in memory until that succeeds");
         }
         let Some(table) = self.table.take() else { return };
-        if self.entry_runs.iter().chain(&self.summary_runs).any(|run| run.is_in(&table)) {
+        if self.entry_runs.iter().chain(&self.summary_runs).any(|run| run.is_stored_in(&table)) {
             self.old_tables.push(table);
         } else {
             table.discard();
@@ -330,7 +330,7 @@ impl Indexer {
     /// Writes sorted rows as a run that ends at `end`.
     fn write_run(&mut self, rows: &[Row], flush: &Flush, end: u64) -> Result<(), TableError> {
         let table = self.table()?;
-        let live = flush.live_between(self.run_start(self.entry_runs.len()), end);
+        let live = flush.count_live_between(self.run_start(self.entry_runs.len()), end);
         self.entry_runs.push(Run::write(&table, rows.iter().copied().map(Ok), end, live)?);
         Ok(())
     }
@@ -366,11 +366,11 @@ impl Indexer {
                 .collect(),
             entry_runs: self.entry_runs.iter().map(|run| run.info).collect(),
             summary_runs: self.summary_runs.iter().map(|run| run.info).collect(),
-            open: flush.open.clone(),
+            loaded_owners: flush.loaded_owners.clone(),
         };
         manifest.write(&*table)?;
         self.old_tables.drain(..).for_each(|table| table.discard());
-        self.shared.forget_reopened(flush.epoch);
+        self.shared.prune_saved_loads(flush.epoch);
         self.stat.position = (position.segment, position.offset);
         Ok(())
     }
@@ -385,7 +385,7 @@ impl Indexer {
     fn next_merge(&self, flush: &Flush) -> Option<Range<usize>> {
         let runs = self.entry_runs.iter().enumerate();
         let live: Vec<u64> =
-            runs.map(|(at, run)| flush.live_between(self.run_start(at), run.info.end)).collect();
+            runs.map(|(at, run)| flush.count_live_between(self.run_start(at), run.info.end)).collect();
         if let Some(at) = live.iter().zip(&self.entry_runs).position(|(live, run)| 2 * live < run.info.live) {
             return Some(at..at + 1);
         }
@@ -409,8 +409,8 @@ impl Indexer {
         flush: &Flush,
     ) -> Result<(), TableError> {
         let end = self.entry_runs[range.end - 1].info.end;
-        let live = flush.live_between(self.run_start(range.start), end);
-        let rows = run::merged(self.entry_runs[range.clone()].iter());
+        let live = flush.count_live_between(self.run_start(range.start), end);
+        let rows = run::merge_rows(self.entry_runs[range.clone()].iter());
         let rows =
             rows.filter(|row| row.as_ref().map_or(true, |row| flush.checkpoint.is_live(row.location())));
         let merged = (live > 0).then(|| Run::write(table, rows, end, live)).transpose()?;
@@ -430,7 +430,7 @@ impl Indexer {
         // An empty summary is needed only to hide an older one.
         let is_needed =
             |row: &Result<Row, _>| from > 0 || row.as_ref().map_or(true, |row| row.summary().messages > 0);
-        let merged = Run::write(table, run::newest(&self.summary_runs[from..]).filter(is_needed), 0, 0)?;
+        let merged = Run::write(table, run::newest_rows(&self.summary_runs[from..]).filter(is_needed), 0, 0)?;
         self.retired.extend(self.summary_runs.splice(from.., [merged]));
         Ok(())
     }
@@ -446,7 +446,7 @@ impl Indexer {
         self.entry_runs.iter().chain(&self.summary_runs).map(|run| run.info.bytes).sum()
     }
 
-    fn publish(&mut self, epoch: u64, is_unsaved: bool) {
+    fn publish(&mut self, epoch: u64, has_unsaved_rows: bool) {
         self.stat.entries = self.entry_runs.iter().map(|run| run.info.rows).sum();
         self.stat.runs = self.entry_runs.len() as u64;
         self.stat.content_bytes = self.content_bytes();
@@ -455,7 +455,7 @@ impl Indexer {
         self.stat.buffered_entries = self.unsaved.len() as u64;
         let view = || Arc::new(View { runs: self.entry_runs.clone(), unsaved: Arc::clone(&self.unsaved) });
         let published =
-            PublishedState { epoch, view: self.is_complete.then(view), is_unsaved, stat: self.stat };
+            PublishedState { epoch, view: self.is_complete.then(view), has_unsaved_rows, stat: self.stat };
         // Drop the old view after releasing the lock, because dropping it may close a database.
         let _old = std::mem::replace(&mut *lock(&self.shared.published), published);
     }

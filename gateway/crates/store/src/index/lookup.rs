@@ -42,7 +42,7 @@ impl Lookup {
     /// rebuilds it.
     pub fn read(self) -> Option<Candidates> {
         if let Query::Owner(owner) = self.query {
-            self.shared.record_reopened(owner, self.epoch);
+            self.shared.record_load(owner, self.epoch);
         }
         let mut rows = self.read_runs().inspect_err(|error| self.shared.mark_damaged(error)).ok()?;
         self.shared.entries_read.fetch_add(rows.len() as u64, Ordering::Relaxed);

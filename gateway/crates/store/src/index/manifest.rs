@@ -12,7 +12,7 @@ use crate::table::{Folder, SledFolder, Table, TableError};
 /// The manifest's key, whose last byte is the format version. An index of another version appears to have no
 /// manifest, and is rebuilt.
 const KEY: &[u8] = b"manifest1";
-const STAT_NOTE: &str = "stat";
+const STATS_FILE: &str = "stat";
 
 /// The row types, stored in the first word of each manifest row.
 const STAMP: u64 = 0;
@@ -44,7 +44,7 @@ pub(super) struct Manifest {
     pub(super) entry_runs: Vec<RunInfo>,
     pub(super) summary_runs: Vec<RunInfo>,
     /// The ids of the queues that may have messages not covered by their summary, in ascending order.
-    pub(super) open: Vec<u64>,
+    pub(super) loaded_owners: Vec<u64>,
 }
 
 impl Manifest {
@@ -61,7 +61,7 @@ impl Manifest {
                 [kind, run.id, run.rows, run.bytes, run.first_id, run.last_id, run.end, run.live]
             })
         });
-        let open = self.open.iter().map(|owner| [OPEN, *owner, 0, 0, 0, 0, 0, 0]);
+        let open = self.loaded_owners.iter().map(|owner| [OPEN, *owner, 0, 0, 0, 0, 0, 0]);
         table.put(KEY, packing::pack(KEY, [stamp].into_iter().chain(segments).chain(runs).chain(open)))?;
         table.sync()
     }
@@ -85,7 +85,7 @@ impl Manifest {
                         message_bytes,
                     });
                 }
-                [OPEN, owner, ..] => manifest.open.push(owner),
+                [OPEN, owner, ..] => manifest.loaded_owners.push(owner),
                 [kind, id, rows, bytes, first_id, last_id, end, live] => {
                     let runs =
                         if kind == ENTRY_RUN { &mut manifest.entry_runs } else { &mut manifest.summary_runs };
@@ -131,7 +131,7 @@ pub struct IndexStat {
 impl IndexStat {
     /// Saves the statistics in a plain file for `store stat`, which cannot open sled without modifying its
     /// files.
-    pub(super) fn write_note(&self, folder: &dyn Folder) {
+    pub(super) fn write_stats_file(&self, folder: &dyn Folder) {
         let row = [
             self.entries,
             self.runs,
@@ -139,15 +139,15 @@ impl IndexStat {
             self.disk_bytes,
             join(self.position.0, self.position.1),
         ];
-        folder.write_note(STAT_NOTE, &packing::pack(STAT_NOTE.as_bytes(), [row]));
+        folder.write_sidecar(STATS_FILE, &packing::pack(STATS_FILE.as_bytes(), [row]));
     }
 }
 
 /// Returns the index statistics of a stopped store, as of the last flush.
-pub(crate) fn stopped_stat(directory: &Path) -> Option<IndexStat> {
-    let note = SledFolder(directory.join(super::DIRECTORY)).read_note(STAT_NOTE);
+pub(crate) fn read_offline_stats(directory: &Path) -> Option<IndexStat> {
+    let note = SledFolder(directory.join(super::DIRECTORY)).read_sidecar(STATS_FILE);
     let [entries, runs, content_bytes, disk_bytes, position] =
-        packing::unpack(STAT_NOTE.as_bytes(), &note)?.pop()?;
+        packing::unpack(STATS_FILE.as_bytes(), &note)?.pop()?;
     Some(IndexStat {
         entries,
         runs,

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::Summary;
-use crate::format::record::{self, Head, ParsedRecord};
+use crate::format::record::{self, ParsedRecord, RecordHeader};
 use crate::journal::SegmentFile;
 use crate::{Id, Location, OwnerId, RecoveredMessage, StoreError, UnitId};
 
@@ -69,7 +69,7 @@ impl Row {
     pub(crate) fn from_head(
         segment: &SegmentFile,
         location: Location,
-        head: &Head,
+        head: &RecordHeader,
     ) -> Result<Self, StoreError> {
         let message = match head.has_file() {
             false => head.index_entry(location),

@@ -84,7 +84,7 @@ impl Run {
         Ok(Arc::new(Self { info, table: Arc::clone(table), fences }))
     }
 
-    pub(super) fn is_in(&self, table: &Arc<dyn Table>) -> bool {
+    pub(super) fn is_stored_in(&self, table: &Arc<dyn Table>) -> bool {
         Arc::ptr_eq(&self.table, table)
     }
 
@@ -145,7 +145,7 @@ impl Iterator for Cursor<'_> {
 }
 
 /// Merges the rows of several runs by key. Rows with equal keys follow the order of the runs.
-pub(super) fn merged<'a>(
+pub(super) fn merge_rows<'a>(
     runs: impl Iterator<Item = &'a Arc<Run>>,
 ) -> impl Iterator<Item = Result<Row, TableError>> {
     let mut cursors: Vec<Cursor<'_>> = runs.map(|run| run.cursor()).collect();
@@ -156,8 +156,8 @@ pub(super) fn merged<'a>(
 }
 
 /// Returns the newest row for each key. `runs` must be ordered from oldest to newest.
-pub(super) fn newest(runs: &[Arc<Run>]) -> impl Iterator<Item = Result<Row, TableError>> {
+pub(super) fn newest_rows(runs: &[Arc<Run>]) -> impl Iterator<Item = Result<Row, TableError>> {
     let mut last = None;
-    merged(runs.iter().rev())
+    merge_rows(runs.iter().rev())
         .filter(move |row| row.as_ref().map_or(true, |row| last.replace(row.key()) != Some(row.key())))
 }

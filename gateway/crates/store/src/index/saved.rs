@@ -9,15 +9,15 @@ use super::run::{self, Run};
 use super::{IndexConfig, Summary};
 use crate::StoreError;
 use crate::format::checkpoint::Checkpoint;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::table::{Table, TableError};
 
 /// The sidecar file that lists the queues loaded after the manifest's checkpoint, whose summaries are
 /// therefore invalid. If it is lost, the message count does not match at startup and the index is rebuilt.
-pub(super) const REOPENED_NOTE: &str = "reopened";
+pub(super) const RECENT_LOADS_FILE: &str = "reopened";
 /// The name of a sidecar file that is non-empty while sled is being opened. If damage crashes the process at
 /// that point, the next startup discards the index.
-const OPENING_NOTE: &str = "opening";
+const OPENING_MARKER: &str = "opening";
 
 /// The reason why the saved index cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(crate) enum UnusableIndex {
     #[error("it is out of date")]
     Stale,
     #[error("it cannot be written")]
-    NotWritten,
+    Unwritable,
     #[error(transparent)]
     Damaged(#[from] TableError),
     #[error(transparent)]
@@ -45,7 +45,7 @@ pub(crate) struct SavedIndex {
     pub(super) manifest: Manifest,
     pub(super) entry_runs: Vec<Arc<Run>>,
     pub(super) summary_runs: Vec<Arc<Run>>,
-    pub(super) reopened: BTreeSet<u64>,
+    pub(super) recent_loads: BTreeSet<u64>,
     /// The non-empty summaries that are still valid.
     pub(crate) summaries: HashMap<u64, Summary>,
     /// The rows of the live records that recovery must restore, in journal order.
@@ -57,12 +57,12 @@ pub(crate) struct SavedIndex {
 impl SavedIndex {
     pub(crate) fn open(config: &IndexConfig, checkpoint: &Checkpoint) -> Result<Self, UnusableIndex> {
         let folder = &config.folder;
-        if !folder.read_note(OPENING_NOTE).is_empty() {
+        if !folder.read_sidecar(OPENING_MARKER).is_empty() {
             folder.tables().into_iter().for_each(|number| folder.delete(number));
-            folder.write_note(OPENING_NOTE, b"");
+            folder.write_sidecar(OPENING_MARKER, b"");
             return Err(UnusableIndex::Interrupted);
         }
-        folder.write_note(OPENING_NOTE, b"1");
+        folder.write_sidecar(OPENING_MARKER, b"1");
         let mut saved = Err(UnusableIndex::Missing);
         // The newest database has no manifest if the process exited while copying the index into it.
         for number in folder.tables().into_iter().rev() {
@@ -74,7 +74,7 @@ impl SavedIndex {
             }
             folder.delete(number);
         }
-        folder.write_note(OPENING_NOTE, b"");
+        folder.write_sidecar(OPENING_MARKER, b"");
         saved
     }
 
@@ -116,11 +116,11 @@ impl SavedIndex {
             runs.iter().map(|info| Run::open(&table, *info)).collect::<Result<Vec<_>, _>>()
         };
         let (entry_runs, summary_runs) = (open(&manifest.entry_runs)?, open(&manifest.summary_runs)?);
-        let note = config.folder.read_note(REOPENED_NOTE);
+        let note = config.folder.read_sidecar(RECENT_LOADS_FILE);
         let reopened = note.as_chunks().0.iter().map(|owner| u64::from_le_bytes(*owner));
         let reopened: BTreeSet<u64> = reopened.filter(|owner| config.owners.contains(owner)).collect();
         let mut summaries = HashMap::new();
-        for row in run::newest(&summary_runs) {
+        for row in run::newest_rows(&summary_runs) {
             let row = row?;
             if row.summary().messages > 0 && !reopened.contains(&row.key()) {
                 summaries.insert(row.key(), row.summary());
@@ -131,7 +131,7 @@ impl SavedIndex {
             manifest,
             entry_runs,
             summary_runs,
-            reopened,
+            recent_loads: reopened,
             summaries,
             rows: Vec::new(),
             is_rebuilt: false,
@@ -143,8 +143,14 @@ impl SavedIndex {
     /// Returns the rows of the live records that no summary covers, and of all live messages with a body
     /// file.
     fn rows_to_restore(&self, checkpoint: &Checkpoint) -> Result<Vec<Row>, TableError> {
-        let keys: BTreeSet<u64> =
-            self.manifest.open.iter().chain(&self.reopened).copied().chain([STARTUP_KEY]).collect();
+        let keys: BTreeSet<u64> = self
+            .manifest
+            .loaded_owners
+            .iter()
+            .chain(&self.recent_loads)
+            .copied()
+            .chain([STARTUP_KEY])
+            .collect();
         let covered = |key| self.summaries.get(key).map_or(0, |summary| summary.last.as_u64());
         let keys: Vec<(u64, u64)> = keys.iter().map(|key| (*key, covered(key))).collect();
         let mut rows = Vec::new();
@@ -182,5 +188,5 @@ fn matches_checkpoint(manifest: &Manifest, checkpoint: &Checkpoint) -> bool {
             .is_some_and(|segment| Some(segment.nonce) == entry.nonce && segment.records <= entry.records)
     });
     let is_related = older().next().is_some() || manifest.nonce == checkpoint.nonce;
-    is_planted(Bug::IndexUnchecked) || (manifest.position <= checkpoint.position && is_same && is_related)
+    is_injected(Bug::IndexUnchecked) || (manifest.position <= checkpoint.position && is_same && is_related)
 }

@@ -12,7 +12,7 @@ const TABLE: u32 = 0;
 /// Stores a caller's own index entries until the store is closed. All methods block. [`crate::QueueIndex`] is
 /// the persistent alternative.
 #[derive(Debug, Clone)]
-pub struct ColdIndex {
+pub struct ScratchIndex {
     state: Arc<Mutex<State>>,
 }
 
@@ -23,7 +23,7 @@ struct State {
     table: Option<Arc<dyn Table>>,
 }
 
-impl ColdIndex {
+impl ScratchIndex {
     pub(crate) fn new(directory: &Path) -> Self {
         let folder = Some(SledFolder(directory.join(super::DIRECTORY)));
         Self { state: Arc::new(Mutex::new(State { folder, table: None })) }

@@ -11,7 +11,7 @@ use crate::format::BLOCK;
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::group::{GroupHeader, GroupKind, HEADER};
 use crate::layout::JournalOffset;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 
 /// The read size when scanning for group headers.
 const SCAN_BYTES: usize = 1 << 20;
@@ -37,12 +37,12 @@ pub(crate) struct VerifiedGroup {
 pub(crate) struct Chain {
     pub(crate) groups: Vec<VerifiedGroup>,
     /// The offset up to which the journal is known to be synced.
-    pub(crate) claim: JournalOffset,
+    pub(crate) synced_to: JournalOffset,
 }
 
 /// A contiguous part of the journal. It begins at the checkpoint or at the first group of a startup, and ends
 /// at the offset from which the next startup continues.
-struct Piece {
+struct JournalSpan {
     begin: JournalOffset,
     limit: Option<JournalOffset>,
 }
@@ -66,7 +66,7 @@ impl JournalView {
     }
 
     /// Returns the highest start number found in the checkpoint or the segments.
-    pub(crate) fn newest_start(&self) -> u32 {
+    pub(crate) fn highest_start_number(&self) -> u32 {
         self.starts.iter().map(|s| s.0).max().unwrap_or(0)
     }
 
@@ -89,7 +89,7 @@ impl JournalView {
             (Some(_), Some(_)) => {
                 let problem =
                     "the segment is not the one that the checkpoint lists: it belongs to another store";
-                Err(self.damaged(at, problem.to_owned()))
+                Err(self.corruption_error(at, problem.to_owned()))
             }
         }
     }
@@ -134,11 +134,11 @@ impl JournalView {
         Ok(self.group(at)?.map(|g| g.0))
     }
 
-    fn damaged(&self, at: JournalOffset, problem: String) -> StoreError {
+    fn corruption_error(&self, at: JournalOffset, problem: String) -> StoreError {
         match self.segments.get(&at.segment) {
-            Some((segment, _)) => segment.damaged(at.offset, problem),
+            Some((segment, _)) => segment.corruption_error(at.offset, problem),
             None => StoreError::Damaged {
-                path: super::reader::path_of(at.segment),
+                path: super::reader::segment_path(at.segment),
                 offset: u64::from(at.offset),
                 what: problem,
             },
@@ -147,7 +147,7 @@ impl JournalView {
 
     /// Splits the journal after `checkpoint_at` into contiguous spans, and returns them oldest first. The
     /// search runs backwards, because the first group of each startup records where the previous span ends.
-    fn pieces(&self, checkpoint_at: JournalOffset) -> Result<Vec<Piece>, StoreError> {
+    fn split_into_spans(&self, checkpoint_at: JournalOffset) -> Result<Vec<JournalSpan>, StoreError> {
         let mut pieces = Vec::new();
         let mut limit: Option<JournalOffset> = None;
         loop {
@@ -176,12 +176,12 @@ impl JournalView {
                 let problem = format!(
                     "its start group continues from {from}, but the checkpoint is at {checkpoint_at}"
                 );
-                return Err(self.damaged(begin, problem));
+                return Err(self.corruption_error(begin, problem));
             }
-            pieces.push(Piece { begin, limit });
+            pieces.push(JournalSpan { begin, limit });
             limit = Some(from);
         }
-        pieces.push(Piece { begin: checkpoint_at, limit });
+        pieces.push(JournalSpan { begin: checkpoint_at, limit });
         pieces.reverse();
         Ok(pieces)
     }
@@ -201,7 +201,7 @@ impl JournalView {
         for (number, _) in self.segments.range(at.segment + 1..=newest) {
             let next = JournalOffset { segment: *number, offset: 0 };
             let Some((header, _)) = self.header(next)? else { continue };
-            if header.previous == last_checksum && !header.is_start() {
+            if header.previous_checksum == last_checksum && !header.is_start() {
                 let is_valid = limit.is_some_and(|l| l > next) || self.verified_group(next)?.is_some();
                 return Ok(is_valid.then_some(next));
             }
@@ -219,15 +219,16 @@ impl JournalView {
         truncate_at: Option<JournalOffset>,
     ) -> Result<Chain, StoreError> {
         let checkpoint_at = checkpoint.position;
-        let (mut groups, mut claim, mut last_checksum) = (Vec::new(), checkpoint_at, checkpoint.previous);
+        let (mut groups, mut synced_to, mut last_checksum) =
+            (Vec::new(), checkpoint_at, checkpoint.previous_checksum);
         let mut end = checkpoint_at;
-        for Piece { begin, limit } in self.pieces(checkpoint_at)? {
+        for JournalSpan { begin, limit } in self.split_into_spans(checkpoint_at)? {
             end = begin;
             let mut expects_start_group = begin != checkpoint_at;
             while limit != Some(end) {
                 let found = self.verified_group(end)?.filter(|g| {
                     (expects_start_group || !g.header.is_start())
-                        && g.header.previous == last_checksum
+                        && g.header.previous_checksum == last_checksum
                         && limit.is_none_or(|l| g.header.end() <= l || l.segment > end.segment)
                 });
                 if truncate_at.is_some_and(|truncate_at| end >= truncate_at) {
@@ -235,20 +236,20 @@ impl JournalView {
                 }
                 if expects_start_group && found.is_none() {
                     let problem = "its start group does not continue from the previous group".to_owned();
-                    return Err(self.damaged(end, problem));
+                    return Err(self.corruption_error(end, problem));
                 }
                 if let Some(found) = found {
                     groups.push(found);
                     last_checksum = found.checksum;
                     expects_start_group = false;
-                    claim = claim.max(found.header.claim);
+                    synced_to = synced_to.max(found.header.synced_to);
                     end = found.header.end();
                 } else if let Some(next) = self.next_segment(end, limit, last_checksum)? {
                     end = next;
                 } else if let Some(limit) = limit {
                     let problem =
                         format!("the group does not verify, and the journal continues from {limit}");
-                    return Err(self.damaged(end, problem));
+                    return Err(self.corruption_error(end, problem));
                 } else {
                     break;
                 }
@@ -258,20 +259,20 @@ impl JournalView {
             if end != truncate_at {
                 let problem =
                     format!("the group does not verify, and the journal was synced up to {truncate_at}");
-                return Err(self.damaged(end, problem));
+                return Err(self.corruption_error(end, problem));
             }
-            return Ok(Chain { groups, claim: truncate_at });
+            return Ok(Chain { groups, synced_to: truncate_at });
         }
         self.for_each_header(end, |header| {
-            if header.claim > end && !is_planted(Bug::ClaimsIgnored) {
+            if header.synced_to > end && !is_injected(Bug::SyncedOffsetsIgnored) {
                 let problem =
                     format!("the group does not verify, and {} claims that it was synced", header.position);
-                return Err(self.damaged(end, problem));
+                return Err(self.corruption_error(end, problem));
             }
-            claim = claim.max(header.claim);
+            synced_to = synced_to.max(header.synced_to);
             Ok(())
         })?;
-        Ok(Chain { groups, claim })
+        Ok(Chain { groups, synced_to })
     }
 
     /// Visits every valid header at a block boundary, starting at `from`.
@@ -308,7 +309,9 @@ impl JournalView {
         let mut at = JournalOffset { segment: number, offset: 0 };
         while at.offset < end {
             let Some((found, payload)) = self.group(at)? else {
-                return Err(self.damaged(at, "a group before the checkpoint does not verify".to_owned()));
+                return Err(
+                    self.corruption_error(at, "a group before the checkpoint does not verify".to_owned())
+                );
             };
             visit(&found.header, &payload)?;
             at = found.header.end();

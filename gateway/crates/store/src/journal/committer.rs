@@ -1,7 +1,7 @@
 //! The committer, which implements group commit: it writes all queued batches with one write and one sync,
 //! and then notifies the core.
 //!
-//! It owns the end of the journal. The thread that calls [`Committer::turn`] and [`Committer::idle`] is in
+//! It owns the end of the journal. The thread that calls [`Committer::process_jobs`] and [`Committer::run_idle_work`] is in
 //! `journal`, and tests can call them directly.
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::format::footer;
 use crate::format::group::{self, GroupKind};
 use crate::format::record;
 use crate::layout::GroupPlan;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::{BodyFile, DiskSpace, Op, Position, StoreError};
 
 /// The buffered size above which the committer flushes before taking more jobs. This bounds how much data
@@ -41,9 +41,9 @@ pub(crate) struct Committer {
     submitted_at: Vec<Instant>,
     checkpoint: Option<PendingCheckpoint>,
     /// Unused body files from abandoned checkpoints. They can be removed after the next durable checkpoint.
-    unconfirmed: Vec<BodyFile>,
+    bodies_awaiting_checkpoint: Vec<BodyFile>,
     /// Body files that a durable checkpoint no longer needs, but that readers still hold.
-    lingering: Vec<BodyFile>,
+    bodies_awaiting_readers: Vec<BodyFile>,
     /// The time of the last check for free space.
     space_checked_at: Instant,
 }
@@ -65,19 +65,19 @@ impl Committer {
             unacknowledged: None,
             submitted_at: Vec::new(),
             checkpoint: None,
-            unconfirmed: Vec::new(),
-            lingering: Vec::new(),
+            bodies_awaiting_checkpoint: Vec::new(),
+            bodies_awaiting_readers: Vec::new(),
             space_checked_at: Instant::now(),
         }
     }
 
     /// Processes a list of jobs. After an error the committer must not be used again, because the state of
     /// the disk is unknown.
-    pub(crate) fn turn(&mut self, jobs: Vec<Job>) -> Result<(), StoreError> {
+    pub(crate) fn process_jobs(&mut self, jobs: Vec<Job>) -> Result<(), StoreError> {
         for job in jobs {
             match job {
                 Job::Batch(submitted) => self.append_batch(&submitted)?,
-                Job::Checkpoint(pending) if is_planted(Bug::CheckpointAhead) => {
+                Job::Checkpoint(pending) if is_injected(Bug::CheckpointBeforeJournalSync) => {
                     self.accept_checkpoint_unchecked(pending);
                     self.write_checkpoint()?;
                 }
@@ -96,7 +96,7 @@ impl Committer {
                     self.flush()?;
                     check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
                     self.writer.roll(number, 0, 0)?;
-                    self.writer.append_mark(self.writer.written)?;
+                    self.writer.append_sync_marker(self.writer.written)?;
                     self.flush()?;
                 }
             }
@@ -112,11 +112,11 @@ impl Committer {
     /// Does the idle-time work. Appends a sync marker to record the synced offset
     /// (store.md#records-units-and-groups), unless an open batch or a pending checkpoint has reserved the end
     /// of the journal.
-    pub(crate) fn idle(&mut self) -> Result<(), StoreError> {
-        if self.writer.has_unclaimed_records()
-            && let Some(position) = self.shared.head.take_mark(self.writer.written)
+    pub(crate) fn run_idle_work(&mut self) -> Result<(), StoreError> {
+        if self.writer.needs_sync_marker()
+            && let Some(position) = self.shared.head.allocate_sync_marker(self.writer.written)
         {
-            self.writer.append_mark(position)?;
+            self.writer.append_sync_marker(position)?;
             self.flush()?;
         }
         self.check_disk_space();
@@ -124,12 +124,12 @@ impl Committer {
         self.write_checkpoint()
     }
 
-    /// Returns whether [`Committer::idle`] has work to do.
+    /// Returns whether [`Committer::run_idle_work`] has work to do.
     pub(crate) fn has_idle_work(&self) -> bool {
-        self.writer.has_unclaimed_records()
+        self.writer.needs_sync_marker()
             || self.checkpoint.is_some()
             || self.is_low_on_space()
-            || !self.lingering.is_empty()
+            || !self.bodies_awaiting_readers.is_empty()
     }
 
     /// Returns whether disk space is low, or is still reported to the core as low.
@@ -194,7 +194,7 @@ impl Committer {
         if self.writer.buffered_bytes() == 0 {
             return Ok(());
         }
-        if is_planted(Bug::AckBeforeSync)
+        if is_injected(Bug::AckBeforeSync)
             && let Some((position, count)) = self.unacknowledged.take()
         {
             self.shared.durable(position, count);
@@ -212,12 +212,12 @@ impl Committer {
     fn accept_checkpoint(&mut self, mut pending: PendingCheckpoint) {
         self.shared.head.unpin();
         if pending.checkpoint.position == self.writer.synced {
-            pending.checkpoint.previous = self.writer.last_checksum;
+            pending.checkpoint.previous_checksum = self.writer.last_checksum;
             self.checkpoint = Some(pending);
         } else {
             let position = pending.checkpoint.position;
             tracing::error!(%position, "internal error: a checkpoint was taken inside a group");
-            self.unconfirmed.extend(pending.dead_bodies);
+            self.bodies_awaiting_checkpoint.extend(pending.dead_bodies);
             self.shared.set_checkpoint_result(None);
         }
     }
@@ -225,7 +225,7 @@ impl Committer {
     /// Like `accept_checkpoint`, without checking that the journal is synced. Used only for fault injection.
     fn accept_checkpoint_unchecked(&mut self, mut pending: PendingCheckpoint) {
         self.shared.head.unpin();
-        pending.checkpoint.previous = self.writer.last_checksum;
+        pending.checkpoint.previous_checksum = self.writer.last_checksum;
         self.checkpoint = Some(pending);
     }
 
@@ -233,7 +233,7 @@ impl Committer {
     /// not need.
     fn write_checkpoint(&mut self) -> Result<(), StoreError> {
         let Some(mut pending) = self.checkpoint.take() else { return Ok(()) };
-        if is_planted(Bug::DropBeforeCheckpoint) {
+        if is_injected(Bug::DropBeforeCheckpoint) {
             self.remove_unneeded_files(&mut pending);
         }
         let (files, lock) = (self.files.as_ref(), self.lock.as_ref());
@@ -249,7 +249,7 @@ impl Committer {
                 if let Some(request) = &pending.snapshot {
                     request.complete(Err(error));
                 }
-                self.unconfirmed.extend(pending.dead_bodies);
+                self.bodies_awaiting_checkpoint.extend(pending.dead_bodies);
                 self.shared.set_checkpoint_result(None);
                 Ok(())
             }
@@ -268,14 +268,14 @@ impl Committer {
             let (segments, bodies) = (segments.collect(), std::mem::take(&mut request.bodies));
             request.complete(Ok(SnapshotFiles { checkpoint, segments, bodies }));
         }
-        for segment in &pending.droppable {
+        for segment in &pending.removable_segments {
             let slot = self.segments.remove(*segment);
             self.writer.retire(*segment, slot);
         }
-        for file in self.unconfirmed.drain(..).chain(pending.dead_bodies.drain(..)) {
+        for file in self.bodies_awaiting_checkpoint.drain(..).chain(pending.dead_bodies.drain(..)) {
             // A file that was reused and released again is already in the list.
-            if !self.lingering.contains(&file) {
-                self.lingering.push(file);
+            if !self.bodies_awaiting_readers.contains(&file) {
+                self.bodies_awaiting_readers.push(file);
             }
         }
         self.remove_bodies();
@@ -283,7 +283,7 @@ impl Committer {
 
     /// Removes the unused body files that no reader holds.
     fn remove_bodies(&mut self) {
-        self.lingering.retain(|file| {
+        self.bodies_awaiting_readers.retain(|file| {
             if !file.is_shared() {
                 file.remove();
             }
@@ -295,15 +295,15 @@ impl Committer {
 /// Returns the length of an operation's record, and of its footer entries.
 fn sizes(op: &Op) -> (u64, u64) {
     match op {
-        Op::Message(_, message) => (record::message_length(message), record::MESSAGE_LINE),
-        Op::Keyed(_, change) => (record::keyed_length(change), record::SHORT_LINE),
+        Op::Message(_, message) => (record::message_length(message), record::MESSAGE_FOOTER_ENTRY),
+        Op::Keyed(_, change) => (record::keyed_length(change), record::SHORT_FOOTER_ENTRY),
         Op::Commit(commit) => {
             let records = 1 + commit.changes.len() as u64;
-            (record::commit_length(commit), records * record::SHORT_LINE)
+            (record::commit_length(commit), records * record::SHORT_FOOTER_ENTRY)
         }
-        Op::BackOut(..) => (record::SHORT_HEAD, record::SHORT_LINE),
-        Op::Prepare(prepare) => (record::prepare_length(prepare), record::SHORT_LINE),
-        Op::Moved(moved) => (record::moved_length(moved), record::moved_lines_length(moved)),
+        Op::BackOut(..) => (record::SHORT_HEAD, record::SHORT_FOOTER_ENTRY),
+        Op::Prepare(prepare) => (record::prepare_length(prepare), record::SHORT_FOOTER_ENTRY),
+        Op::Moved(moved) => (record::moved_length(moved), record::moved_footer_length(moved)),
     }
 }
 

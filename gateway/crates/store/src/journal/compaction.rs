@@ -14,7 +14,7 @@ use super::shared::Shared;
 use crate::format::Cursor;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::group::{self, GroupHeader};
-use crate::format::record::{self, Head};
+use crate::format::record::{self, RecordHeader};
 use crate::layout::JournalOffset;
 use crate::{Location, StoreError};
 
@@ -121,7 +121,7 @@ fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender
             if progress.send(next).is_err() {
                 return;
             }
-            shared.request_turn();
+            shared.wake_core();
             if !more {
                 break;
             }
@@ -188,7 +188,7 @@ fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Loca
 pub(crate) fn visit_records(
     segment: &SegmentFile,
     end: Option<u32>,
-    mut visit: impl FnMut(Location, &Head) -> Result<(), StoreError>,
+    mut visit: impl FnMut(Location, &RecordHeader) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let number = segment.number;
     if let Some(lines) = read_footer(segment)? {
@@ -207,13 +207,15 @@ pub(crate) fn visit_records(
         let mut lines = Vec::new();
         let mut offset = at.offset + group::HEADER as u32;
         for record in split_records(&payload) {
-            record::write_lines(&mut lines, offset, record);
+            record::write_footer_entries(&mut lines, offset, record);
             offset += record.len() as u32;
         }
         let mut cursor = Cursor::new(&lines);
         for record in (header.first_record..).take(header.records as usize) {
-            let Some((offset, head)) = Head::read_line(&mut cursor) else {
-                return Err(segment.damaged(at.offset, "a group has fewer records than its header declares"));
+            let Some((offset, head)) = RecordHeader::read_footer_entry(&mut cursor) else {
+                return Err(
+                    segment.corruption_error(at.offset, "a group has fewer records than its header declares")
+                );
             };
             visit(Location { segment: number, offset, record }, &head)?;
         }
@@ -225,14 +227,14 @@ pub(crate) fn visit_records(
 fn read_group(segment: &SegmentFile, at: JournalOffset) -> Result<(GroupHeader, Vec<u8>), StoreError> {
     let bytes = segment.read(u64::from(at.offset), group::HEADER as usize)?;
     let header = GroupHeader::decode(&bytes).map(|(header, _)| header).filter(|h| h.position == at);
-    let header = header.ok_or_else(|| segment.damaged(at.offset, "a group does not verify"))?;
+    let header = header.ok_or_else(|| segment.corruption_error(at.offset, "a group does not verify"))?;
     let begin = u64::from(at.offset) + group::HEADER;
     if begin + u64::from(header.payload_length) > segment.length()? {
-        return Err(segment.damaged(at.offset, "a group extends past the end of the file"));
+        return Err(segment.corruption_error(at.offset, "a group extends past the end of the file"));
     }
     let payload = segment.read(begin, header.payload_length as usize)?;
     if crc32fast::hash(&payload) != header.payload_checksum {
-        return Err(segment.damaged(at.offset, "a group does not verify"));
+        return Err(segment.corruption_error(at.offset, "a group does not verify"));
     }
     Ok((header, payload))
 }

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{Journal, OpenOptions};
 use crate::files::sim::{Random, SimFiles, SyncFault};
-use crate::planted::{Bug, plant};
+use crate::planted::{Bug, inject};
 use crate::{Position, Store, StoreError, Watch};
 use coverage::Coverage;
 use state::{make_body, to_state};
@@ -27,7 +27,7 @@ use world::{CheckResult, World};
 pub(super) struct RecordingWatch {
     pub(super) durable: Mutex<Position>,
     pub(super) failed: Mutex<Vec<StoreError>>,
-    pub(super) turns: AtomicU32,
+    pub(super) wake_requests: AtomicU32,
 }
 
 impl Watch for RecordingWatch {
@@ -40,7 +40,7 @@ impl Watch for RecordingWatch {
     }
 
     fn turn_wanted(&self) {
-        self.turns.fetch_add(1, Ordering::Relaxed);
+        self.wake_requests.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -55,7 +55,7 @@ fn run_in(mut world: World, seed: u64) -> (CheckResult, Coverage) {
     // Some seeds run longer, so that there is something to compact.
     let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };
     if seed % 6 == 1 {
-        (world.fault_rarity, steps) = (10, 800);
+        (world.fault_rate_divisor, steps) = (10, 800);
     }
     (world.run(steps), world.coverage)
 }
@@ -88,13 +88,13 @@ fn crashes_lose_no_acknowledged_data() {
 
 /// Each bug must be found within 2,000 seeds. Set `PLANTED` to a bug's name to test only that bug.
 #[test]
-fn each_planted_bug_is_found() {
+fn each_injected_bug_is_detected() {
     let selected = std::env::var("PLANTED").ok();
     let bugs = Bug::ALL.iter().chain(&Bug::MIRROR_BUGS);
     let bugs = bugs.filter(|bug| selected.as_ref().is_none_or(|name| format!("{bug:?}") == *name));
     let mut missed = Vec::new();
     for bug in bugs {
-        match seed_that_finds(*bug) {
+        match find_failing_seed(*bug) {
             Some(seed) => println!("{bug:?}: seed {seed}"),
             None => missed.push(*bug),
         }
@@ -102,18 +102,18 @@ fn each_planted_bug_is_found() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-fn seed_that_finds(bug: Bug) -> Option<u64> {
-    plant(Some(bug));
+fn find_failing_seed(bug: Bug) -> Option<u64> {
+    inject(Some(bug));
     let found = (1..2000).find(|seed| {
         // The bug may also show up as a failed assertion in the simulation.
         let outcome = std::panic::catch_unwind(|| match bug {
-            Bug::ClaimsIgnored => check_bit_flips(*seed),
+            Bug::SyncedOffsetsIgnored => check_bit_flips(*seed),
             _ if Bug::MIRROR_BUGS.contains(&bug) => cluster::run(*seed).0,
             _ => run(*seed, None).0,
         });
         !matches!(outcome, Ok(Ok(())))
     });
-    plant(None);
+    inject(None);
     found
 }
 
@@ -149,13 +149,13 @@ fn flipped_bit_is_reported_or_harmless() {
 /// reported or harmless.
 fn check_bit_flips(seed: u64) -> CheckResult {
     let mut world = World::new(seed);
-    world.run_until_claimed()?;
+    world.run_until_sync_marker()?;
     let expected = world.acknowledged.clone();
     world.journal = None;
     for flip in 0..12 {
         let files = world.files.fork(flip);
         let Some((path, offset)) = pick_byte(&files, &mut world.random) else { continue };
-        files.flip(&path, offset, 1 << world.random.below(8));
+        files.flip_bits(&path, offset, 1 << world.random.below(8));
         let watch = Arc::new(RecordingWatch::default());
         let options = OpenOptions { index: false, segment_bytes: 0, ..OpenOptions::new("", watch) };
         let Ok((journal, recovered)) = Journal::open_inline(Arc::new(files), &options) else { continue };

@@ -35,7 +35,7 @@ impl EntriesTicket {
             // A segment that has not been created yet has no records on disk.
             let Some(segment) = slot.get() else { continue };
             visit_records(segment, None, |location, head| {
-                if !head.is_message_of(OwnerId(self.owner)) || entry.is_dead(location.record) {
+                if !head.is_owned_by(OwnerId(self.owner)) || entry.is_dead(location.record) {
                     return Ok(());
                 }
                 let entry = if head.has_file() {

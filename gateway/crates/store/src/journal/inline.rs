@@ -18,13 +18,13 @@ impl Journal {
     }
 
     /// Lets the inline committer process the queued jobs.
-    pub(super) fn turn_inline(&mut self) {
-        self.with_inline_committer(|committer, shared| committer.turn(shared.take()));
+    pub(super) fn process_jobs_inline(&mut self) {
+        self.with_inline_committer(|committer, shared| committer.process_jobs(shared.take()));
     }
 
     /// Runs the inline committer's idle work.
-    pub(super) fn idle_inline(&mut self) {
-        self.with_inline_committer(|committer, _| committer.idle());
+    pub(super) fn run_idle_work_inline(&mut self) {
+        self.with_inline_committer(|committer, _| committer.run_idle_work());
     }
 
     /// Makes the committer check for free space now, regardless of the check interval.

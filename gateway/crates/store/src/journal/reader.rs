@@ -29,7 +29,7 @@ pub(crate) struct SegmentFile {
 
 impl SegmentFile {
     pub(crate) fn new(files: &dyn Files, number: u32, file: Arc<dyn File>) -> Self {
-        let path = path_of(number);
+        let path = segment_path(number);
         Self { number, display_path: files.display_path(&path), path, file }
     }
 
@@ -52,18 +52,18 @@ impl SegmentFile {
         if length as usize > bytes.len() {
             let available = self.length()?.saturating_sub(u64::from(offset));
             if u64::from(length) > available {
-                return Err(self.damaged(offset, "a record extends past the end of the file"));
+                return Err(self.corruption_error(offset, "a record extends past the end of the file"));
             }
             bytes = self.read(u64::from(offset), length as usize)?;
         }
-        match record::first_verified(&bytes).map(<[u8]>::len) {
+        match record::first_valid_record(&bytes).map(<[u8]>::len) {
             Some(length) => {
                 bytes.truncate(length);
                 // Free the excess capacity, because the caller may keep the record for a long time.
                 bytes.shrink_to_fit();
                 Ok(bytes)
             }
-            None => Err(self.damaged(offset, "the record does not verify")),
+            None => Err(self.corruption_error(offset, "the record does not verify")),
         }
     }
 
@@ -91,7 +91,7 @@ impl SegmentFile {
                 full_record
             }
         };
-        record::first_verified(&bytes)?;
+        record::first_valid_record(&bytes)?;
         self.decode_message(bytes.into(), id, location, None).ok()
     }
 
@@ -115,12 +115,12 @@ impl SegmentFile {
             return Ok(Record { owner: entry.owner, envelope, body: inline, file: None });
         }
         let file = file.filter(|file| record::body_file_ref(&bytes) == Some(file.reference));
-        let file = file.ok_or_else(|| self.damaged(location.offset, "its body file is unknown"))?;
+        let file = file.ok_or_else(|| self.corruption_error(location.offset, "its body file is unknown"))?;
         let body = Bytes::from([&inline, file.read()?.as_slice()].concat());
         Ok(Record { owner: entry.owner, envelope, body, file: Some(file.clone()) })
     }
 
-    pub(crate) fn damaged(&self, offset: u32, problem: impl Into<String>) -> StoreError {
+    pub(crate) fn corruption_error(&self, offset: u32, problem: impl Into<String>) -> StoreError {
         StoreError::Damaged {
             path: self.display_path.clone(),
             offset: u64::from(offset),
@@ -139,7 +139,7 @@ const READ_AHEAD_BYTES: usize = 64 << 10;
 /// A read-ahead buffer for a segment, so that adjacent records need only one read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
-    at: u64,
+    offset: u64,
     bytes: Vec<u8>,
 }
 
@@ -152,20 +152,19 @@ impl ReadAhead {
         length: u32,
     ) -> Result<Bytes, StoreError> {
         let (offset64, end) = (u64::from(offset), u64::from(offset) + u64::from(length));
-        if offset64 < self.at || end > self.at + self.bytes.len() as u64 {
+        if offset64 < self.offset || end > self.offset + self.bytes.len() as u64 {
             if end > segment.length()? {
-                return Err(segment.damaged(offset, "a record extends past the end of the file"));
+                return Err(segment.corruption_error(offset, "a record extends past the end of the file"));
             }
             self.bytes = segment.read(offset64, READ_AHEAD_BYTES.max(length as usize))?;
-            self.at = offset64;
+            self.offset = offset64;
         }
-        let begin = (offset64 - self.at) as usize;
-        let record = self.bytes.get(begin..begin + length as usize).and_then(record::first_verified);
+        let begin = (offset64 - self.offset) as usize;
+        let record = self.bytes.get(begin..begin + length as usize).and_then(record::first_valid_record);
         match record.filter(|record| record.len() == length as usize) {
             Some(record) => Ok(Bytes::copy_from_slice(record)),
-            None => {
-                Err(segment.damaged(offset, "the record does not verify, or does not match its footer entry"))
-            }
+            None => Err(segment
+                .corruption_error(offset, "the record does not verify, or does not match its footer entry")),
         }
     }
 }
@@ -325,7 +324,7 @@ impl Segments {
 pub(crate) const DIRECTORY: &str = "journal";
 
 /// Returns the relative path of the segment with this number.
-pub(crate) fn path_of(number: u32) -> String {
+pub(crate) fn segment_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:08}.seg")
 }
 

@@ -9,20 +9,20 @@ use std::sync::Arc;
 
 use super::chain::{Chain, JournalView};
 use super::checkpoints;
-use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, path_of};
+use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, segment_path};
 use super::replay::{Replay, is_covered};
-use super::space::Space;
+use super::space::ReservedSpace;
 use super::writer::{ResumePoint, StartIdentity, Writer};
 use crate::bodies::{self, BodyFiles};
-use crate::files::{Files, Lock, failed};
+use crate::files::{Files, Lock, map_io_error};
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::footer::{self, Trailer};
-use crate::format::record::{self, Head, Kind, ParsedRecord};
+use crate::format::record::{self, Kind, ParsedRecord, RecordHeader};
 use crate::format::{VERSION, group};
 use crate::index::{Buffer, IndexConfig, IndexedSegment, RecoveredIndex, Row, SavedIndex, rebuild_at_start};
 use crate::layout::JournalOffset;
 use crate::ledger::Ledger;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::{Id, Location, Recovered, StoreError};
 
 const FORMAT: &str = "format";
@@ -48,7 +48,7 @@ pub(crate) struct OpenedJournal {
 
 /// The outcome of one recovery attempt.
 #[derive(Debug)]
-pub(crate) enum Attempt {
+pub(crate) enum RecoveryOutcome {
     Opened(Box<OpenedJournal>),
     /// The index's summaries do not match the journal, so recovery must be repeated without them. If the
     /// attempt has already written its first group, it is treated as a startup that crashed.
@@ -80,10 +80,10 @@ pub(crate) fn open(
 ) -> Result<(OpenedJournal, u64), StoreError> {
     make_directories(files.as_ref())?;
     let is_recovery = truncate_at.is_some();
-    let trusts_cache = is_recovery && is_planted(Bug::UnsyncedTailTrusted);
+    let trusts_cache = is_recovery && is_injected(Bug::UnsyncedTailTrusted);
     let (mut truncate_at, mut index_plan) = (truncate_at.filter(|_| !trusts_cache), IndexPlan::Reuse);
     loop {
-        let mut space = Space::open(files, segment_bytes)?;
+        let mut space = ReservedSpace::open(files, segment_bytes)?;
         let version = prepare_directory(files.as_ref(), lock, &mut space)?;
         let nonce = getrandom::u64().map_err(|error| StoreError::Io {
             action: "get random bits for",
@@ -102,10 +102,10 @@ pub(crate) fn open(
             index_plan,
         };
         match recover(files, lock, space, &params)? {
-            Attempt::Opened(opened) => return Ok((*opened, nonce)),
+            RecoveryOutcome::Opened(opened) => return Ok((*opened, nonce)),
             // The first group that this attempt wrote records the truncation point, so the next attempt does
             // not need it.
-            Attempt::IndexIsStale { has_written, next } => {
+            RecoveryOutcome::IndexIsStale { has_written, next } => {
                 (truncate_at, index_plan) = (truncate_at.filter(|_| !has_written), next);
             }
         }
@@ -117,11 +117,11 @@ pub(crate) fn open(
 pub(crate) fn prepare_directory(
     files: &dyn Files,
     lock: &dyn Lock,
-    space: &mut Space,
+    space: &mut ReservedSpace,
 ) -> Result<u32, StoreError> {
-    if let Some(file) = files.open(FORMAT).map_err(failed(files, "open", FORMAT))? {
+    if let Some(file) = files.open(FORMAT).map_err(map_io_error(files, "open", FORMAT))? {
         let mut bytes = [0; 16];
-        let read = file.read_at(&mut bytes, 0).map_err(failed(files, "read", FORMAT))?;
+        let read = file.read_at(&mut bytes, 0).map_err(map_io_error(files, "read", FORMAT))?;
         let text = std::str::from_utf8(&bytes[..read]).ok();
         let found = text.and_then(|t| t.trim().parse::<u32>().ok()).ok_or_else(|| StoreError::Damaged {
             path: files.display_path(FORMAT),
@@ -134,7 +134,7 @@ pub(crate) fn prepare_directory(
         return Ok(found);
     }
     // The format file is written last, so a store without it was never used.
-    let names = files.list(DIRECTORY).map_err(failed(files, "list", DIRECTORY))?;
+    let names = files.list(DIRECTORY).map_err(map_io_error(files, "list", DIRECTORY))?;
     if names.iter().any(|name| parse_segment_number(name).is_some()) {
         let problem = "it is missing, but there is a journal".to_owned();
         return Err(StoreError::Damaged { path: files.display_path(FORMAT), offset: 0, what: problem });
@@ -148,21 +148,21 @@ pub(crate) fn prepare_directory(
 /// Creates the subdirectories that are missing.
 pub(crate) fn make_directories(files: &dyn Files) -> Result<(), StoreError> {
     for directory in [DIRECTORY, bodies::DIRECTORY] {
-        files.make_directory(directory).map_err(failed(files, "create", directory))?;
+        files.make_directory(directory).map_err(map_io_error(files, "create", directory))?;
     }
     Ok(())
 }
 
 /// Atomically writes the current version to the `format` file.
 fn write_version(files: &dyn Files) -> Result<(), StoreError> {
-    if files.open(FORMAT_NEW).map_err(failed(files, "open", FORMAT_NEW))?.is_some() {
-        files.remove(FORMAT_NEW).map_err(failed(files, "remove", FORMAT_NEW))?;
+    if files.open(FORMAT_NEW).map_err(map_io_error(files, "open", FORMAT_NEW))?.is_some() {
+        files.remove(FORMAT_NEW).map_err(map_io_error(files, "remove", FORMAT_NEW))?;
     }
-    let file = files.create(FORMAT_NEW, 0).map_err(failed(files, "create", FORMAT_NEW))?;
-    file.write_at(format!("{VERSION}\n").as_bytes(), 0).map_err(failed(files, "write", FORMAT_NEW))?;
-    file.sync().map_err(failed(files, "sync", FORMAT_NEW))?;
-    files.rename(FORMAT_NEW, FORMAT).map_err(failed(files, "rename", FORMAT_NEW))?;
-    files.sync_directory("").map_err(failed(files, "sync", ""))
+    let file = files.create(FORMAT_NEW, 0).map_err(map_io_error(files, "create", FORMAT_NEW))?;
+    file.write_at(format!("{VERSION}\n").as_bytes(), 0).map_err(map_io_error(files, "write", FORMAT_NEW))?;
+    file.sync().map_err(map_io_error(files, "sync", FORMAT_NEW))?;
+    files.rename(FORMAT_NEW, FORMAT).map_err(map_io_error(files, "rename", FORMAT_NEW))?;
+    files.sync_directory("").map_err(map_io_error(files, "sync", ""))
 }
 
 /// The parameters of one recovery attempt.
@@ -210,10 +210,10 @@ fn open_index(
         }
         Err(reason) => reason,
     };
-    let records = checkpoint.live_between(0, 0, u32::MAX, 0);
+    let records = checkpoint.count_live_between(0, 0, u32::MAX, 0);
     tracing::info!(%reason, records, "rebuilding the queue index from the journal");
     let segments: Vec<_> = segments.values().cloned().collect();
-    let rebuilt = rebuild_at_start(config, checkpoint, &segments, deleted_by(view, tail)?);
+    let rebuilt = rebuild_at_start(config, checkpoint, &segments, collect_deleted_ids(view, tail)?);
     let rebuilt = rebuilt.inspect_err(|error| {
         let mebibytes = (records * RESTORED_RECORD_BYTES).div_ceil(1 << 20);
         tracing::warn!(%error, "cannot build the queue index; this start needs about {mebibytes} MiB more memory");
@@ -222,7 +222,7 @@ fn open_index(
 }
 
 /// Returns the ids of the messages that the commit and prepare records in these groups delete.
-fn deleted_by(
+fn collect_deleted_ids(
     view: &JournalView,
     groups: impl Iterator<Item = JournalOffset>,
 ) -> Result<HashSet<Id>, StoreError> {
@@ -244,21 +244,21 @@ fn deleted_by(
 pub(crate) fn recover(
     files: &Arc<dyn Files>,
     lock: &dyn Lock,
-    space: Space,
+    space: ReservedSpace,
     params: &RecoveryParams,
-) -> Result<Attempt, StoreError> {
+) -> Result<RecoveryOutcome, StoreError> {
     let checkpoint = checkpoints::read(files.as_ref())?;
     let checkpoint_at = checkpoint.position;
-    let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
+    let names = files.list(DIRECTORY).map_err(map_io_error(files.as_ref(), "list", DIRECTORY))?;
     let present: Vec<u32> = names.iter().filter_map(|name| parse_segment_number(name)).collect();
     let found = open_segments(files.as_ref(), &checkpoint, &present)?;
     let view = JournalView::new(&found, &checkpoint)?;
-    let start = view.newest_start().max(checkpoint.start).saturating_add(1);
+    let start = view.highest_start_number().max(checkpoint.start).saturating_add(1);
     if start >= STARTS_MAX {
-        return Err(damaged(&view, checkpoint_at, "it has an invalid start number"));
+        return Err(corruption_error(&view, checkpoint_at, "it has an invalid start number"));
     }
     let mut replay = Replay::new(BodyFiles::new(Arc::clone(files), start));
-    let Chain { groups, claim } = view.chain(&checkpoint, params.truncate_at)?;
+    let Chain { groups, synced_to: claim } = view.chain(&checkpoint, params.truncate_at)?;
     let claim = match groups.last() {
         Some(last) if params.trusts_cache => last.header.end(),
         _ => claim,
@@ -285,11 +285,11 @@ pub(crate) fn recover(
     drop(rows);
     let is_stale =
         |replay: &Replay| saved.as_ref().is_some_and(|saved| !replay.matches_summaries(&saved.summaries));
-    let mut from = ResumePoint { position: claim, checksum: checkpoint.previous };
+    let mut from = ResumePoint { position: claim, checksum: checkpoint.previous_checksum };
     let mut copies = Vec::new();
     for found in &groups {
         let Some((_, payload)) = view.group(found.header.position)? else {
-            return Err(damaged(&view, found.header.position, "a group changed while it was read"));
+            return Err(corruption_error(&view, found.header.position, "a group changed while it was read"));
         };
         if found.header.position >= claim {
             copies.push(payload);
@@ -299,20 +299,21 @@ pub(crate) fn recover(
         let position = found.header.position;
         let offset = position.offset + group::HEADER as u32;
         let first = Location { segment: position.segment, offset, record: found.header.first_record };
-        replay.ledger.begin_start(found.header.nonce);
+        replay.ledger.set_nonce(found.header.nonce);
         apply_all(&view, &payload, first, &mut replay)?;
         replay.ledger.set_end(position.segment, found.header.end().offset);
     }
     if is_stale(&replay) {
-        return Ok(Attempt::IndexIsStale { has_written: false, next });
+        return Ok(RecoveryOutcome::IndexIsStale { has_written: false, next });
     }
     let highest = present.iter().copied().chain([checkpoint_at.segment, claim.segment]).max().unwrap_or(0);
-    let number = highest.checked_add(1).ok_or_else(|| damaged(&view, claim, "no segment number is left"))?;
+    let number =
+        highest.checked_add(1).ok_or_else(|| corruption_error(&view, claim, "no segment number is left"))?;
     let segments = Arc::new(Segments::default());
     for segment in found.values() {
         segments.insert(Arc::clone(segment));
     }
-    if is_planted(Bug::OrphansEarly) {
+    if is_injected(Bug::OrphansRemovedEarly) {
         remove_orphans(files.as_ref(), &replay.ledger);
     }
     let records: Vec<&[u8]> = copies.iter().flat_map(|payload| split_records(payload)).collect();
@@ -325,7 +326,7 @@ pub(crate) fn recover(
         from,
         &records,
     )?;
-    replay.ledger.begin_start(params.nonce);
+    replay.ledger.set_nonce(params.nonce);
     if params.is_recovery {
         writer.space.set_recyclable_from(number);
     }
@@ -333,13 +334,13 @@ pub(crate) fn recover(
     apply_all(&view, &records.concat(), copied, &mut replay)?;
     replay.ledger.set_end(number, writer.written.offset);
     if !records.is_empty() && is_stale(&replay) {
-        return Ok(Attempt::IndexIsStale { has_written: true, next });
+        return Ok(RecoveryOutcome::IndexIsStale { has_written: true, next });
     }
     let buffer = replay.buffer.take();
     let (mut ledger, mut recovered) = replay.finish();
     let index = params.index.as_ref().map(|config| resume_index(config, saved, buffer, &mut recovered));
     let checkpoint = build_checkpoint(&ledger, start, params.nonce, writer.written, 1, 1);
-    let checkpoint = Checkpoint { previous: writer.last_checksum, ..checkpoint };
+    let checkpoint = Checkpoint { previous_checksum: writer.last_checksum, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
         .map_err(checkpoints::WriteError::into_error)?;
     if params.version != VERSION {
@@ -357,9 +358,10 @@ pub(crate) fn recover(
     remove_orphans(files.as_ref(), &ledger);
     drop(ledger.take_dead_bodies());
     writer.space.refill();
-    writer.space.keep_for_next_start();
-    recovered.restored = files.open(RESTORED).map_err(failed(files.as_ref(), "open", RESTORED))?.is_some();
-    Ok(Attempt::Opened(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
+    writer.space.set_aside_startup_reserve();
+    recovered.restored =
+        files.open(RESTORED).map_err(map_io_error(files.as_ref(), "open", RESTORED))?.is_some();
+    Ok(RecoveryOutcome::Opened(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
 }
 
 /// Removes the messages that summaries cover from `recovered`, and returns the index's initial state.
@@ -374,9 +376,9 @@ fn resume_index(
     }
     let buffer = buffer.unwrap_or_else(|| Buffer::new(config.owners.clone()));
     let messages = recovered.messages.iter().chain(recovered.prepared.iter().flat_map(|unit| &unit.messages));
-    let open =
+    let loaded_owners =
         messages.filter(|message| buffer.is_indexed(message.owner)).map(|message| message.owner.0).collect();
-    RecoveredIndex { saved, buffer, open }
+    RecoveredIndex { saved, buffer, loaded_owners }
 }
 
 /// Removes the body files that no live record refers to. They all predate this startup, which has not written
@@ -388,7 +390,7 @@ fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     };
     for number in names.iter().filter_map(|name| name.parse::<u64>().ok()) {
         if ledger.body_file(number).is_none() {
-            let path = bodies::path_of(number);
+            let path = bodies::body_file_path(number);
             if let Err(error) = files.remove(&path) {
                 tracing::warn!(%error, path = files.display_path(&path), "cannot remove an unused body file");
             }
@@ -396,7 +398,7 @@ fn remove_orphans(files: &dyn Files, ledger: &Ledger) {
     }
 }
 
-/// Builds a checkpoint of the ledger at `position`. The caller must fill in the checksum `previous`.
+/// Builds a checkpoint of the ledger at `position`. The caller must fill in the checksum `previous_checksum`.
 pub(crate) fn build_checkpoint(
     ledger: &Ledger,
     start: u32,
@@ -405,9 +407,19 @@ pub(crate) fn build_checkpoint(
     next_id: u64,
     next_unit: u64,
 ) -> Checkpoint {
-    let (open, prepared) = ledger.units();
+    let (open_units, prepared) = ledger.units();
     let segments = ledger.entries(position.segment);
-    Checkpoint { start, nonce, position, previous: 0, next_id, next_unit, segments, open, prepared }
+    Checkpoint {
+        start,
+        nonce,
+        position,
+        previous_checksum: 0,
+        next_id,
+        next_unit,
+        segments,
+        open_units,
+        prepared,
+    }
 }
 
 /// Opens the segments that the checkpoint lists, and all segments from its position on. Other segments are
@@ -421,8 +433,8 @@ fn open_segments(
     let newer = present.iter().copied().filter(|n| *n >= checkpoint.position.segment);
     let mut found = BTreeMap::new();
     for number in listed.chain(newer) {
-        let path = path_of(number);
-        match files.open(&path).map_err(failed(files, "open", &path))? {
+        let path = segment_path(number);
+        match files.open(&path).map_err(map_io_error(files, "open", &path))? {
             Some(file) => found.insert(number, Arc::new(SegmentFile::new(files, number, file))),
             None => {
                 let problem = "the checkpoint needs this segment, and it is missing".to_owned();
@@ -465,7 +477,8 @@ fn restore_segment(
                 replay.restore_message(message, unit, length.into(), name);
             }
             _ => {
-                return Err(segment.damaged(location.offset, "a live record does not match its footer entry"));
+                return Err(segment
+                    .corruption_error(location.offset, "a live record does not match its footer entry"));
             }
         }
         Ok(())
@@ -482,7 +495,7 @@ fn restore_segment(
             return Ok(());
         }
     }
-    let mut restore_if_live = |location: Location, head: &Head| {
+    let mut restore_if_live = |location: Location, head: &RecordHeader| {
         if location.offset >= entry.end || location.record < first_record {
             return Ok(());
         }
@@ -508,14 +521,16 @@ fn restore_segment(
         let mut lines = Vec::new();
         let mut offset = header.position.offset + group::HEADER as u32;
         for record in split_records(payload) {
-            record::write_lines(&mut lines, offset, record);
+            record::write_footer_entries(&mut lines, offset, record);
             offset += record.len() as u32;
         }
         let mut cursor = crate::format::Cursor::new(&lines);
         for record in (header.first_record..).take(header.records as usize) {
-            let Some((offset, head)) = Head::read_line(&mut cursor) else {
-                return Err(segment
-                    .damaged(header.position.offset, "a group has fewer records than its header declares"));
+            let Some((offset, head)) = RecordHeader::read_footer_entry(&mut cursor) else {
+                return Err(segment.corruption_error(
+                    header.position.offset,
+                    "a group has fewer records than its header declares",
+                ));
             };
             restore_if_live(Location { segment: entry.number, offset, record }, &head)?;
         }
@@ -525,12 +540,12 @@ fn restore_segment(
 
 /// Reads the footer's entries. Returns `None` if the footer is missing or invalid, or belongs to another
 /// segment.
-pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::Lines>, StoreError> {
+pub(crate) fn read_footer(segment: &SegmentFile) -> Result<Option<footer::FooterEntries>, StoreError> {
     let length = segment.length()?;
     let Some(at) = length.checked_sub(footer::TRAILER) else { return Ok(None) };
     let bytes = segment.read(at, footer::TRAILER as usize)?;
     let is_same_segment =
-        |t: &Trailer| t.segment == segment.number || is_planted(Bug::FooterSegmentUnchecked);
+        |t: &Trailer| t.segment == segment.number || is_injected(Bug::FooterSegmentUnchecked);
     let Some(trailer) = Trailer::read(&bytes).filter(is_same_segment) else {
         return Ok(None);
     };
@@ -551,9 +566,10 @@ fn apply_all(
     let position = JournalOffset { segment: location.segment, offset: location.offset };
     let mut rest = payload;
     while !rest.is_empty() {
-        let parsed = record::first_verified(rest).and_then(|r| Some((r.len(), record::parse(r, location)?)));
+        let parsed =
+            record::first_valid_record(rest).and_then(|r| Some((r.len(), record::parse(r, location)?)));
         let Some((length, parsed)) = parsed else {
-            return Err(damaged(view, position, "a group that verifies contains an invalid record"));
+            return Err(corruption_error(view, position, "a group that verifies contains an invalid record"));
         };
         let records = record::record_count(&parsed);
         replay.apply(parsed, location, length as u64);
@@ -567,17 +583,17 @@ fn apply_all(
 /// Splits a payload into records, and stops at the first invalid one.
 pub(crate) fn split_records(mut payload: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let record = record::first_verified(payload)?;
+        let record = record::first_valid_record(payload)?;
         payload = &payload[record.len()..];
         Some(record)
     })
 }
 
-fn damaged(view: &JournalView, position: JournalOffset, problem: &str) -> StoreError {
+fn corruption_error(view: &JournalView, position: JournalOffset, problem: &str) -> StoreError {
     match view.segment(position.segment) {
-        Some(segment) => segment.damaged(position.offset, problem),
+        Some(segment) => segment.corruption_error(position.offset, problem),
         None => StoreError::Damaged {
-            path: path_of(position.segment),
+            path: segment_path(position.segment),
             offset: u64::from(position.offset),
             what: problem.to_owned(),
         },

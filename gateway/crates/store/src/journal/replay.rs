@@ -10,7 +10,7 @@ use crate::format::checkpoint::SegmentEntry;
 use crate::format::record::ParsedRecord;
 use crate::index::{Buffer, Summary};
 use crate::ledger::{CommittedChange, Ledger};
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::{Deletion, Id, KeyedChange, Location, PreparedUnit, Recovered, RecoveredMessage, UnitId};
 
 /// The state accumulated during replay.
@@ -111,7 +111,7 @@ impl Replay {
             |id: &Id| self.messages.get(*id).is_some_and(|message| !is_covered(summaries, message));
         let prepared_deletions_restored =
             self.prepared.values().flat_map(|(deletions, _)| deletions).all(is_restored);
-        is_planted(Bug::SummariesUncounted)
+        is_injected(Bug::SummariesUnchecked)
             || (!self.has_unmatched_deletion
                 && prepared_deletions_restored
                 && restored + summed == self.ledger.messages())
@@ -248,7 +248,7 @@ impl Replay {
     pub(crate) fn finish(mut self) -> (Ledger, Recovered) {
         let (open, _) = self.ledger.units();
         for unit in open {
-            if !is_planted(Bug::NoBackout) {
+            if !is_injected(Bug::NoBackout) {
                 self.back_out(unit, None);
             }
         }

@@ -14,8 +14,8 @@ use crate::layout::JournalOffset;
 use crate::{BodyFile, DiskSpace, Histogram, Position, StoreError, Watch};
 
 /// The limits on the bytes and jobs that the committer takes from the queue at a time.
-const TURN_BYTES: usize = 4 << 20;
-const TURN_JOBS: usize = 256;
+const DEQUEUE_BYTES_MAX: usize = 4 << 20;
+const DEQUEUE_JOBS_MAX: usize = 256;
 
 /// A submitted batch and its submission time.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct SubmittedBatch {
 #[derive(Debug)]
 pub(crate) struct PendingCheckpoint {
     pub(crate) checkpoint: Checkpoint,
-    pub(crate) droppable: Vec<u32>,
+    pub(crate) removable_segments: Vec<u32>,
     /// The body files that were unused when the checkpoint was captured.
     pub(crate) dead_bodies: Vec<BodyFile>,
     /// A request for a snapshot at this checkpoint.
@@ -221,7 +221,7 @@ impl Shared {
     }
 
     /// Requests an iteration of the core's loop for background work.
-    pub(crate) fn request_turn(&self) {
+    pub(crate) fn wake_core(&self) {
         self.watch.turn_wanted();
     }
 
@@ -243,7 +243,7 @@ impl Queue {
     fn take(&mut self) -> Vec<Job> {
         let mut bytes = 0;
         let mut jobs = Vec::new();
-        while jobs.len() < TURN_JOBS && bytes < TURN_BYTES {
+        while jobs.len() < DEQUEUE_JOBS_MAX && bytes < DEQUEUE_BYTES_MAX {
             let Some(job) = self.jobs.pop_front() else { break };
             if let Job::Batch(submitted) = &job {
                 bytes += submitted.batch.bytes;

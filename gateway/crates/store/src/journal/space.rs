@@ -10,9 +10,9 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::reader::{DIRECTORY, SegmentFile, Slot, path_of};
+use super::reader::{DIRECTORY, SegmentFile, Slot, segment_path};
 use crate::StoreError;
-use crate::files::{File, Files, failed};
+use crate::files::{File, Files, map_io_error};
 
 /// The size of each of the reserve's three parts (store.md#a-full-or-failing-disk). Parts of a whole segment
 /// would cost an empty store 200 MB, and the writes that must continue on a full disk (starts, confirms,
@@ -31,7 +31,7 @@ const SPARE_PREFIX: &str = "spare-";
 
 /// The disk reserve and the spare segments.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct ReservedSpace {
     files: Arc<dyn Files>,
     reserve: Option<Arc<dyn File>>,
     /// The current size of the reserve in bytes.
@@ -42,7 +42,7 @@ pub(crate) struct Space {
     spares: Vec<(String, u64)>,
     next_spare: u32,
     /// The minimum size of the reserve. The last part is kept for the next startup and its checkpoint.
-    floor: u64,
+    reserve_bytes_min: u64,
     /// The lowest segment number that may be recycled. Readers from before a recovery may still hold earlier
     /// segments.
     recyclable_from: u32,
@@ -51,12 +51,12 @@ pub(crate) struct Space {
 
 /// A recycled segment file and its length.
 #[derive(Debug)]
-pub(crate) struct Spare {
+pub(crate) struct SpareSegment {
     pub(crate) file: Arc<dyn File>,
     pub(crate) bytes: u64,
 }
 
-impl Space {
+impl ReservedSpace {
     pub(crate) fn files(&self) -> Arc<dyn Files> {
         Arc::clone(&self.files)
     }
@@ -64,21 +64,21 @@ impl Space {
     /// Finds the existing reserve file and spare segments. Nothing is allocated yet, because recovery may
     /// need the space.
     pub(crate) fn open(files: &Arc<dyn Files>, segment_bytes: u64) -> Result<Self, StoreError> {
-        let names = files.list(DIRECTORY).map_err(failed(files.as_ref(), "list", DIRECTORY))?;
+        let names = files.list(DIRECTORY).map_err(map_io_error(files.as_ref(), "list", DIRECTORY))?;
         let mut space = Self {
             files: Arc::clone(files),
-            reserve: files.open(RESERVE).map_err(failed(files.as_ref(), "open", RESERVE))?,
+            reserve: files.open(RESERVE).map_err(map_io_error(files.as_ref(), "open", RESERVE))?,
             reserve_bytes: 0,
             part_bytes: RESERVE_PART_BYTES.min(segment_bytes),
             low_on_space: false,
             spares: Vec::new(),
             next_spare: 1,
-            floor: 0,
+            reserve_bytes_min: 0,
             recyclable_from: 0,
             recycled: 0,
         };
         if let Some(file) = &space.reserve {
-            space.reserve_bytes = file.length().map_err(failed(files.as_ref(), "read", RESERVE))?;
+            space.reserve_bytes = file.length().map_err(map_io_error(files.as_ref(), "read", RESERVE))?;
         }
         for name in names.iter().filter(|name| name.starts_with(SPARE_PREFIX)) {
             let path = format!("{DIRECTORY}/{name}");
@@ -112,13 +112,13 @@ impl Space {
 
     /// Protects the last part of the reserve for the next startup. Called once the current startup is
     /// complete.
-    pub(crate) fn keep_for_next_start(&mut self) {
-        self.floor = self.part_bytes;
+    pub(crate) fn set_aside_startup_reserve(&mut self) {
+        self.reserve_bytes_min = self.part_bytes;
     }
 
     /// Returns the part of the reserve that the running service may still use.
     pub(crate) fn usable_reserve(&self) -> u64 {
-        self.reserve_bytes.saturating_sub(self.floor)
+        self.reserve_bytes.saturating_sub(self.reserve_bytes_min)
     }
 
     /// Returns whether new messages must be refused for lack of space.
@@ -176,11 +176,12 @@ impl Space {
             return true;
         }
         let Some(file) = &self.reserve else { return false };
-        if self.reserve_bytes <= self.floor {
+        if self.reserve_bytes <= self.reserve_bytes_min {
             return false;
         }
         // Release an eighth of a part at a time, so that some is left for later writes.
-        let left = self.reserve_bytes.saturating_sub((self.part_bytes / 8).max(1)).max(self.floor);
+        let left =
+            self.reserve_bytes.saturating_sub((self.part_bytes / 8).max(1)).max(self.reserve_bytes_min);
         if let Err(error) = file.set_length(left) {
             tracing::warn!(%error, path = self.files.display_path(RESERVE), "cannot release the disk reserve");
             return false;
@@ -191,26 +192,26 @@ impl Space {
 
     /// Renames a spare to segment `number` and syncs the directory, after which its content may be
     /// overwritten. Returns `None` if there is no spare.
-    pub(crate) fn take_spare(&mut self, number: u32) -> Result<Option<Spare>, StoreError> {
+    pub(crate) fn take_spare(&mut self, number: u32) -> Result<Option<SpareSegment>, StoreError> {
         let Some((spare, bytes)) = self.spares.pop() else { return Ok(None) };
-        let (files, path) = (self.files.as_ref(), path_of(number));
-        files.rename(&spare, &path).map_err(failed(files, "rename", &spare))?;
-        files.sync_directory(DIRECTORY).map_err(failed(files, "sync", DIRECTORY))?;
-        let file = files.open(&path).map_err(failed(files, "open", &path))?;
+        let (files, path) = (self.files.as_ref(), segment_path(number));
+        files.rename(&spare, &path).map_err(map_io_error(files, "rename", &spare))?;
+        files.sync_directory(DIRECTORY).map_err(map_io_error(files, "sync", DIRECTORY))?;
+        let file = files.open(&path).map_err(map_io_error(files, "open", &path))?;
         let file = file.ok_or_else(|| StoreError::Damaged {
             path: files.display_path(&path),
             offset: 0,
             what: "it disappeared immediately after it was renamed".to_owned(),
         })?;
         self.recycled += 1;
-        Ok(Some(Spare { file, bytes }))
+        Ok(Some(SpareSegment { file, bytes }))
     }
 
     /// Disposes of a segment that no checkpoint needs and that was removed from the segment table. It becomes
     /// a spare if it has no readers and a spare is needed. Otherwise it is deleted.
     pub(crate) fn retire(&mut self, number: u32, slot: Option<Arc<Slot>>, segment_bytes: u64) {
-        let path = path_of(number);
-        let bytes = sole_owner(slot).and_then(|segment| segment.length().ok()).unwrap_or(0);
+        let path = segment_path(number);
+        let bytes = take_if_unshared(slot).and_then(|segment| segment.length().ok()).unwrap_or(0);
         let needs_spare =
             !self.low_on_space && self.spares.len() < SPARES_MAX && number >= self.recyclable_from;
         if needs_spare && bytes >= segment_bytes / 2 && bytes <= segment_bytes {
@@ -242,15 +243,15 @@ impl Space {
 }
 
 #[cfg(test)]
-impl Space {
+impl ReservedSpace {
     pub(crate) fn exhaust(&mut self) {
-        self.floor = 0;
+        self.reserve_bytes_min = 0;
         while self.release() {}
     }
 }
 
 /// Returns the segment file if `slot` is the only reference to it.
-fn sole_owner(slot: Option<Arc<Slot>>) -> Option<SegmentFile> {
+fn take_if_unshared(slot: Option<Arc<Slot>>) -> Option<SegmentFile> {
     Arc::into_inner(slot?)?.into_inner().and_then(Arc::into_inner)
 }
 

@@ -15,7 +15,9 @@ use super::crash::RecordingWatch;
 use super::{Journal, OpenOptions};
 use crate::files::sim::SimFiles;
 use crate::format::group::{GroupHeader, GroupKind};
-use crate::{Batch, Commit, Deletion, NewMessage, OwnerId, Recovered, Store, StoreError, Stored, Watch};
+use crate::{
+    Batch, Commit, Deletion, MessagePlacement, NewMessage, OwnerId, Recovered, Store, StoreError, Watch,
+};
 
 /// A journal on a simulated disk, whose committer is driven by the test.
 struct Rig {
@@ -64,15 +66,15 @@ impl Rig {
 
     fn write<T>(&mut self, work: impl FnOnce(&mut Batch) -> T) -> T {
         let result = self.submit(work);
-        self.journal().turn_inline();
+        self.journal().process_jobs_inline();
         result
     }
 
-    fn put(&mut self, body_bytes: usize) -> Stored {
+    fn put(&mut self, body_bytes: usize) -> MessagePlacement {
         self.write(|batch| batch.message(message(body_bytes)))
     }
 
-    fn delete(&mut self, stored: &Stored) {
+    fn delete(&mut self, stored: &MessagePlacement) {
         let deletions = vec![Deletion { id: stored.id, place: stored.place }];
         self.write(|batch| batch.commit(Commit { kills: deletions, ..Commit::default() }));
     }
@@ -84,7 +86,7 @@ impl Rig {
             let clock_ms = self.clock_ms;
             self.journal().maintain(clock_ms);
         }
-        self.journal().turn_inline();
+        self.journal().process_jobs_inline();
         let clock_ms = self.clock_ms;
         self.journal().maintain(clock_ms);
     }
@@ -127,6 +129,6 @@ fn message(body_bytes: usize) -> NewMessage {
     }
 }
 
-fn is_mark(header: &GroupHeader) -> bool {
-    header.kind == GroupKind::Mark
+fn is_sync_marker(header: &GroupHeader) -> bool {
+    header.kind == GroupKind::SyncMarker
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::committer::Committer;
 use super::shared::{Shared, WaitResult};
-use super::{MARK_AFTER, Worker};
+use super::{SYNC_MARKER_DELAY, Worker};
 use crate::StoreError;
 
 pub(super) fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result<Worker, StoreError> {
@@ -22,9 +22,9 @@ pub(super) fn start_thread(shared: &Arc<Shared>, committer: Committer) -> Result
 fn run_committer(shared: &Shared, mut committer: Committer) {
     let _guard = PanicGuard(shared);
     loop {
-        let result = match shared.wait(committer.has_idle_work().then_some(MARK_AFTER)) {
-            WaitResult::Jobs(jobs) => committer.turn(jobs),
-            WaitResult::Idle => committer.idle(),
+        let result = match shared.wait(committer.has_idle_work().then_some(SYNC_MARKER_DELAY)) {
+            WaitResult::Jobs(jobs) => committer.process_jobs(jobs),
+            WaitResult::Idle => committer.run_idle_work(),
             WaitResult::Stop => return,
         };
         if let Err(error) = result {

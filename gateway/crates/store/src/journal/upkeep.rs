@@ -11,7 +11,7 @@ use crate::batch::{Batch, MovedKind, MovedRecord};
 use crate::format::record::{self, ParsedRecord};
 use crate::index::Index;
 use crate::ledger::Segment;
-use crate::{DiskSpace, Moved, Op, StoreError, UnitId};
+use crate::{DiskSpace, MovedMessage, Op, StoreError, UnitId};
 
 /// A checkpoint is due after this many bytes, or `CHECKPOINT_AFTER_MS` after the first record since the last
 /// checkpoint (store.md#checkpoints-and-compaction).
@@ -51,7 +51,7 @@ const MOVE_BUDGET_MAX: u64 = 32 << 20;
 
 /// The state of compaction and idle-time maintenance.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
+pub(crate) struct MaintenanceState {
     compactor: Compactor,
     /// The segment that the compactor is reading.
     compacting: Option<u32>,
@@ -64,12 +64,12 @@ pub(crate) struct Upkeep {
     uncompactable: BTreeSet<u32>,
     /// The number of bytes that compaction may currently write.
     budget: u64,
-    budget_at_ms: u64,
-    written_before: u64,
+    budget_refilled_ms: u64,
+    last_written_bytes: u64,
     /// The number of segments that compaction has read completely.
     pub(super) compacted: u64,
     pub(super) damaged: Vec<String>,
-    /// Whether a batch was submitted since the last call to [`Journal::run_upkeep`].
+    /// Whether a batch was submitted since the last call to [`Journal::run_maintenance`].
     batch_submitted: bool,
     idle_since_ms: Option<u64>,
     spares_dropped: bool,
@@ -81,7 +81,7 @@ pub(crate) struct Upkeep {
     now_ms: u64,
 }
 
-impl Upkeep {
+impl MaintenanceState {
     pub(super) fn new(compactor: Compactor) -> Self {
         Self {
             compactor,
@@ -90,8 +90,8 @@ impl Upkeep {
             needs_selection: false,
             uncompactable: BTreeSet::new(),
             budget: MOVE_BYTES_PER_SECOND,
-            budget_at_ms: 0,
-            written_before: 0,
+            budget_refilled_ms: 0,
+            last_written_bytes: 0,
             compacted: 0,
             damaged: Vec::new(),
             batch_submitted: true,
@@ -114,7 +114,7 @@ impl Upkeep {
 
 impl Journal {
     /// Runs the periodic maintenance, except for checkpoints.
-    pub(super) fn run_upkeep(&mut self, monotonic_ms: u64) {
+    pub(super) fn run_maintenance(&mut self, monotonic_ms: u64) {
         self.index.iter_mut().for_each(Index::release_buffers);
         self.refill_budget(monotonic_ms);
         self.update_live_counts(monotonic_ms);
@@ -125,16 +125,16 @@ impl Journal {
 
     pub(super) fn is_checkpoint_due(&mut self, monotonic_ms: u64) -> bool {
         let is_idle =
-            self.upkeep.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
+            self.maintenance.idle_since_ms.is_some_and(|since| monotonic_ms >= since + FLUSH_INDEX_AFTER_MS);
         let index = self.index.as_mut().filter(|_| self.shared.disk_space() == DiskSpace::Enough);
         if index.is_some_and(|index| index.needs_checkpoint(is_idle)) || !self.snapshots.is_empty() {
             return true;
         }
-        let bytes = self.uncovered_bytes();
+        let bytes = self.bytes_since_checkpoint();
         if bytes == 0 {
             return false;
         }
-        let since = *self.uncovered_since_ms.get_or_insert(monotonic_ms);
+        let since = *self.dirty_since_ms.get_or_insert(monotonic_ms);
         bytes >= CHECKPOINT_BYTES
             || monotonic_ms.saturating_sub(since) >= CHECKPOINT_AFTER_MS
             || self.is_early_checkpoint_due()
@@ -142,14 +142,14 @@ impl Journal {
 
     /// Returns whether an early checkpoint would free enough space, and the previous one is long enough ago.
     fn is_early_checkpoint_due(&mut self) -> bool {
-        let due = self.upkeep.checkpoint_at.elapsed() >= EARLY_CHECKPOINT_INTERVAL
+        let due = self.maintenance.checkpoint_at.elapsed() >= EARLY_CHECKPOINT_INTERVAL
             && match self.shared.disk_space() {
                 DiskSpace::Enough => self.dead_bytes() >= self.options.segment_bytes / 2,
                 // When space is low, any amount is worth a checkpoint.
                 DiskSpace::Short => self.dead_bytes() > 0 || self.ledger.has_dead_bodies(),
             };
         if due {
-            self.upkeep.checkpoint_at = Instant::now();
+            self.maintenance.checkpoint_at = Instant::now();
         }
         due
     }
@@ -167,7 +167,7 @@ impl Journal {
 
     /// Updates the live record count of each segment, to detect stable segments.
     fn update_live_counts(&mut self, monotonic_ms: u64) {
-        let live_counts = &mut self.upkeep.live_counts;
+        let live_counts = &mut self.maintenance.live_counts;
         live_counts.retain(|number, _| self.ledger.has_live_records(*number));
         for (number, segment) in self.ledger.segments() {
             let (live, since) = live_counts.entry(number).or_insert((segment.live(), monotonic_ms));
@@ -175,10 +175,10 @@ impl Journal {
                 (*live, *since) = (segment.live(), monotonic_ms);
             }
         }
-        self.upkeep.now_ms = monotonic_ms;
+        self.maintenance.now_ms = monotonic_ms;
     }
 
-    fn uncovered_bytes(&self) -> u64 {
+    fn bytes_since_checkpoint(&self) -> u64 {
         let JournalOffset { segment, offset } = self.shared.head.next_offset();
         let segments = u64::from(segment.saturating_sub(self.last_checkpoint.segment));
         (segments * self.options.segment_bytes + u64::from(offset))
@@ -197,25 +197,25 @@ impl Journal {
         let written = self.shared.stats().written;
         let moved = written.by_kind.last().copied().unwrap_or_default();
         let by_others = written.bytes.saturating_sub(moved);
-        let upkeep = &mut self.upkeep;
-        let elapsed_ms = monotonic_ms.saturating_sub(upkeep.budget_at_ms);
+        let upkeep = &mut self.maintenance;
+        let elapsed_ms = monotonic_ms.saturating_sub(upkeep.budget_refilled_ms);
         let refill = MOVE_BYTES_PER_SECOND.saturating_mul(elapsed_ms) / 1000
-            + by_others.saturating_sub(upkeep.written_before) / 2;
+            + by_others.saturating_sub(upkeep.last_written_bytes) / 2;
         upkeep.budget = upkeep.budget.saturating_add(refill).min(MOVE_BUDGET_MAX);
-        (upkeep.budget_at_ms, upkeep.written_before) = (monotonic_ms, by_others);
+        (upkeep.budget_refilled_ms, upkeep.last_written_bytes) = (monotonic_ms, by_others);
     }
 
     /// Releases resources while the store is idle: cached batches, spare segments, and a current segment with
     /// much dead data.
     fn release_if_idle(&mut self, monotonic_ms: u64) {
-        if std::mem::take(&mut self.upkeep.batch_submitted) {
-            self.upkeep.idle_since_ms = None;
-            self.upkeep.spares_dropped = false;
+        if std::mem::take(&mut self.maintenance.batch_submitted) {
+            self.maintenance.idle_since_ms = None;
+            self.maintenance.spares_dropped = false;
         }
-        let since = *self.upkeep.idle_since_ms.get_or_insert(monotonic_ms);
+        let since = *self.maintenance.idle_since_ms.get_or_insert(monotonic_ms);
         if monotonic_ms > since {
             // Cached batches keep deleted body files on disk, and the page cache has the same data.
-            self.trim_recent_to(0);
+            self.trim_batch_cache_to(0);
             self.ledger.release_recent_bodies();
         }
         if monotonic_ms.saturating_sub(since) < IDLE_AFTER_MS || self.shared.in_flight() > 0 {
@@ -239,14 +239,14 @@ impl Journal {
     }
 
     fn release_idle_space(&mut self) {
-        if !std::mem::replace(&mut self.upkeep.spares_dropped, true) {
+        if !std::mem::replace(&mut self.maintenance.spares_dropped, true) {
             self.shared.push(Job::DropSpares);
         }
         if self.current_dead_bytes() >= IDLE_DEAD_BYTES.min(self.options.segment_bytes / 4)
             && self.roll_segment()
         {
             // The sealed segment may become a spare, which must be removed too.
-            self.upkeep.spares_dropped = false;
+            self.maintenance.spares_dropped = false;
         }
     }
 
@@ -259,7 +259,7 @@ impl Journal {
 
     /// Starts compacting the next segment, if one qualifies.
     fn start_next_compaction(&mut self) {
-        let upkeep = &self.upkeep;
+        let upkeep = &self.maintenance;
         if upkeep.compacting.is_some()
             || upkeep.last_move_batch > self.batch
             || self.shared.failure().is_some()
@@ -269,8 +269,8 @@ impl Journal {
         let Some(number) = self.select_segment() else { return };
         let Some(segment) = self.segments.get(number) else { return };
         if let Some(entry) = self.ledger.entry(number) {
-            self.upkeep.compacting = Some(number);
-            self.upkeep.compactor.begin(segment, entry);
+            self.maintenance.compacting = Some(number);
+            self.maintenance.compactor.begin(segment, entry);
         }
     }
 
@@ -279,8 +279,9 @@ impl Journal {
         let synced = self.shared.synced()?.segment;
         let sealed = || {
             let before = self.ledger.segments().take_while(|(number, _)| *number < synced);
-            before
-                .filter(|(number, segment)| segment.live() > 0 && !self.upkeep.uncompactable.contains(number))
+            before.filter(|(number, segment)| {
+                segment.live() > 0 && !self.maintenance.uncompactable.contains(number)
+            })
         };
         let (bytes, live) = sealed().fold((0, 0), |(bytes, live), (_, segment)| {
             (bytes + u64::from(segment.end), live + segment.live_bytes())
@@ -290,8 +291,9 @@ impl Journal {
             let live_permille =
                 |segment: &Segment| segment.live_bytes() * 1000 / u64::from(segment.end).max(1);
             let stable = |number: u32, segment: &Segment| {
-                self.upkeep.live_counts.get(&number).is_some_and(|(live, since)| {
-                    *live == segment.live() && self.upkeep.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
+                self.maintenance.live_counts.get(&number).is_some_and(|(live, since)| {
+                    *live == segment.live()
+                        && self.maintenance.now_ms.saturating_sub(*since) >= STABLE_AFTER_MS
                 })
             };
             // Compaction frees nothing until the whole segment is moved and a checkpoint is durable. When
@@ -323,43 +325,43 @@ impl Journal {
     }
 
     /// Takes the next chunk that compaction has read, and adds copies of its live records to the batch.
-    pub(super) fn compact_chunk(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&Moved) -> bool) {
+    pub(super) fn compact_chunk(&mut self, batch: &mut Batch, moved: &mut dyn FnMut(&MovedMessage) -> bool) {
         // Ignore the budget when space is low, because freeing space has priority.
-        if self.upkeep.budget == 0 && self.shared.disk_space() == DiskSpace::Enough {
+        if self.maintenance.budget == 0 && self.shared.disk_space() == DiskSpace::Enough {
             return;
         }
         let segment = self.shared.synced().map_or(0, |synced| synced.segment);
-        let is_new = std::mem::replace(&mut self.upkeep.segment, segment) != segment;
-        if is_new || (self.upkeep.needs_selection && self.upkeep.last_move_batch <= self.batch) {
-            self.upkeep.needs_selection = false;
+        let is_new = std::mem::replace(&mut self.maintenance.segment, segment) != segment;
+        if is_new || (self.maintenance.needs_selection && self.maintenance.last_move_batch <= self.batch) {
+            self.maintenance.needs_selection = false;
             self.on_segments_changed();
         }
-        match self.upkeep.compactor.progress() {
+        match self.maintenance.compactor.progress() {
             None => {}
             Some(Progress::Records(records)) => {
                 let bytes: u64 = records.iter().map(|r| r.bytes.len() as u64).sum();
-                self.upkeep.budget = self.upkeep.budget.saturating_sub(bytes);
+                self.maintenance.budget = self.maintenance.budget.saturating_sub(bytes);
                 if let Err((number, error)) = self.move_records(records, batch, moved) {
                     self.mark_uncompactable(number, &error);
                 }
             }
             Some(Progress::Done) => {
-                self.upkeep.compacted += 1;
-                self.upkeep.compacting = None;
-                self.upkeep.needs_selection = true;
-                self.shared.request_turn();
+                self.maintenance.compacted += 1;
+                self.maintenance.compacting = None;
+                self.maintenance.needs_selection = true;
+                self.shared.wake_core();
             }
             Some(Progress::Failed(number, error)) => {
                 self.mark_uncompactable(number, &error);
-                self.upkeep.compacting = None;
+                self.maintenance.compacting = None;
             }
         }
     }
 
     fn mark_uncompactable(&mut self, number: u32, error: &StoreError) {
         tracing::error!(%error, "cannot move a live record, so its segment is kept; run `store check`");
-        self.upkeep.damaged.push(error.to_string());
-        self.upkeep.uncompactable.insert(number);
+        self.maintenance.damaged.push(error.to_string());
+        self.maintenance.uncompactable.insert(number);
     }
 
     /// Adds copies of the records that are still live to the batch. Some may have been deleted since they
@@ -368,7 +370,7 @@ impl Journal {
         &mut self,
         records: Vec<Candidate>,
         batch: &mut Batch,
-        moved: &mut dyn FnMut(&Moved) -> bool,
+        moved: &mut dyn FnMut(&MovedMessage) -> bool,
     ) -> Result<(), (u32, StoreError)> {
         let (mut copies, mut messages) = (Vec::new(), Vec::new());
         let mut units = BTreeSet::new();
@@ -376,11 +378,11 @@ impl Journal {
             if !self.ledger.is_live(from) {
                 continue;
             }
-            let mut undecided = false;
+            let mut is_unit_pending = false;
             let kind = match record::parse(&bytes, from) {
                 Some(ParsedRecord::Message(entry, unit, _)) => {
                     messages.push((copies.len(), entry));
-                    undecided = unit.is_some_and(|unit| self.ledger.is_undecided(unit));
+                    is_unit_pending = unit.is_some_and(|unit| self.ledger.is_undecided(unit));
                     MovedKind::Message { id: entry.id, unit, old_location_in_use: true }
                 }
                 Some(ParsedRecord::Keyed(Some(unit), _)) if self.ledger.is_undecided(unit) => {
@@ -393,17 +395,17 @@ impl Journal {
                 }
                 Some(ParsedRecord::Keyed(_, change)) => MovedKind::Keyed(change.key),
                 Some(ParsedRecord::Prepare { unit, .. }) => {
-                    undecided = true;
+                    is_unit_pending = true;
                     MovedKind::UnitRecord(unit)
                 }
                 _ => {
                     let kind = "a live record is of a kind that cannot be live".to_owned();
-                    let path = self.files.display_path(&super::reader::path_of(from.segment));
+                    let path = self.files.display_path(&super::reader::segment_path(from.segment));
                     let error = StoreError::Damaged { path, offset: u64::from(from.offset), what: kind };
                     return Err((from.segment, error));
                 }
             };
-            copies.push(MovedRecord { from, bytes, undecided, kind });
+            copies.push(MovedRecord { from, bytes, is_unit_pending, kind });
         }
         for unit in units {
             self.copy_changes(unit, &mut copies);
@@ -417,7 +419,7 @@ impl Journal {
         for (index, entry) in messages {
             let (Some(copy), Some(to)) = (copies.get_mut(index), locations.get(index)) else { continue };
             old_locations.insert(entry.id, copy.from);
-            let is_updated = moved(&Moved {
+            let is_updated = moved(&MovedMessage {
                 id: entry.id,
                 owner: entry.owner,
                 order: entry.order,
@@ -429,7 +431,7 @@ impl Journal {
                 *old_location_in_use = !is_updated;
             }
         }
-        self.upkeep.last_move_batch = batch.position.batch;
+        self.maintenance.last_move_batch = batch.position.batch;
         self.pending_moves.push_back((batch.position, old_locations));
         Ok(())
     }
@@ -441,7 +443,7 @@ impl Journal {
             let mut bytes = Vec::new();
             record::write_keyed(&mut bytes, Some(unit), change);
             let kind = MovedKind::UnitRecord(unit);
-            copies.push(MovedRecord { from: *from, bytes: bytes.into(), undecided: true, kind });
+            copies.push(MovedRecord { from: *from, bytes: bytes.into(), is_unit_pending: true, kind });
         }
     }
 }

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::reader::{DIRECTORY, SegmentFile, Segments, Slot, path_of};
-use super::space::{Space, Spare};
+use super::reader::{DIRECTORY, SegmentFile, Segments, Slot, segment_path};
+use super::space::{ReservedSpace, SpareSegment};
 use crate::Histogram;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::format::footer::Trailer;
 use crate::format::group::{self, GroupHeader, GroupKind};
 use crate::format::record;
 use crate::layout::{JournalOffset, align, required_segment_size};
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 use crate::{Location, StoreError};
 
 /// The maximum capacity that the write buffer keeps after a flush.
@@ -44,17 +44,17 @@ pub(crate) struct Writer {
     /// The offset up to which the journal is durable.
     pub(crate) synced: JournalOffset,
     /// The highest synced offset that a durable group header records.
-    claimed: JournalOffset,
+    recorded_synced_to: JournalOffset,
     /// The end of the last group that is not a sync marker.
     records_end: JournalOffset,
-    lines: Vec<u8>,
+    footer_entries: Vec<u8>,
     records: u32,
-    /// The encoded groups that are not written yet. They belong at the offset `buffer_at`.
+    /// The encoded groups that are not written yet. They belong at the offset `buffer_offset`.
     buffer: Vec<u8>,
-    buffer_at: u32,
-    group_at: usize,
+    buffer_offset: u32,
+    group_offset: usize,
     group_first_record: u32,
-    pub(crate) space: Space,
+    pub(crate) space: ReservedSpace,
     pub(crate) stats: WriteStats,
 }
 
@@ -93,7 +93,7 @@ impl Writer {
     /// (store.md#start-and-recovery).
     pub(crate) fn start(
         segments: Arc<Segments>,
-        mut space: Space,
+        mut space: ReservedSpace,
         segment_bytes: u64,
         StartIdentity { start, nonce }: StartIdentity,
         number: u32,
@@ -120,13 +120,13 @@ impl Writer {
             last_checksum: from.checksum,
             written: JournalOffset { segment: number, offset: 0 },
             synced: from.position,
-            claimed: from.position,
+            recorded_synced_to: from.position,
             records_end: from.position,
-            lines: Vec::new(),
+            footer_entries: Vec::new(),
             records: 0,
             buffer: Vec::new(),
-            buffer_at: 0,
-            group_at: 0,
+            buffer_offset: 0,
+            group_offset: 0,
             group_first_record: 0,
             space,
             stats: WriteStats::default(),
@@ -136,13 +136,13 @@ impl Writer {
             writer.append_record(writer.next_location(), |out| out.extend_from_slice(copy))?;
         }
         writer.end_group(GroupKind::Start { from: from.position })?;
-        if is_planted(Bug::StartNotDurable) {
+        if is_injected(Bug::StartNotDurable) {
             writer.flush_without_sync()?;
             return Ok(writer);
         }
         writer.flush()?;
         writer.sync_directory()?;
-        writer.append_mark(writer.written)?;
+        writer.append_sync_marker(writer.written)?;
         writer.flush()?;
         Ok(writer)
     }
@@ -151,14 +151,14 @@ impl Writer {
     pub(crate) fn next_location(&self) -> Location {
         Location {
             segment: self.written.segment,
-            offset: self.buffer_at + self.buffer.len() as u32,
+            offset: self.buffer_offset + self.buffer.len() as u32,
             record: self.records,
         }
     }
 
     /// Returns the length of the segment's footer entries so far, which the layout must account for.
-    pub(crate) fn lines_length(&self) -> u64 {
-        self.lines.len() as u64
+    pub(crate) fn footer_length(&self) -> u64 {
+        self.footer_entries.len() as u64
     }
 
     /// Returns the number of records in the segment so far.
@@ -173,16 +173,17 @@ impl Writer {
         first_record: u32,
     ) -> Result<(), StoreError> {
         if position != self.written || first_record != self.records {
-            return Err(self
-                .segment
-                .damaged(position.offset, "internal error: a group was laid out at the wrong offset"));
+            return Err(self.segment.corruption_error(
+                position.offset,
+                "internal error: a group was laid out at the wrong offset",
+            ));
         }
         if self.buffer.is_empty() {
-            self.buffer_at = position.offset;
+            self.buffer_offset = position.offset;
         }
-        self.group_at = self.buffer.len();
+        self.group_offset = self.buffer.len();
         self.group_first_record = first_record;
-        self.buffer.resize(self.group_at + group::HEADER as usize, 0);
+        self.buffer.resize(self.group_offset + group::HEADER as usize, 0);
         Ok(())
     }
 
@@ -193,14 +194,15 @@ impl Writer {
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), StoreError> {
         if location != self.next_location() {
-            return Err(self
-                .segment
-                .damaged(location.offset, "internal error: a record was laid out at the wrong offset"));
+            return Err(self.segment.corruption_error(
+                location.offset,
+                "internal error: a record was laid out at the wrong offset",
+            ));
         }
         let at = self.buffer.len();
         write(&mut self.buffer);
         let written = &self.buffer[at..];
-        let count = record::write_lines(&mut self.lines, location.offset, written);
+        let count = record::write_footer_entries(&mut self.footer_entries, location.offset, written);
         self.records += count;
         self.stats.records += u64::from(count);
         if let Some(bytes) = record::kind_index(written).and_then(|k| self.stats.by_kind.get_mut(k)) {
@@ -211,41 +213,41 @@ impl Writer {
 
     /// Closes the open group: fills in its header, and pads it to the next block boundary.
     pub(crate) fn end_group(&mut self, kind: GroupKind) -> Result<(), StoreError> {
-        let payload = &self.buffer[self.group_at + group::HEADER as usize..];
+        let payload = &self.buffer[self.group_offset + group::HEADER as usize..];
         let header = GroupHeader {
             kind,
             start: self.start,
             position: self.written,
             nonce: self.nonce,
-            previous: self.last_checksum,
+            previous_checksum: self.last_checksum,
             payload_checksum: crc32fast::hash(payload),
             payload_length: u32::try_from(payload.len())
                 .map_err(|_| StoreError::TooLarge { bytes: payload.len() as u64 })?,
             first_record: self.group_first_record,
             records: self.records - self.group_first_record,
-            claim: if is_planted(Bug::MarkBeforeSync) { self.written } else { self.synced },
+            synced_to: if is_injected(Bug::SyncMarkerBeforeSync) { self.written } else { self.synced },
         };
         let bytes = header.encode();
-        self.buffer[self.group_at..self.group_at + bytes.len()].copy_from_slice(&bytes);
+        self.buffer[self.group_offset..self.group_offset + bytes.len()].copy_from_slice(&bytes);
         self.last_checksum = GroupHeader::checksum(&bytes);
         self.written = header.end();
-        if kind != GroupKind::Mark {
+        if kind != GroupKind::SyncMarker {
             self.records_end = self.written;
         }
-        self.buffer.resize((self.written.offset - self.buffer_at) as usize, 0);
+        self.buffer.resize((self.written.offset - self.buffer_offset) as usize, 0);
         self.stats.groups += 1;
         Ok(())
     }
 
     /// Returns whether some durable records lie beyond the synced offset that the durable headers record.
-    pub(crate) fn has_unclaimed_records(&self) -> bool {
-        self.claimed < self.records_end && self.records_end <= self.synced
+    pub(crate) fn needs_sync_marker(&self) -> bool {
+        self.recorded_synced_to < self.records_end && self.records_end <= self.synced
     }
 
     /// Appends a sync marker, which is an empty group that only records the synced offset.
-    pub(crate) fn append_mark(&mut self, position: JournalOffset) -> Result<(), StoreError> {
+    pub(crate) fn append_sync_marker(&mut self, position: JournalOffset) -> Result<(), StoreError> {
         self.begin_group(position, self.records)?;
-        self.end_group(GroupKind::Mark)
+        self.end_group(GroupKind::SyncMarker)
     }
 
     /// Returns the number of buffered bytes.
@@ -261,14 +263,14 @@ impl Writer {
         self.reserve()?;
         // Without preallocation, the write itself can fail on a full disk. Retrying the same bytes at the
         // same offset is safe, because they have not been synced yet.
-        let (segment, buffer, at) = (&self.segment, &self.buffer, u64::from(self.buffer_at));
+        let (segment, buffer, at) = (&self.segment, &self.buffer, u64::from(self.buffer_offset));
         let written = self.space.retry_if_full(|_| segment.file.write_at(buffer, at));
-        written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
+        written.map_err(map_io_error(self.files.as_ref(), "write", &self.segment.path))?;
         let stats = &mut self.stats;
         stats.bytes += self.buffer.len() as u64;
         stats.group_bytes.add(self.buffer.len() as u64);
         self.sync()?;
-        self.claimed = self.synced;
+        self.recorded_synced_to = self.synced;
         self.synced = self.written;
         self.buffer.clear();
         if self.buffer.capacity() > BUFFER_KEEP_BYTES {
@@ -279,8 +281,8 @@ impl Writer {
 
     /// Like `flush`, without the sync. Used only for fault injection.
     fn flush_without_sync(&mut self) -> Result<(), StoreError> {
-        let written = self.segment.file.write_at(&self.buffer, u64::from(self.buffer_at));
-        written.map_err(failed(self.files.as_ref(), "write", &self.segment.path))?;
+        let written = self.segment.file.write_at(&self.buffer, u64::from(self.buffer_offset));
+        written.map_err(map_io_error(self.files.as_ref(), "write", &self.segment.path))?;
         self.synced = self.written;
         self.buffer.clear();
         Ok(())
@@ -301,28 +303,32 @@ impl Writer {
         self.sync_directory()?;
         self.written = JournalOffset { segment: number, offset: 0 };
         self.records = 0;
-        self.lines.clear();
+        self.footer_entries.clear();
         Ok(())
     }
 
     /// Seals the segment by appending a sync marker and the footer, and syncs it.
     pub(crate) fn seal(&mut self) -> Result<(), StoreError> {
         self.flush()?;
-        self.append_mark(self.written)?;
+        self.append_sync_marker(self.written)?;
         self.flush()?;
         let trailer = Trailer {
             segment: self.segment.number,
             start: self.start,
             end: self.written.offset,
             records: self.records,
-            lines_length: self.lines.len() as u32,
-            lines_checksum: crc32fast::hash(&self.lines),
+            lines_length: self.footer_entries.len() as u32,
+            lines_checksum: crc32fast::hash(&self.footer_entries),
         };
-        trailer.write(&mut self.lines);
+        trailer.write(&mut self.footer_entries);
         let end = u64::from(self.written.offset);
         let path = &self.segment.path;
-        self.segment.file.write_at(&self.lines, end).map_err(failed(self.files.as_ref(), "write", path))?;
-        self.segment.file.set_length(end + self.lines.len() as u64).map_err(failed(
+        self.segment.file.write_at(&self.footer_entries, end).map_err(map_io_error(
+            self.files.as_ref(),
+            "write",
+            path,
+        ))?;
+        self.segment.file.set_length(end + self.footer_entries.len() as u64).map_err(map_io_error(
             self.files.as_ref(),
             "shorten",
             path,
@@ -342,17 +348,17 @@ impl Writer {
     /// because the length is needed to read the data. A crash before then may leave any length between the
     /// old and the new, but loses no acknowledged data.
     fn reserve(&mut self) -> Result<(), StoreError> {
-        let end = u64::from(self.buffer_at) + self.buffer.len() as u64;
+        let end = u64::from(self.buffer_offset) + self.buffer.len() as u64;
         let required = match self.records_end {
             JournalOffset { segment, offset } if segment == self.written.segment => {
-                required_segment_size(u64::from(offset), self.lines_length()).max(end)
+                required_segment_size(u64::from(offset), self.footer_length()).max(end)
             }
             _ => end,
         };
         if required > self.reserved {
             let length = preallocation_length(required, self.segment_bytes, self.limit);
             let segment = &self.segment;
-            self.space.retry_if_full(|_| segment.file.reserve(length)).map_err(failed(
+            self.space.retry_if_full(|_| segment.file.reserve(length)).map_err(map_io_error(
                 self.files.as_ref(),
                 "reserve space in",
                 &segment.path,
@@ -365,12 +371,12 @@ impl Writer {
     fn sync(&mut self) -> Result<(), StoreError> {
         let begin = Instant::now();
         let mut synced = self.segment.file.sync();
-        if is_planted(Bug::IgnoredSyncError) {
+        if is_injected(Bug::IgnoredSyncError) {
             synced = Ok(());
-        } else if is_planted(Bug::RetriedSync) && synced.is_err() {
+        } else if is_injected(Bug::RetriedSync) && synced.is_err() {
             synced = self.segment.file.sync();
         }
-        synced.map_err(failed(self.files.as_ref(), "sync", &self.segment.path))?;
+        synced.map_err(map_io_error(self.files.as_ref(), "sync", &self.segment.path))?;
         self.stats.syncs += 1;
         self.stats.sync_us.add(u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX));
         Ok(())
@@ -378,10 +384,10 @@ impl Writer {
 
     fn sync_directory(&mut self) -> Result<(), StoreError> {
         self.stats.syncs += 1;
-        if is_planted(Bug::NoDirSync) {
+        if is_injected(Bug::NoDirSync) {
             return Ok(());
         }
-        self.files.sync_directory(DIRECTORY).map_err(failed(self.files.as_ref(), "sync", DIRECTORY))
+        self.files.sync_directory(DIRECTORY).map_err(map_io_error(self.files.as_ref(), "sync", DIRECTORY))
     }
 }
 
@@ -395,15 +401,15 @@ fn preallocation_length(required: u64, segment_bytes: u64, limit: u64) -> u64 {
 fn create_segment(
     files: &dyn Files,
     segments: &Segments,
-    space: &mut Space,
+    space: &mut ReservedSpace,
     number: u32,
     reserve: u64,
 ) -> Result<(Arc<SegmentFile>, u64), StoreError> {
-    let path = path_of(number);
+    let path = segment_path(number);
     let (file, bytes) = match space.take_spare(number)? {
-        Some(Spare { file, bytes }) if bytes >= reserve => (file, bytes),
-        Some(Spare { file, .. }) => {
-            space.retry_if_full(|_| file.reserve(reserve)).map_err(failed(
+        Some(SpareSegment { file, bytes }) if bytes >= reserve => (file, bytes),
+        Some(SpareSegment { file, .. }) => {
+            space.retry_if_full(|_| file.reserve(reserve)).map_err(map_io_error(
                 files,
                 "reserve space in",
                 &path,
@@ -412,7 +418,7 @@ fn create_segment(
         }
         None => {
             let create = |files: &dyn Files| files.create(&path, reserve);
-            (space.retry_if_full(create).map_err(failed(files, "create", &path))?, reserve)
+            (space.retry_if_full(create).map_err(map_io_error(files, "create", &path))?, reserve)
         }
     };
     let segment = Arc::new(SegmentFile::new(files, number, file));

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use crate::Location;
 use crate::bodies::BodyFile;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     /// The files by number, each with the count of live records that refer to it.
-    uses: HashMap<u64, (BodyFile, u32)>,
-    at: HashMap<(u32, u32), u64>,
+    ref_counts: HashMap<u64, (BodyFile, u32)>,
+    by_location: HashMap<(u32, u32), u64>,
     dead: Vec<BodyFile>,
     /// The files of the messages that the latest batch deleted or moved, by old location. A caller that
     /// retrieved such a message reads its body after the batch is submitted.
@@ -25,22 +25,22 @@ impl Bodies {
     /// Records that the message at `location` refers to `file`.
     pub(super) fn add_reference(&mut self, location: Location, file: &BodyFile) {
         file.guard.mark_referenced();
-        self.uses.entry(file.reference.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
-        self.at.insert(key(location), file.reference.number);
+        self.ref_counts.entry(file.reference.number).or_insert_with(|| (file.clone(), 0)).1 += 1;
+        self.by_location.insert(key(location), file.reference.number);
     }
 
     /// Records that the message at `location` was deleted.
     pub(super) fn remove_reference(&mut self, location: Location) {
-        let Some(number) = self.at.remove(&key(location)) else { return };
-        if let Some((file, _)) = self.uses.get(&number) {
+        let Some(number) = self.by_location.remove(&key(location)) else { return };
+        if let Some((file, _)) = self.ref_counts.get(&number) {
             self.recently_released.insert(key(location), file.clone());
         }
-        if let Some((_, uses)) = self.uses.get_mut(&number) {
+        if let Some((_, uses)) = self.ref_counts.get_mut(&number) {
             *uses -= 1;
             if *uses == 0
-                && let Some((file, _)) = self.uses.remove(&number)
+                && let Some((file, _)) = self.ref_counts.remove(&number)
             {
-                if is_planted(Bug::BodyUnlinkedEarly) {
+                if is_injected(Bug::BodyUnlinkedEarly) {
                     file.remove();
                 }
                 self.dead.push(file);
@@ -49,17 +49,20 @@ impl Bodies {
     }
 
     pub(super) fn move_reference(&mut self, from: Location, to: Location) {
-        if let Some(number) = self.at.remove(&key(from)) {
-            if let Some((file, _)) = self.uses.get(&number) {
+        if let Some(number) = self.by_location.remove(&key(from)) {
+            if let Some((file, _)) = self.ref_counts.get(&number) {
                 self.recently_released.insert(key(from), file.clone());
             }
-            self.at.insert(key(to), number);
+            self.by_location.insert(key(to), number);
         }
     }
 
-    pub(super) fn at(&self, location: Location) -> Option<BodyFile> {
-        let current =
-            self.at.get(&key(location)).and_then(|number| self.uses.get(number)).map(|(file, _)| file);
+    pub(super) fn by_location(&self, location: Location) -> Option<BodyFile> {
+        let current = self
+            .by_location
+            .get(&key(location))
+            .and_then(|number| self.ref_counts.get(number))
+            .map(|(file, _)| file);
         current.or_else(|| self.recently_released.get(&key(location))).cloned()
     }
 
@@ -69,7 +72,7 @@ impl Bodies {
     }
 
     pub(super) fn get(&self, number: u64) -> Option<BodyFile> {
-        self.uses.get(&number).map(|(file, _)| file.clone())
+        self.ref_counts.get(&number).map(|(file, _)| file.clone())
     }
 
     pub(super) fn has_dead(&self) -> bool {
@@ -79,14 +82,14 @@ impl Bodies {
     /// Takes the list of files that became unused, omitting those that a newer message has reused.
     pub(super) fn take_dead(&mut self) -> Vec<BodyFile> {
         let dead = std::mem::take(&mut self.dead);
-        dead.into_iter().filter(|file| !self.uses.contains_key(&file.reference.number)).collect()
+        dead.into_iter().filter(|file| !self.ref_counts.contains_key(&file.reference.number)).collect()
     }
 
     pub(super) fn stats(&self) -> (u64, u64) {
-        (self.uses.len() as u64, self.uses.values().map(|(file, _)| file.reference.length).sum())
+        (self.ref_counts.len() as u64, self.ref_counts.values().map(|(file, _)| file.reference.length).sum())
     }
 
     pub(super) fn all(&self) -> Vec<BodyFile> {
-        self.uses.values().map(|(file, _)| file.clone()).collect()
+        self.ref_counts.values().map(|(file, _)| file.clone()).collect()
     }
 }

@@ -83,7 +83,7 @@ impl Segment {
         (records & !7..records)
             .filter(|record| !entry.is_dead(*record))
             .for_each(|record| self.clear_dead_bit(record));
-        self.live = entry.live_before(records);
+        self.live = entry.count_live_before(records);
         (self.live_messages, self.messages, self.message_bytes) =
             (self.live, indexed.messages, indexed.message_bytes);
         self.live

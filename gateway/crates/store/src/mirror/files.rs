@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::pending::not_an_append;
-use super::{FileEntry, Lease, LeaseEnd, is_mirrored};
+use super::pending::append_only_error;
+use super::{FileEntry, Lease, LeaseEndReason, is_mirrored};
 use crate::files::{File, Files, Lock};
 
 #[derive(Debug)]
@@ -25,19 +25,19 @@ impl MirroredFiles {
         lease: Arc<Lease>,
         entries: Vec<FileEntry>,
     ) -> Self {
-        lease.with_pending(|pending| pending.adopt(entries));
+        lease.with_pending(|pending| pending.register_existing(entries));
         Self { local, lock, lease }
     }
 
     fn wrap(&self, path: &str, local: Arc<dyn File>) -> Arc<dyn File> {
-        let Some(id) = self.lease.with_pending(|pending| pending.id_of(path)) else { return local };
+        let Some(id) = self.lease.with_pending(|pending| pending.file_id(path)) else { return local };
         let is_segment = path.ends_with(".seg");
         Arc::new(MirroredFile { local, id, is_segment, lease: Arc::clone(&self.lease) })
     }
 }
 
-impl From<LeaseEnd> for io::Error {
-    fn from(end: LeaseEnd) -> Self {
+impl From<LeaseEndReason> for io::Error {
+    fn from(end: LeaseEndReason) -> Self {
         Self::other(end)
     }
 }
@@ -160,8 +160,8 @@ impl File for MirroredFile {
 
     /// Truncates the file. Only preallocated space can be removed, because mirrored files are append-only.
     fn set_length(&self, length: u64) -> io::Result<()> {
-        if self.lease.with_pending(|pending| pending.length_of(self.id)) != Some(length) {
-            return Err(not_an_append());
+        if self.lease.with_pending(|pending| pending.file_length(self.id)) != Some(length) {
+            return Err(append_only_error());
         }
         self.lease.run_disk_operation(|| self.local.set_length(length))?
     }

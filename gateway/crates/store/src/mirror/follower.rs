@@ -10,8 +10,8 @@ use std::time::SystemTime;
 use twox_hash::XxHash64;
 
 use super::{FileEntry, Mirror, MirrorError, ReplicaError, is_mirrored};
-use crate::files::{File, Files, failed};
-use crate::planted::{Bug, is_planted};
+use crate::files::{File, Files, map_io_error};
+use crate::planted::{Bug, is_injected};
 use crate::{StoreError, bodies};
 
 /// The number of bytes fetched or hashed at a time.
@@ -44,7 +44,7 @@ struct VerifiedPrefix {
 
 /// The outcome of a pass.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum PassOutcome {
+pub(crate) enum SyncOutcome {
     /// The directory matches the mirror's file list.
     Complete,
     /// This file was removed from the mirror during the pass.
@@ -59,9 +59,9 @@ impl Follower {
 
     /// Runs a complete pass. The file list cannot change meanwhile, because the caller holds the lease.
     pub(crate) fn catch_up(&mut self, mirror: &dyn Mirror, list: &[FileEntry]) -> Result<(), ReplicaError> {
-        match self.pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
-            PassOutcome::Missing(path) => Err(ReplicaError::Damaged { path }),
-            PassOutcome::Complete | PassOutcome::Stopped => Ok(()),
+        match self.run_sync_pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
+            SyncOutcome::Missing(path) => Err(ReplicaError::Damaged { path }),
+            SyncOutcome::Complete | SyncOutcome::Stopped => Ok(()),
         }
     }
 
@@ -70,23 +70,23 @@ impl Follower {
     /// The checkpoint is replaced only after all files that it needs are fetched, and files are removed only
     /// after that. The directory therefore remains a valid store, which an operator can import if the
     /// database is lost.
-    pub(super) fn pass(
+    pub(super) fn run_sync_pass(
         &mut self,
         mirror: &dyn Mirror,
         list: &[FileEntry],
         observer: Observer<'_>,
-    ) -> Result<PassOutcome, ReplicaError> {
+    ) -> Result<SyncOutcome, ReplicaError> {
         if let Some(FileEntry { path, .. }) = list.iter().find(|entry| !is_mirrored(&entry.path)) {
             let problem = format!("the database holds the file {path:?}, which this version does not know");
             return Err(MirrorError::Unusable(problem).into());
         }
         let files = Arc::clone(&self.files);
         for directory in DIRECTORIES {
-            files.make_directory(directory).map_err(failed(files.as_ref(), "create", directory))?;
+            files.make_directory(directory).map_err(map_io_error(files.as_ref(), "create", directory))?;
         }
         let mut outdated = Vec::new();
         for entry in list {
-            if is_planted(Bug::LocalFilesTrusted) && matches!(files.open(&entry.path), Ok(Some(_))) {
+            if is_injected(Bug::LocalFilesTrusted) && matches!(files.open(&entry.path), Ok(Some(_))) {
                 continue;
             }
             if self.verified_length(entry)? != Some(entry.length) {
@@ -113,30 +113,31 @@ impl Follower {
         }
         for entry in &nested {
             match self.update(mirror, entry, &mut advance)? {
-                PassOutcome::Complete => {}
-                PassOutcome::Missing(path) => missing = Some(path),
-                PassOutcome::Stopped => return Ok(PassOutcome::Stopped),
+                SyncOutcome::Complete => {}
+                SyncOutcome::Missing(path) => missing = Some(path),
+                SyncOutcome::Stopped => return Ok(SyncOutcome::Stopped),
             }
         }
         if let Some(path) = missing {
-            return Ok(PassOutcome::Missing(path));
+            return Ok(SyncOutcome::Missing(path));
         }
         if !replacements.is_empty() {
             self.sync_directories()?;
             for (entry, content) in replacements {
-                self.replace(entry, &content).map_err(failed(files.as_ref(), "write", &entry.path))?;
+                self.replace(entry, &content).map_err(map_io_error(files.as_ref(), "write", &entry.path))?;
             }
             self.sync_directories()?;
         }
         self.remove_unlisted(list)?;
-        Ok(PassOutcome::Complete)
+        Ok(SyncOutcome::Complete)
     }
 
     /// Returns the length of a file's verified prefix. Forgets the prefix if the file was modified externally
     /// or replaced in the mirror.
     fn verified_length(&mut self, entry: &FileEntry) -> Result<Option<u64>, StoreError> {
         let Some(prefix) = self.verified.get(&entry.path) else { return Ok(None) };
-        let file = self.files.open(&entry.path).map_err(failed(self.files.as_ref(), "open", &entry.path))?;
+        let file =
+            self.files.open(&entry.path).map_err(map_io_error(self.files.as_ref(), "open", &entry.path))?;
         let is_untouched = file.is_some_and(|file| {
             file.length().is_ok_and(|length| length == prefix.length) && file.modified() == prefix.modified
         });
@@ -154,9 +155,9 @@ impl Follower {
         mirror: &dyn Mirror,
         entry: &FileEntry,
         advance: Observer<'_>,
-    ) -> Result<PassOutcome, ReplicaError> {
+    ) -> Result<SyncOutcome, ReplicaError> {
         let (files, path) = (Arc::clone(&self.files), entry.path.as_str());
-        let failure = |action| failed(files.as_ref(), action, path);
+        let failure = |action| map_io_error(files.as_ref(), action, path);
         let file = match files.open(path).map_err(failure("open"))? {
             Some(file) => file,
             None => files.create(path, 0).map_err(failure("create"))?,
@@ -177,12 +178,12 @@ impl Follower {
                     chunk
                 };
                 if chunk.is_empty() {
-                    return Ok(PassOutcome::Missing(entry.path.clone()));
+                    return Ok(SyncOutcome::Missing(entry.path.clone()));
                 }
                 prefix.hasher.write(&chunk);
                 prefix.length += chunk.len() as u64;
                 if advance(chunk.len() as u64).is_break() {
-                    return Ok(PassOutcome::Stopped);
+                    return Ok(SyncOutcome::Stopped);
                 }
             }
             if prefix.hasher.finish() == entry.checksum {
@@ -205,7 +206,7 @@ impl Follower {
         file.sync().map_err(failure("sync"))?;
         let prefix = VerifiedPrefix { checksum: entry.checksum, modified: file.modified(), ..prefix };
         self.verified.insert(entry.path.clone(), prefix);
-        Ok(PassOutcome::Complete)
+        Ok(SyncOutcome::Complete)
     }
 
     fn replace(&mut self, entry: &FileEntry, content: &[u8]) -> io::Result<()> {
@@ -228,7 +229,7 @@ impl Follower {
         self.verified.retain(|path, _| listed.contains(path.as_str()));
         for path in mirrored_paths(self.files.as_ref())?.iter().filter(|path| !listed.contains(path.as_str()))
         {
-            self.files.remove(path).map_err(failed(self.files.as_ref(), "remove", path))?;
+            self.files.remove(path).map_err(map_io_error(self.files.as_ref(), "remove", path))?;
         }
         Ok(())
     }
@@ -237,7 +238,7 @@ impl Follower {
         let files = self.files.as_ref();
         DIRECTORIES
             .iter()
-            .try_for_each(|path| files.sync_directory(path).map_err(failed(files, "sync", path)))
+            .try_for_each(|path| files.sync_directory(path).map_err(map_io_error(files, "sync", path)))
     }
 }
 
@@ -245,7 +246,7 @@ impl Follower {
 pub(super) fn mirrored_paths(files: &dyn Files) -> Result<Vec<String>, StoreError> {
     let mut paths = Vec::new();
     for directory in DIRECTORIES {
-        let names = files.list(directory).map_err(failed(files, "list", directory))?;
+        let names = files.list(directory).map_err(map_io_error(files, "list", directory))?;
         paths.extend(
             names.iter().map(|name| format!("{directory}/{name}").trim_start_matches('/').to_owned()),
         );

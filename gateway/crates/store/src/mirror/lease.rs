@@ -9,7 +9,7 @@ use super::marker::Marker;
 use super::pending::PendingChanges;
 use super::{Head, Mirror, MirrorError, Receipt, Step};
 use crate::StoreError;
-use crate::planted::{Bug, is_planted};
+use crate::planted::{Bug, is_injected};
 
 /// The delay before a failed step is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 50 });
@@ -35,7 +35,7 @@ impl LeaseOptions {
 /// The reason why a lease has ended.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
-pub enum LeaseEnd {
+pub enum LeaseEndReason {
     /// The database refused a step.
     #[error("the database has refused a write, because this node no longer holds the lease")]
     Fenced,
@@ -73,7 +73,7 @@ struct LeaseState {
     /// The error for which the current step is being retried.
     error: Option<MirrorError>,
     handover_requested: bool,
-    end: Option<LeaseEnd>,
+    end: Option<LeaseEndReason>,
     /// The start times of the local disk operations in progress, oldest first.
     disk_operations: BTreeMap<u64, Instant>,
 }
@@ -143,27 +143,27 @@ impl Lease {
     }
 
     /// Returns the reason if the lease has ended. An ended lease never becomes valid again.
-    pub fn end(&self) -> Option<LeaseEnd> {
+    pub fn end(&self) -> Option<LeaseEndReason> {
         self.check(&mut self.lock()).err()
     }
 
     /// Blocks until a step that began after this call is durable, which proves that the lease was still held.
-    pub fn confirm(&self) -> Result<(), LeaseEnd> {
+    pub fn confirm(&self) -> Result<(), LeaseEndReason> {
         self.send(self.lock(), None, &mut || {})
     }
 
     /// Ends the lease, and releases it in the database so that another node need not wait. This blocks.
     pub fn release(&self) -> Result<(), MirrorError> {
-        self.finish(LeaseEnd::Released);
+        self.finish(LeaseEndReason::Released);
         self.mirror.release(self.holder)
     }
 
     /// Ends the lease because the store has failed, unless it has ended already.
     pub fn abandon(&self, failure: &StoreError) {
-        self.finish(LeaseEnd::LocalDisk(failure.to_string()));
+        self.finish(LeaseEndReason::LocalDisk(failure.to_string()));
     }
 
-    fn finish(&self, end: LeaseEnd) {
+    fn finish(&self, end: LeaseEndReason) {
         self.lock().end.get_or_insert(end);
         self.step_finished.notify_all();
     }
@@ -174,7 +174,7 @@ impl Lease {
     }
 
     /// Runs an operation on the local disk. If it hangs, the lease ends so that a healthy node can take over.
-    pub(super) fn run_disk_operation<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEnd> {
+    pub(super) fn run_disk_operation<T>(&self, operation: impl FnOnce() -> T) -> Result<T, LeaseEndReason> {
         let number = {
             let mut state = self.lock();
             self.check(&mut state)?;
@@ -188,10 +188,16 @@ impl Lease {
     }
 
     /// Blocks until the mirror has all creations, renames and removals, and the content of `file`.
-    pub(super) fn flush(&self, file: Option<u64>, while_in_flight: &mut dyn FnMut()) -> Result<(), LeaseEnd> {
+    pub(super) fn flush(
+        &self,
+        file: Option<u64>,
+        while_in_flight: &mut dyn FnMut(),
+    ) -> Result<(), LeaseEndReason> {
         let mut state = self.lock();
-        file.into_iter().for_each(|file| state.pending.make_due(file));
-        if state.is_sending || state.pending.has_changes() || file.is_some_and(|id| state.pending.is_due(id))
+        file.into_iter().for_each(|file| state.pending.request_sync(file));
+        if state.is_sending
+            || state.pending.has_changes()
+            || file.is_some_and(|id| state.pending.is_sync_pending(id))
         {
             return self.send(state, file, while_in_flight);
         }
@@ -205,11 +211,11 @@ impl Lease {
         mut state: MutexGuard<'a, LeaseState>,
         file: Option<u64>,
         while_in_flight: &mut dyn FnMut(),
-    ) -> Result<(), LeaseEnd> {
+    ) -> Result<(), LeaseEndReason> {
         let needed = state.seq + 1 + u64::from(state.is_sending);
         loop {
             self.check(&mut state)?;
-            if state.seq >= needed && !file.is_some_and(|id| state.pending.is_due(id)) {
+            if state.seq >= needed && !file.is_some_and(|id| state.pending.is_sync_pending(id)) {
                 return Ok(());
             }
             if state.is_sending {
@@ -242,15 +248,20 @@ impl Lease {
     }
 
     /// Retries a step until its outcome is known or the lease ends. Returns whether a handover is requested.
-    fn send_with_retries(&self, step: &Step, while_in_flight: &mut dyn FnMut()) -> Result<bool, LeaseEnd> {
+    fn send_with_retries(
+        &self,
+        step: &Step,
+        while_in_flight: &mut dyn FnMut(),
+    ) -> Result<bool, LeaseEndReason> {
         loop {
             let error = match self.mirror.append(step, while_in_flight) {
                 Ok(Receipt::Applied { hand_over: handover_requested }) => return Ok(handover_requested),
-                Ok(Receipt::Fenced) => return Err(LeaseEnd::Fenced),
-                Err(MirrorError::Unconfirmed(_)) if is_planted(Bug::WarningIgnored) => return Ok(false),
+                Ok(Receipt::Fenced) => return Err(LeaseEndReason::Fenced),
+                Err(MirrorError::Unconfirmed(_)) if is_injected(Bug::WarningIgnored) => return Ok(false),
                 Err(error) => error,
             };
-            if is_planted(Bug::SettledByReading) && self.mirror.head().is_ok_and(|head| head.seq == step.seq)
+            if is_injected(Bug::OutcomeResolvedByRead)
+                && self.mirror.head().is_ok_and(|head| head.seq == step.seq)
             {
                 return Ok(false);
             }
@@ -265,18 +276,19 @@ impl Lease {
         }
     }
 
-    fn check(&self, state: &mut LeaseState) -> Result<(), LeaseEnd> {
+    fn check(&self, state: &mut LeaseState) -> Result<(), LeaseEndReason> {
         if state.end.is_none() {
             let limit = self.options.time / 2;
             // The sender syncs its file during a step, so a hanging disk also looks like a slow database.
             let oldest = state.disk_operations.first_key_value().map(|(_, since)| since.elapsed());
             if oldest.is_some_and(|waited| waited > self.options.time) {
-                state.end =
-                    Some(LeaseEnd::LocalDisk("a write has taken longer than the lease time".to_owned()));
+                state.end = Some(LeaseEndReason::LocalDisk(
+                    "a write has taken longer than the lease time".to_owned(),
+                ));
             } else if state.succeeded_at.elapsed() > limit {
                 let default_cause = "the database or the local disk is slow, or this process was suspended";
                 let cause = state.error.as_ref().map_or(default_cause.to_owned(), ToString::to_string);
-                state.end = Some(LeaseEnd::Expired(cause));
+                state.end = Some(LeaseEndReason::Expired(cause));
             }
         }
         state.end.clone().map_or(Ok(()), Err)

@@ -48,13 +48,13 @@ impl MarkerState {
         let path = directory.join(NAME);
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            bytes => bytes.map_err(failed("read", &path))?,
+            bytes => bytes.map_err(map_io_error("read", &path))?,
         };
         let text = String::from_utf8_lossy(&bytes);
         let numbers: Result<Vec<u64>, _> = text.split_whitespace().map(str::parse).collect();
         let Ok(&[seq, store, restored_at, epoch, holder]) = numbers.as_deref() else {
             let error = "it is damaged; remove the directory, and it is fetched from the database again";
-            return Err(failed("read", &path)(io::Error::other(error)));
+            return Err(map_io_error("read", &path)(io::Error::other(error)));
         };
         Ok(Some(Self { seq, store, restored_at, epoch, holder }))
     }
@@ -73,7 +73,7 @@ impl MarkerState {
             File::open(directory)?.sync_all()?;
             Ok(Marker(file))
         };
-        write().map_err(failed("write", &path))
+        write().map_err(map_io_error("write", &path))
     }
 }
 
@@ -91,10 +91,15 @@ impl Marker {
 
 pub(super) fn remove(directory: &Path) -> Result<(), StoreError> {
     let path = directory.join(NAME);
-    fs::remove_file(&path).and_then(|()| File::open(directory)?.sync_all()).map_err(failed("remove", &path))
+    fs::remove_file(&path)
+        .and_then(|()| File::open(directory)?.sync_all())
+        .map_err(map_io_error("remove", &path))
 }
 
-pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError + use<> {
+pub(super) fn map_io_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> StoreError + use<> {
     let path = path.display().to_string();
     move |error| StoreError::Io { action, path, error: error.to_string() }
 }

@@ -19,7 +19,7 @@ struct Servers {
     random: Random,
     has_faults: bool,
     /// The number of calls left before the database becomes unreachable.
-    calls_left: Option<u32>,
+    remaining_calls: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,7 @@ impl MemMirror {
         let primary =
             Database { head: Head { store: seed, state, ..Head::default() }, ..Database::default() };
         let (replica, random) = (primary.clone(), Random::new(seed));
-        Self(Mutex::new(Servers { primary, replica, random, has_faults: false, calls_left: None }))
+        Self(Mutex::new(Servers { primary, replica, random, has_faults: false, remaining_calls: None }))
     }
 
     /// Makes some writes end with an unknown outcome.
@@ -44,7 +44,7 @@ impl MemMirror {
     /// Makes the database unreachable after this many calls. The last call is applied, but its response is
     /// lost.
     pub(crate) fn set_call_limit(&self, calls: Option<u32>) {
-        self.lock().calls_left = calls;
+        self.lock().remaining_calls = calls;
     }
 
     /// Promotes the replica, which loses the commits that were never replicated.
@@ -68,12 +68,12 @@ impl MemMirror {
 
     fn query<T>(&self, query: impl FnOnce(&mut Servers) -> Result<T, MirrorError>) -> Result<T, MirrorError> {
         let servers = &mut *self.lock();
-        if servers.calls_left == Some(0) {
+        if servers.remaining_calls == Some(0) {
             return Err(MirrorError::Unusable("the call limit was reached".to_owned()));
         }
-        servers.calls_left = servers.calls_left.map(|calls| calls - 1);
+        servers.remaining_calls = servers.remaining_calls.map(|calls| calls - 1);
         let result = query(servers);
-        if servers.calls_left == Some(0) { Err(connection_lost()) } else { result }
+        if servers.remaining_calls == Some(0) { Err(connection_lost()) } else { result }
     }
 
     fn write<T>(&self, write: impl FnOnce(&mut Database) -> T) -> Result<T, MirrorError> {

@@ -9,7 +9,7 @@ use super::follower::{self, Follower};
 use super::marker::{self, MarkerState};
 use super::{FileEntry, Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::{StoreError, journal};
 
 /// The lease time for an import. No standby waits for it, so it can be long enough to outlast a database
@@ -19,7 +19,7 @@ const IMPORT_LEASE: Duration = Duration::from_secs(120);
 /// The summary of an import or export.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Copied {
+pub struct CopySummary {
     /// The number of files.
     pub files: usize,
     /// The total length of the files in bytes.
@@ -38,7 +38,7 @@ pub fn import(
     directory: &Path,
     mirror: Arc<dyn Mirror>,
     before_live: &mut dyn FnMut() -> Result<(), ReplicaError>,
-) -> Result<Option<Copied>, ReplicaError> {
+) -> Result<Option<CopySummary>, ReplicaError> {
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
     let (marker_state, seen) = (MarkerState::read(directory)?, mirror.head()?);
@@ -51,10 +51,11 @@ pub fn import(
     let lease = Lease::new(Arc::clone(&mirror), &head, LeaseOptions::new(IMPORT_LEASE)).start(None)?;
     let (_, leftovers) = mirror.list()?;
     lease.with_pending(|pending| {
-        pending.adopt(leftovers.clone());
+        pending.register_existing(leftovers.clone());
         leftovers.iter().for_each(|entry| pending.remove(&entry.path));
     });
-    let mut copied = Copied { is_restore: directory.join(journal::RESTORED).exists(), ..Copied::default() };
+    let mut copied =
+        CopySummary { is_restore: directory.join(journal::RESTORED).exists(), ..CopySummary::default() };
     for path in follower::mirrored_paths(&files)? {
         copied.bytes += upload(&files, &path, &lease)?;
         copied.files += 1;
@@ -72,7 +73,7 @@ pub fn import(
 /// Returns the result that [`import`] would have, without changing anything. `seen` is the mirror's head, if
 /// the mirror exists yet.
 #[doc(hidden)]
-pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Copied>, ReplicaError> {
+pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<CopySummary>, ReplicaError> {
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
     let new = Head { store: random_token()?, state: State::Importing, ..Head::default() };
@@ -81,9 +82,9 @@ pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Co
         ImportPlan::AsRestore => true,
         ImportPlan::Unchanged => directory.join(journal::RESTORED).exists(),
     };
-    let mut copied = Copied { is_restore, ..Copied::default() };
+    let mut copied = CopySummary { is_restore, ..CopySummary::default() };
     for path in follower::mirrored_paths(&files)? {
-        copied.bytes += directory.join(&path).metadata().map_err(failed(&files, "read", &path))?.len();
+        copied.bytes += directory.join(&path).metadata().map_err(map_io_error(&files, "read", &path))?.len();
         copied.files += 1;
     }
     Ok(Some(copied))
@@ -107,7 +108,7 @@ fn plan_import(marker_state: Option<MarkerState>, seen: &Head) -> Result<ImportP
         }
         State::Importing => Ok(ImportPlan::Unchanged),
         State::Live if is_same_store => Ok(ImportPlan::Complete),
-        _ => Err(refused("the schema already holds a store; drop it, or set another [ha] schema")),
+        _ => Err(refusal_error("the schema already holds a store; drop it, or set another [ha] schema")),
     }
 }
 
@@ -117,7 +118,7 @@ pub fn export(
     directory: &Path,
     mirror: &dyn Mirror,
     before_usable: &mut dyn FnMut() -> Result<(), ReplicaError>,
-) -> Result<Copied, ReplicaError> {
+) -> Result<CopySummary, ReplicaError> {
     let seen = mirror.head()?;
     let resumed = check_export(directory, &seen)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
@@ -137,7 +138,7 @@ pub fn export(
 
 /// Returns the result that [`export`] would have, without changing anything.
 #[doc(hidden)]
-pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<Copied, ReplicaError> {
+pub fn predict_export(directory: &Path, mirror: &dyn Mirror) -> Result<CopySummary, ReplicaError> {
     let (seen, list) = mirror.list()?;
     check_export(directory, &seen)?;
     Ok(export_summary(&list))
@@ -169,13 +170,13 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<MarkerState>, Re
     Ok(resumed)
 }
 
-fn export_summary(list: &[FileEntry]) -> Copied {
+fn export_summary(list: &[FileEntry]) -> CopySummary {
     let is_restore = list.iter().any(|entry| entry.path == journal::RESTORED);
-    Copied { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore }
+    CopySummary { files: list.len(), bytes: list.iter().map(|entry| entry.length).sum(), is_restore }
 }
 
 fn upload(files: &dyn Files, path: &str, lease: &Lease) -> Result<u64, ReplicaError> {
-    let failure = || failed(files, "read", path);
+    let failure = || map_io_error(files, "read", path);
     let file = files.open(path).and_then(|file| file.ok_or(std::io::ErrorKind::NotFound.into()));
     let file = file.map_err(failure())?;
     let (length, id) =
@@ -197,7 +198,7 @@ fn mark_as_restored(files: &dyn Files) -> Result<(), StoreError> {
         }
         files.sync_directory("")
     };
-    mark().map_err(failed(files, "create", journal::RESTORED))
+    mark().map_err(map_io_error(files, "create", journal::RESTORED))
 }
 
 fn take(mirror: &dyn Mirror, seen: &Head, holder: u64) -> Result<Head, ReplicaError> {
@@ -209,9 +210,9 @@ fn set_state(mirror: &dyn Mirror, head: &Head, state: State) -> Result<(), Repli
 }
 
 fn concurrent_change() -> ReplicaError {
-    refused("another node or command is using the schema; stop it and try again")
+    refusal_error("another node or command is using the schema; stop it and try again")
 }
 
-fn refused(reason: &str) -> ReplicaError {
+fn refusal_error(reason: &str) -> ReplicaError {
     ReplicaError::Refused(reason.to_owned())
 }

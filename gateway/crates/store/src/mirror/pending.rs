@@ -18,7 +18,7 @@ pub(super) struct PendingChanges {
     /// Creations, renames and removals. The next step carries all of them.
     changes: Vec<(u64, Change)>,
     /// The files that are being synced, whose data the next steps must send.
-    due: BTreeSet<u64>,
+    syncing_files: BTreeSet<u64>,
     bytes: u64,
 }
 
@@ -37,7 +37,7 @@ impl PendingChanges {
     }
 
     /// Registers the files of earlier epochs.
-    pub(super) fn adopt(&mut self, entries: Vec<FileEntry>) {
+    pub(super) fn register_existing(&mut self, entries: Vec<FileEntry>) {
         for FileEntry { id, path, length, .. } in entries {
             self.ids.insert(path, id);
             self.files.insert(id, TrackedFile { length, ..TrackedFile::default() });
@@ -45,11 +45,11 @@ impl PendingChanges {
         }
     }
 
-    pub(super) fn id_of(&self, path: &str) -> Option<u64> {
+    pub(super) fn file_id(&self, path: &str) -> Option<u64> {
         self.ids.get(path).copied()
     }
 
-    pub(super) fn length_of(&self, id: u64) -> Option<u64> {
+    pub(super) fn file_length(&self, id: u64) -> Option<u64> {
         self.files.get(&id).map(|file| file.length)
     }
 
@@ -78,13 +78,13 @@ impl PendingChanges {
     pub(super) fn remove(&mut self, path: &str) {
         let Some(id) = self.ids.remove(path) else { return };
         self.bytes -= self.files.remove(&id).map_or(0, |file| file.length);
-        self.due.remove(&id);
+        self.syncing_files.remove(&id);
         self.changes.push((id, Change::Remove));
     }
 
     pub(super) fn append(&mut self, id: u64, offset: u64, bytes: BytesMut) -> io::Result<()> {
         let file = self.files.get_mut(&id).filter(|file| file.hasher.is_some() && file.length == offset);
-        let file = file.ok_or_else(not_an_append)?;
+        let file = file.ok_or_else(append_only_error)?;
         file.length += bytes.len() as u64;
         self.bytes += bytes.len() as u64;
         file.unsent.unsplit(bytes);
@@ -92,15 +92,15 @@ impl PendingChanges {
     }
 
     /// Includes a file's unsent bytes in the next steps.
-    pub(super) fn make_due(&mut self, id: u64) {
+    pub(super) fn request_sync(&mut self, id: u64) {
         if self.files.get(&id).is_some_and(|file| !file.unsent.is_empty()) {
-            self.due.insert(id);
+            self.syncing_files.insert(id);
         }
     }
 
     /// Returns whether a file that is being synced has data that the mirror has not confirmed.
-    pub(super) fn is_due(&self, id: u64) -> bool {
-        self.due.contains(&id)
+    pub(super) fn is_sync_pending(&self, id: u64) -> bool {
+        self.syncing_files.contains(&id)
     }
 
     pub(super) fn has_changes(&self) -> bool {
@@ -111,7 +111,7 @@ impl PendingChanges {
     /// the journal.
     pub(super) fn next_step(&mut self) -> Vec<(u64, Change)> {
         let mut changes = std::mem::take(&mut self.changes);
-        let mut due = Vec::from_iter(self.due.iter().copied());
+        let mut due = Vec::from_iter(self.syncing_files.iter().copied());
         due.sort_by_key(|id| self.files.get(id).map(|file| file.unsent.len()));
         let mut capacity = STEP_BYTES_MAX;
         for id in due {
@@ -134,10 +134,10 @@ impl PendingChanges {
 
     /// Records that the last step is durable.
     pub(super) fn confirm(&mut self) {
-        self.due.retain(|id| self.files.get(id).is_some_and(|file| !file.unsent.is_empty()));
+        self.syncing_files.retain(|id| self.files.get(id).is_some_and(|file| !file.unsent.is_empty()));
     }
 }
 
-pub(super) fn not_an_append() -> io::Error {
+pub(super) fn append_only_error() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "a mirrored file can only be appended to")
 }

@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::follower::{Follower, PassOutcome};
+use super::follower::{Follower, SyncOutcome};
 use super::marker::{self, Marker, MarkerState};
 use super::{Head, Lease, LeaseOptions, Mirror, MirroredFiles, ReplicaError, State, random_token};
 use crate::files::real::RealFiles;
@@ -30,12 +30,12 @@ pub struct Replica {
 
 /// A replica whose node holds the lease.
 #[derive(Debug, Clone)]
-pub struct Active {
+pub struct ActiveReplica {
     files: Arc<MirroredFiles>,
     lease: Arc<Lease>,
 }
 
-impl Active {
+impl ActiveReplica {
     /// Returns the lease.
     pub fn lease(&self) -> &Arc<Lease> {
         &self.lease
@@ -50,7 +50,7 @@ impl Active {
         self.open_within(options, owners, index::BYTES_MAX)
     }
 
-    /// Like [`Active::open`], with a memory budget for rebuilding the index.
+    /// Like [`ActiveReplica::open`], with a memory budget for rebuilding the index.
     #[doc(hidden)]
     pub fn open_within(
         &self,
@@ -112,7 +112,7 @@ impl Replica {
             let list;
             (head, list) = self.mirror.list()?;
             self.check(&head)?;
-            if self.follower.pass(self.mirror.as_ref(), &list, observer)? != PassOutcome::Complete {
+            if self.follower.run_sync_pass(self.mirror.as_ref(), &list, observer)? != SyncOutcome::Complete {
                 return Ok((head, false));
             }
             tools::check_format(&self.directory)?;
@@ -123,7 +123,11 @@ impl Replica {
 
     /// Acquires the lease, unless the head has changed since `seen`, and then brings the directory up to
     /// date.
-    pub fn take_over(&mut self, seen: &Head, options: LeaseOptions) -> Result<Option<Active>, ReplicaError> {
+    pub fn take_over(
+        &mut self,
+        seen: &Head,
+        options: LeaseOptions,
+    ) -> Result<Option<ActiveReplica>, ReplicaError> {
         let Some(head) = self.mirror.take(seen, self.holder)? else { return Ok(None) };
         self.holder = random_token()?;
         let before = self.check(&head)?;
@@ -142,7 +146,7 @@ impl Replica {
         self.follower = Follower::new(Arc::clone(&self.files));
         let files =
             MirroredFiles::new(Arc::clone(&self.files), Arc::clone(&self.lock), Arc::clone(&lease), list);
-        Ok(Some(Active { files: Arc::new(files), lease }))
+        Ok(Some(ActiveReplica { files: Arc::new(files), lease }))
     }
 
     /// Checks that `head` is consistent with the marker file, and updates the marker. Call this before
@@ -184,7 +188,9 @@ impl Replica {
     fn remove_index(&self) -> Result<(), StoreError> {
         let index = self.directory.join(index::DIRECTORY);
         match std::fs::remove_dir_all(&index) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(marker::failed("remove", &index)(error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(marker::map_io_error("remove", &index)(error))
+            }
             _ => Ok(()),
         }
     }

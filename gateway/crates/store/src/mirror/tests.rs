@@ -35,7 +35,7 @@ struct Node {
 }
 
 impl Node {
-    fn open(directory: &Path, active: Option<&Active>) -> Result<Self, StoreError> {
+    fn open(directory: &Path, active: Option<&ActiveReplica>) -> Result<Self, StoreError> {
         let (sender, outcomes) = mpsc::channel();
         let options = OpenOptions {
             segment_bytes: 64 << 10,
@@ -72,7 +72,7 @@ fn follow(replica: &mut Replica) -> Result<(Head, bool), ReplicaError> {
     replica.follow(&mut |_| ControlFlow::Continue(()))
 }
 
-fn try_take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Result<Active, ReplicaError> {
+fn try_take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Result<ActiveReplica, ReplicaError> {
     let mut replica = replica(directory, mirror)?;
     loop {
         // The previous lease holder may still write a sync marker.
@@ -83,7 +83,7 @@ fn try_take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Result<Active, Re
     }
 }
 
-pub(crate) fn take_over(directory: &Path, mirror: &Arc<MemMirror>) -> Active {
+pub(crate) fn take_over(directory: &Path, mirror: &Arc<MemMirror>) -> ActiveReplica {
     try_take_over(directory, mirror).unwrap()
 }
 
@@ -136,7 +136,7 @@ fn standby_refetches_damaged_or_missing_files() {
 }
 
 #[test]
-fn concurrent_trim_requires_another_pass() {
+fn file_removed_during_sync_requires_retry() {
     let ((mirror, first), second) = (populated_mirror(), tempdir().unwrap());
     let mut standby = replica(second.path(), &mirror).unwrap();
     let mut trim = Some(|| {

@@ -28,9 +28,9 @@ impl Database {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Content {
     databases: BTreeMap<u32, Database>,
-    notes: BTreeMap<String, Vec<u8>>,
+    sidecars: BTreeMap<String, Vec<u8>>,
     /// The number of writes that succeed before all further writes fail.
-    pub(crate) writes_left: Option<u32>,
+    pub(crate) remaining_writes: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -50,8 +50,8 @@ impl SimFolder {
         }
     }
 
-    pub(crate) fn lose_notes(&self) {
-        self.content().notes.clear();
+    pub(crate) fn drop_sidecars(&self) {
+        self.content().sidecars.clear();
     }
 
     /// Removes a random value from each database, or flips one of its bits.
@@ -82,16 +82,16 @@ impl Folder for SimFolder {
         self.content().databases.remove(&number);
     }
 
-    fn read_note(&self, name: &str) -> Vec<u8> {
-        self.content().notes.get(name).cloned().unwrap_or_default()
+    fn read_sidecar(&self, name: &str) -> Vec<u8> {
+        self.content().sidecars.get(name).cloned().unwrap_or_default()
     }
 
-    fn write_note(&self, name: &str, bytes: &[u8]) {
-        self.content().notes.insert(name.to_owned(), bytes.to_vec());
+    fn write_sidecar(&self, name: &str, bytes: &[u8]) {
+        self.content().sidecars.insert(name.to_owned(), bytes.to_vec());
     }
 
-    fn append_note(&self, name: &str, bytes: &[u8]) {
-        self.content().notes.entry(name.to_owned()).or_default().extend_from_slice(bytes);
+    fn append_sidecar(&self, name: &str, bytes: &[u8]) {
+        self.content().sidecars.entry(name.to_owned()).or_default().extend_from_slice(bytes);
     }
 }
 
@@ -105,7 +105,7 @@ struct SimTable {
 impl SimTable {
     fn write(&self, work: impl FnOnce(&mut Database)) -> Result<(), TableError> {
         let mut content = self.folder.content();
-        if let Some(left) = &mut content.writes_left {
+        if let Some(left) = &mut content.remaining_writes {
             *left = left.checked_sub(1).ok_or_else(|| TableError::Write("simulated".to_owned()))?;
         }
         work(content.databases.entry(self.number).or_default());

@@ -11,8 +11,8 @@ use crate::mirror::State;
 use crate::mirror::mem::MemMirror;
 use crate::mirror::tests::take_over;
 use crate::{
-    Batch, Commit, Deletion, Id, Journal, KeyedChange, NewMessage, OpenOptions, OwnerId, Position, Prepare,
-    Recovered, Store, StoreError, Stored, UnitId, Watch,
+    Batch, Commit, Deletion, Id, Journal, KeyedChange, MessagePlacement, NewMessage, OpenOptions, OwnerId,
+    Position, Prepare, Recovered, Store, StoreError, UnitId, Watch,
 };
 
 #[derive(Debug, Default)]
@@ -141,7 +141,7 @@ fn message(unit: Option<UnitId>, body: &str) -> NewMessage {
     }
 }
 
-fn put(batch: &mut Batch, body: &str) -> Stored {
+fn put(batch: &mut Batch, body: &str) -> MessagePlacement {
     batch.message(message(None, body))
 }
 
@@ -149,7 +149,7 @@ fn set(key: &str, value: &str) -> KeyedChange {
     KeyedChange { key: key.into(), value: Some(Bytes::copy_from_slice(value.as_bytes())) }
 }
 
-fn deletion_for(stored: &Stored) -> Deletion {
+fn deletion_for(stored: &MessagePlacement) -> Deletion {
     Deletion { id: stored.id, place: stored.place }
 }
 
@@ -264,7 +264,7 @@ fn backed_out_unit_leaves_nothing() {
 }
 
 /// Prepares a unit. Returns the unit, the message that it will delete, and the message that it wrote.
-fn prepare_one(subject: &mut TestStore) -> (UnitId, Stored, Stored) {
+fn prepare_one(subject: &mut TestStore) -> (UnitId, MessagePlacement, MessagePlacement) {
     let locked = subject.write(|batch| put(batch, "held"));
     subject.write(|batch| {
         let unit = batch.new_unit();
@@ -430,7 +430,7 @@ fn memory_and_journal_agree() {
 /// The messages and units that later steps of a script can use.
 #[derive(Default)]
 struct Workload {
-    free: BTreeMap<Id, Deletion>,
+    deletable: BTreeMap<Id, Deletion>,
     open: Vec<UnitWork>,
     prepared: Vec<(UnitId, Vec<Deletion>)>,
 }
@@ -448,13 +448,13 @@ impl Workload {
             match step % 10 {
                 0..3 => {
                     let stored = put(batch, &"b".repeat(pick * 17));
-                    self.free.insert(stored.id, deletion_for(&stored));
+                    self.deletable.insert(stored.id, deletion_for(&stored));
                 }
                 3 => {
                     let unit = batch.new_unit();
                     let stored = batch.message(message(Some(unit), "in a unit"));
                     batch.keyed(Some(unit), set(&format!("k{}", pick % 7), &pick.to_string()));
-                    let deletions = self.free.pop_first().map(|f| f.1).into_iter().collect();
+                    let deletions = self.deletable.pop_first().map(|f| f.1).into_iter().collect();
                     self.open.push(UnitWork { unit, written: vec![deletion_for(&stored)], deletions });
                 }
                 4 | 5 if !self.open.is_empty() => {
@@ -463,12 +463,12 @@ impl Workload {
                         Commit { unit: Some(work.unit), kills: work.deletions, ..Commit::default() };
                     commit.set(format!("k{}", pick % 5), pick.to_string());
                     batch.commit(commit);
-                    self.free.extend(work.written.into_iter().map(|deletion| (deletion.id, deletion)));
+                    self.deletable.extend(work.written.into_iter().map(|deletion| (deletion.id, deletion)));
                 }
                 6 if !self.open.is_empty() => {
                     let work = self.open.remove(pick % self.open.len());
                     batch.back_out(work.unit, work.written);
-                    self.free.extend(work.deletions.into_iter().map(|deletion| (deletion.id, deletion)));
+                    self.deletable.extend(work.deletions.into_iter().map(|deletion| (deletion.id, deletion)));
                 }
                 7 if !self.open.is_empty() && self.prepared.len() < 3 => {
                     let work = self.open.remove(pick % self.open.len());
@@ -480,7 +480,7 @@ impl Workload {
                     batch.commit(Commit { unit: Some(unit), kills: deletions, changes: Vec::new() });
                 }
                 _ => {
-                    if let Some((_, deletion)) = self.free.pop_first() {
+                    if let Some((_, deletion)) = self.deletable.pop_first() {
                         batch.commit(Commit { kills: vec![deletion], ..Commit::default() });
                     }
                     batch.keyed(None, KeyedChange { key: format!("k{}", pick % 7).into(), value: None });
@@ -494,6 +494,6 @@ impl Workload {
         self.prepared = recovered.prepared.iter().map(|p| (p.unit, p.kills.clone())).collect();
         let locked: Vec<Id> = self.prepared.iter().flat_map(|p| &p.1).map(|k| k.id).collect();
         let free = recovered.messages.iter().filter(|m| !locked.contains(&m.id));
-        self.free = free.map(|m| (m.id, Deletion { id: m.id, place: m.place })).collect();
+        self.deletable = free.map(|m| (m.id, Deletion { id: m.id, place: m.place })).collect();
     }
 }

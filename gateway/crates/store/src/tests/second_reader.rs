@@ -80,14 +80,14 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     let numbers = segment_numbers(source);
     match source.read("format") {
         None if numbers.is_empty() => return Ok(Contents::default()),
-        None => return Err(damaged("format", 0, "it is missing, and there are segments")),
+        None => return Err(corruption_error("format", 0, "it is missing, and there are segments")),
         Some(text) => check_version(&text)?,
     }
     let checkpoint = source
         .read("checkpoint")
         .ok_or("it is missing".into())
         .and_then(|file| checkpoint::read(&file))
-        .map_err(|description| damaged("checkpoint", 0, description))?;
+        .map_err(|description| corruption_error("checkpoint", 0, description))?;
 
     // Leftover segments are not read, not even to collect start numbers.
     let listed_numbers: BTreeSet<u32> = checkpoint.segments.iter().map(|listed| listed.number).collect();
@@ -96,20 +96,22 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
         .filter(|number| *number >= checkpoint.position.segment || listed_numbers.contains(number))
         .filter_map(|number| Some((number, source.read(&segment_path(number))?)))
         .collect();
-    let segments = Segments::new(files, checkpoint.start, checkpoint.bits);
+    let segments = Segments::new(files, checkpoint.start, checkpoint.nonce);
 
     let mut state = State::default();
     for listed in &checkpoint.segments {
         load_listed_segment(&segments, listed, &checkpoint, &mut state)?;
     }
-    state.check_prepared(&checkpoint).map_err(|description| damaged("checkpoint", 0, description))?;
+    state
+        .check_prepared(&checkpoint)
+        .map_err(|description| corruption_error("checkpoint", 0, description))?;
 
     let mut journal = JournalCursor::from_checkpoint(&segments, &checkpoint);
     let mut end = checkpoint.position;
-    for piece in split_into_pieces(&segments, checkpoint.position)? {
+    for piece in split_into_spans(&segments, checkpoint.position)? {
         end = journal.read(piece, &mut state)?;
     }
-    check_claims(&segments, end)?;
+    check_synced_offsets(&segments, end)?;
     collect_contents(source, state)
 }
 
@@ -122,20 +124,21 @@ fn load_listed_segment<'a>(
 ) -> Result<(), ReadError> {
     let path = segment_path(listed.number);
     let Some(file) = segments.file(listed.number) else {
-        return Err(damaged(&path, 0, "the checkpoint lists this segment, and it is missing"));
+        return Err(corruption_error(&path, 0, "the checkpoint lists this segment, and it is missing"));
     };
     let mut live = Vec::new();
-    if let Some((listed, found)) = listed.bits.zip(segments.first_bits(listed.number))
+    if let Some((listed, found)) = listed.nonce.zip(segments.first_header_nonce(listed.number))
         && listed != found
     {
-        return Err(damaged(&path, 0, "the segment belongs to another store".to_owned()));
+        return Err(corruption_error(&path, 0, "the segment belongs to another store".to_owned()));
     }
     let found = if let Some(footer) = segments.footer(listed.number) {
         let lines: Vec<_> = footer.lines.iter().filter(|line| line.offset < listed.end).collect();
         for (number, line) in lines.iter().enumerate().filter(|(number, _)| !listed.is_dead(*number)) {
             // Interpretation: this reader also verifies the record itself, although startup need not.
-            let record =
-                footer.record(file, line).map_err(|description| damaged(&path, line.offset, description))?;
+            let record = footer
+                .record(file, line)
+                .map_err(|description| corruption_error(&path, line.offset, description))?;
             live.push((number, record));
         }
         lines.len()
@@ -148,11 +151,13 @@ fn load_listed_segment<'a>(
     if u32::try_from(found) != Ok(listed.records) {
         let description =
             format!("{found} records before the end that the checkpoint lists, not {}", listed.records);
-        return Err(damaged(&path, listed.end, description));
+        return Err(corruption_error(&path, listed.end, description));
     }
     for (_, record) in live {
         let offset = record.offset;
-        state.add_listed(record, checkpoint).map_err(|description| damaged(&path, offset, description))?;
+        state
+            .add_listed(record, checkpoint)
+            .map_err(|description| corruption_error(&path, offset, description))?;
     }
     Ok(())
 }
@@ -165,10 +170,10 @@ fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record
     let mut location = JournalOffset { segment: listed.number, offset: 0 };
     while location.offset < listed.end {
         let Some(group) = segments.verified_group(location) else {
-            return Err(damaged_at(location, "a group before the listed end does not verify"));
+            return Err(corruption_error_at(location, "a group before the listed end does not verify"));
         };
         if group.next.offset > listed.end {
-            return Err(damaged_at(location, "a group extends past the listed end"));
+            return Err(corruption_error_at(location, "a group extends past the listed end"));
         }
         for record in parse_group_records(&group, &mut numbering)? {
             all.extend(record.flattened());
@@ -180,7 +185,7 @@ fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record
 
 /// A contiguous part of the journal, between two startups.
 #[derive(Debug, Clone, Copy)]
-struct Piece {
+struct JournalSpan {
     from: JournalOffset,
     begins_with_start_group: bool,
     /// The offset at which the piece ends, or `None` for the last piece.
@@ -189,13 +194,13 @@ struct Piece {
 
 /// Splits the journal into contiguous spans, at the first group of each startup (step 2 of "Reading a
 /// store").
-fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec<Piece>, ReadError> {
+fn split_into_spans(segments: &Segments, position: JournalOffset) -> Result<Vec<JournalSpan>, ReadError> {
     let mut pieces = Vec::new();
     let mut limit = None;
     let mut highest = u32::MAX;
     while let Some((location, continues_from)) = segments.highest_start_group(position.segment, highest) {
         if continues_from < position {
-            return Err(damaged_at(
+            return Err(corruption_error_at(
                 location,
                 "a start group continues from before the checkpoint's position",
             ));
@@ -203,13 +208,16 @@ fn split_into_pieces(segments: &Segments, position: JournalOffset) -> Result<Vec
         // The first group of a startup cannot continue from itself or a later offset. This also ensures that
         // the search terminates.
         if continues_from >= location {
-            return Err(damaged_at(location, "a start group continues from itself or a later offset"));
+            return Err(corruption_error_at(
+                location,
+                "a start group continues from itself or a later offset",
+            ));
         }
-        pieces.push(Piece { from: location, begins_with_start_group: true, limit });
+        pieces.push(JournalSpan { from: location, begins_with_start_group: true, limit });
         limit = Some(continues_from);
         highest = continues_from.segment;
     }
-    pieces.push(Piece { from: position, begins_with_start_group: false, limit });
+    pieces.push(JournalSpan { from: position, begins_with_start_group: false, limit });
     pieces.reverse();
     Ok(pieces)
 }
@@ -240,19 +248,22 @@ impl<'a> JournalCursor<'a> {
     }
 
     /// Applies the groups of a piece, and returns the offset at which it ends.
-    fn read(&mut self, piece: Piece, state: &mut State<'a>) -> Result<JournalOffset, ReadError> {
+    fn read(&mut self, piece: JournalSpan, state: &mut State<'a>) -> Result<JournalOffset, ReadError> {
         let mut location = piece.from;
         let mut start_group = piece.begins_with_start_group;
         while piece.limit != Some(location) {
             if piece.limit.is_some_and(|limit| location > limit) {
-                return Err(damaged_at(location, "a group extends past the limit that a start group sets"));
+                return Err(corruption_error_at(
+                    location,
+                    "a group extends past the limit that a start group sets",
+                ));
             }
             let group = match self.next(location, start_group, piece.limit)? {
                 Next::Group(group) => group,
                 Next::Limit(limit) => return Ok(limit),
                 Next::None if piece.limit.is_none() => return Ok(location),
                 Next::None => {
-                    return Err(damaged_at(
+                    return Err(corruption_error_at(
                         location,
                         "a group is missing before the limit that a start group sets",
                     ));
@@ -265,7 +276,9 @@ impl<'a> JournalCursor<'a> {
             for record in parse_group_records(&group, &mut self.next_record)? {
                 let record_location =
                     JournalOffset { segment: group.header.location.segment, offset: record.offset };
-                state.apply(record).map_err(|description| damaged_at(record_location, description))?;
+                state
+                    .apply(record)
+                    .map_err(|description| corruption_error_at(record_location, description))?;
             }
             self.previous_checksum = group.header.checksum;
             location = group.next;
@@ -290,7 +303,7 @@ impl<'a> JournalCursor<'a> {
             // This is damage, because the first group of a startup implies that the data from which it
             // continues was synced. Treating it as the end of the journal would silently discard everything
             // after that group's limit.
-            return Err(damaged_at(location, "a start group names the wrong previous group"));
+            return Err(corruption_error_at(location, "a start group names the wrong previous group"));
         }
         let highest = limit.map_or(u32::MAX, |limit| limit.segment);
         let Some(rolled) = self.segments.next_segment(location.segment, highest, self.previous_checksum)
@@ -303,22 +316,25 @@ impl<'a> JournalCursor<'a> {
         match self.segments.verified_group(rolled) {
             Some(group) => Ok(Next::Group(group)),
             None if limit.is_none() => Ok(Next::None),
-            None => Err(damaged_at(rolled, "a group does not verify, and a later start group follows it")),
+            None => Err(corruption_error_at(
+                rolled,
+                "a group does not verify, and a later start group follows it",
+            )),
         }
     }
 }
 
 /// Checks that no header records a synced offset beyond the end of the journal (step 4 of "Reading a store").
-fn check_claims(segments: &Segments, end: JournalOffset) -> Result<(), ReadError> {
-    match segments.valid_headers_from(end).find(|header| header.claim > end) {
+fn check_synced_offsets(segments: &Segments, end: JournalOffset) -> Result<(), ReadError> {
+    match segments.valid_headers_from(end).find(|header| header.synced_to > end) {
         None => Ok(()),
         Some(header) => {
-            let (JournalOffset { segment, offset }, claim) = (header.location, header.claim);
+            let (JournalOffset { segment, offset }, claim) = (header.location, header.synced_to);
             let description = format!(
                 "the journal ends here, but the group at {segment}:{offset} claims up to {}:{}",
                 claim.segment, claim.offset
             );
-            Err(damaged_at(end, description))
+            Err(corruption_error_at(end, description))
         }
     }
 }
@@ -332,25 +348,29 @@ fn parse_group_records<'a>(
 ) -> Result<Vec<Record<'a>>, ReadError> {
     let header = &group.header;
     let JournalOffset { segment, offset } = header.location;
-    if header.is_mark() {
+    if header.is_sync_marker() {
         return match group.payload {
             [] => Ok(Vec::new()),
-            _ => Err(damaged_at(header.location, "a mark with a payload")),
+            _ => Err(corruption_error_at(header.location, "a mark with a payload")),
         };
     }
-    if !header.is_of_known_kind() {
-        return Err(damaged_at(header.location, "a group of an unknown kind"));
+    if !header.has_known_kind() {
+        return Err(corruption_error_at(header.location, "a group of an unknown kind"));
     }
     let first = offset.saturating_add(segments::HEADER_BYTES);
-    let records = records::parse_all(group.payload, first)
-        .map_err(|fault| damaged_at(JournalOffset { segment, offset: fault.offset }, fault.description))?;
+    let records = records::parse_all(group.payload, first).map_err(|fault| {
+        corruption_error_at(JournalOffset { segment, offset: fault.offset }, fault.description)
+    })?;
     let found: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
     if u32::try_from(found) != Ok(header.records) {
         let description = format!("a group of {found} records has a header count of {}", header.records);
-        return Err(damaged_at(header.location, description));
+        return Err(corruption_error_at(header.location, description));
     }
     if numbering.is_some_and(|expected| expected != header.first_record) {
-        return Err(damaged_at(header.location, "the number of the first record of a group is wrong"));
+        return Err(corruption_error_at(
+            header.location,
+            "the number of the first record of a group is wrong",
+        ));
     }
     *numbering = Some(header.first_record.saturating_add(header.records));
     Ok(records)
@@ -387,10 +407,14 @@ fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Mess
     if let Some(BodyFileRef { number, length, checksum }) = message.body_file {
         let path = format!("bodies/{number}");
         let Some(file) = source.read(&path) else {
-            return Err(damaged(&path, 0, "a message has its body here, and the file is missing"));
+            return Err(corruption_error(&path, 0, "a message has its body here, and the file is missing"));
         };
         if u64::try_from(file.len()) != Ok(length) || raw::crc32(&file) != checksum {
-            return Err(damaged(&path, 0, "its length or checksum does not match the message record"));
+            return Err(corruption_error(
+                &path,
+                0,
+                "its length or checksum does not match the message record",
+            ));
         }
         body.extend_from_slice(&file);
     }
@@ -433,7 +457,7 @@ fn check_version(text: &[u8]) -> Result<(), ReadError> {
     }
 }
 
-fn damaged(path: &str, offset: u32, description: impl ToString) -> ReadError {
+fn corruption_error(path: &str, offset: u32, description: impl ToString) -> ReadError {
     ReadError::Damaged {
         path: path.to_owned(),
         offset: u64::from(offset),
@@ -441,8 +465,8 @@ fn damaged(path: &str, offset: u32, description: impl ToString) -> ReadError {
     }
 }
 
-fn damaged_at(location: JournalOffset, description: impl ToString) -> ReadError {
-    damaged(&segment_path(location.segment), location.offset, description)
+fn corruption_error_at(location: JournalOffset, description: impl ToString) -> ReadError {
+    corruption_error(&segment_path(location.segment), location.offset, description)
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::snapshot::{CopyLength, SegmentPart, Snapshot, read_copied};
+use super::snapshot::{CopyLength, SegmentPart, Snapshot, read_state_files};
 use super::source::Source;
 use super::stat::supported_version;
-use super::survey::{CHECKPOINT, CheckpointState, FaultKind, Options, Survey, survey};
+use super::survey::{CHECKPOINT, CheckpointState, FaultKind, Options, StoreScan, scan_store};
 use crate::StoreError;
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::format::checkpoint::Checkpoint;
 
 /// The result of a backup.
@@ -52,13 +52,13 @@ pub fn backup(
             error: "it is already a backup; copy the directory instead".to_owned(),
         });
     }
-    let survey = survey(&source, Options::default())?;
+    let survey = scan_store(&source, Options::default())?;
     let checkpoint = require_intact(&source, &survey)?;
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
     let mut segments = Vec::new();
     for (number, part) in survey.segments.iter().filter(|(_, part)| !part.leftover) {
-        let path = super::segment::path_of(*number);
-        let file = files.open(&path).map_err(failed(files.as_ref(), "open", &path))?;
+        let path = super::segment::segment_path(*number);
+        let file = files.open(&path).map_err(map_io_error(files.as_ref(), "open", &path))?;
         let Some(file) = file else { continue };
         let end = u64::from(part.end);
         if *number >= checkpoint.position.segment {
@@ -80,7 +80,7 @@ pub fn backup(
     let bytes = source.read(CHECKPOINT)?.unwrap_or_default();
     let start = survey.newest_start;
     let position = checkpoint.position;
-    let copied = read_copied(&source)?;
+    let state_files = read_state_files(&source)?;
     let snapshot = Snapshot {
         files,
         time_ms,
@@ -89,14 +89,14 @@ pub fn backup(
         checkpoint: bytes,
         segments,
         bodies,
-        copied,
+        state_files,
         guard: None,
     };
     snapshot.copy_to(to, incremental)
 }
 
 /// Returns the checkpoint, or an error if any data that recovery needs is damaged.
-fn require_intact<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpoint, StoreError> {
+fn require_intact<'a>(source: &Source, survey: &'a StoreScan) -> Result<&'a Checkpoint, StoreError> {
     let damaged = |path: &str, offset: u64, problem: String| StoreError::Damaged {
         path: source.display_path(path),
         offset,
@@ -105,7 +105,7 @@ fn require_intact<'a>(source: &Source, survey: &'a Survey) -> Result<&'a Checkpo
     let fault =
         survey.faults.iter().find(|fault| !matches!(fault.kind, FaultKind::Footer | FaultKind::Unread));
     if let Some(fault) = fault {
-        let path = super::segment::path_of(fault.segment);
+        let path = super::segment::segment_path(fault.segment);
         return Err(damaged(&path, fault.offset, fault.description.clone()));
     }
     match &survey.checkpoint {

@@ -2,7 +2,7 @@
 
 use super::source::Source;
 use crate::StoreError;
-use crate::bodies::{BodyFileRef, DIRECTORY, path_of};
+use crate::bodies::{BodyFileRef, DIRECTORY, body_file_path};
 
 /// The read size for checksum verification.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -12,7 +12,7 @@ pub(crate) fn find_fault(
     source: &Source,
     file_ref: &BodyFileRef,
 ) -> Result<Option<&'static str>, StoreError> {
-    let Some(input) = source.open(&path_of(file_ref.number))? else {
+    let Some(input) = source.open(&body_file_path(file_ref.number))? else {
         return Ok(Some("a body file is missing"));
     };
     if input.length != file_ref.length {
@@ -33,7 +33,7 @@ pub(crate) fn find_fault(
 
 /// Returns the content of a body file, or `None` if it is missing or fails verification.
 pub(crate) fn read(source: &Source, file_ref: &BodyFileRef) -> Result<Option<Vec<u8>>, StoreError> {
-    let bytes = source.read(&path_of(file_ref.number))?;
+    let bytes = source.read(&body_file_path(file_ref.number))?;
     Ok(bytes
         .filter(|bytes| bytes.len() as u64 == file_ref.length && crc32fast::hash(bytes) == file_ref.checksum))
 }
@@ -44,7 +44,7 @@ pub(crate) struct BodyListing {
     /// The number and length in bytes of each body file.
     pub(crate) files: Vec<(u64, u64)>,
     /// The names of entries that are not body files.
-    pub(crate) others: Vec<String>,
+    pub(crate) unknown_entries: Vec<String>,
 }
 
 /// Lists the `bodies` directory.
@@ -54,10 +54,10 @@ pub(crate) fn list(source: &Source) -> Result<BodyListing, StoreError> {
         // Accept only names as the store writes them, without leading zeros or a sign.
         match entry.name.parse::<u64>().ok().filter(|n| !entry.is_directory && n.to_string() == entry.name) {
             Some(number) => {
-                let input = source.open(&path_of(number))?;
+                let input = source.open(&body_file_path(number))?;
                 listing.files.push((number, input.map_or(0, |input| input.length)));
             }
-            None => listing.others.push(entry.name),
+            None => listing.unknown_entries.push(entry.name),
         }
     }
     Ok(listing)

@@ -6,9 +6,9 @@ use std::path::Path;
 use super::bodies;
 use super::inventory::{self, Role};
 use super::restore::RESTORED;
-use super::segment::{DIRECTORY, LostRecords, path_of};
+use super::segment::{DIRECTORY, LostRecords, segment_path};
 use super::source::Source;
-use super::survey::{CHECKPOINT, CheckpointState, Fault, FaultKind, Options, Survey, survey};
+use super::survey::{CHECKPOINT, CheckpointState, Fault, FaultKind, Options, StoreScan, scan_store};
 use super::unfinished;
 use crate::format::VERSION;
 use crate::{Id, OwnerId, StoreError};
@@ -102,7 +102,7 @@ pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
         source,
     };
     if checker.check_format()? {
-        let survey = survey(&checker.source, Options::default())?;
+        let survey = scan_store(&checker.source, Options::default())?;
         checker.check_checkpoint(&survey);
         checker.report_faults(&survey);
         checker.check_segments(&survey)?;
@@ -239,7 +239,7 @@ impl Checker {
         Ok(())
     }
 
-    fn check_checkpoint(&mut self, survey: &Survey) {
+    fn check_checkpoint(&mut self, survey: &StoreScan) {
         let description = match &survey.checkpoint {
             CheckpointState::Valid(_, true) => return,
             CheckpointState::Valid(_, false) => {
@@ -266,9 +266,9 @@ impl Checker {
         self.add_finding(Severity::Damage, CHECKPOINT, Some(0), description, RESTORE_OR_SALVAGE, affected);
     }
 
-    fn report_faults(&mut self, survey: &Survey) {
+    fn report_faults(&mut self, survey: &StoreScan) {
         for fault in &survey.faults {
-            let path = path_of(fault.segment);
+            let path = segment_path(fault.segment);
             let affected = affected_messages(fault, survey);
             let (severity, remedy) = match fault.kind {
                 FaultKind::Missing if fault.lost.is_empty() => (
@@ -300,15 +300,15 @@ impl Checker {
         }
     }
 
-    fn is_sealed(&self, survey: &Survey, segment: u32) -> bool {
+    fn is_sealed(&self, survey: &StoreScan, segment: u32) -> bool {
         survey.segments.get(&segment).is_some_and(|info| info.sealed)
     }
 
-    fn check_segments(&mut self, survey: &Survey) -> Result<(), StoreError> {
+    fn check_segments(&mut self, survey: &StoreScan) -> Result<(), StoreError> {
         let unaffected =
             || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
         for (number, info) in &survey.segments {
-            let path = path_of(*number);
+            let path = segment_path(*number);
             if info.leftover {
                 let (description, remedy) =
                     ("the checkpoint no longer needs this segment", "nothing: the next start removes it");
@@ -316,7 +316,7 @@ impl Checker {
             }
             self.check_permissions(&path)?;
         }
-        for name in &survey.others {
+        for name in &survey.unknown_entries {
             let path = format!("{DIRECTORY}/{name}");
             let spare = name.strip_prefix("spare-").is_some_and(|n| n.parse::<u64>().is_ok());
             if spare || name == "reserve" || name.starts_with("reserve-") {
@@ -341,7 +341,7 @@ impl Checker {
         Ok(())
     }
 
-    fn check_bodies(&mut self, survey: &Survey) -> Result<(), StoreError> {
+    fn check_bodies(&mut self, survey: &StoreScan) -> Result<(), StoreError> {
         let mut referenced = HashSet::new();
         for message in survey.contents.messages.values() {
             let Some(name) = &message.file else { continue };
@@ -354,7 +354,7 @@ impl Checker {
                     ids: vec![message.entry.id],
                     owners: vec![message.entry.owner],
                 };
-                let path = crate::bodies::path_of(name.number);
+                let path = crate::bodies::body_file_path(name.number);
                 self.add_finding(Severity::Damage, &path, Some(0), description, RESTORE_OR_SALVAGE, affected);
             }
         }
@@ -363,13 +363,13 @@ impl Checker {
         let unaffected =
             || AffectedMessages { meaning: NO_MESSAGE_AFFECTED.to_owned(), ..AffectedMessages::default() };
         for (number, _) in present.files {
-            let path = crate::bodies::path_of(number);
+            let path = crate::bodies::body_file_path(number);
             if !referenced.contains(&number) {
                 let (description, remedy) = ("no message refers to this file", "nothing: startup removes it");
                 self.add_finding(Severity::Note, &path, None, description, remedy, unaffected());
             }
         }
-        for name in present.others {
+        for name in present.unknown_entries {
             let path = format!("{}/{name}", crate::bodies::DIRECTORY);
             let (description, remedy) =
                 ("this file does not belong to the store", "find out who put it there");
@@ -420,7 +420,7 @@ fn startup_failure() -> AffectedMessages {
 }
 
 /// Returns the impact of a segment fault on messages.
-fn affected_messages(fault: &Fault, survey: &Survey) -> AffectedMessages {
+fn affected_messages(fault: &Fault, survey: &StoreScan) -> AffectedMessages {
     let mut affected = AffectedMessages::default();
     let (mut ids, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for lost in &fault.lost {

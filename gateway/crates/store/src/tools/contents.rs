@@ -20,7 +20,7 @@ pub(crate) struct Message {
     pub(crate) file: Option<BodyFileRef>,
     pub(crate) unit: Option<UnitId>,
     /// The last journal offset at which the message is known to be live. Any deletion comes after it.
-    pub(crate) live_at: JournalOffset,
+    pub(crate) last_live_offset: JournalOffset,
 }
 
 /// The records of an undecided unit.
@@ -57,7 +57,7 @@ pub(crate) struct Contents {
     /// missing.
     pub(crate) assumed_committed: BTreeSet<Id>,
     /// The prepared units that may have been committed or backed out in a gap.
-    pub(crate) perhaps_decided: BTreeSet<UnitId>,
+    pub(crate) unknown_outcome: BTreeSet<UnitId>,
     /// The number of open units that were backed out by a restart.
     pub(crate) abandoned_units: u64,
 }
@@ -125,7 +125,7 @@ impl Contents {
             self.gap = self.gap.max(Some(at));
         }
         let open: Vec<UnitId> =
-            self.units.keys().filter(|unit| lookahead.may_end_in_gap(**unit, at)).copied().collect();
+            self.units.keys().filter(|unit| lookahead.may_be_decided_in_gap(**unit, at)).copied().collect();
         for unit in open {
             let Some(pending) = self.units.get(&unit) else { continue };
             if lookahead.committed.contains(&unit) {
@@ -133,7 +133,7 @@ impl Contents {
             } else if !unknown {
                 // The gap's content is known, and does not decide this unit.
             } else if pending.prepared.is_some() {
-                self.perhaps_decided.insert(unit);
+                self.unknown_outcome.insert(unit);
             } else {
                 self.assumed_committed.extend(&pending.messages);
                 self.commit(unit, at);
@@ -255,7 +255,7 @@ impl Contents {
         length: u32,
         file: Option<BodyFileRef>,
         unit: Option<UnitId>,
-        live_at: JournalOffset,
+        last_live_offset: JournalOffset,
     ) {
         if self.dead.contains(&entry.id) {
             return;
@@ -264,7 +264,7 @@ impl Contents {
             return self.delete(entry.id);
         }
         let unit = unit.filter(|unit| !self.committed.contains(unit));
-        let message = Message { entry, length, file, unit, live_at };
+        let message = Message { entry, length, file, unit, last_live_offset };
         let previous = self.messages.insert(entry.id, message).and_then(|previous| previous.unit);
         if previous == unit {
             return;

@@ -11,7 +11,7 @@ use super::manifest::{self, Manifest};
 use super::restore::ensure_empty;
 use super::{segment, snapshot};
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::{StoreError, bodies};
 
 /// Creates a complete backup in `to` by hard-linking the files of the backup in `from`. Files that cannot be
@@ -26,13 +26,13 @@ pub fn link_backup(from: &Path, to: &Path) -> Result<(), StoreError> {
     ensure_empty(to, "keep a generation in")?;
     let (files, directories) = (RealFiles::new(to), ["", segment::DIRECTORY, bodies::DIRECTORY]);
     for directory in directories {
-        files.make_directory(directory).map_err(failed(&files, "create", directory))?;
+        files.make_directory(directory).map_err(map_io_error(&files, "create", directory))?;
     }
     for name in manifest.files.iter().map(|file| &file.backup_path) {
-        link_or_copy(&from.join(name), &to.join(name)).map_err(failed(&files, "create", name))?;
+        link_or_copy(&from.join(name), &to.join(name)).map_err(map_io_error(&files, "create", name))?;
     }
     for directory in directories {
-        files.sync_directory(directory).map_err(failed(&files, "sync", directory))?;
+        files.sync_directory(directory).map_err(map_io_error(&files, "sync", directory))?;
     }
     snapshot::write_manifest(&files, &manifest)
 }

@@ -86,22 +86,22 @@ pub(super) fn is_empty(directory: &Path) -> std::io::Result<bool> {
 }
 
 /// Returns the names of the files that are copied as a whole.
-fn copied_names() -> impl Iterator<Item = &'static str> {
+fn state_file_names() -> impl Iterator<Item = &'static str> {
     INVENTORY.iter().filter(|(_, role)| *role == Role::Copied).map(|(name, _)| *name)
 }
 
 /// Returns `true` if a backup stores a top-level file under this name: `NAME` or `NAME-N`.
-pub(super) fn is_stored_name(name: &str) -> bool {
+pub(super) fn is_backup_file_name(name: &str) -> bool {
     let numbered = name.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
     let name = numbered.map_or(name, |(name, _)| name);
     name == CHECKPOINT || role(name) == Some(Role::Copied)
 }
 
 /// Reads each existing file that has the role `Copied`.
-pub(super) fn read_copied(
+pub(super) fn read_state_files(
     source: &Source,
 ) -> impl Iterator<Item = (&'static str, Result<Vec<u8>, StoreError>)> {
-    copied_names().filter_map(|name| Some((name, source.read(name).transpose()?)))
+    state_file_names().filter_map(|name| Some((name, source.read(name).transpose()?)))
 }
 
 /// Lists the entries of `directory` that a backup or salvage does not copy, each as `NAME: reason`. If the
@@ -132,6 +132,6 @@ mod tests {
         for foreign in ["users.toml.1", "audit.jsonl.gz", "notes.new", "notes"] {
             assert_eq!(role(foreign), None, "{foreign}");
         }
-        assert!(is_stored_name("users.toml-1") && !is_stored_name("users.toml-mine"));
+        assert!(is_backup_file_name("users.toml-1") && !is_backup_file_name("users.toml-mine"));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use super::contents::journal_offset;
 use super::segment::{LostRecords, Records};
 use super::survey::read_step_records;
-use super::walk::{Hole, JournalReader, Step, Walk};
+use super::walk::{Hole, JournalReader, JournalScan, Step};
 use crate::format::group::{GroupHeader, GroupKind};
 use crate::format::record::ParsedRecord;
 use crate::layout::JournalOffset;
@@ -26,7 +26,7 @@ pub(crate) struct Lookahead {
     /// The units whose commit or back-out record is in the journal.
     decided: HashSet<UnitId>,
     /// The last offset at which each unit is known to be undecided.
-    open_at: HashMap<UnitId, JournalOffset>,
+    last_open_offsets: HashMap<UnitId, JournalOffset>,
     /// One entry for each step of the walk.
     pub(super) steps: Vec<StepInfo>,
     /// The inclusive ranges of segment numbers that are missing and may have been needed.
@@ -50,13 +50,13 @@ impl Lookahead {
     pub(super) fn scan(
         &mut self,
         journal: &JournalReader,
-        walk: &Walk,
+        walk: &JournalScan,
         has_checkpoint: bool,
         dropped: &BTreeSet<u32>,
     ) -> Result<(), StoreError> {
         let mut batches = BatchTracker::default();
         let oldest = journal.segments.keys().next().copied().unwrap_or(0);
-        if !has_checkpoint && self.record_missing(&missing_between(journal, 0, oldest), dropped) {
+        if !has_checkpoint && self.record_missing(&missing_segment_ranges(journal, 0, oldest), dropped) {
             batches.after_gap = true;
         }
         for step in &walk.steps {
@@ -67,10 +67,10 @@ impl Lookahead {
                     info.batch_start = batches.advance(&group.header);
                     info.start =
                         matches!(group.header.kind, GroupKind::Start { .. }).then_some(group.header.start);
-                    info.gap = last_lost_outcome(&records).map(|at| (at, true));
+                    info.gap = last_lost_decision_offset(&records).map(|at| (at, true));
                 }
                 Step::Hole(hole) if !has_checkpoint && journal.spans_missing_segment(hole) => {
-                    let between = missing_between(journal, hole.at.segment, hole.to.segment);
+                    let between = missing_segment_ranges(journal, hole.at.segment, hole.to.segment);
                     let last = between.last().map(|(_, last)| JournalOffset { segment: *last, offset: 0 });
                     let at = if hole.to.offset > 0 { Some(hole.to) } else { last };
                     let is_mid_segment =
@@ -79,7 +79,7 @@ impl Lookahead {
                     info.gap = at.map(|at| (at, unknown));
                 }
                 Step::Hole(Hole { to, records: None, .. }) => info.gap = Some((*to, true)),
-                Step::Hole(_) => info.gap = last_lost_outcome(&records).map(|at| (at, true)),
+                Step::Hole(_) => info.gap = last_lost_decision_offset(&records).map(|at| (at, true)),
             }
             batches.after_gap |= info.gap.is_some_and(|(_, unknown)| unknown);
             for intact in &records.intact {
@@ -158,25 +158,25 @@ impl Lookahead {
     }
 
     /// Returns `true` if the unit may have been decided in the gap that ends at `at`.
-    pub(super) fn may_end_in_gap(&self, unit: UnitId, at: JournalOffset) -> bool {
-        !self.decided.contains(&unit) && self.open_at.get(&unit).is_none_or(|open| *open < at)
+    pub(super) fn may_be_decided_in_gap(&self, unit: UnitId, at: JournalOffset) -> bool {
+        !self.decided.contains(&unit) && self.last_open_offsets.get(&unit).is_none_or(|open| *open < at)
     }
 
     fn mark_open(&mut self, unit: UnitId, at: JournalOffset) {
-        let open = self.open_at.entry(unit).or_default();
+        let open = self.last_open_offsets.entry(unit).or_default();
         *open = at.max(*open);
     }
 }
 
 /// Returns the offset of the last lost record that may have deleted a message or decided a unit.
-fn last_lost_outcome(records: &Records) -> Option<JournalOffset> {
+fn last_lost_decision_offset(records: &Records) -> Option<JournalOffset> {
     let may_hold_outcome =
         |lost: &&LostRecords| lost.head.is_none_or(|head| head.index_entry(lost.location).is_none());
     records.lost.iter().filter(may_hold_outcome).map(|lost| journal_offset(lost.location)).max()
 }
 
 /// Returns the inclusive ranges of missing segment numbers that are above `from` and at most `to`.
-fn missing_between(journal: &JournalReader, from: u32, to: u32) -> Vec<(u32, u32)> {
+fn missing_segment_ranges(journal: &JournalReader, from: u32, to: u32) -> Vec<(u32, u32)> {
     let mut missing = Vec::new();
     let mut next = u64::from(from) + 1;
     let present = journal.segments.range(from..=to.max(from)).map(|(number, _)| u64::from(*number));
@@ -201,7 +201,7 @@ struct BatchTracker {
 
 impl BatchTracker {
     fn advance(&mut self, header: &GroupHeader) -> JournalOffset {
-        if header.kind == GroupKind::Mark {
+        if header.kind == GroupKind::SyncMarker {
             return self.at;
         }
         if header.position.offset > 0 {

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::manifest;
 use super::source::{LOCK, Source};
 use super::stat::supported_version;
-use super::survey::{Options, survey};
+use super::survey::{Options, scan_store};
 use crate::StoreError;
 
 /// Returns `true` if `directory` is a data directory, even if its creation was interrupted. A backup is not a
@@ -49,6 +49,6 @@ pub fn read_key(directory: &Path, key: &[u8]) -> Result<Option<Vec<u8>>, StoreEr
     let source = Source::new(directory)?;
     let _lock = source.lock()?;
     supported_version(&source, directory)?;
-    let survey = survey(&source, Options::default())?;
+    let survey = scan_store(&source, Options::default())?;
     Ok(survey.contents.keyed.get(key).map(|(value, _)| value.to_vec()))
 }

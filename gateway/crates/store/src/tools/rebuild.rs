@@ -8,11 +8,11 @@ use super::survey::CHECKPOINT;
 use super::unfinished::{self, FORMAT};
 use crate::bodies::BodyFile;
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::format::VERSION;
 use crate::format::checkpoint::Checkpoint;
 use crate::{Batch, Journal, KeyedChange, NewMessage, OpenOptions, Position, Prepare, Store, StoreError};
-use crate::{Stored, UnitId, Watch};
+use crate::{MessagePlacement, UnitId, Watch};
 
 /// The size at which a batch is submitted.
 const BATCH_BYTES: usize = 4 << 20;
@@ -67,15 +67,15 @@ impl StoreBuilder {
     /// order keys sort after the old ones.
     pub(crate) fn new(directory: &Path, start: u32) -> Result<Self, StoreError> {
         let files = RealFiles::new(directory);
-        files.make_directory("").map_err(failed(&files, "create", ""))?;
+        files.make_directory("").map_err(map_io_error(&files, "create", ""))?;
         let checkpoint = Checkpoint { start, ..Checkpoint::default() };
         let version = format!("{VERSION}\n");
         for (path, bytes) in [(CHECKPOINT, checkpoint.encode()), (FORMAT, version.into_bytes())] {
-            let file = files.create(path, 0).map_err(failed(&files, "create", path))?;
-            file.write_at(&bytes, 0).map_err(failed(&files, "write", path))?;
-            file.sync().map_err(failed(&files, "sync", path))?;
+            let file = files.create(path, 0).map_err(map_io_error(&files, "create", path))?;
+            file.write_at(&bytes, 0).map_err(map_io_error(&files, "write", path))?;
+            file.sync().map_err(map_io_error(&files, "sync", path))?;
         }
-        files.sync_directory("").map_err(failed(&files, "sync", ""))?;
+        files.sync_directory("").map_err(map_io_error(&files, "sync", ""))?;
         let waiter = Arc::new(DurabilityWaiter::default());
         let watch = Arc::clone(&waiter) as Arc<dyn Watch>;
         let options = OpenOptions { index: false, ..OpenOptions::new(directory, watch) };
@@ -91,7 +91,7 @@ impl StoreBuilder {
         self.batch.new_unit()
     }
 
-    pub(crate) fn add_message(&mut self, message: NewMessage) -> Result<Stored, StoreError> {
+    pub(crate) fn add_message(&mut self, message: NewMessage) -> Result<MessagePlacement, StoreError> {
         self.file_bytes += message.file.as_ref().map_or(0, |file| file.length() as usize);
         let stored = self.batch.message(message);
         self.flush_if_large()?;

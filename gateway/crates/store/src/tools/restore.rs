@@ -12,7 +12,7 @@ use super::unfinished;
 use crate::StoreError;
 use crate::bodies;
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::format::VERSION;
 
 /// The empty marker file that gives the store a new identity at its first startup (see "Files" in
@@ -154,24 +154,24 @@ fn verify(
 
 /// Writes all files, and the format version last, so that startup rejects an interrupted restore.
 pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Result<u64, StoreError> {
-    to.make_directory("").map_err(failed(to, "create", ""))?;
+    to.make_directory("").map_err(map_io_error(to, "create", ""))?;
     unfinished::begin(to)?;
     for directory in [segment::DIRECTORY, bodies::DIRECTORY] {
-        to.make_directory(directory).map_err(failed(to, "create", directory))?;
+        to.make_directory(directory).map_err(map_io_error(to, "create", directory))?;
     }
     let mut bytes = 0;
     for backup_file in &manifest.files {
         let path = &backup_file.path;
-        let file = to.create(path, 0).map_err(failed(to, "create", path))?;
+        let file = to.create(path, 0).map_err(map_io_error(to, "create", path))?;
         verify(source, backup_file, |chunk, offset| {
             progress::add_written(chunk.len());
-            file.write_at(chunk, offset).map_err(failed(to, "write", path))
+            file.write_at(chunk, offset).map_err(map_io_error(to, "write", path))
         })?;
-        file.sync().map_err(failed(to, "sync", path))?;
+        file.sync().map_err(map_io_error(to, "sync", path))?;
         bytes += backup_file.length;
     }
     for directory in [segment::DIRECTORY, bodies::DIRECTORY] {
-        to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
+        to.sync_directory(directory).map_err(map_io_error(to, "sync", directory))?;
     }
     mark_restored(to)?;
     unfinished::finish(to, manifest.format)?;
@@ -180,9 +180,9 @@ pub(super) fn write(source: &Source, manifest: &Manifest, to: &dyn Files) -> Res
 
 /// Writes the marker that gives the store a new identity at its next startup.
 pub(crate) fn mark_restored(to: &dyn Files) -> Result<(), StoreError> {
-    let file = to.create(RESTORED, 0).map_err(failed(to, "create", RESTORED))?;
-    file.sync().map_err(failed(to, "sync", RESTORED))?;
-    to.sync_directory("").map_err(failed(to, "sync", ""))
+    let file = to.create(RESTORED, 0).map_err(map_io_error(to, "create", RESTORED))?;
+    file.sync().map_err(map_io_error(to, "sync", RESTORED))?;
+    to.sync_directory("").map_err(map_io_error(to, "sync", ""))
 }
 
 const CONSEQUENCES: &[&str] = &[

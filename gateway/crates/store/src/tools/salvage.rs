@@ -17,13 +17,13 @@ use bytes::Bytes;
 use super::contents::Message;
 use super::rebuild::StoreBuilder;
 use super::restore::{ensure_empty, ensure_writable, mark_restored};
-use super::segment::{LostRecords, Segment, path_of};
+use super::segment::{LostRecords, Segment, segment_path};
 use super::source::Source;
-use super::survey::{CheckpointState, FaultKind, Options, Survey, survey};
+use super::survey::{CheckpointState, FaultKind, Options, StoreScan, scan_store};
 use super::unfinished;
 use super::{inventory, json};
 use crate::files::real::RealFiles;
-use crate::files::{Files, failed};
+use crate::files::{Files, map_io_error};
 use crate::format::{VERSION, record};
 use crate::{Deletion, Id, KeyedChange, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
 
@@ -46,7 +46,7 @@ pub struct SalvageReport {
     /// The number of units that were discarded because they were never decided.
     pub undecided: u64,
     /// The locations at which data was lost.
-    pub lost: Vec<LostPart>,
+    pub lost: Vec<LostData>,
     /// The saved messages whose state is uncertain.
     pub doubtful: Vec<DoubtfulMessage>,
     /// Notes for the operator to read before using the new store.
@@ -66,7 +66,7 @@ pub struct SavedMessage {
 
 /// A location at which data was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LostPart {
+pub struct LostData {
     /// The path of the file.
     pub path: String,
     /// The offset in the file.
@@ -101,14 +101,14 @@ const MAY_BE_DECIDED: &str =
 pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
     let _lock = source.lock()?;
-    let (directory, survey, mut report) = examine(&source, from, to)?;
+    let (directory, survey, mut report) = scan_source(&source, from, to)?;
     if directory.parent() == Some(to) {
         unfinished::begin(&RealFiles::new(to))?;
     }
     let start = survey.contents.messages.keys().map(|id| id.start()).max().unwrap_or(0);
     let store = StoreBuilder::new(&directory, survey.newest_start.max(start))?;
-    fill(&source, &survey, store, &mut report)?;
-    report.doubtful = find_doubtful(&survey, &report.saved);
+    populate_store(&source, &survey, store, &mut report)?;
+    report.doubtful = find_uncertain_messages(&survey, &report.saved);
     copy_files(&source, Some(&RealFiles::new(&directory)), &mut report)?;
     add_notes(&source, &survey, &mut report);
     finish(&directory, to, &report)?;
@@ -120,7 +120,7 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
 pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     let source = Source::new(from)?;
     let _lock = source.lock()?;
-    let (_, survey, mut report) = examine(&source, from, to)?;
+    let (_, survey, mut report) = scan_source(&source, from, to)?;
     ensure_writable(to, "salvage into")?;
     let mut reader = Reader { source: &source, segments: BTreeMap::new() };
     for (id, message) in &survey.contents.messages {
@@ -129,7 +129,7 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
             Err(description) => report.lost.push(lost_message(&source, message, &description.to_string())),
         }
     }
-    report.doubtful = find_doubtful(&survey, &report.saved);
+    report.doubtful = find_uncertain_messages(&survey, &report.saved);
     copy_files(&source, None, &mut report)?;
     add_notes(&source, &survey, &mut report);
     Ok(report)
@@ -137,10 +137,14 @@ pub fn predict_salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreErr
 
 /// Checks the target and reads the store. Returns the staging directory, the scan result and a partial
 /// report.
-fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, SalvageReport), StoreError> {
+fn scan_source(
+    source: &Source,
+    from: &Path,
+    to: &Path,
+) -> Result<(PathBuf, StoreScan, SalvageReport), StoreError> {
     ensure_empty(to, "salvage into")?;
     let directory = staging_directory(to)?;
-    let survey = survey(source, Options { lenient: true, salvage: true })?;
+    let survey = scan_store(source, Options { lenient: true, salvage: true })?;
     let contents = &survey.contents;
     let mut report = SalvageReport {
         from: from.display().to_string(),
@@ -150,7 +154,7 @@ fn examine(source: &Source, from: &Path, to: &Path) -> Result<(PathBuf, Survey, 
         undecided: contents.abandoned_units + survey.open_units.len() as u64,
         ..SalvageReport::default()
     };
-    add_lost_parts(source, &survey, &mut report);
+    report_lost_data(source, &survey, &mut report);
     Ok((directory, survey, report))
 }
 
@@ -178,16 +182,18 @@ fn staging_directory(to: &Path) -> Result<PathBuf, StoreError> {
 
 /// Copies the gateway's other state files, if there is a target. An unreadable file is reported as lost.
 fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageReport) -> Result<(), StoreError> {
-    for (name, bytes) in inventory::read_copied(source) {
+    for (name, bytes) in inventory::read_state_files(source) {
         match bytes {
             Ok(bytes) => {
                 if let Some(to) = to {
-                    let file = to.create(name, 0).map_err(failed(to, "create", name))?;
-                    file.write_at(&bytes, 0).and_then(|()| file.sync()).map_err(failed(to, "write", name))?;
+                    let file = to.create(name, 0).map_err(map_io_error(to, "create", name))?;
+                    file.write_at(&bytes, 0)
+                        .and_then(|()| file.sync())
+                        .map_err(map_io_error(to, "write", name))?;
                 }
                 report.notes.push(format!("{name} was copied unchanged."));
             }
-            Err(error) => report.lost.push(LostPart {
+            Err(error) => report.lost.push(LostData {
                 path: source.display_path(name),
                 offset: 0,
                 what: error.to_string(),
@@ -200,16 +206,16 @@ fn copy_files(source: &Source, to: Option<&dyn Files>, report: &mut SalvageRepor
     Ok(())
 }
 
-fn find_doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
+fn find_uncertain_messages(survey: &StoreScan, saved: &[SavedMessage]) -> Vec<DoubtfulMessage> {
     let contents = &survey.contents;
     let reason = |saved: &SavedMessage| {
         let message = contents.messages.get(&saved.id)?;
         if contents.assumed_committed.contains(&saved.id) {
             Some(MAY_BE_UNDECIDED)
-        } else if message.unit.is_some_and(|unit| contents.perhaps_decided.contains(&unit)) {
+        } else if message.unit.is_some_and(|unit| contents.unknown_outcome.contains(&unit)) {
             Some(MAY_BE_DECIDED)
         } else {
-            contents.gap.filter(|gap| *gap > message.live_at).map(|_| MAY_BE_DELETED)
+            contents.gap.filter(|gap| *gap > message.last_live_offset).map(|_| MAY_BE_DELETED)
         }
     };
     let doubt = |saved: &SavedMessage| {
@@ -218,7 +224,7 @@ fn find_doubtful(survey: &Survey, saved: &[SavedMessage]) -> Vec<DoubtfulMessage
     saved.iter().filter_map(doubt).collect()
 }
 
-fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) {
+fn report_lost_data(source: &Source, survey: &StoreScan, report: &mut SalvageReport) {
     for fault in &survey.faults {
         let journal = fault.kind == FaultKind::Journal && (fault.is_extent_unknown || !fault.lost.is_empty());
         let live = matches!(fault.kind, FaultKind::Live | FaultKind::Missing) && !fault.lost.is_empty();
@@ -231,8 +237,8 @@ fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) 
         let entries = fault.lost.iter().filter_map(|lost| lost.head?.index_entry(lost.location));
         let entries: Vec<_> = entries.filter(|entry| is_lost(&entry.id)).collect();
         let owners: BTreeSet<OwnerId> = entries.iter().map(|entry| entry.owner).collect();
-        report.lost.push(LostPart {
-            path: source.display_path(&path_of(fault.segment)),
+        report.lost.push(LostData {
+            path: source.display_path(&segment_path(fault.segment)),
             offset: fault.offset,
             what: fault.description.clone(),
             records: if fault.is_extent_unknown {
@@ -248,7 +254,7 @@ fn add_lost_parts(source: &Source, survey: &Survey, report: &mut SalvageReport) 
 
 /// The reason why a message cannot be salvaged.
 #[derive(Debug, thiserror::Error)]
-enum Unreadable {
+enum UnreadableReason {
     #[error("the segment is missing")]
     SegmentMissing,
     #[error("the record no longer verifies")]
@@ -271,7 +277,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&mut self, message: &Message) -> Result<Result<Content, Unreadable>, StoreError> {
+    fn read(&mut self, message: &Message) -> Result<Result<Content, UnreadableReason>, StoreError> {
         let location = message.entry.place;
         if !self.segments.contains_key(&location.segment)
             && let Some(segment) = Segment::open(self.source, location.segment)?
@@ -279,13 +285,13 @@ impl Reader<'_> {
             self.segments.insert(location.segment, segment);
         }
         let Some(segment) = self.segments.get(&location.segment) else {
-            return Ok(Err(Unreadable::SegmentMissing));
+            return Ok(Err(UnreadableReason::SegmentMissing));
         };
         let bytes = segment.input.read(u64::from(location.offset), message.length as usize)?;
         let head =
-            record::first_verified(&bytes).and_then(|record| record::head(record)?.index_entry(location));
+            record::first_valid_record(&bytes).and_then(|record| record::head(record)?.index_entry(location));
         let Some(head) = head.filter(|head| head.id == message.entry.id) else {
-            return Ok(Err(Unreadable::Record));
+            return Ok(Err(UnreadableReason::Record));
         };
         let bytes = Bytes::from(bytes);
         let body_at = record::MESSAGE_HEAD as usize + head.envelope_length as usize;
@@ -295,7 +301,7 @@ impl Reader<'_> {
             None => None,
             Some(name) => match super::bodies::read(self.source, name)? {
                 Some(bytes) => Some(bytes),
-                None => return Ok(Err(Unreadable::BodyFile)),
+                None => return Ok(Err(UnreadableReason::BodyFile)),
             },
         };
         Ok(Ok(Content { envelope, inline, file }))
@@ -303,9 +309,9 @@ impl Reader<'_> {
 }
 
 /// Writes the contents of the old store into the new one.
-fn fill(
+fn populate_store(
     source: &Source,
-    survey: &Survey,
+    survey: &StoreScan,
     mut store: StoreBuilder,
     report: &mut SalvageReport,
 ) -> Result<(), StoreError> {
@@ -365,13 +371,13 @@ fn fill(
     store.finish()
 }
 
-fn lost_message(source: &Source, message: &Message, description: &str) -> LostPart {
+fn lost_message(source: &Source, message: &Message, description: &str) -> LostData {
     let entry = &message.entry;
     let (path, offset) = match &message.file {
-        Some(name) => (bodies::path_of(name.number), 0),
-        None => (path_of(entry.place.segment), u64::from(entry.place.offset)),
+        Some(name) => (bodies::body_file_path(name.number), 0),
+        None => (segment_path(entry.place.segment), u64::from(entry.place.offset)),
     };
-    LostPart {
+    LostData {
         path: source.display_path(&path),
         offset,
         what: description.to_owned(),
@@ -381,7 +387,7 @@ fn lost_message(source: &Source, message: &Message, description: &str) -> LostPa
     }
 }
 
-fn add_notes(source: &Source, survey: &Survey, report: &mut SalvageReport) {
+fn add_notes(source: &Source, survey: &StoreScan, report: &mut SalvageReport) {
     let notes = &mut report.notes;
     if !matches!(survey.checkpoint, CheckpointState::Valid(..)) {
         notes.push(

@@ -11,7 +11,7 @@ use super::source::{InputFile, Source};
 use crate::files::File;
 use crate::format::footer::{self, Trailer};
 use crate::format::group::{GroupHeader, HEADER};
-use crate::format::record::{self, Head, ParsedRecord};
+use crate::format::record::{self, ParsedRecord, RecordHeader};
 use crate::format::{BLOCK, Cursor};
 use crate::{Location, StoreError};
 
@@ -19,7 +19,7 @@ use crate::{Location, StoreError};
 const SCAN_BYTES: usize = 1 << 20;
 
 /// Returns the path of a segment file.
-pub(crate) fn path_of(number: u32) -> String {
+pub(crate) fn segment_path(number: u32) -> String {
     format!("{DIRECTORY}/{number:08}.seg")
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn parse_segment_number(name: &str) -> Option<u32> {
 pub(crate) const DIRECTORY: &str = "journal";
 
 /// The entries of a footer: the offset and header of each record.
-pub(crate) type FooterLines = Vec<(u32, Head)>;
+pub(crate) type FooterEntryList = Vec<(u32, RecordHeader)>;
 
 /// A segment's open file.
 #[derive(Debug)]
@@ -52,11 +52,11 @@ pub(crate) enum Footer {
     /// The file appears to end with a footer of this segment, but the footer is invalid.
     Broken,
     /// A valid footer.
-    Valid(Trailer, FooterLines),
+    Valid(Trailer, FooterEntryList),
 }
 
 impl Footer {
-    pub(crate) fn lines(&self) -> Option<&FooterLines> {
+    pub(crate) fn lines(&self) -> Option<&FooterEntryList> {
         match self {
             Self::Valid(_, lines) => Some(lines),
             Self::None | Self::Broken => None,
@@ -67,16 +67,16 @@ impl Footer {
 impl Segment {
     /// Opens a segment. Returns `None` if it does not exist.
     pub(crate) fn open(source: &Source, number: u32) -> Result<Option<Self>, StoreError> {
-        Ok(source.open(&path_of(number))?.map(|input| Self { number, input }))
+        Ok(source.open(&segment_path(number))?.map(|input| Self { number, input }))
     }
 
     /// Returns the group header at `offset` and its checksum, if there is one that names this location.
     pub(crate) fn header(&self, offset: u64) -> Result<Option<(GroupHeader, u32)>, StoreError> {
         let bytes = self.input.read(offset, HEADER as usize)?;
-        Ok(GroupHeader::decode(&bytes).filter(|(header, _)| self.is_at(header, offset)))
+        Ok(GroupHeader::decode(&bytes).filter(|(header, _)| self.matches_offset(header, offset)))
     }
 
-    fn is_at(&self, header: &GroupHeader, offset: u64) -> bool {
+    fn matches_offset(&self, header: &GroupHeader, offset: u64) -> bool {
         header.position.segment == self.number && u64::from(header.position.offset) == offset
     }
 
@@ -93,7 +93,7 @@ impl Segment {
             let bytes = self.input.read(offset, SCAN_BYTES)?;
             for (block, at) in bytes.chunks(BLOCK as usize).zip((offset..to).step_by(BLOCK as usize)) {
                 let Some((header, checksum)) = GroupHeader::decode(block) else { continue };
-                if self.is_at(&header, at) && !visit(&header, checksum) {
+                if self.matches_offset(&header, at) && !visit(&header, checksum) {
                     return Ok(());
                 }
             }
@@ -187,7 +187,7 @@ pub(crate) struct LostRecords {
     /// The number of lost records, including nested ones.
     pub(crate) count: u32,
     /// The record's head according to the footer, if available.
-    pub(crate) head: Option<Head>,
+    pub(crate) head: Option<RecordHeader>,
 }
 
 impl LostRecords {
@@ -223,7 +223,7 @@ pub(crate) struct Payload<'a> {
 
 impl Payload<'_> {
     /// Parses the records, using the footer's entries to locate them if available.
-    pub(crate) fn records(&self, lines: Option<&FooterLines>) -> Records {
+    pub(crate) fn records(&self, lines: Option<&FooterEntryList>) -> Records {
         let range = self.first.record as usize..self.first.record as usize + self.count as usize;
         match lines.and_then(|lines| lines.get(range)) {
             Some(lines) => self.parse_with_footer(lines),
@@ -237,11 +237,11 @@ impl Payload<'_> {
 
     /// Parses the record at offset `at` of the payload, and returns its length with it.
     fn record(&self, at: usize, number: u32) -> Option<(usize, ParsedRecord)> {
-        let record = record::first_verified(self.bytes.get(at..)?)?;
+        let record = record::first_valid_record(self.bytes.get(at..)?)?;
         Some((record.len(), record::parse(record, self.location(at, number))?))
     }
 
-    fn parse_with_footer(&self, lines: &[(u32, Head)]) -> Records {
+    fn parse_with_footer(&self, lines: &[(u32, RecordHeader)]) -> Records {
         let mut records = Records::default();
         let mut intact_until = 0;
         for ((offset, head), number) in lines.iter().zip(self.first.record..) {

@@ -17,7 +17,7 @@ use super::source::Source;
 use super::{inventory, progress};
 use crate::bodies::{self, BodyFileRef};
 use crate::files::real::RealFiles;
-use crate::files::{File, Files, failed};
+use crate::files::{File, Files, map_io_error};
 use crate::format::VERSION;
 use crate::format::group::{GroupHeader, HEADER};
 use crate::layout::JournalOffset;
@@ -49,7 +49,7 @@ pub struct Snapshot {
     /// The body files that live messages refer to.
     pub(crate) bodies: Vec<BodyFileRef>,
     /// The name and content of each of the gateway's other state files that a backup includes.
-    pub(crate) copied: Vec<(&'static str, Vec<u8>)>,
+    pub(crate) state_files: Vec<(&'static str, Vec<u8>)>,
     /// A guard that prevents a running store from removing or recycling any of the files.
     pub(crate) guard: Option<Box<dyn Debug + Send>>,
 }
@@ -121,7 +121,7 @@ impl Snapshot {
             checkpoint: checkpoint.encode(),
             segments,
             bodies,
-            copied: read_copied(&Source::new(directory)?)?,
+            state_files: read_state_files(&Source::new(directory)?)?,
             guard: Some(Box::new(parts)),
         })
     }
@@ -155,25 +155,30 @@ impl Snapshot {
         earlier_backup: Option<&Manifest>,
     ) -> Result<BackupReport, StoreError> {
         for directory in ["", segment::DIRECTORY, bodies::DIRECTORY] {
-            to.make_directory(directory).map_err(failed(to, "create", directory))?;
+            to.make_directory(directory).map_err(map_io_error(to, "create", directory))?;
         }
-        let is_paced = self.guard.is_some();
-        let mut writer =
-            BackupWriter { to, earlier_backup, is_paced, files: Vec::new(), report: BackupReport::default() };
+        let is_throttled = self.guard.is_some();
+        let mut writer = BackupWriter {
+            to,
+            earlier_backup,
+            is_throttled,
+            files: Vec::new(),
+            report: BackupReport::default(),
+        };
         for part in &self.segments {
             self.copy_segment(part, &mut writer)?;
         }
         for name in &self.bodies {
             self.copy_body(name, &mut writer)?;
         }
-        let copied = self.copied.iter().map(|(path, bytes)| (*path, bytes));
+        let copied = self.state_files.iter().map(|(path, bytes)| (*path, bytes));
         for (path, bytes) in copied.chain([(super::survey::CHECKPOINT, &self.checkpoint)]) {
             let mut file = writer.begin_file(path)?;
             file.write(bytes)?;
             writer.finish_file(path, file)?;
         }
         for directory in [bodies::DIRECTORY, segment::DIRECTORY, ""] {
-            to.sync_directory(directory).map_err(failed(to, "sync", directory))?;
+            to.sync_directory(directory).map_err(map_io_error(to, "sync", directory))?;
         }
         let manifest = Manifest {
             format: VERSION,
@@ -192,7 +197,7 @@ impl Snapshot {
     }
 
     fn copy_segment(&self, part: &SegmentPart, writer: &mut BackupWriter<'_>) -> Result<(), StoreError> {
-        let path = segment::path_of(part.number);
+        let path = segment::segment_path(part.number);
         let display_path = self.files.display_path(&path);
         let io = |error: std::io::Error| StoreError::Io {
             action: "read",
@@ -214,15 +219,15 @@ impl Snapshot {
             },
         };
         let mut file = writer.begin_file(&path)?;
-        let mut reader = Reader { part, display_path: &display_path, at: 0 };
-        while reader.at < part.end {
+        let mut reader = Reader { part, display_path: &display_path, offset: 0 };
+        while reader.offset < part.end {
             reader.copy_group(&mut file)?;
         }
-        while reader.at < length {
-            let wanted = (length - reader.at).min(CHUNK_BYTES as u64) as usize;
+        while reader.offset < length {
+            let wanted = (length - reader.offset).min(CHUNK_BYTES as u64) as usize;
             let bytes = reader.read_bytes(wanted)?;
             if bytes.len() < wanted {
-                return Err(reader.damaged("the file is shorter than expected"));
+                return Err(reader.corruption_error("the file is shorter than expected"));
             }
             file.write(&bytes)?;
         }
@@ -230,7 +235,7 @@ impl Snapshot {
     }
 
     fn copy_body(&self, name: &BodyFileRef, writer: &mut BackupWriter<'_>) -> Result<(), StoreError> {
-        let path = bodies::path_of(name.number);
+        let path = bodies::body_file_path(name.number);
         if writer.try_reuse(&path, name.length, Some(name.checksum))? {
             return Ok(());
         }
@@ -240,14 +245,14 @@ impl Snapshot {
             offset: 0,
             what: description.to_owned(),
         };
-        let source = files.open(&path).map_err(failed(files, "open", &path))?;
+        let source = files.open(&path).map_err(map_io_error(files, "open", &path))?;
         let source = source.ok_or_else(|| damaged("a body file is missing"))?;
         let mut file = writer.begin_file(&path)?;
         let mut buffer = vec![0; CHUNK_BYTES];
         while file.length < name.length {
             let wanted = buffer.len().min(usize::try_from(name.length - file.length).unwrap_or(usize::MAX));
             let read = source.read_at(&mut buffer[..wanted], file.length);
-            let read = read.map_err(failed(files, "read", &path))?;
+            let read = read.map_err(map_io_error(files, "read", &path))?;
             if read == 0 {
                 return Err(damaged("a body file has the wrong length"));
             }
@@ -262,8 +267,8 @@ impl Snapshot {
 }
 
 /// Reads the gateway's other state files. Any error fails the backup, because it would be incomplete.
-pub(super) fn read_copied(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)>, StoreError> {
-    inventory::read_copied(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
+pub(super) fn read_state_files(source: &Source) -> Result<Vec<(&'static str, Vec<u8>)>, StoreError> {
+    inventory::read_state_files(source).map(|(name, bytes)| Ok((name, bytes?))).collect()
 }
 
 fn backup_error(path: String, description: &str) -> StoreError {
@@ -290,14 +295,14 @@ fn earlier_backup(to: &Path, incremental: bool) -> Result<Option<Manifest>, Stor
 
 pub(super) fn write_manifest(to: &dyn Files, manifest: &Manifest) -> Result<(), StoreError> {
     let new = manifest::NEW;
-    if to.open(new).map_err(failed(to, "open", new))?.is_some() {
-        to.remove(new).map_err(failed(to, "remove", new))?;
+    if to.open(new).map_err(map_io_error(to, "open", new))?.is_some() {
+        to.remove(new).map_err(map_io_error(to, "remove", new))?;
     }
-    let file = to.create(new, 0).map_err(failed(to, "create", new))?;
-    file.write_at(manifest.encode().as_bytes(), 0).map_err(failed(to, "write", new))?;
-    file.sync().map_err(failed(to, "sync", new))?;
-    to.rename(new, manifest::NAME).map_err(failed(to, "rename", new))?;
-    to.sync_directory("").map_err(failed(to, "sync", ""))
+    let file = to.create(new, 0).map_err(map_io_error(to, "create", new))?;
+    file.write_at(manifest.encode().as_bytes(), 0).map_err(map_io_error(to, "write", new))?;
+    file.sync().map_err(map_io_error(to, "sync", new))?;
+    to.rename(new, manifest::NAME).map_err(map_io_error(to, "rename", new))?;
+    to.sync_directory("").map_err(map_io_error(to, "sync", ""))
 }
 
 /// Removes the files that the manifest does not list. Errors are ignored, because leftovers are harmless and
@@ -310,7 +315,7 @@ fn remove_unlisted(to: &dyn Files, manifest: &Manifest) -> u64 {
             let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
             // At the top level, remove only files that a backup creates, because an operator may keep notes
             // there.
-            let is_backup_file = !directory.is_empty() || inventory::is_stored_name(&path);
+            let is_backup_file = !directory.is_empty() || inventory::is_backup_file_name(&path);
             if is_backup_file && !listed.contains(path.as_str()) && to.remove(&path).is_ok() {
                 removed += 1;
             }
@@ -324,14 +329,14 @@ fn remove_unlisted(to: &dyn Files, manifest: &Manifest) -> u64 {
 struct Reader<'a> {
     part: &'a SegmentPart,
     display_path: &'a str,
-    at: u64,
+    offset: u64,
 }
 
 impl Reader<'_> {
-    fn damaged(&self, description: &str) -> StoreError {
+    fn corruption_error(&self, description: &str) -> StoreError {
         StoreError::Damaged {
             path: self.display_path.to_owned(),
-            offset: self.at,
+            offset: self.offset,
             what: description.to_owned(),
         }
     }
@@ -339,44 +344,48 @@ impl Reader<'_> {
     /// Reads the next `length` bytes, or fewer at the end of the file.
     fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, StoreError> {
         let mut bytes = vec![0; length];
-        let read = self.part.file.read_at(&mut bytes, self.at).map_err(|error| StoreError::Io {
+        let read = self.part.file.read_at(&mut bytes, self.offset).map_err(|error| StoreError::Io {
             action: "read",
             path: self.display_path.to_owned(),
             error: error.to_string(),
         })?;
         bytes.truncate(read);
         progress::add_read(read);
-        self.at += read as u64;
+        self.offset += read as u64;
         Ok(bytes)
     }
 
     /// Verifies and copies the next group.
     fn copy_group(&mut self, to: &mut TargetFile) -> Result<(), StoreError> {
-        let begin = self.at;
+        let begin = self.offset;
         let head = self.read_bytes(HEADER as usize)?;
-        self.at = begin;
+        self.offset = begin;
         let header = GroupHeader::decode(&head).map(|decoded| decoded.0);
         let valid_header = header.filter(|header| {
             header.position.segment == self.part.number && u64::from(header.position.offset) == begin
         });
-        let header = valid_header.ok_or_else(|| self.damaged("the header of a group does not verify"))?;
+        let header =
+            valid_header.ok_or_else(|| self.corruption_error("the header of a group does not verify"))?;
         let end = u64::from(header.end().offset);
-        let length =
-            self.part.file.length().map_err(|_| self.damaged("cannot determine the file's length"))?;
+        let length = self
+            .part
+            .file
+            .length()
+            .map_err(|_| self.corruption_error("cannot determine the file's length"))?;
         let payload_end = begin + HEADER + u64::from(header.payload_length);
         if payload_end > length {
-            return Err(self.damaged("a group extends past the end of the file"));
+            return Err(self.corruption_error("a group extends past the end of the file"));
         }
         let mut bytes = self.read_bytes((end.min(length) - begin) as usize)?;
-        self.at = begin;
+        self.offset = begin;
         let payload = bytes.get(HEADER as usize..(payload_end - begin) as usize);
         if payload.is_none_or(|payload| crc32fast::hash(payload) != header.payload_checksum) {
-            return Err(self.damaged("a group does not verify"));
+            return Err(self.corruption_error("a group does not verify"));
         }
         // A file may end directly after the payload, without padding.
         bytes.resize((end - begin) as usize, 0);
         to.write(&bytes)?;
-        self.at = end;
+        self.offset = end;
         Ok(())
     }
 }
@@ -386,7 +395,7 @@ struct BackupWriter<'a> {
     to: &'a dyn Files,
     earlier_backup: Option<&'a Manifest>,
     /// Whether to throttle the copy because the store is running.
-    is_paced: bool,
+    is_throttled: bool,
     files: Vec<BackupFile>,
     report: BackupReport,
 }
@@ -398,7 +407,7 @@ struct TargetFile {
     file: Arc<dyn File>,
     length: u64,
     checksum: crc32fast::Hasher,
-    is_paced: bool,
+    is_throttled: bool,
     /// The number of bytes written since the last chunk boundary, which are not yet synced.
     pending: usize,
 }
@@ -408,7 +417,7 @@ impl TargetFile {
         let mut rest = bytes;
         while !rest.is_empty() {
             let (chunk, more) = rest.split_at(rest.len().min(CHUNK_BYTES - self.pending));
-            self.file.write_at(chunk, self.length).map_err(|error| self.failed("write", &error))?;
+            self.file.write_at(chunk, self.length).map_err(|error| self.io_error("write", &error))?;
             progress::add_written(chunk.len());
             self.length += chunk.len() as u64;
             self.checksum.update(chunk);
@@ -425,15 +434,15 @@ impl TargetFile {
     /// megabytes of backup data.
     fn finish_chunk(&mut self) -> Result<(), StoreError> {
         self.pending = 0;
-        if self.is_paced {
+        if self.is_throttled {
             let began = Instant::now();
-            self.file.sync().map_err(|error| self.failed("sync", &error))?;
+            self.file.sync().map_err(|error| self.io_error("sync", &error))?;
             std::thread::sleep(began.elapsed().min(PAUSE_MAX));
         }
         Ok(())
     }
 
-    fn failed(&self, action: &'static str, error: &std::io::Error) -> StoreError {
+    fn io_error(&self, action: &'static str, error: &std::io::Error) -> StoreError {
         StoreError::Io { action, path: self.display_path.clone(), error: error.to_string() }
     }
 }
@@ -448,10 +457,13 @@ impl BackupWriter<'_> {
         if earlier.length != length || checksum.is_some_and(|checksum| checksum != earlier.checksum) {
             return Ok(false);
         }
-        let file =
-            self.to.open(&earlier.backup_path).map_err(failed(self.to, "open", &earlier.backup_path))?;
+        let file = self.to.open(&earlier.backup_path).map_err(map_io_error(
+            self.to,
+            "open",
+            &earlier.backup_path,
+        ))?;
         let Some(file) = file else { return Ok(false) };
-        if file.length().map_err(failed(self.to, "read", &earlier.backup_path))? != length {
+        if file.length().map_err(map_io_error(self.to, "read", &earlier.backup_path))? != length {
             return Ok(false);
         }
         self.report.files_kept += 1;
@@ -468,12 +480,12 @@ impl BackupWriter<'_> {
         length: u64,
         trailer: &crate::format::footer::Trailer,
     ) -> Result<bool, StoreError> {
-        let path = segment::path_of(number);
+        let path = segment::segment_path(number);
         let Some(earlier) = self.earlier_backup.and_then(|earlier| earlier.find(&path)) else {
             return Ok(false);
         };
         let backup_path = &earlier.backup_path;
-        let file = self.to.open(backup_path).map_err(failed(self.to, "open", backup_path))?;
+        let file = self.to.open(backup_path).map_err(map_io_error(self.to, "open", backup_path))?;
         let Some(file) = file else { return Ok(false) };
         let display_path = self.to.display_path(backup_path);
         let io = |error: std::io::Error| StoreError::Io {
@@ -500,24 +512,24 @@ impl BackupWriter<'_> {
             number += 1;
         }
         // Remove a leftover from an interrupted backup.
-        if to.open(&backup_path).map_err(failed(to, "open", &backup_path))?.is_some() {
-            to.remove(&backup_path).map_err(failed(to, "remove", &backup_path))?;
+        if to.open(&backup_path).map_err(map_io_error(to, "open", &backup_path))?.is_some() {
+            to.remove(&backup_path).map_err(map_io_error(to, "remove", &backup_path))?;
         }
-        let file = to.create(&backup_path, 0).map_err(failed(to, "create", &backup_path))?;
+        let file = to.create(&backup_path, 0).map_err(map_io_error(to, "create", &backup_path))?;
         Ok(TargetFile {
             display_path: to.display_path(&backup_path),
             backup_path,
             file,
             length: 0,
             checksum: crc32fast::Hasher::new(),
-            is_paced: self.is_paced,
+            is_throttled: self.is_throttled,
             pending: 0,
         })
     }
 
     fn finish_file(&mut self, path: &str, target: TargetFile) -> Result<(), StoreError> {
         let TargetFile { backup_path, file, length, checksum, .. } = target;
-        file.sync().map_err(failed(self.to, "sync", &backup_path))?;
+        file.sync().map_err(map_io_error(self.to, "sync", &backup_path))?;
         self.report.files_copied += 1;
         self.report.bytes_copied += length;
         self.files.push(BackupFile {

@@ -118,7 +118,7 @@ impl Source {
     pub(crate) fn read(&self, path: &str) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(input) = self.open(path)? else { return Ok(None) };
         if input.length > READ_BYTES_MAX {
-            return Err(input.damaged(0, "it is too long"));
+            return Err(input.corruption_error(0, "it is too long"));
         }
         Ok(Some(input.read(0, input.length as usize)?))
     }
@@ -182,7 +182,7 @@ impl InputFile {
         Ok(bytes)
     }
 
-    pub(crate) fn damaged(&self, offset: u64, description: impl Into<String>) -> StoreError {
+    pub(crate) fn corruption_error(&self, offset: u64, description: impl Into<String>) -> StoreError {
         StoreError::Damaged { path: self.display_path.clone(), offset, what: description.into() }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn read(
     let mut claims: BTreeMap<(u32, u64), JournalOffset> = BTreeMap::new();
     let mut claim = |header: &GroupHeader| {
         let highest = claims.entry((header.start, header.nonce)).or_default();
-        *highest = header.claim.max(*highest);
+        *highest = header.synced_to.max(*highest);
     };
     for segment in journal.segments.values() {
         segment.for_each_header(0, u64::MAX, |header, _| {

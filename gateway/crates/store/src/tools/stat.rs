@@ -5,13 +5,13 @@ use std::path::Path;
 use super::bodies;
 use super::segment::DIRECTORY;
 use super::source::Source;
-use super::survey::{CheckpointState, Options, survey};
+use super::survey::{CheckpointState, Options, scan_store};
 use crate::format::VERSION;
 use crate::{SegmentStat, StoreError};
 
 /// Statistics of a stopped store or a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoppedStat {
+pub struct OfflineStats {
     /// The directory that was read.
     pub directory: String,
     /// The time of the backup in milliseconds since 1970, or `None` if the directory is not a backup.
@@ -48,15 +48,15 @@ pub struct StoppedStat {
 }
 
 /// Collects the statistics of a stopped store or a backup.
-pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
+pub fn stat(directory: &Path) -> Result<OfflineStats, StoreError> {
     let source = Source::new(directory)?;
     let _lock = source.lock()?;
     supported_version(&source, directory)?;
-    let survey = survey(&source, Options::default())?;
+    let survey = scan_store(&source, Options::default())?;
     let files = bodies::list(&source)?.files;
     let body_bytes = files.iter().map(|(_, bytes)| bytes).sum();
     let mut other_bytes = 0;
-    for name in &survey.others {
+    for name in &survey.unknown_entries {
         other_bytes += source.open(&format!("{DIRECTORY}/{name}"))?.map_or(0, |input| input.length);
     }
     let live_records = survey.contents.live_records();
@@ -73,7 +73,7 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
     };
     let messages = survey.contents.messages.values();
     let segment_bytes: u64 = survey.segments.values().map(|info| info.file_bytes).sum();
-    Ok(StoppedStat {
+    Ok(OfflineStats {
         directory: directory.display().to_string(),
         backup_ms: source.manifest().map(|manifest| manifest.time_ms),
         checkpoint,
@@ -95,7 +95,7 @@ pub fn stat(directory: &Path) -> Result<StoppedStat, StoreError> {
 
 /// Returns the statistics of a stopped store's queue index as of its last flush, if it has an index.
 pub fn index_stat(directory: &Path) -> Option<crate::IndexStat> {
-    crate::index::stopped_stat(directory)
+    crate::index::read_offline_stats(directory)
 }
 
 /// Returns the format version. Fails if the format is too new, or the directory is not a store.

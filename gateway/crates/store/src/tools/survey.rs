@@ -75,11 +75,11 @@ pub(crate) enum FaultKind {
 
 /// The contents and faults of a store.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct StoreScan {
     pub(crate) checkpoint: CheckpointState,
     pub(crate) segments: BTreeMap<u32, SegmentInfo>,
     /// The names of the entries in the journal directory that are not segments.
-    pub(crate) others: Vec<String>,
+    pub(crate) unknown_entries: Vec<String>,
     pub(crate) contents: Contents,
     pub(crate) faults: Vec<Fault>,
     /// The total size of the records of each kind, including dead ones.
@@ -113,13 +113,13 @@ pub(crate) struct Options {
 }
 
 /// Reads the checkpoint and all segments of a store.
-pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreError> {
+pub(crate) fn scan_store(source: &Source, options: Options) -> Result<StoreScan, StoreError> {
     let found = read_checkpoint(source)?;
-    let (mut numbers, mut others) = (Vec::new(), Vec::new());
+    let (mut numbers, mut unknown_entries) = (Vec::new(), Vec::new());
     for entry in source.list(DIRECTORY)? {
         match parse_segment_number(&entry.name).filter(|_| !entry.is_directory) {
             Some(number) => numbers.push(number),
-            None => others.push(entry.name),
+            None => unknown_entries.push(entry.name),
         }
     }
     let mut segments = BTreeMap::new();
@@ -134,7 +134,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
     };
     let has_checkpoint = matches!(found, CheckpointState::Valid(..));
     let journal = JournalReader::new(segments, has_checkpoint.then_some(&checkpoint), options.lenient)?;
-    let mut surveyor = Surveyor {
+    let mut surveyor = StoreScanner {
         journal: &journal,
         segments: BTreeMap::new(),
         contents: Contents::new(!has_checkpoint),
@@ -153,7 +153,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
     let oldest = journal.segments.keys().next().copied().unwrap_or(0);
     let position =
         if has_checkpoint { checkpoint.position } else { JournalOffset { segment: oldest, offset: 0 } };
-    let walk = journal.walk(position, has_checkpoint.then_some(checkpoint.previous))?;
+    let walk = journal.walk(position, has_checkpoint.then_some(checkpoint.previous_checksum))?;
     if options.salvage {
         lookahead.scan(&journal, &walk, has_checkpoint, &dropped)?;
         surveyor.contents.seed(&lookahead);
@@ -171,7 +171,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
             // Without a checkpoint, a segment that was removed normally cannot be distinguished from a lost
             // one.
             Step::Hole(hole) if !has_checkpoint && journal.spans_missing_segment(hole) => {
-                surveyor.check_around_missing(hole)?;
+                surveyor.check_adjacent_segments(hole)?;
             }
             Step::Hole(hole) => surveyor.replay_hole(hole)?,
         }
@@ -179,7 +179,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
             surveyor.contents.handle_gap(at, unknown, &lookahead);
         }
     }
-    let Surveyor { segments: segment_infos, mut contents, faults, bytes_by_kind, .. } = surveyor;
+    let StoreScanner { segments: segment_infos, mut contents, faults, bytes_by_kind, .. } = surveyor;
     if options.salvage {
         contents.finish(walk.end, &lookahead);
     }
@@ -187,10 +187,10 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
     open_units.iter().for_each(|unit| contents.back_out(*unit));
     let starts = journal.starts();
     let newest_start = starts.last().copied().unwrap_or(0).max(checkpoint.start);
-    Ok(Survey {
+    Ok(StoreScan {
         checkpoint: found,
         segments: segment_infos,
-        others,
+        unknown_entries,
         contents,
         faults,
         bytes_by_kind,
@@ -203,7 +203,7 @@ pub(crate) fn survey(source: &Source, options: Options) -> Result<Survey, StoreE
 }
 
 #[derive(Debug)]
-struct Surveyor<'a> {
+struct StoreScanner<'a> {
     journal: &'a JournalReader,
     segments: BTreeMap<u32, SegmentInfo>,
     contents: Contents,
@@ -211,7 +211,7 @@ struct Surveyor<'a> {
     bytes_by_kind: [u64; KINDS],
 }
 
-impl Surveyor<'_> {
+impl StoreScanner<'_> {
     /// Reads the length and footer of each segment file, and marks the segments that are not needed.
     fn inspect_files(&mut self, checkpoint: &Checkpoint, has_checkpoint: bool) -> Result<(), StoreError> {
         for (number, segment) in &self.journal.segments {
@@ -356,7 +356,8 @@ impl Surveyor<'_> {
     /// Adds the records that the checkpoint lists as live to the contents.
     fn restore_live_records(&mut self, checkpoint: &Checkpoint, entry: &SegmentEntry, records: &Records) {
         let is_undecided = |unit: &UnitId| {
-            checkpoint.open.binary_search(unit).is_ok() || checkpoint.prepared.binary_search(unit).is_ok()
+            checkpoint.open_units.binary_search(unit).is_ok()
+                || checkpoint.prepared.binary_search(unit).is_ok()
         };
         let live = |location: &Location| !entry.is_dead(location.record);
         for intact in &records.intact {
@@ -454,7 +455,7 @@ impl Surveyor<'_> {
 
     /// Handles a hole that spans a missing segment. The segment may have been removed normally, so only
     /// unreadable parts of the adjacent segments are faults.
-    fn check_around_missing(&mut self, hole: &Hole) -> Result<(), StoreError> {
+    fn check_adjacent_segments(&mut self, hole: &Hole) -> Result<(), StoreError> {
         let Hole { at, to, .. } = *hole;
         let end = self.segments.get(&at.segment).filter(|info| info.sealed).map(|info| info.end);
         let mut damaged = Vec::new();
@@ -506,7 +507,7 @@ fn records_between(
     to: u32,
     first: u32,
     until: u32,
-    lines: Option<&super::segment::FooterLines>,
+    lines: Option<&super::segment::FooterEntryList>,
 ) -> Result<Records, StoreError> {
     let location = first_record_location(segment.number, from, first);
     let bytes =

@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use super::rebuild::DurabilityWaiter;
 use crate::{
-    Batch, Commit, Deletion, Id, Journal, KeyedChange, NewMessage, OpenOptions, OwnerId, Prepare, Recovered,
-    RecoveredMessage, Store, StoreError, Stored, UnitId, Watch,
+    Batch, Commit, Deletion, Id, Journal, KeyedChange, MessagePlacement, NewMessage, OpenOptions, OwnerId,
+    Prepare, Recovered, RecoveredMessage, Store, StoreError, UnitId, Watch,
 };
 
 /// The minimum segment size, so that each test uses several segments.
@@ -28,10 +28,10 @@ struct Rig {
     waiter: Arc<DurabilityWaiter>,
     journal: Option<Box<Journal>>,
     clock_ms: u64,
-    live: Vec<Stored>,
+    live: Vec<MessagePlacement>,
     count: u64,
     /// Whether compaction runs. If not, records stay where they were written.
-    compacts: bool,
+    is_compaction_enabled: bool,
     turns: u64,
 }
 
@@ -45,7 +45,7 @@ impl Rig {
             clock_ms: 0,
             live: Vec::new(),
             count: 0,
-            compacts: false,
+            is_compaction_enabled: false,
             turns: 0,
         };
         rig.open();
@@ -56,12 +56,12 @@ impl Rig {
         self.folder.path().join(name)
     }
 
-    fn data(&self) -> PathBuf {
+    fn data_directory(&self) -> PathBuf {
         self.path("data")
     }
 
     fn open(&mut self) {
-        let (journal, waiter, _) = open(&self.data()).unwrap();
+        let (journal, waiter, _) = open(&self.data_directory()).unwrap();
         (self.journal, self.waiter) = (Some(journal), waiter);
     }
 
@@ -78,12 +78,12 @@ impl Rig {
             });
         };
         // Alternate between compacting before and after the batch's other records.
-        let first = self.compacts && self.turns.is_multiple_of(2);
+        let first = self.is_compaction_enabled && self.turns.is_multiple_of(2);
         if first {
             compact(&mut batch);
         }
         let result = work(&mut batch);
-        if self.compacts && !first {
+        if self.is_compaction_enabled && !first {
             compact(&mut batch);
         }
         self.turns += 1;
@@ -114,7 +114,7 @@ impl Rig {
                 batch.keyed(None, set("plain", &format!("round {round}")));
                 (unit, [n, n + 1].map(|n| batch.message(message(n, Some(unit)))))
             });
-            let killed: Vec<Stored> = self.live.drain(..3).collect();
+            let killed: Vec<MessagePlacement> = self.live.drain(..3).collect();
             self.turn(|batch| {
                 let mut commit = Commit { unit: Some(unit), ..Commit::default() };
                 killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
@@ -139,12 +139,12 @@ impl Rig {
 
     /// Puts and deletes messages until compaction has moved records and segments have been recycled.
     fn churn(&mut self) {
-        self.compacts = true;
+        self.is_compaction_enabled = true;
         for round in 0..400 {
             self.put(10);
             // Keep one message in ten.
             let from = self.live.len() - 10;
-            let killed: Vec<Stored> = self.live.drain(from..from + 9).collect();
+            let killed: Vec<MessagePlacement> = self.live.drain(from..from + 9).collect();
             self.turn(|batch| {
                 let mut commit = Commit::default();
                 killed.iter().for_each(|stored| commit.delete(stored.id, stored.place));
@@ -199,7 +199,7 @@ impl Rig {
     }
 
     /// Returns a live message to damage. It is in a sealed segment that holds more than three live messages.
-    fn victim(&self) -> Stored {
+    fn message_to_corrupt(&self) -> MessagePlacement {
         let newest = self.live.last().unwrap().place.segment;
         let sealed: Vec<_> = self.live.iter().filter(|s| s.place.segment < newest).collect();
         **sealed
@@ -312,7 +312,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Flips one bit in a file.
-fn flip(path: &Path, offset: usize) {
+fn flip_bit(path: &Path, offset: usize) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[offset] ^= 0x10;
     std::fs::write(path, bytes).unwrap();

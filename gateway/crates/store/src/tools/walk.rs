@@ -38,12 +38,12 @@ pub(crate) struct Hole {
 
 /// The groups after a checkpoint's position.
 #[derive(Debug, Default)]
-pub(crate) struct Walk {
+pub(crate) struct JournalScan {
     /// The groups and holes in journal order. A group with a damaged payload is listed as a group, not as a
     /// hole.
     pub(crate) steps: Vec<Step>,
     /// The offset up to which the journal is known to have been synced.
-    pub(crate) claim: JournalOffset,
+    pub(crate) synced_to: JournalOffset,
     pub(crate) end: JournalOffset,
 }
 
@@ -128,11 +128,15 @@ impl JournalReader {
     /// Walks the journal from `position`. `previous` is the checksum of the preceding group.
     ///
     /// Without a checkpoint, `previous` is `None` and `position` is the beginning of the oldest segment.
-    pub(crate) fn walk(&self, position: JournalOffset, previous: Option<u32>) -> Result<Walk, StoreError> {
+    pub(crate) fn walk(
+        &self,
+        position: JournalOffset,
+        previous: Option<u32>,
+    ) -> Result<JournalScan, StoreError> {
         let headers = self.headers(position)?;
-        let claim = headers.iter().map(|(header, _)| header.claim).chain([position]).max();
+        let claim = headers.iter().map(|(header, _)| header.synced_to).chain([position]).max();
         let claim = claim.unwrap_or(position);
-        let mut walk = Walk { claim, ..Walk::default() };
+        let mut walk = JournalScan { synced_to: claim, ..JournalScan::default() };
         // Split the journal at the first group of each startup. Each piece ends at the offset from which the
         // next one continues.
         let mut pieces = Vec::new();
@@ -159,13 +163,13 @@ impl JournalReader {
         pieces.push((position, limit));
         let mut last = previous;
         for (begin, limit) in pieces.into_iter().rev() {
-            self.walk_piece(&headers, begin, limit, previous.is_none(), &mut last, &mut walk)?;
+            self.walk_span(&headers, begin, limit, previous.is_none(), &mut last, &mut walk)?;
         }
         Ok(walk)
     }
 
     /// Returns `true` if the next group is intact, begins a segment, and follows a missing segment.
-    fn continues_after_missing(
+    fn follows_missing_segment(
         &self,
         end: JournalOffset,
         next: Option<GroupHeader>,
@@ -177,22 +181,22 @@ impl JournalReader {
         Ok(self.segments.range(between).count() < numbers && self.is_intact(&header)?)
     }
 
-    fn walk_piece(
+    fn walk_span(
         &self,
         headers: &[(GroupHeader, u32)],
         begin: JournalOffset,
         limit: Option<JournalOffset>,
         previous_unknown: bool,
         last: &mut Option<u32>,
-        walk: &mut Walk,
+        walk: &mut JournalScan,
     ) -> Result<(), StoreError> {
         let within = |offset: JournalOffset| offset >= begin && limit.is_none_or(|limit| offset < limit);
         let mut rest = headers.iter().filter(|(header, _)| within(header.position)).peekable();
         let (mut end, mut records) = (begin, (begin.offset == 0).then_some(0));
         let evidence = |end: JournalOffset| match limit {
             Some(limit) => Some(format!("the journal continues from {limit}")),
-            None if walk.claim > end => {
-                Some(format!("a later group claims that the journal was synced up to {}", walk.claim))
+            None if walk.synced_to > end => {
+                Some(format!("a later group claims that the journal was synced up to {}", walk.synced_to))
             }
             None => None,
         };
@@ -202,7 +206,7 @@ impl JournalReader {
             while rest.next_if(|(header, _)| header.position < end).is_some() {}
             let next = rest.peek().copied().copied();
             let linked = next.filter(|(header, _)| {
-                last.is_none_or(|last| header.previous == last)
+                last.is_none_or(|last| header.previous_checksum == last)
                     && (header.position == begin || !header.is_start())
                     && limit
                         .is_none_or(|limit| header.end() <= limit || limit.segment > header.position.segment)
@@ -223,7 +227,7 @@ impl JournalReader {
                 last.is_some() && header.position.offset == 0 && header.position.segment > end.segment
             });
             if let Some((header, _)) = rolled
-                && (limit.is_some() || walk.claim > header.position || self.is_intact(&header)?)
+                && (limit.is_some() || walk.synced_to > header.position || self.is_intact(&header)?)
             {
                 (end, records) = (header.position, Some(0));
                 continue;
@@ -232,7 +236,7 @@ impl JournalReader {
                 Some(reason) => reason,
                 // No recorded synced offset is needed here, because a segment is removed only after a later
                 // one is durable.
-                None if previous_unknown && self.continues_after_missing(end, next.map(|n| n.0))? => {
+                None if previous_unknown && self.follows_missing_segment(end, next.map(|n| n.0))? => {
                     "the journal continues after a missing segment".to_owned()
                 }
                 None => break,
@@ -240,7 +244,7 @@ impl JournalReader {
             let to = match (next, limit) {
                 (Some((header, _)), _) => header.position,
                 (None, Some(limit)) => limit,
-                (None, None) => walk.claim,
+                (None, None) => walk.synced_to,
             };
             let same = next.filter(|(header, _)| header.position.segment == end.segment);
             let records_missing = records.zip(same).map(|(first, (header, _))| (first, header.first_record));

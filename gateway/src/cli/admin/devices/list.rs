@@ -75,12 +75,12 @@ fn row(device: &DeviceReport, now_ms: u64) -> Vec<String> {
         device.in_doubt.to_string(),
         device.bytes.to_string(),
         device.oldest_ms.map_or_else(|| "-".to_owned(), |at_ms| age(at_ms, now_ms)),
-        last_seen(device, |at_ms| format!("{} ago", age(at_ms, now_ms))),
-        state(device),
+        format_last_seen(device, |at_ms| format!("{} ago", age(at_ms, now_ms))),
+        format_state(device),
     ]
 }
 
-pub(super) fn last_seen(device: &DeviceReport, format_time: impl Fn(u64) -> String) -> String {
+pub(super) fn format_last_seen(device: &DeviceReport, format_time: impl Fn(u64) -> String) -> String {
     match device.last_seen_ms {
         _ if device.connected => "now".to_owned(),
         Some(at_ms) => format_time(at_ms),
@@ -89,7 +89,7 @@ pub(super) fn last_seen(device: &DeviceReport, format_time: impl Fn(u64) -> Stri
     }
 }
 
-pub(super) fn state(device: &DeviceReport) -> String {
+pub(super) fn format_state(device: &DeviceReport) -> String {
     let move_state = device.moving.as_ref().map_or("home", |moving| moving.state.as_str());
     let flags = [
         (move_state != "home", move_state),
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_age_parses_back() {
+    fn formatted_age_round_trips() {
         for (text, s) in [("59s", 59), ("1m1s", 61), ("2h0m", 7_200), ("7d3h", 615_600)] {
             assert_eq!((age(0, s * 1_000).as_str(), parse_seconds(text).unwrap()), (text, s));
         }

@@ -1,7 +1,7 @@
 //! `devices show`: shows a device and explains why it is not receiving messages.
 
 use super::SingleDeviceArgs;
-use super::list::{last_seen, state};
+use super::list::{format_last_seen, format_state};
 use crate::cli::http::percent_encode;
 use crate::cli::response::{ReportArgs, parse};
 use crate::cli::table::{bytes, format_pairs, time_and_age};
@@ -28,10 +28,10 @@ fn format_device(
     }
     lines.extend(device.class.clone().map(|class| ("class", class)));
     lines.extend([
-        ("state", state(&device)),
+        ("state", format_state(&device)),
         ("credential", device.credential.clone()),
         ("connected", if device.connected { "yes" } else { "no" }.to_owned()),
-        ("last seen", last_seen(&device, format_time)),
+        ("last seen", format_last_seen(&device, format_time)),
         ("incarnation", device.incarnation.to_string()),
         ("waiting", device.waiting.to_string()),
         ("in doubt", device.in_doubt.to_string()),

@@ -18,7 +18,7 @@ pub(super) const MESSAGES: u8 = 10;
 
 /// Puts the device's messages and waits until they have been offloaded from memory. Returns the number of
 /// entries in sled.
-pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
+pub(super) async fn put_messages(service: &Service) -> anyhow::Result<u64> {
     let mut application = Connection::connect(&service.connect_options()?).await?;
     let (object_name, object_q_mgr_name) = (format!("ORDERS%{NAME}").parse()?, GATEWAY.parse()?);
     for number in 0..MESSAGES {
@@ -29,8 +29,10 @@ pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
     application.disconnect().await?;
     let flushed = async {
         loop {
-            let (status, index) =
-                (service.get::<StatusReport>("/status".to_owned()).await?, index(service).await?);
+            let (status, index) = (
+                service.get::<StatusReport>("/status".to_owned()).await?,
+                fetch_index_report(service).await?,
+            );
             if status.area.evicted_devices > 0 && index.buffered_entries == 0 {
                 return Ok(index.entries);
             }
@@ -43,7 +45,7 @@ pub(super) async fn fill(service: &Service) -> anyhow::Result<u64> {
 /// Receives and verifies the device's messages. Returns the number of entries that the gateway read from sled
 /// to deliver them.
 pub(super) async fn drain(service: &Service) -> anyhow::Result<u64> {
-    let before = index(service).await?.entries_read;
+    let before = fetch_index_report(service).await?.entries_read;
     let mut device = Device::open(DeviceOptions::new(service.devices.clone(), NAME.parse()?)).await?;
     for number in 0..MESSAGES {
         let received =
@@ -52,9 +54,9 @@ pub(super) async fn drain(service: &Service) -> anyhow::Result<u64> {
         device.used(&[received.uid]).await?;
     }
     device.close(WAIT_TIMEOUT).await?;
-    Ok(index(service).await?.entries_read - before)
+    Ok(fetch_index_report(service).await?.entries_read - before)
 }
 
-async fn index(service: &Service) -> anyhow::Result<IndexReport> {
+async fn fetch_index_report(service: &Service) -> anyhow::Result<IndexReport> {
     service.get("/store/index".to_owned()).await
 }

@@ -38,7 +38,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     std::fs::write(directory.path().join(DEFAULT_FILE), CONFIG)?;
     let service = Service::start(directory.path()).await?;
-    let token = Operators::change(&service.data(), |operators| operators.add("demo", Role::Admin))?;
+    let token = Operators::update_file(&service.data(), |operators| operators.add("demo", Role::Admin))?;
     let mut application = Connection::connect(&service.connect_options()?).await?;
     inject_faults(&service, &mut application).await?;
 

@@ -31,8 +31,8 @@ const CODING: Coding = Coding { ccsid: Ccsid::UTF_8, ..Coding::NATIVE };
 pub(in crate::cli) struct CommandServer {
     runtime: Runtime,
     connection: Connection,
-    commands: i32,
-    replies: i32,
+    command_handle: i32,
+    reply_handle: i32,
     reply_to: QName,
     wait: Duration,
 }
@@ -65,7 +65,14 @@ impl CommandServer {
         });
         let (connection, commands, replies) = opened?;
         let reply_to = QName(replies.od.object_name.0);
-        Ok(Self { runtime, connection, commands, replies: replies.handle, reply_to, wait })
+        Ok(Self {
+            runtime,
+            connection,
+            command_handle: commands,
+            reply_handle: replies.handle,
+            reply_to,
+            wait,
+        })
     }
 
     /// Runs a command and writes its responses to `out`. Returns `true` if it failed or timed out. Blocks.
@@ -124,7 +131,7 @@ impl CommandServer {
         message: &Message,
         mut on_response: impl FnMut(&Message) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
-        let Self { runtime, connection, commands, replies, reply_to, wait } = self;
+        let Self { runtime, connection, command_handle, reply_handle, reply_to, wait } = self;
         runtime.block_on(async {
             let md = Mqmd {
                 msg_type: MsgType::REQUEST,
@@ -140,12 +147,12 @@ impl CommandServer {
             };
             let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
             let pmo = Mqpmo { options, ..Mqpmo::default() };
-            let sent = connection.put(*commands, md, pmo, message.encode(CODING)).await?;
+            let sent = connection.put(*command_handle, md, pmo, message.encode(CODING)).await?;
             let correl_id = CorrelId::from(sent.md.msg_id);
             loop {
                 let reply_md = Mqmd { correl_id, ccsid: CODING.ccsid, ..Mqmd::default() };
                 let Some(received) =
-                    connection.get_whole(*replies, reply_md, reply_get_options(*wait)).await?
+                    connection.get_whole(*reply_handle, reply_md, reply_get_options(*wait)).await?
                 else {
                     return Ok(false);
                 };
@@ -162,9 +169,9 @@ impl CommandServer {
 
     /// Deletes the reply queue and disconnects. Blocks.
     pub(super) fn close(self) -> anyhow::Result<()> {
-        let Self { runtime, mut connection, replies, .. } = self;
+        let Self { runtime, mut connection, reply_handle, .. } = self;
         runtime.block_on(async {
-            connection.close(replies, CloseOptions::DELETE_PURGE).await?;
+            connection.close(reply_handle, CloseOptions::DELETE_PURGE).await?;
             Ok(connection.disconnect().await?)
         })
     }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::program::{LaunchError, LaunchOptions, start, trigger_message};
 use crate::cli::mq::connect::Destination;
 use crate::clock;
-use crate::core::{DeadLetter, dead_letter_message_as};
+use crate::core::{DeadLetter, dead_letter_message_with_appl_name};
 use crate::dead_letters::dead_letter_queue;
 
 /// The MQWI_UNLIMITED wait interval.
@@ -34,9 +34,9 @@ pub(super) struct Monitor {
     handle: i32,
     launch: LaunchOptions,
     /// The semaphore that limits the number of concurrently running programs.
-    slots: Arc<Semaphore>,
+    program_permits: Arc<Semaphore>,
     /// The dead-letter queue, if its own triggered program could not be started.
-    unserved_dlq: Option<QName>,
+    dlq_with_failed_trigger: Option<QName>,
 }
 
 impl Monitor {
@@ -45,7 +45,7 @@ impl Monitor {
         destination: &Destination,
         queue: QName,
         launch: LaunchOptions,
-        slots: Arc<Semaphore>,
+        program_permits: Arc<Semaphore>,
     ) -> Result<Self, ClientError> {
         let mut connection = destination.connect().await?;
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
@@ -53,13 +53,13 @@ impl Monitor {
             OpenOptions::INPUT_SHARED | OpenOptions::SAVE_ALL_CONTEXT | OpenOptions::FAIL_IF_QUIESCING;
         let handle = connection.open(od, options).await?.handle;
         tracing::info!(%queue, queue_manager = %connection.qmgr_name(), "waiting for trigger messages");
-        Ok(Self { connection, queue, handle, launch, slots, unserved_dlq: None })
+        Ok(Self { connection, queue, handle, launch, program_permits, dlq_with_failed_trigger: None })
     }
 
     /// Starts programs until `stop` is cancelled. An error ends the use of this connection.
     pub(super) async fn serve(&mut self, stop: &CancellationToken) -> Result<(), ClientError> {
         loop {
-            let permit = stop.run_until_cancelled(Arc::clone(&self.slots).acquire_owned()).await;
+            let permit = stop.run_until_cancelled(Arc::clone(&self.program_permits).acquire_owned()).await;
             let Some(Ok(permit)) = permit else { return Ok(()) };
             // A cancelled GET ends when its socket is closed, which backs out any message that it retrieved.
             let Some(received) = stop.run_until_cancelled(self.next()).await else { return Ok(()) };
@@ -92,8 +92,8 @@ impl Monitor {
         let started = message.and_then(|message| Ok((start(&message, q_mgr, &self.launch)?, message)));
         match started {
             Ok((child, message)) => {
-                if self.unserved_dlq == Some(message.q_name) {
-                    self.unserved_dlq = None;
+                if self.dlq_with_failed_trigger == Some(message.q_name) {
+                    self.dlq_with_failed_trigger = None;
                 }
                 tokio::spawn(wait_for_exit(child, message, permit));
             }
@@ -119,12 +119,13 @@ impl Monitor {
         let discarded = match dead_letter_queue(&mut self.connection).await? {
             None => "the queue manager has no dead-letter queue".to_owned(),
             // Avoid a loop in which each dead letter triggers the next one.
-            Some(queue) if self.unserved_dlq == Some(queue) && triggered == queue => {
+            Some(queue) if self.dlq_with_failed_trigger == Some(queue) && triggered == queue => {
                 format!("{queue} already holds such a dead letter, and each new one would trigger it again")
             }
             Some(queue) => match self.put_dead_letter(received, cause, queue).await? {
                 Ok(()) => {
-                    self.unserved_dlq = if triggered == queue { Some(queue) } else { self.unserved_dlq };
+                    self.dlq_with_failed_trigger =
+                        if triggered == queue { Some(queue) } else { self.dlq_with_failed_trigger };
                     tracing::warn!(%triggered, why = %cause, "program not started; trigger message moved to {queue}");
                     return Ok(());
                 }
@@ -151,7 +152,7 @@ impl Monitor {
             body: received.data.clone(),
             file: None,
         };
-        let (md, body) = dead_letter_message_as("runmqtrm", &dead_letter, clock::now().wall_ms);
+        let (md, body) = dead_letter_message_with_appl_name("runmqtrm", &dead_letter, clock::now().wall_ms);
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
         let pass_context = Mqpmo {

@@ -27,7 +27,7 @@ pub(crate) enum LocalOutcome {
     DeadLettered,
     Parked,
     /// An operator had already dropped the entry.
-    AlreadyDropped,
+    Gone,
 }
 
 /// A message that could not be put, and the device that sent it.
@@ -49,7 +49,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         if !self.outbox.has(id) {
-            return Ok(LocalOutcome::AlreadyDropped);
+            return Ok(LocalOutcome::Gone);
         }
         if self.area.is_awaited(id) {
             self.refuse_entry(source, id, reason, turn);
@@ -64,7 +64,7 @@ impl Core {
                 Ok(outcome)
             }
             Err(reason) => {
-                self.drop_unit(unit, turn);
+                self.back_out_unit(unit, turn);
                 Err(reason)
             }
         }
@@ -74,7 +74,13 @@ impl Core {
     pub(in crate::core) fn refuse_entry(&mut self, source: &str, id: Id, reason: Reason, turn: &mut Turn) {
         let mut commit = Commit::default();
         self.outbox.remove(source, id, &mut commit);
-        self.area.entries_ended(&[id], Some(reason), &mut commit, &turn.batch, &mut turn.area);
+        self.area.on_outbox_entries_completed(
+            &[id],
+            Some(reason),
+            &mut commit,
+            &turn.batch,
+            &mut turn.area_effects,
+        );
         turn.batch.commit(commit);
     }
 
@@ -105,7 +111,7 @@ impl Core {
                 Ok(()) => LocalOutcome::DeadLettered,
                 Err(refused) => {
                     let detail = format!("{queue} at {q_mgr}: {reason}; the dead-letter queue: {refused}");
-                    self.park_under_own_name(message.with_via(queue, q_mgr), &detail, commit, turn)?
+                    self.park_under_gateway_name(message.with_via(queue, q_mgr), &detail, commit, turn)?
                 }
             }
         };
@@ -116,7 +122,7 @@ impl Core {
     }
 
     /// Parks a message under the gateway's own name, like a source's message that matches no device.
-    fn park_under_own_name(
+    fn park_under_gateway_name(
         &mut self,
         message: DeviceMessage,
         detail: &str,
@@ -124,7 +130,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
-        let gateway_name = self.wiring.names.first().copied().unwrap_or_default();
+        let gateway_name = self.context.names.first().copied().unwrap_or_default();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
         self.park(&gateway_name, &message, detail, unit, turn)
             .map(|_| LocalOutcome::Parked)
@@ -144,7 +150,7 @@ impl Core {
         let (now, local_q_mgr) = (turn.qmgr_now(), self.queue_manager.name());
         let reply_to = md.reply_to_q_mgr;
         let is_embedded = reply_to == local_q_mgr && self.source_for(&local_q_mgr).is_none();
-        if reply_to.is_blank() || is_embedded || self.wiring.names.contains(&reply_to) {
+        if reply_to.is_blank() || is_embedded || self.context.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             if md.report.contains(ReportOptions::DISCARD_MSG) {
                 return manager.report_before_discarding(now, md, body, feedback, commit, batch);
@@ -161,7 +167,7 @@ impl Core {
     }
 }
 
-impl super::Targets {
+impl super::OutboxTargets {
     /// Returns the name of a source's queue manager.
     fn queue_manager_name(&self, source: &str) -> QMgrName {
         self.0.get(source).copied().unwrap_or_default()

@@ -6,7 +6,7 @@ use mq_wire::ReportOptions;
 use super::*;
 use crate::core::SourceCommand;
 use crate::schema::SourceAct;
-use crate::service::tests::remote::{add_source, depth, queue_manager, until_running};
+use crate::service::tests::remote::{add_source, depth, queue_manager, wait_until_running};
 
 fn source_operation(act: SourceAct, new_queue_manager: bool) -> Operation {
     Operation::Source { name: Some("hq".to_owned()), act, new_queue_manager, outbox: None }
@@ -19,7 +19,7 @@ async fn count_in_state(gateway: &TestService, kinds: &[&str], state: &str) -> u
 }
 
 #[tokio::test]
-async fn source_runs_only_from_durable_state() {
+async fn source_connects_only_after_state_is_synced() {
     const BOTH: &[&str] = &["remote", "outbox"];
     let hq = queue_manager().await;
     let gateway = TestService::start_with(|config, folder| {
@@ -33,23 +33,23 @@ async fn source_runs_only_from_durable_state() {
         poll_until(async || count_in_state(&gateway, kinds, "RUNNING").await > 0).await;
     };
     let stop = async || {
-        until_running(&gateway).await;
+        wait_until_running(&gateway).await;
         admin.operate(source_operation(SourceAct::Stop, false)).await.unwrap();
         poll_until(async || count_in_state(&gateway, BOTH, "STOPPED").await == 2).await;
     };
-    after_sync(&gateway, "the first connection", start(BOTH)).await;
+    assert_waits_for_sync(&gateway, "the first connection", start(BOTH)).await;
 
     stop().await;
-    after_sync(&gateway, "a later connection", async {
+    assert_waits_for_sync(&gateway, "a later connection", async {
         let source = || "hq".to_owned();
         let state = core
-            .ask(Lane::Control, |responder| {
+            .call(Lane::Control, |responder| {
                 Command::Source(SourceCommand::RemoteState { source: source(), responder })
             })
             .await
             .unwrap();
         let (q_mgr_id, number) = (state.q_mgr_id, state.committed);
-        core.ask(Lane::Control, |responder| {
+        core.call(Lane::Control, |responder| {
             Command::Source(SourceCommand::RemoteBegin { source: source(), q_mgr_id, number, responder })
         })
         .await
@@ -59,7 +59,9 @@ async fn source_runs_only_from_durable_state() {
     .await;
 
     stop().await;
-    after_sync(&gateway, "a reset", admin.operate(source_operation(SourceAct::Stop, true))).await.unwrap();
+    assert_waits_for_sync(&gateway, "a reset", admin.operate(source_operation(SourceAct::Stop, true)))
+        .await
+        .unwrap();
     gateway.shut_down().await;
     hq.shut_down().await;
 }
@@ -68,12 +70,12 @@ async fn source_runs_only_from_durable_state() {
 async fn outbox_puts_only_durable_entries() {
     let hq = queue_manager().await;
     let gateway = TestService::start_with(add_source(&hq)).await;
-    until_running(&gateway).await;
+    wait_until_running(&gateway).await;
     let device = open_device(&gateway).await;
     let state = |on_disk: Recovered| on_disk.keyed.into_iter().find(|(key, _)| key.starts_with(b"oT"));
     poll_until(async || !gateway.disk.has_pending()).await;
     let before = state(gateway.disk.recovered());
-    let on_disk = on_disk_after(&gateway, async {
+    let on_disk = disk_state_after(&gateway, async {
         start_put(&device).await;
         poll_until(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
     });
@@ -84,25 +86,25 @@ async fn outbox_puts_only_durable_entries() {
 }
 
 #[tokio::test]
-async fn outbox_paused_during_recovery_repeats_no_batch() {
+async fn paused_outbox_sends_no_duplicates_after_recovery() {
     let hq = queue_manager().await;
     let gateway = TestService::start_with(add_source(&hq)).await;
-    until_running(&gateway).await;
+    wait_until_running(&gateway).await;
     let (admin, device) = (&gateway.service.backend, open_device(&gateway).await);
-    on_disk_after(&gateway, async {
+    disk_state_after(&gateway, async {
         start_put(&device).await;
         poll_until(async || depth(&hq, "DEV.QUEUE.1").await > 0).await;
     })
     .await;
     // The remote commit has completed. Now lose the local record of it.
-    gateway.disk.hold(true);
+    gateway.disk.set_sync_paused(true);
     admin.operate(source_operation(SourceAct::Pause, false)).await.unwrap();
     poll_until(async || {
         admin.sources.reports().iter().any(|task| task.kind == "outbox" && task.state == "PAUSED")
     })
     .await;
     gateway.disk.fail_next();
-    gateway.disk.hold(false);
+    gateway.disk.set_sync_paused(false);
     let waiting = async || gateway.status().await.sources.iter().map(|task| task.waiting).sum::<u64>();
     wait_until(async || waiting().await == 1).await;
 
@@ -119,9 +121,9 @@ async fn dropped_report_is_counted_before_commit() {
     let hq = queue_manager().await;
     mqsc(&hq, "ALTER QLOCAL(DEV.DEAD.LETTER.QUEUE) MAXMSGL(0)").await;
     let gateway = TestService::start_with(add_source(&hq)).await;
-    until_running(&gateway).await;
+    wait_until_running(&gateway).await;
     let mut connection = Connection::connect(&hq.mq()).await.unwrap();
-    let on_disk = on_disk_after(&gateway, async {
+    let on_disk = disk_state_after(&gateway, async {
         let (od, md, pmo) = put_args("ORDERS%DEV1", "GATE1", PutOptions::NO_SYNCPOINT);
         let md = Mqmd { report: ReportOptions::COA, reply_to_q: QName::new("UNKNOWN").unwrap(), ..md };
         connection.put1(od, md, pmo, Bytes::new()).await.unwrap();
@@ -146,21 +148,21 @@ async fn sender_channel_confirms_and_resolves_durably() {
     };
     wait_for_status(" STATUS(RUNNING)").await;
 
-    let is_ours = |id| hq.disk.body_of(id).is_some_and(|body| body.starts_with(b"DEV.QUEUE.1"));
+    let is_ours = |id| hq.disk.synced_body(id).is_some_and(|body| body.starts_with(b"DEV.QUEUE.1"));
     let has_arrived = async || hq.disk.messages().iter().any(|message| is_ours(message.id));
-    let committed = after_sync(&sender, "a batch", poll_until(has_arrived));
-    tokio::join!(biased; committed, put_once_held(&sender, "DEV.QUEUE.1", "HQ"));
+    let committed = assert_waits_for_sync(&sender, "a batch", poll_until(has_arrived));
+    tokio::join!(biased; committed, put_when_syncs_suspended(&sender, "DEV.QUEUE.1", "HQ"));
     wait_until(async || depth(&sender, "HQ").await == 0).await;
 
-    hq.disk.hold(true);
+    hq.disk.set_sync_paused(true);
     put(&sender, "DEV.QUEUE.1", "HQ", &mut 0).await;
     wait_for_status("INDOUBT(YES)").await;
     mqsc(&sender, "STOP CHANNEL(LINK) MODE(FORCE)").await;
     wait_for_status(" STATUS(STOPPED)").await;
-    hq.disk.hold(false);
+    hq.disk.set_sync_paused(false);
     let resolve =
         Operation::ResolveChannel { channel: "LINK".to_owned(), commit: None, force: false, dry_run: false };
-    after_sync(&sender, "a resolution", sender.service.backend.operate(resolve)).await.unwrap();
+    assert_waits_for_sync(&sender, "a resolution", sender.service.backend.operate(resolve)).await.unwrap();
     sender.shut_down().await;
     hq.shut_down().await;
 }
@@ -199,21 +201,21 @@ async fn device_move_waits_for_both_disks() {
         api::operations::apply(old_admin, operation).await.unwrap();
     };
     let state = async |device| Some(old_admin.device(device).await.ok()?.device.moving?.state);
-    on_disk_after(&new, async {
+    disk_state_after(&new, async {
         start_move("DEV1").await;
         poll_until(async || state("DEV1").await.as_deref() == Some("moved")).await;
         assert!(!new.disk.has_pending(), "the new gateway responded before its sync");
     })
     .await;
     // Suspend the new gateway's syncs, so that its response cannot cause further writes.
-    new.disk.hold(true);
-    on_disk_after(&old, async {
+    new.disk.set_sync_paused(true);
+    disk_state_after(&old, async {
         start_move("DEV2").await;
         poll_until(async || new_admin.device("DEV2").await.is_ok()).await;
         assert!(!old.disk.has_pending(), "the old gateway sent its request before its sync");
     })
     .await;
-    new.disk.hold(false);
+    new.disk.set_sync_paused(false);
     old.shut_down().await;
     new.shut_down().await;
 }

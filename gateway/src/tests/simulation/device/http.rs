@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Arrival, Device, Link, REJECTED, destination_queue};
+use super::{Device, IncomingMessage, Link, REJECTED, destination_queue};
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::host::HTTP_PORT;
 use crate::tests::simulation::workload::Reaction;
@@ -42,11 +42,11 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
         let mut action = ("DELETE", String::new());
         if device.http.borrow().last_stored_uid.as_ref() != Some(uid) {
             let property = response.headers.get("mq-properties").and_then(|all| all.strip_prefix(PROPERTY));
-            let (number, reaction) = device.handle_arrival(&Arrival {
+            let (number, reaction) = device.handle_arrival(&IncomingMessage {
                 data: &response.body,
                 property: Some(property.map(|value| value.trim_start_matches('=').to_owned())),
                 has_expiry: Some(response.headers.contains_key("mq-expiry")),
-                ..Arrival::default()
+                ..IncomingMessage::default()
             })?;
             match reaction {
                 Reaction::Reject => action = ("POST", format!("/reject?reason={}", REJECTED.0)),
@@ -73,7 +73,7 @@ pub(super) async fn receive(device: &Device) -> io::Result<()> {
 pub(super) async fn put(device: &Device) -> io::Result<()> {
     let unsent = (1..).zip(device.puts(true)).find(|(_, message)| !device.run.is_sent(message.number));
     let Some((sequence, message)) = unsent else { return std::future::pending().await };
-    device.run.until_due(message).await;
+    device.run.sleep_until_due(message).await;
     let link = &mut Link::connect(device, HTTP_PORT).await?;
     if device.http.borrow().incarnation.is_none() {
         let mut response = request(device, link, "POST", "incarnations", "", b"").await?.expect(&[201])?;

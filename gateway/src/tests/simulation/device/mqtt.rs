@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{Arrival, Device, Link, destination_queue, now};
+use super::{Device, IncomingMessage, Link, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::history::Event;
@@ -74,7 +74,7 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
             }
             () = clock::sleep_until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),
             () = clock::sleep_until(Some(last_write + KEEP_ALIVE)) => connection.send(PINGREQ, &[]),
-            Some(put) = async { device.run.until_due(put?).await; put } => connection.publish(put, false),
+            Some(put) = async { device.run.sleep_until_due(put?).await; put } => connection.publish(put, false),
         }
     }
 }
@@ -165,7 +165,7 @@ impl<'a> Connection<'a> {
         let (qos, id) = (self.client.qos, message.number as u16 + 1);
         let mut body = string(&format!("devices/{}/out/{}", self.device.name(), destination_queue(message)));
         if qos == 0 {
-            self.device.run.record(message.number, Event::SentOnce);
+            self.device.run.record(message.number, Event::SentAtQos0);
         } else {
             body.put_u16(id);
             self.device.mqtt.borrow_mut().in_flight.insert(id, false);
@@ -209,14 +209,14 @@ impl<'a> Connection<'a> {
     fn receive(&mut self, qos: u8, mut body: Bytes) -> io::Result<()> {
         take_string(&mut body);
         let id = if qos > 0 { body.get_u16() } else { 0 };
-        let mut arrival = Arrival::default();
+        let mut arrival = IncomingMessage::default();
         if self.client.is_v5 {
             let length = variable_length(&mut body).unwrap();
             read_properties(body.split_to(length), &mut arrival);
         }
         let mut code = 0;
         if !self.device.mqtt.borrow().received.contains(&id) {
-            match self.device.handle_arrival(&Arrival { data: &body, ..arrival })? {
+            match self.device.handle_arrival(&IncomingMessage { data: &body, ..arrival })? {
                 (_, Reaction::Reject) => code = PAYLOAD_FORMAT_INVALID,
                 (_, Reaction::Release(_)) => code = QUOTA_EXCEEDED,
                 (number, _) => {
@@ -232,7 +232,7 @@ impl<'a> Connection<'a> {
     }
 }
 
-fn read_properties(mut properties: Bytes, arrival: &mut Arrival<'_>) {
+fn read_properties(mut properties: Bytes, arrival: &mut IncomingMessage<'_>) {
     (arrival.property, arrival.has_expiry) = (Some(None), Some(false));
     while properties.has_remaining() {
         match properties.get_u8() {

@@ -9,7 +9,7 @@ use mqe::fields::Value;
 use mqe::frame::PutOutcome;
 use mqe::{DeviceMessage, DeviceName, Sequence};
 
-use super::{Arrival, CONNECT_TIMEOUT, Device, Link, REJECTED, destination_queue, now};
+use super::{CONNECT_TIMEOUT, Device, IncomingMessage, Link, REJECTED, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
 use crate::tests::simulation::context::{chance, pick, random_below, random_duration};
@@ -63,7 +63,7 @@ async fn connect(device: &Device, machine: &mut Machine, is_consistent: &mut boo
             biased;
             read = link.read() => machine.handle_bytes(now(), &read.map(|()| link.input.split())?),
             () = clock::sleep_until(machine.poll_timeout()) => machine.handle_timeout(now()),
-            Some(put) = async { device.run.until_due(put?).await; put } => {
+            Some(put) = async { device.run.sleep_until_due(put?).await; put } => {
                 let mut message = DeviceMessage::new(destination_queue(put).parse().unwrap(), put.data());
                 message.descriptor.persistence = Persistence::PERSISTENT;
                 machine.put(now(), message.queue, QMgrName::BLANK, &message);
@@ -86,7 +86,7 @@ async fn perform_actions(device: &Device, machine: &mut Machine) -> io::Result<b
             }
             Action::Deliver { head, envelope, payload } => {
                 let message = DeviceMessage::from_envelope(&envelope, payload.clone()).unwrap();
-                let (number, reaction) = device.handle_arrival(&Arrival {
+                let (number, reaction) = device.handle_arrival(&IncomingMessage {
                     data: &payload,
                     property: Some(message.properties.get(PROPERTY).map(|value| match value {
                         Value::Int(number) => number.to_string(),

@@ -21,7 +21,7 @@ impl Model<'_> {
         let mut arrived: BTreeMap<Stream, BTreeSet<usize>> = BTreeMap::new();
         let mut was_put_again = false;
         for entry in self.history {
-            was_put_again |= entry.event == Event::PutAgain;
+            was_put_again |= entry.event == Event::ParkedReleased;
             let Some(message) = entry.message.map(|number| &self.scenario.messages[number]) else { continue };
             let stream = match (&entry.event, message.route) {
                 (Event::Read { device }, _) if self.may_be_overtaken_in_transit(*device) => continue,

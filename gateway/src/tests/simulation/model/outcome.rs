@@ -25,7 +25,7 @@ bitflags::bitflags! {
 
 /// The copies of a message, counted by outcome.
 #[derive(Debug, Default)]
-struct Copies {
+struct CopyCounts {
     /// Copies that a device stored, and that the gateway certainly recorded as delivered.
     confirmed: usize,
     /// Copies that a device stored, but whose confirmation may have been lost, so they may have a second
@@ -92,7 +92,7 @@ impl Model<'_> {
         }
     }
 
-    fn check_copies(&mut self, message: &Message) -> Copies {
+    fn check_copies(&mut self, message: &Message) -> CopyCounts {
         let dead_letters = self.events[message.number].iter().filter_map(|event| match event {
             Event::DeadLetter { device, reason } => Some((*device, *reason)),
             _ => None,
@@ -102,7 +102,7 @@ impl Model<'_> {
             let has_cause = self.has_cause(message, *device, *reason);
             self.require(message, has_cause, format!("it became a dead letter without a cause: {reason}"));
         }
-        let mut copies = Copies { dead_letters: dead_letters.len(), ..Copies::default() };
+        let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
         for device in 0..=REMOVED_DEVICE {
             let stored = self.count(message, &Event::Stored { device });
             if !message.recipients().contains(&device) {
@@ -138,8 +138,8 @@ impl Model<'_> {
     }
 
     /// Checks that no report is unrequested or repeated, and returns how many are missing.
-    fn check_reports(&mut self, message: &Message, copies: &Copies) -> usize {
-        let Copies { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
+    fn check_reports(&mut self, message: &Message, copies: &CopyCounts) -> usize {
+        let CopyCounts { confirmed, unconfirmed, maybe_sent, dead_letters, missing } = *copies;
         let unknown = missing + maybe_sent + unconfirmed;
         let may_expire = self.may_expire(message);
         // A dead letter that expires before it is read causes both an exception and an expiration report.
@@ -170,7 +170,7 @@ impl Model<'_> {
     }
 
     /// Returns the number of missing copies that no report accounts for.
-    fn count_unexplained(&self, message: &Message, copies: &Copies) -> usize {
+    fn count_unexplained(&self, message: &Message, copies: &CopyCounts) -> usize {
         let exceptions =
             self.count(message, &Event::Report(ReportKind::Exception)).saturating_sub(copies.dead_letters);
         // An exception report counts as an outcome on its own only if no dead letter is expected, or if the
@@ -222,7 +222,8 @@ impl Model<'_> {
             // The fleet and compat rules wait for space.
             Reason::Q_SPACE_NOT_AVAILABLE => has(GatewayLimit) && (has(DlqRule) || has(CustomRule)),
             Reason::PUT_INHIBITED => device.is_some_and(|device| {
-                device == REMOVED_DEVICE || self.occurred(|event| *event == Event::RefuseIntake { device })
+                device == REMOVED_DEVICE
+                    || self.occurred(|event| *event == Event::RefuseNewMessages { device })
             }),
             Reason::UNKNOWN_REMOTE_Q_MGR => device == Some(UNKNOWN_DEVICE) || device == Some(REMOVED_DEVICE),
             Reason::Q_DELETED => device == Some(REMOVED_DEVICE),

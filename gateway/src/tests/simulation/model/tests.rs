@@ -12,7 +12,7 @@ use crate::tests::simulation::workload::Reaction;
 const STORED: Event = Event::Stored { device: 0 };
 const READ: Event = Event::Read { device: 0 };
 
-fn to_device() -> Message {
+fn device_message() -> Message {
     Message { route: Route::ToDevice(0), ..Message::default() }
 }
 
@@ -29,7 +29,7 @@ fn violations(
     let mut scenario = Scenario::default();
     scenario.features.extend(features);
     scenario.devices =
-        vec![Device { protocol: Protocol::Native, also_http: SecondaryHttp::No, link_rate: None }; 3];
+        vec![Device { protocol: Protocol::Native, secondary_http: SecondaryHttp::No, link_rate: None }; 3];
     scenario.messages =
         messages.iter().zip(0..).map(|(message, number)| Message { number, ..message.clone() }).collect();
     let entry = |(number, event): &(usize, Event)| Entry {
@@ -65,7 +65,7 @@ fn assert_violation(
 #[test]
 fn message_needs_exactly_one_outcome() {
     let check = |features: &[Feature], events: &[Event], expected| {
-        assert_violation(&to_device(), features, events, Counters::default(), expected);
+        assert_violation(&device_message(), features, events, Counters::default(), expected);
     };
     let limit = &[Feature::DeviceLimit];
     check(&[], &[STORED], "");
@@ -78,7 +78,7 @@ fn message_needs_exactly_one_outcome() {
     check(limit, &[STORED, dead_letter(Reason::Q_FULL)], "both delivered and dead-lettered");
     check(limit, &[dead_letter(Reason::Q_FULL), dead_letter(Reason::Q_FULL)], "several dead letters");
     check(&[], &[Event::Accepted, STORED], "before it was durable");
-    let poison = Message { reaction: Reaction::Crash, ..to_device() };
+    let poison = Message { reaction: Reaction::Crash, ..device_message() };
     assert_violation(
         &poison,
         &[],
@@ -99,9 +99,15 @@ fn each_class_member_needs_an_outcome() {
 #[test]
 fn unobserved_outcome_must_be_counted() {
     let drop_oldest = &[Feature::DeviceLimit, Feature::WhenFullDropOldest];
-    assert_violation(&to_device(), drop_oldest, &[], Counters { displaced: 1, ..Counters::default() }, "");
     assert_violation(
-        &to_device(),
+        &device_message(),
+        drop_oldest,
+        &[],
+        Counters { displaced: 1, ..Counters::default() },
+        "",
+    );
+    assert_violation(
+        &device_message(),
         drop_oldest,
         &[],
         Counters { purged: 1, ..Counters::default() },
@@ -112,15 +118,16 @@ fn unobserved_outcome_must_be_counted() {
 #[test]
 fn report_arrives_once_or_is_counted() {
     let (message, report) =
-        (Message { report: ReportOptions::COD, ..to_device() }, Event::Report(ReportKind::Delivery));
+        (Message { report: ReportOptions::COD, ..device_message() }, Event::Report(ReportKind::Delivery));
     let (none, dropped) = (Counters::default(), Counters { reports_dropped: 1, ..Counters::default() });
     assert_violation(&message, &[], &[STORED, report.clone()], none, "");
     assert_violation(&message, &[], &[STORED], dropped, "");
     assert_violation(&message, &[], &[STORED], none, "REPORTS_DROPPED");
     assert_violation(&message, &[], &[STORED, report.clone(), report.clone()], none, "2 Delivery reports");
-    assert_violation(&to_device(), &[], &[STORED, report], none, "1 Delivery reports");
+    assert_violation(&device_message(), &[], &[STORED, report], none, "1 Delivery reports");
 
-    let returned = Message { report: ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG, ..to_device() };
+    let returned =
+        Message { report: ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG, ..device_message() };
     assert_violation(&returned, &[Feature::DeviceLimit], &[Event::Report(ReportKind::Exception)], none, "");
     assert_violation(&returned, &[Feature::DeviceLimit], &[], dropped, "lost");
 }
@@ -128,9 +135,9 @@ fn report_arrives_once_or_is_counted() {
 #[test]
 fn only_higher_priority_may_overtake() {
     let swapped = [(1, READ), (1, STORED), (0, READ), (0, STORED)];
-    let check = |later| violations(&[to_device(), later], &[], &swapped, Counters::default());
-    assert_eq!(check(to_device()), "ToDevice(0): message 1 overtook message 0");
-    assert_eq!(check(Message { priority: 1, ..to_device() }), "");
+    let check = |later| violations(&[device_message(), later], &[], &swapped, Counters::default());
+    assert_eq!(check(device_message()), "ToDevice(0): message 1 overtook message 0");
+    assert_eq!(check(Message { priority: 1, ..device_message() }), "");
 }
 
 #[test]

@@ -12,9 +12,9 @@ use crate::characters;
 use crate::error::PeerError;
 use crate::event::CallDetails;
 use crate::link::Frame;
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 use crate::request::{Connect, Request};
-use crate::server::Shared;
+use crate::server::ConnectionCore;
 
 /// An upper bound on attribute counts, well above any valid one, so that an untrusted count cannot cause a
 /// large allocation.
@@ -68,8 +68,8 @@ pub(crate) fn decode_call(
     frame: &Frame,
     api: ApiHeader,
     call: Call,
-    negotiated: &Negotiated,
-    shared: &Shared,
+    negotiated: &NegotiatedMqiParams,
+    shared: &ConnectionCore,
 ) -> Result<DecodedCall, PeerError> {
     let out = shared.outbound.coding();
     let segment_type = frame.header.segment_type;
@@ -128,7 +128,7 @@ pub(crate) fn decode_call(
 }
 
 fn parse_connect(body: Box<ConnectBody>) -> ParsedCall {
-    let refusal = body.options.as_ref().and_then(|part| options::connect_refusal(part.connect_options));
+    let refusal = body.options.as_ref().and_then(|part| options::check_connect_options(part.connect_options));
     let connect = Connect {
         qmgr_name: body.q_mgr_name,
         appl_name: body.appl_name,
@@ -145,7 +145,7 @@ fn parse_open(body: Box<OpenBody>) -> ParsedCall {
     ParsedCall::new(request, ReplyFormatKind::Open(body)).with_refusal(refusal)
 }
 
-fn parse_put(frame: &Frame, handle: i32, body: PutBody, negotiated: &Negotiated) -> ParsedCall {
+fn parse_put(frame: &Frame, handle: i32, body: PutBody, negotiated: &NegotiatedMqiParams) -> ParsedCall {
     let async_put = AsyncPut::from_options(negotiated, body.pmo.options);
     let refusal = check_pmo_records(&body.pmo).or_else(|| check_message_length(body.data.len(), negotiated));
     let format = ReplyFormatKind::Put {
@@ -158,7 +158,7 @@ fn parse_put(frame: &Frame, handle: i32, body: PutBody, negotiated: &Negotiated)
     ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
 }
 
-fn parse_put1(frame: &Frame, body: Put1Body, negotiated: &Negotiated) -> ParsedCall {
+fn parse_put1(frame: &Frame, body: Put1Body, negotiated: &NegotiatedMqiParams) -> ParsedCall {
     let put = body.put;
     let async_put = AsyncPut::from_options(negotiated, put.pmo.options);
     let refusal = check_od_records(&body.od)
@@ -175,13 +175,13 @@ fn parse_put1(frame: &Frame, body: Put1Body, negotiated: &Negotiated) -> ParsedC
     ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
 }
 
-fn parse_get(handle: i32, body: GetBody, negotiated: &Negotiated) -> ParsedCall {
+fn parse_get(handle: i32, body: GetBody, negotiated: &NegotiatedMqiParams) -> ParsedCall {
     let unlocks = body.gmo.options.contains(GetOptions::UNLOCK);
     let format = ReplyFormatKind::Get {
         md: body.md.version,
         gmo: body.gmo.version,
         buffer_length: body.buffer_length,
-        unlocks: unlocks.then(|| Box::new((body.md.clone(), body.gmo.clone()))),
+        unlock_structures: unlocks.then(|| Box::new((body.md.clone(), body.gmo.clone()))),
     };
     let refusal = i32::try_from(body.buffer_length).is_err().then_some(Reason::BUFFER_LENGTH_ERROR);
     // No reply can exceed the channel limit, so longer messages are truncated.
@@ -229,7 +229,13 @@ enum SpiAction {
     Unsupported,
 }
 
-fn parse_spi(frame: &Frame, handle: i32, body: SpiBody, negotiated: &Negotiated, jms: bool) -> SpiAction {
+fn parse_spi(
+    frame: &Frame,
+    handle: i32,
+    body: SpiBody,
+    negotiated: &NegotiatedMqiParams,
+    jms: bool,
+) -> SpiAction {
     let coding = frame.header.coding();
     match body.call {
         SpiCall::Open(open) => {
@@ -294,6 +300,6 @@ fn check_records(version: i32, records: i32, reason: Reason) -> Option<Reason> {
 }
 
 /// Rejects a message that exceeds the channel limit, in case the client did not check it.
-fn check_message_length(length: usize, negotiated: &Negotiated) -> Option<Reason> {
+fn check_message_length(length: usize, negotiated: &NegotiatedMqiParams) -> Option<Reason> {
     (length > negotiated.max_msg_length as usize).then_some(Reason::MSG_TOO_BIG_FOR_CHANNEL)
 }

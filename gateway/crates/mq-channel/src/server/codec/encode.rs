@@ -70,7 +70,7 @@ impl ReplyFormat {
                 }))
             }
             (
-                ReplyFormatKind::Get { unlocks: Some(original), .. },
+                ReplyFormatKind::Get { unlock_structures: Some(original), .. },
                 Reply::Plain { cc: CompCode::OK | CompCode::WARNING, .. },
             ) => {
                 let (md, gmo) = *original;

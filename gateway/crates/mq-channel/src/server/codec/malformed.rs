@@ -5,7 +5,7 @@ use mq_wire::{ApiHeader, Coding, DecodeError, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, R
 use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, failure_reply};
 use crate::event::CallDetails;
 use crate::link::{Frame, Message};
-use crate::negotiate::Negotiated;
+use crate::negotiate::NegotiatedMqiParams;
 
 /// Maps a decode error to a reason code, based on the structure and field. Returns `None` if no reason code
 /// applies, in which case the channel fails.
@@ -45,7 +45,7 @@ pub(crate) fn malformed_open_reply(frame: &Frame, reason: Reason, out: Coding) -
 pub(crate) fn reject_truncated(
     frame: &Frame,
     reason: Reason,
-    negotiated: &Negotiated,
+    negotiated: &NegotiatedMqiParams,
     out: Coding,
 ) -> Option<DecodedCall> {
     let segment_type = frame.header.segment_type;

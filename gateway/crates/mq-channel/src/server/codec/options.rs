@@ -14,7 +14,7 @@ const UNNAMED_VALID_OPTIONS: u32 = 0x8_0000 | 0x10_0000 | 0x800_0000 | 0x1000_00
 const SAVE_CONTEXT: u32 = 0x1 | 0x2 | 0x4;
 
 /// Returns a reason code if the connect options are undefined, contradictory or unsupported.
-pub(super) fn connect_refusal(options: ConnectOptions) -> Option<Reason> {
+pub(super) fn check_connect_options(options: ConnectOptions) -> Option<Reason> {
     let contradictory = options
         .contains(ConnectOptions::ACCOUNTING_MQI_ENABLED | ConnectOptions::ACCOUNTING_MQI_DISABLED)
         || options.contains(ConnectOptions::ACCOUNTING_Q_ENABLED | ConnectOptions::ACCOUNTING_Q_DISABLED);
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn rejects_unsupported_connect_options() {
-        let refusal = |bits| connect_refusal(ConnectOptions::from_bits_retain(bits));
+        let refusal = |bits| check_connect_options(ConnectOptions::from_bits_retain(bits));
         for bits in [0, 0x40, 0x1000, 0x8_0000, 0x20_0000, 0x100_0000, 0x800_0000] {
             assert_eq!(refusal(bits), None, "{bits:#x}");
         }

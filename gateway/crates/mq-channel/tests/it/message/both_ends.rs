@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mq_channel::message::{
-    Caller, ChannelEnd, ChannelResponder, HandshakeOutcome, LastBatch, MessageError, ReceivingEnd,
+    ChannelCaller, ChannelEnd, ChannelResponder, HandshakeOutcome, LastBatch, MessageError, ReceivingEnd,
     ReceivingEvent, SendingEnd, SendingEvent,
 };
 use mq_wire::{Luwid, StatusCode};
@@ -33,7 +33,7 @@ fn long_and_short_messages_arrive_intact() {
 
 #[test]
 fn sequence_numbers_wrap() {
-    let small = |name| super::MessageTerms { wrap: 100, ..terms(name) };
+    let small = |name| super::MessageChannelConfig { wrap: 100, ..terms(name) };
     let mut pair = Pair::with_terms(small("QM1"), small("QM2"), LastBatch { sequence: 99, ..NO_LAST_BATCH });
     for sequence in [100, 1, 2] {
         pair.send(1, sequence, b"x");
@@ -46,7 +46,7 @@ fn sequence_numbers_wrap() {
 #[test]
 fn fast_messages_bypass_the_batch() {
     let check = |fast: bool| {
-        let with_speed = |name| super::MessageTerms { fast, ..terms(name) };
+        let with_speed = |name| super::MessageChannelConfig { fast, ..terms(name) };
         let mut pair = Pair::with_terms(terms("QM1"), with_speed("QM2"), NO_LAST_BATCH);
         assert_eq!(pair.sending.terms().fast, fast);
         if !fast {
@@ -178,7 +178,7 @@ fn requester_detects_sender_callback() {
     let now = std::time::Instant::now();
     // The sender signals the callback either with a STATUS or only by closing the stream.
     for sends_status in [true, false] {
-        let mut requester = Caller::new(terms("QM2"), false, now, HANDSHAKE_TIMEOUT);
+        let mut requester = ChannelCaller::new(terms("QM2"), false, now, HANDSHAKE_TIMEOUT);
         let mut sender = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
         sender.handle_bytes(now, &requester.poll_output().unwrap()).unwrap();
         assert!(sender.call().unwrap().requests);

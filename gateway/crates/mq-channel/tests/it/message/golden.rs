@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mq_channel::message::{
-    Caller, ChannelEnd, ChannelResponder, HandshakeOutcome, LastBatch, ReceivingEnd, ReceivingEvent,
+    ChannelCaller, ChannelEnd, ChannelResponder, HandshakeOutcome, LastBatch, ReceivingEnd, ReceivingEvent,
     SendingEnd, SendingEvent,
 };
 use mq_wire::{Ccsid, Luwid};
@@ -74,7 +74,7 @@ fn receiver_matches_golden_transcript() {
 #[test]
 fn sender_matches_golden_transcript() {
     let now = Instant::now();
-    let mut caller = Caller::new(terms("QM1"), true, now, HANDSHAKE_TIMEOUT);
+    let mut caller = ChannelCaller::new(terms("QM1"), true, now, HANDSHAKE_TIMEOUT);
     let proposal = caller.poll_output().unwrap();
     let captured = transcript(1);
     assert_eq!(proposal.len(), captured.len());

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_channel::message::{
-    Caller, ChannelResponder, HandshakeOutcome, LastBatch, MessageTerms, OpenChannel, ReceivingEnd,
-    ReceivingEvent, SendingEnd, SendingEvent,
+    ChannelCaller, ChannelResponder, HandshakeOutcome, LastBatch, MessageChannelConfig, OpenChannel,
+    ReceivingEnd, ReceivingEvent, SendingEnd, SendingEvent,
 };
 use mq_wire::{Ccsid, ChannelName, Chars, Luwid, QMgrName};
 
@@ -13,8 +13,8 @@ use super::partner::with_xqh;
 
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn terms(q_mgr: &str) -> MessageTerms {
-    MessageTerms {
+pub(super) fn terms(q_mgr: &str) -> MessageChannelConfig {
+    MessageChannelConfig {
         channel: ChannelName::new("QM1.TO.QM2").unwrap(),
         qmgr_name: QMgrName::new(q_mgr).unwrap(),
         qmgr_id: Chars::truncated("QM_2024-01-01_00.00.00"),
@@ -32,12 +32,12 @@ pub(super) fn terms(q_mgr: &str) -> MessageTerms {
 /// Runs the handshake, and returns the open channel of the calling end and of the responder.
 pub(super) fn open(
     now: Instant,
-    caller: MessageTerms,
-    responder_terms: MessageTerms,
+    caller: MessageChannelConfig,
+    responder_terms: MessageChannelConfig,
     caller_sends: bool,
 ) -> (OpenChannel, OpenChannel) {
     let (mut one, mut other) = (
-        Caller::new(caller, caller_sends, now, HANDSHAKE_TIMEOUT),
+        ChannelCaller::new(caller, caller_sends, now, HANDSHAKE_TIMEOUT),
         ChannelResponder::new(now, HANDSHAKE_TIMEOUT),
     );
     for _ in 0..4 {
@@ -72,7 +72,11 @@ impl Pair {
         Self::with_terms(terms("QM1"), terms("QM2"), last)
     }
 
-    pub(super) fn with_terms(sender: MessageTerms, receiver: MessageTerms, last: LastBatch) -> Self {
+    pub(super) fn with_terms(
+        sender: MessageChannelConfig,
+        receiver: MessageChannelConfig,
+        last: LastBatch,
+    ) -> Self {
         let now = Instant::now();
         let (one, other) = open(now, sender, receiver, true);
         let sending = SendingEnd::new(one).unwrap();

@@ -48,7 +48,7 @@ const WRAP: u32 = 100;
 /// Runs one connection until it breaks or the queue is empty. Returns `true` if the queue was drained.
 fn run_connection(rng: &mut Rng, sender: &mut Sender, receiver: &mut Receiver, disconnects: bool) -> bool {
     let now = Instant::now();
-    let small = |name| super::MessageTerms { wrap: WRAP, ..terms(name) };
+    let small = |name| super::MessageChannelConfig { wrap: WRAP, ..terms(name) };
     let (one, other) = open(now, small("QM1"), small("QM2"), true);
     let mut sending = SendingEnd::new(one).unwrap();
     let mut receiving = ReceivingEnd::new(other, receiver.last, None).unwrap();

@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
-use mq_channel::message::{Caller, ChannelResponder, HandshakeOutcome, MessageTerms, SecurityExitInput};
+use mq_channel::message::{
+    ChannelCaller, ChannelResponder, HandshakeOutcome, MessageChannelConfig, SecurityExitInput,
+};
 
 use super::pair::{HANDSHAKE_TIMEOUT, terms};
 use super::partner::{HEARTBEAT, RESYNC, STATUS, segment, transcript};
@@ -14,9 +16,13 @@ fn security_segment(body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns both ends in the state in which they accept a security message.
-fn start_security_exchange(now: Instant) -> (Caller, ChannelResponder) {
-    let mut caller =
-        Caller::new(MessageTerms { secures: true, ..terms("QM1") }, true, now, HANDSHAKE_TIMEOUT);
+fn start_security_exchange(now: Instant) -> (ChannelCaller, ChannelResponder) {
+    let mut caller = ChannelCaller::new(
+        MessageChannelConfig { secures: true, ..terms("QM1") },
+        true,
+        now,
+        HANDSHAKE_TIMEOUT,
+    );
     let mut responder = ChannelResponder::new(now, HANDSHAKE_TIMEOUT);
     responder.handle_bytes(now, &caller.poll_output().unwrap()).unwrap();
     responder.accept(now, terms("QM2")).unwrap();
@@ -82,7 +88,7 @@ fn rejects_other_segments_during_security_exchange() {
 fn rejects_security_segment_outside_exchange() {
     let (now, bytes) = (Instant::now(), security_segment(SECURITY_BODY));
     ChannelResponder::new(now, HANDSHAKE_TIMEOUT).handle_bytes(now, &bytes).unwrap_err();
-    Caller::new(terms("QM1"), true, now, HANDSHAKE_TIMEOUT).handle_bytes(now, &bytes).unwrap_err();
+    ChannelCaller::new(terms("QM1"), true, now, HANDSHAKE_TIMEOUT).handle_bytes(now, &bytes).unwrap_err();
     let mut pair = super::pair::Pair::new(Default::default());
     pair.sending.handle_bytes(now, &bytes).unwrap_err();
     pair.receiving.handle_bytes(now, &bytes).unwrap_err();

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn mqstat_counts_async_puts() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
     let open = OpenBody { od: od.clone(), options: OpenOptions::OUTPUT, ..OpenBody::default() };
     socket.call(1, SegmentType::MQOPEN, Call::Open(Box::new(open)));
@@ -23,7 +23,7 @@ fn mqstat_counts_async_puts() {
         let (_, call, request) = socket.expect_call();
         assert!(matches!(request, Request::Put { handle: 2, .. }), "{request:?}");
         socket.reply(call, reply);
-        assert!(socket.is_silent());
+        assert!(socket.has_no_output());
     };
     put(&mut socket, put_ok());
     let (cc, reason) = (CompCode::WARNING, Reason::PRIORITY_EXCEEDS_MAXIMUM);
@@ -36,7 +36,7 @@ fn mqstat_counts_async_puts() {
     socket.call(1, SegmentType::MQPUT1, Call::Put1(Box::new(put1)));
     let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
-    assert!(socket.is_silent());
+    assert!(socket.has_no_output());
 
     // MQSTAT resets the counts after reporting them.
     for (cc, reason, counts) in
@@ -62,7 +62,7 @@ fn mqstat_counts_async_puts() {
 
 #[test]
 fn calls_after_async_puts_are_queued() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     let length = 30_000;
     let batch_size = UNANSWERED_BYTES_MAX / length;
     let rounds = 2 + HELD_BYTES_MAX / UNANSWERED_BYTES_MAX;
@@ -86,14 +86,14 @@ fn calls_after_async_puts_are_queued() {
     assert!(socket.server.wants_input());
     let (_, call, request) = socket.expect_call();
     assert_eq!(request, Request::Commit);
-    assert!(socket.is_silent());
+    assert!(socket.has_no_output());
     socket.reply(call, Reply::DONE);
     assert_eq!(socket.expect_reply(1).0, SegmentType::MQCMIT_REPLY);
 }
 
 #[test]
 fn mqstat_reports_first_failure_in_call_order() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     for _ in 0..2 {
         socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
     }
@@ -114,7 +114,7 @@ fn failed_async_put_prevents_commit() {
         let (_, call, _) = socket.expect_call();
         socket.reply(call, Reply::failed(Reason::Q_FULL));
     };
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     failing_put(&mut socket);
     socket.call(1, SegmentType::MQCMIT, Call::Empty);
     let (_, call, request) = socket.expect_call();
@@ -139,7 +139,7 @@ fn failed_async_put_prevents_commit() {
     for expected in [Request::Back, Request::Disconnect] {
         let (_, call, request) = socket.expect_call();
         assert_eq!(request, expected);
-        assert!(socket.is_silent());
+        assert!(socket.has_no_output());
         socket.reply(call, Reply::DONE);
     }
     let (reply_type, cc, reason, _) = socket.expect_reply(1);
@@ -147,7 +147,7 @@ fn failed_async_put_prevents_commit() {
     assert!(socket.server.is_ended());
 
     // A failure outside a unit of work is reported only by MQSTAT.
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 3));
     let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::failed(Reason::Q_FULL));
@@ -156,9 +156,10 @@ fn failed_async_put_prevents_commit() {
 
 #[test]
 fn oversized_async_put_counts_as_failure() {
-    let mut socket = Socket::connected(ChannelTerms { max_msg_length: 100, ..ChannelTerms::default() });
+    let mut socket =
+        Socket::connected(ServerChannelConfig { max_msg_length: 100, ..ServerChannelConfig::default() });
     socket.call(1, SegmentType::MQPUT, async_put(PutOptions::NO_SYNCPOINT, 101));
-    assert!(socket.is_silent());
+    assert!(socket.has_no_output());
     socket.call(1, SegmentType::MQSTAT, stat(0));
     let (_, call, _) = socket.expect_call();
     socket.reply(call, Reply::DONE);
@@ -168,7 +169,7 @@ fn oversized_async_put_counts_as_failure() {
 
 #[test]
 fn reserved_id_count_fits_client_counter() {
-    let mut socket = Socket::connected(ChannelTerms::default());
+    let mut socket = Socket::connected(ServerChannelConfig::default());
     for (requested, expected) in [(0xFF_FFFF, 0x7FFF), (5, 5), (0, 1)] {
         let header = SpiHeader { verb: SpiVerb::RESERVE, version: 1, max_reply_size: 44 };
         let call = SpiCall::Reserve(SpiReserve::Request { id_length: 24, wanted: requested });

@@ -23,7 +23,7 @@ const CHECK_MSG: ConsumerOutput = ConsumerOutput::Notification(11);
 impl Socket {
     /// Creates a JMS socket with conversations 1 and 3. Conversation 1 has handles 1 and 2 open.
     fn for_jms() -> Self {
-        let mut socket = Self::connected(ChannelTerms::default());
+        let mut socket = Self::connected(ServerChannelConfig::default());
         socket.server = socket.server.with_jms();
         socket.start(3);
         socket.connect(3);
@@ -48,7 +48,7 @@ impl Socket {
     }
 
     /// Requests one message. `seen` is the global index of the last message that the client has seen.
-    fn request(
+    fn request_message(
         &mut self,
         conversation: u32,
         handle: u32,
@@ -66,7 +66,7 @@ impl Socket {
     }
 
     /// Returns the gets that the server has issued, and discards all other events.
-    fn gets(&mut self) -> Vec<(CallId, i32, CallDetails)> {
+    fn take_gets(&mut self) -> Vec<(CallId, i32, CallDetails)> {
         let get = |event| match event {
             ServerEvent::Call { call, request: Request::Get { handle, .. }, details, .. } => {
                 Some((call, handle, details))
@@ -102,17 +102,17 @@ impl Socket {
 fn repeated_request_delivers_only_one_message() {
     for is_sent_before in [true, false] {
         let mut socket = Socket::for_jms();
-        socket.request(1, 1, WAIT, GET, 0, false);
-        let call = socket.gets()[0].0;
+        socket.request_message(1, 1, WAIT, GET, 0, false);
+        let call = socket.take_gets()[0].0;
         if is_sent_before {
             socket.deliver(call);
         }
-        socket.request(1, 1, WAIT, GET, 0, true);
+        socket.request_message(1, 1, WAIT, GET, 0, true);
         if !is_sent_before {
             socket.deliver(call);
         }
         assert_eq!(
-            (socket.consumer_output(), socket.gets()),
+            (socket.consumer_output(), socket.take_gets()),
             (vec![ConsumerOutput::Message(1, 0), CHECK_MSG], vec![])
         );
     }
@@ -123,15 +123,15 @@ fn busy_listener_blocks_other_listeners() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
     for handle in [1, 2] {
-        socket.request(1, handle, SYNCPOINT, LISTENER, 0, false);
+        socket.request_message(1, handle, SYNCPOINT, LISTENER, 0, false);
     }
-    let round = socket.gets();
+    let round = socket.take_gets();
     socket.reply(round[1].0, Reply::failed(Reason::XWAIT_CANCELED));
     socket.deliver(round[0].0);
-    assert_eq!((socket.consumer_output(), socket.gets()), (vec![ConsumerOutput::Message(1, 0)], vec![]));
-    socket.request(1, 1, SYNCPOINT, LISTENER, 1, false);
+    assert_eq!((socket.consumer_output(), socket.take_gets()), (vec![ConsumerOutput::Message(1, 0)], vec![]));
+    socket.request_message(1, 1, SYNCPOINT, LISTENER, 1, false);
     let next: Vec<_> =
-        socket.gets().into_iter().map(|(_, handle, details)| (handle, details.listener_round)).collect();
+        socket.take_gets().into_iter().map(|(_, handle, details)| (handle, details.listener_round)).collect();
     assert_eq!(next, [(2, Some(1)), (1, Some(1))], "the other listener comes first");
 }
 
@@ -139,8 +139,8 @@ fn busy_listener_blocks_other_listeners() {
 fn stop_is_confirmed_after_in_flight_message() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
-    let call = socket.gets()[0].0;
+    socket.request_message(1, 1, SYNCPOINT, LISTENER, 0, false);
+    let call = socket.take_gets()[0].0;
     socket.set_state(0, true);
     assert!(
         matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { call: found }) if found == call)
@@ -154,14 +154,17 @@ fn stop_is_confirmed_after_in_flight_message() {
 fn pending_request_survives_stop_and_start() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
-    let call = socket.gets()[0].0;
+    socket.request_message(1, 1, SYNCPOINT, LISTENER, 0, false);
+    let call = socket.take_gets()[0].0;
     socket.set_state(0, true);
     assert!(matches!(socket.server.poll_server_event(), Some(ServerEvent::CancelGet { .. })));
     socket.reply(call, Reply::failed(Reason::XWAIT_CANCELED));
-    assert_eq!((socket.consumer_output(), socket.gets()), (vec![ConsumerOutput::Notification(4)], vec![]));
+    assert_eq!(
+        (socket.consumer_output(), socket.take_gets()),
+        (vec![ConsumerOutput::Notification(4)], vec![])
+    );
     socket.set_state(2, false);
-    let call = socket.gets()[0].0;
+    let call = socket.take_gets()[0].0;
     socket.deliver(call);
     assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 0)]);
 }
@@ -169,9 +172,9 @@ fn pending_request_survives_stop_and_start() {
 #[test]
 fn rejects_handle_of_another_conversation() {
     let mut socket = Socket::for_jms();
-    socket.request(3, 1, WAIT, GET, 0, true);
+    socket.request_message(3, 1, WAIT, GET, 0, true);
     assert_eq!(
-        (socket.consumer_output(), socket.gets()),
+        (socket.consumer_output(), socket.take_gets()),
         (vec![ConsumerOutput::Message(1, 2019), CHECK_MSG], vec![])
     );
 }
@@ -183,7 +186,7 @@ fn violation_ends_only_its_conversation() {
         socket.send_u32s(1, segment_type, false, &[1]);
         let event = socket.server.poll_server_event();
         assert!(matches!(event, Some(ServerEvent::ConversationFailed { conversation: 1, .. })), "{event:?}");
-        socket.request(1, 1, WAIT, GET, 0, true);
+        socket.request_message(1, 1, WAIT, GET, 0, true);
         assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 2009), CHECK_MSG]);
         socket.commit(3);
     }
@@ -218,12 +221,12 @@ fn selector_is_passed_intact_or_rejected() {
 fn listener_retries_after_get_inhibited() {
     let mut socket = Socket::for_jms();
     socket.set_state(2, false);
-    socket.request(1, 1, SYNCPOINT, LISTENER, 0, false);
-    let call = socket.gets()[0].0;
+    socket.request_message(1, 1, SYNCPOINT, LISTENER, 0, false);
+    let call = socket.take_gets()[0].0;
     socket.reply(call, Reply::failed(Reason::GET_INHIBITED));
-    assert_eq!((socket.consumer_output(), socket.gets()), (vec![], vec![]));
+    assert_eq!((socket.consumer_output(), socket.take_gets()), (vec![], vec![]));
     socket.server.handle_timeout(socket.server.poll_timeout().unwrap()).unwrap();
-    let call = socket.gets()[0].0;
+    let call = socket.take_gets()[0].0;
     socket.deliver(call);
     assert_eq!(socket.consumer_output(), [ConsumerOutput::Message(1, 0)]);
 }

@@ -5,8 +5,9 @@ use mq_wire::CloseBody;
 use super::*;
 
 #[test]
-fn connect_timeout_abandons_only_late_conversation() {
-    let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+fn connect_timeout_affects_only_its_conversation() {
+    let mut socket =
+        Socket::connected(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     let pending_get = socket.waiting_get(1);
     socket.start(3);
     let at = socket.time + server_config().handshake_timeout;
@@ -35,11 +36,13 @@ fn connect_timeout_abandons_only_late_conversation() {
 
 #[test]
 fn connect_timeout_closes_otherwise_unused_socket() {
-    let mut socket = Socket::negotiated(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut socket =
+        Socket::negotiated(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     let at = socket.server.poll_timeout().unwrap();
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("before MQCONN")));
     // The socket also closes if all of its conversations are late.
-    let mut socket = Socket::negotiated(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut socket =
+        Socket::negotiated(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     socket.start(3);
     let at = socket.server.poll_timeout().unwrap();
     assert_eq!(socket.server.handle_timeout(at), Err(ConnectionError::Silent("before MQCONN")));
@@ -47,7 +50,8 @@ fn connect_timeout_closes_otherwise_unused_socket() {
 
 #[test]
 fn stalled_call_times_out_despite_other_traffic() {
-    let mut socket = Socket::connected(ChannelTerms { heartbeat_s: 0, ..ChannelTerms::default() });
+    let mut socket =
+        Socket::connected(ServerChannelConfig { heartbeat_s: 0, ..ServerChannelConfig::default() });
     socket.start(3);
     socket.connect(3);
     let header =
@@ -69,7 +73,7 @@ fn stalled_call_times_out_despite_other_traffic() {
 #[test]
 fn close_with_warning_releases_handle() {
     let failed_put_object_name = |close: Reply| {
-        let mut socket = Socket::connected(ChannelTerms::default());
+        let mut socket = Socket::connected(ServerChannelConfig::default());
         let od = Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() };
         let open = OpenBody { od: od.clone(), options: OpenOptions::OUTPUT, ..OpenBody::default() };
         let call_and_reply = |socket: &mut Socket, segment, call, reply| {

@@ -12,7 +12,8 @@ fn converts_trigger_message() {
         appl_id: crate::Chars::truncated("/bin/true"),
         ..Mqtm::default()
     };
-    let found = converted(FormatName::TRIGGER, &encoded(coding(BIG, EBCDIC), |writer| tm.encode(writer)));
+    let found =
+        convert_from_ebcdic(FormatName::TRIGGER, &encoded(coding(BIG, EBCDIC), |writer| tm.encode(writer)));
     assert_eq!(
         (&found.data[..], found.warning),
         (&encoded(Coding::NATIVE, |writer| tm.encode(writer))[..], Reason::NONE)
@@ -22,13 +23,13 @@ fn converts_trigger_message() {
 #[test]
 fn converts_ims_strings() {
     let data = [b"\0\x06\0\0".to_vec(), ebcdic("ab"), b"\0\x05\x01\x02".to_vec(), ebcdic("ü")].concat();
-    let found = converted(FormatName::IMS_VAR_STRING, &data);
+    let found = convert_from_ebcdic(FormatName::IMS_VAR_STRING, &data);
     assert_eq!((&found.data[..], found.warning), (&b"\x06\0\0\0ab\x05\0\x01\x02\xFC"[..], Reason::NONE));
     let source = description(FormatName::IMS_VAR_STRING, BIG, EBCDIC);
     let found = convert_message(source, &Bytes::from(data.clone()), &options(BIG, Ccsid::UTF_8));
     assert_eq!(found.data[6..], *"\0\x06\x01\x02ü".as_bytes());
     for length in [1, 5, 7, 9, 10] {
-        let found = converted(FormatName::IMS_VAR_STRING, &data[..length]);
+        let found = convert_from_ebcdic(FormatName::IMS_VAR_STRING, &data[..length]);
         assert_eq!((found.data.len(), found.warning), (length, Reason::FORMAT_ERROR), "{length}");
     }
 }
@@ -124,11 +125,11 @@ fn converts_every_parameter_type() {
         out.extend([number(-1), number(1)].concat());
     }
     for format in [FormatName::ADMIN, FormatName::EVENT, FormatName::PCF] {
-        let found = converted(format, &big);
+        let found = convert_from_ebcdic(format, &big);
         assert_eq!((&found.data[..], found.warning), (&little[..], Reason::NONE), "{format}");
     }
     for length in 1..big.len() {
-        let found = converted(FormatName::ADMIN, &big[..length]);
+        let found = convert_from_ebcdic(FormatName::ADMIN, &big[..length]);
         assert_eq!(
             (found.data.len(), found.warning),
             (length, Reason::FORMAT_ERROR),
@@ -136,7 +137,7 @@ fn converts_every_parameter_type() {
         );
     }
     big.push(0);
-    assert_eq!(converted(FormatName::ADMIN, &big).warning, Reason::FORMAT_ERROR);
+    assert_eq!(convert_from_ebcdic(FormatName::ADMIN, &big).warning, Reason::FORMAT_ERROR);
 }
 
 #[test]

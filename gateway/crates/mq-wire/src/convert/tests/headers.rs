@@ -28,14 +28,14 @@ fn check(format: FormatName, parts: &[Part<'_>]) {
     big.extend(ebcdic("Grüße"));
     little.extend(b"Gr\xFC\xDFe");
     little[12..16].copy_from_slice(&0x222_i32.to_le_bytes());
-    let found = converted(format, &big);
+    let found = convert_from_ebcdic(format, &big);
     assert_eq!(found.warning, Reason::NONE, "{format}");
     assert_eq!(found.described, description(format, LITTLE, LATIN_1));
     assert_eq!(found.data, little, "{format}");
     // A truncated header is returned unchanged, with a warning.
     let header = big.len() - 5;
     for length in 1..header {
-        let found = converted(format, &big[..length]);
+        let found = convert_from_ebcdic(format, &big[..length]);
         assert_ne!(found.warning, Reason::NONE, "{format} truncated at {length}");
         assert_eq!(found.data, big[..length]);
         assert_eq!(found.described, description(format, BIG, EBCDIC));
@@ -47,7 +47,7 @@ fn converts_dead_letter_header_and_data() {
     let header = dlh(BIG, EBCDIC, FormatName::STRING);
     let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
     data.extend(ebcdic("ab"));
-    let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
+    let found = convert_from_ebcdic(FormatName::DEAD_LETTER_HEADER, &data);
     let expected = dlh(LITTLE, LATIN_1, FormatName::STRING);
     let mut expected_data = encoded(Coding::NATIVE, |writer| expected.encode(writer));
     expected_data.extend(b"ab");
@@ -65,7 +65,7 @@ fn preceding_header_describes_unconverted_data() {
         let header = dlh(BIG, ccsid, format);
         let mut data = encoded(coding(BIG, EBCDIC), |writer| header.encode(writer));
         data.extend(b"\x01\x02");
-        let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
+        let found = convert_from_ebcdic(FormatName::DEAD_LETTER_HEADER, &data);
         // MQCCSI_INHERIT is replaced, because the header's own character set has changed.
         let ccsid = if ccsid == Ccsid::INHERIT { EBCDIC } else { ccsid };
         let expected = dlh(BIG, ccsid, format);
@@ -110,7 +110,7 @@ fn malformed_header_is_a_format_error() {
         FormatName::IMS_VAR_STRING,
     ] {
         for data in [&[0; 1][..], &[0x55; 700], &[0xFF; 700]] {
-            let found = converted(format, data);
+            let found = convert_from_ebcdic(format, data);
             assert_eq!((found.warning, &found.data[..]), (Reason::FORMAT_ERROR, data), "{format}");
             assert_eq!(found.described, description(format, BIG, EBCDIC));
         }
@@ -125,7 +125,7 @@ fn converts_header_chain() {
     let mut data = encoded(coding(BIG, EBCDIC), |writer| outer.encode(writer));
     data.extend(encoded(coding(BIG, EBCDIC), |writer| inner.encode(writer)));
     data.extend(ebcdic("x"));
-    let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
+    let found = convert_from_ebcdic(FormatName::DEAD_LETTER_HEADER, &data);
     let mut expected_data =
         encoded(Coding::NATIVE, |writer| dlh(LITTLE, LATIN_1, FormatName::MD_EXTENSION).encode(writer));
     expected_data
@@ -134,7 +134,7 @@ fn converts_header_chain() {
     assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::NONE));
     // If the second header is malformed, the first keeps its original description of it.
     data[172] = 0;
-    let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
+    let found = convert_from_ebcdic(FormatName::DEAD_LETTER_HEADER, &data);
     let mut expected_data = encoded(Coding::NATIVE, |writer| outer.encode(writer));
     expected_data.extend(&data[172..]);
     assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::FORMAT_ERROR));
@@ -157,7 +157,7 @@ fn xqh_describes_data_in_embedded_descriptor() {
     };
     let mut data = encoded(coding(BIG, EBCDIC), |writer| xqh(BIG, Ccsid(37)).encode(writer));
     data.extend(b"\xBA\xBB");
-    let found = converted(FormatName::XMIT_Q_HEADER, &data);
+    let found = convert_from_ebcdic(FormatName::XMIT_Q_HEADER, &data);
     let mut expected_data = encoded(Coding::NATIVE, |writer| xqh(LITTLE, LATIN_1).encode(writer));
     expected_data.extend(b"[]");
     assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::NONE));
@@ -186,7 +186,7 @@ fn converts_fixed_length_headers() {
     let names =
         vec![I(0), T("LTERM   "), T("MFSMAP  "), T("MQSTR   "), T("PASSWORD"), B(&[0xC1; 16]), T(" 0C ")];
     let (big, mut little) = encode_both(&header_parts("IIH ", 1, names));
-    let found = converted(FormatName::IMS, &[&big[..], &ebcdic("x")].concat());
+    let found = convert_from_ebcdic(FormatName::IMS, &[&big[..], &ebcdic("x")].concat());
     // The data inherits the header's encoding and character set, so the reserved description fields stay
     // unchanged.
     little.extend(b"x");
@@ -199,7 +199,7 @@ fn converts_fixed_length_headers() {
         parts.extend(more);
         let (big, mut little) = encode_both(&header_parts("CIH ", version, parts));
         assert_eq!(big.len(), if version == 1 { 164 } else { 180 });
-        let found = converted(FormatName::CICS, &[&big[..], &ebcdic("x")].concat());
+        let found = convert_from_ebcdic(FormatName::CICS, &[&big[..], &ebcdic("x")].concat());
         little.extend(b"x");
         assert_eq!((&found.data[..], found.warning), (&little[..], Reason::NONE), "version {version}");
     }
@@ -212,12 +212,12 @@ fn ims_header_stays_unconverted_with_its_data() {
     let (mut iih, _) = encode_both(&header_parts("IIH ", 1, names));
     iih[20..28].copy_from_slice(&ebcdic("MINE    "));
     iih.extend(b"\x01\x02");
-    let found = converted(FormatName::IMS, &iih);
+    let found = convert_from_ebcdic(FormatName::IMS, &iih);
     let expected = description(FormatName::IMS, BIG, EBCDIC);
     assert_eq!((&found.data[..], found.warning, found.described), (&iih[..], Reason::FORMAT_ERROR, expected));
     let header = dlh(BIG, EBCDIC, FormatName::IMS);
     let data = [encoded(coding(BIG, EBCDIC), |writer| header.encode(writer)), iih.clone()].concat();
-    let found = converted(FormatName::DEAD_LETTER_HEADER, &data);
+    let found = convert_from_ebcdic(FormatName::DEAD_LETTER_HEADER, &data);
     let expected_data = [encoded(Coding::NATIVE, |writer| header.encode(writer)), iih].concat();
     assert_eq!((&found.data[..], found.warning), (&expected_data[..], Reason::FORMAT_ERROR));
 }
@@ -367,6 +367,6 @@ fn folders_keep_ccsid_and_swap_byte_order() {
     let parts = header_parts("RFH ", 2, vec![I(0), I(1200), I(4), B(b"\0<\0/")]);
     let (mut big, _) = encode_both(&parts);
     big.extend(ebcdic("a"));
-    let found = converted(FormatName::RF_HEADER_2, &big);
+    let found = convert_from_ebcdic(FormatName::RF_HEADER_2, &big);
     assert_eq!((&found.data[40..], found.warning), (&b"<\0/\0a"[..], Reason::NONE));
 }

@@ -148,7 +148,7 @@ fn sweep_step_is_bounded() {
 
 /// Expiry times far in the future cause neither a failure nor continuous scanning.
 #[test]
-fn far_future_expiry_is_harmless() {
+fn far_future_expiry_does_not_busy_loop() {
     let mut world = World::new();
     for expiry_ms in [u64::MAX, u64::MAX - 1, 4_294_967_294_000, 4_294_967_295_000] {
         world.enqueue(device_name(1), 0, Some(expiry_ms));

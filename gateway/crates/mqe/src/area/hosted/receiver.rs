@@ -34,11 +34,13 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
-        let Some((session, device)) = self.hosted.sessions.get(&number).zip(self.devices.get(number)) else {
+        let Some((session, device)) =
+            self.hosted_sessions.sessions.get(&number).zip(self.devices.get(number))
+        else {
             return;
         };
         let mut is_http = session.receiver == Some(Protocol::Http);
-        if is_http && mqtt_takes_over(session, device) {
+        if is_http && can_mqtt_replace_http(session, device) {
             self.change_receiver(number, Protocol::Mqtt, batch);
             is_http = false;
         }
@@ -46,9 +48,9 @@ impl Area {
             return;
         };
         is_http &= device.links().all(|link| link.protocol.is_some());
-        device.active().prefer(|link| link.is_http() == is_http);
+        device.active().set_primary_link(|link| link.is_http() == is_http);
         if let Some(link) = device.links_mut().find(|link| link.is_http() && !is_http)
-            && let Some(get) = link.get.take()
+            && let Some(get) = link.waiting_get.take()
         {
             let frame = Frame::error(ErrorCode::FENCED, 0, ReceiverError::AnotherReceiver.to_string());
             out.push(AreaEffect::Frame { conn: link.conn, needs: None, request: get.request, frame });
@@ -57,7 +59,9 @@ impl Area {
 
     /// Makes HTTP the receiver for one request, or returns why it cannot be.
     pub(super) fn receive_over_http(&mut self, number: u32, batch: &mut Batch) -> Result<(), ReceiverError> {
-        let Some((session, device)) = self.hosted.sessions.get(&number).zip(self.devices.get(number)) else {
+        let Some((session, device)) =
+            self.hosted_sessions.sessions.get(&number).zip(self.devices.get(number))
+        else {
             return Ok(());
         };
         let other = device.links().find(|link| !link.is_http());
@@ -67,7 +71,7 @@ impl Area {
         }
         if !is_receiver {
             let has_unsettled = match session.receiver {
-                None => device.in_doubt() > 0,
+                None => device.in_doubt_count() > 0,
                 Some(_) => {
                     !session.slots.is_empty()
                         && (other.is_some() || !self.session_has_expired(number, session))
@@ -81,14 +85,14 @@ impl Area {
         let mut commit = Commit::default();
         self.dead_letter_exhausted(number, &mut commit);
         if let Some((session, device)) =
-            self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
+            self.hosted_sessions.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         {
             // Treat each request as a new connection, because earlier responses may not have reached the
             // device.
             session.slots.retain(|slot| device.active().in_doubt.contains_key(&slot.id));
             session.slots.iter_mut().for_each(|slot| slot.sent = false);
-            device.active().prefer(Link::is_http);
-            device.link_mut().into_iter().for_each(|link| link.suspect = None);
+            device.active().set_primary_link(Link::is_http);
+            device.link_mut().into_iter().for_each(|link| link.suspected_poison = None);
             device.commit(commit, batch, &mut self.last_change);
         }
         Ok(())
@@ -98,32 +102,33 @@ impl Area {
     /// unsettled.
     #[doc(hidden)]
     pub fn waits_for_http(&self, device: &DeviceName) -> bool {
-        let session = self.number(device).ok().and_then(|number| self.hosted.sessions.get(&number));
+        let session = self.number(device).ok().and_then(|number| self.hosted_sessions.sessions.get(&number));
         session.is_some_and(|session| session.qos.is_some() && session.receiver == Some(Protocol::Http))
     }
 
     /// Returns how many new messages a connection of this protocol can accept.
-    pub(in crate::area) fn hosted_capacity(&self, device: &Device, protocol: Protocol) -> u32 {
-        let Some(session) = self.hosted.sessions.get(&device.number) else { return 0 };
+    pub(in crate::area) fn receive_window_capacity(&self, device: &Device, protocol: Protocol) -> u32 {
+        let Some(session) = self.hosted_sessions.sessions.get(&device.number) else { return 0 };
         match protocol {
             Protocol::Mqtt if session.qos.is_none() => 0,
             _ if session.receiver == Some(protocol) => session.free_slots(),
-            Protocol::Mqtt => mqtt_takes_over(session, device).into(),
+            Protocol::Mqtt => can_mqtt_replace_http(session, device).into(),
             Protocol::Http => 0,
         }
     }
 
     /// Discards the MQTT session and the HTTP delivery of a device that has resumed with the native protocol.
     /// Its HTTP puts keep their numbering. Returns whether messages were in flight.
-    pub(in crate::area) fn yield_to_native(&mut self, number: u32, commit: &mut Commit) -> bool {
-        let session = self.hosted.sessions.get_mut(&number).filter(|session| session.receiver.is_some());
+    pub(in crate::area) fn switch_to_native_protocol(&mut self, number: u32, commit: &mut Commit) -> bool {
+        let session =
+            self.hosted_sessions.sessions.get_mut(&number).filter(|session| session.receiver.is_some());
         let Some((session, device)) = session.zip(self.devices.get_mut(number)) else { return false };
         let had_slots = !std::mem::take(&mut session.slots).is_empty();
         if session.has_mqtt {
             let text = "it changed from MQTT to the native protocol, which discards its MQTT session";
             self.notices.push(device.name, NoticeKind::PossiblyBoth, text);
             // A will must not arrive after the device's newer puts.
-            device.count(Counter::PutRefused, self.hosted.wills.remove_all(number, commit) as u64);
+            device.count(Counter::PutRefused, self.hosted_sessions.wills.remove_all(number, commit) as u64);
         }
         if session.http_incarnation == UNNUMBERED && !device.links().any(Link::is_http) {
             self.discard_hosted_session(number, commit);
@@ -137,7 +142,7 @@ impl Area {
 
     /// Returns the messages in flight to the queue, for delivery over another protocol.
     fn change_receiver(&mut self, number: u32, protocol: Protocol, batch: &mut Batch) {
-        let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
+        let Some(mut session) = self.hosted_sessions.sessions.remove(&number) else { return };
         let mut commit = Commit::default();
         if session.receiver == Some(Protocol::Mqtt) && !session.slots.is_empty() {
             // The client may hold packet ids that will never be released, so it must not resume.
@@ -146,7 +151,7 @@ impl Area {
         self.restore_slots(number, &mut session, true, &mut commit);
         session.receiver = Some(protocol);
         session.save(number, &mut commit);
-        self.hosted.sessions.insert(number, session);
+        self.hosted_sessions.sessions.insert(number, session);
         let Some(device) = self.devices.get_mut(number) else { return };
         if device.flags.set(Flags::RESET, false) {
             device.save_record(&mut commit);
@@ -156,7 +161,7 @@ impl Area {
 }
 
 /// Returns whether a subscribed MQTT connection can replace HTTP as the receiver.
-fn mqtt_takes_over(session: &Session, device: &Device) -> bool {
+fn can_mqtt_replace_http(session: &Session, device: &Device) -> bool {
     let is_in_flight = session.slots.iter().any(|slot| device.is_unsettled(slot.id));
     session.qos.is_some_and(|qos| qos < 2 || !is_in_flight || device.flags.contains(Flags::RESET))
 }

@@ -31,7 +31,7 @@ pub type Filters = [Option<u8>; 3];
 
 /// A message in flight to the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Slot {
+pub struct InFlightSlot {
     /// The packet id, which is never 0.
     pub packet: u16,
     /// The QoS level: 0, 1 or 2.
@@ -43,7 +43,7 @@ pub struct Slot {
     pub(super) sent: bool,
 }
 
-impl Slot {
+impl InFlightSlot {
     /// Returns the slot of an [`AreaEffect::Message`](crate::area::AreaEffect::Message) for a hosted session,
     /// which carries it in place of a request id.
     pub fn of_message(request: RequestId, uid: Uid) -> Self {
@@ -64,7 +64,7 @@ impl Slot {
 /// The put that holds a QoS 2 packet id of the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Claim {
+pub struct PacketIdClaim {
     /// The put's sequence number.
     pub sequence: Sequence,
     /// A digest of the put's content, which distinguishes a repeat from a new message of a client that has
@@ -72,7 +72,7 @@ pub struct Claim {
     pub digest: u64,
 }
 
-impl Claim {
+impl PacketIdClaim {
     /// Creates the record of a put that holds a QoS 2 packet id.
     pub fn new(sequence: Sequence, digest: u64) -> Self {
         Self { sequence, digest }
@@ -99,7 +99,7 @@ pub(in crate::area) struct Session {
     pub(super) expiry_s: u32,
     /// When the MQTT connection ended. For a session that was connected when the gateway stopped, this is the
     /// time of the next start.
-    pub(super) ended_ms: Option<u64>,
+    pub(super) disconnected_at_ms: Option<u64>,
     /// Whether the gateway is closing the MQTT connection in order to stop. Not stored.
     pub(super) is_stopping: bool,
     /// The last packet id assigned. It outlives the session, so that a late acknowledgement does not match a
@@ -108,8 +108,8 @@ pub(in crate::area) struct Session {
     /// The newest incarnation under which an HTTP device has numbered its own puts.
     pub(in crate::area) http_incarnation: Incarnation,
     pub(super) filters: Filters,
-    pub(super) slots: Vec<Slot>,
-    pub(super) claims: BTreeMap<u16, Claim>,
+    pub(super) slots: Vec<InFlightSlot>,
+    pub(super) claims: BTreeMap<u16, PacketIdClaim>,
     pub(super) correlations: BTreeMap<u64, Bytes>,
     /// The window of the current MQTT connection. Not stored.
     pub(super) window: u32,
@@ -139,23 +139,23 @@ impl Session {
             }
         }
         let qos = self.qos.filter(|_| self.receiver == Some(Protocol::Mqtt)).unwrap_or(1);
-        let slot = Slot { packet: self.last_packet, qos, received: false, id, sent: true };
+        let slot = InFlightSlot { packet: self.last_packet, qos, received: false, id, sent: true };
         self.slots.push(slot);
         slot.to_request()
     }
 
     /// Discards the MQTT session's subscriptions and the QoS 2 packet ids that its puts hold.
     pub(super) fn clear(&mut self, number: u32, commit: &mut Commit) {
-        (self.expiry_s, self.ended_ms, self.filters) = Default::default();
+        (self.expiry_s, self.disconnected_at_ms, self.filters) = Default::default();
         for packet in std::mem::take(&mut self.claims).into_keys() {
-            commit.remove(keys::claim(number, packet));
+            commit.remove(keys::packet_id_claim(number, packet));
         }
     }
 
     pub(in crate::area) fn save(&self, number: u32, commit: &mut Commit) {
         let mut value = Vec::with_capacity(20 + 12 * self.slots.len());
         self.write(&mut value);
-        self.ended_ms.filter(|_| self.can_expire()).inspect(|ended_ms| value.put_u64(*ended_ms));
+        self.disconnected_at_ms.filter(|_| self.can_expire()).inspect(|ended_ms| value.put_u64(*ended_ms));
         commit.set(keys::session(number), value);
     }
 
@@ -182,10 +182,10 @@ impl Session {
             self.correlations.insert(suffix, Bytes::copy_from_slice(value));
             return Ok(());
         } else if key.starts_with(keys::CLAIM) {
-            self.claims.insert(suffix as u16, Claim::read(&mut cursor)?);
+            self.claims.insert(suffix as u16, PacketIdClaim::read(&mut cursor)?);
         } else {
             self.read(&mut cursor)?;
-            self.ended_ms = (cursor.remaining() > 0).then(|| cursor.u64(WHAT)).transpose()?;
+            self.disconnected_at_ms = (cursor.remaining() > 0).then(|| cursor.u64(WHAT)).transpose()?;
         }
         cursor.finish(WHAT)
     }
@@ -223,7 +223,7 @@ impl Session {
         self.filters = cursor.array(WHAT)?.map(|qos| (qos <= 2).then_some(qos));
         self.slots = read_list(cursor, |cursor| {
             let (packet, [qos, received]) = (cursor.u16(WHAT)?, cursor.array(WHAT)?);
-            Ok(Slot {
+            Ok(InFlightSlot {
                 packet,
                 qos,
                 received: received != 0,
@@ -240,15 +240,19 @@ pub(in crate::area) struct ImportedSession(Option<DeviceId>, Option<Session>);
 
 impl Area {
     /// Encodes a device's id and hosted session for a move. The result is empty if it has neither.
-    pub(in crate::area) fn export_hosted(&self, number: u32) -> Vec<u8> {
-        let (id, session, mut out) = (self.ids.get(&number), self.hosted.sessions.get(&number), Vec::new());
+    pub(in crate::area) fn export_session(&self, number: u32) -> Vec<u8> {
+        let (id, session, mut out) =
+            (self.bound_ids.get(&number), self.hosted_sessions.sessions.get(&number), Vec::new());
         if id.is_none() && session.is_none() {
             return out;
         }
         put_list(id, &mut out, |id, out| put_length_prefixed(id.as_str().as_bytes(), out));
         put_list(session, &mut out, |session, out| {
             session.write(out);
-            session.slots.iter().for_each(|slot| out.put_slice(&self.known_uid(number, slot.id).to_bytes()));
+            session
+                .slots
+                .iter()
+                .for_each(|slot| out.put_slice(&self.device_visible_uid(number, slot.id).to_bytes()));
             put_list(&session.claims, out, |(packet, claim), out| {
                 out.put_u16(*packet);
                 out.extend(claim.to_bytes());
@@ -258,8 +262,8 @@ impl Area {
         out
     }
 
-    /// Decodes the output of [`Area::export_hosted`]. The device's messages must already have arrived.
-    pub(in crate::area) fn read_hosted(
+    /// Decodes the output of [`Area::export_session`]. The device's messages must already have arrived.
+    pub(in crate::area) fn decode_session(
         &self,
         number: u32,
         bytes: &[u8],
@@ -278,7 +282,9 @@ impl Area {
             for slot in &mut session.slots {
                 slot.id = local.get(&Uid::read(cursor)?).map_or(Id::from_u64(0), |uid| uid.id);
             }
-            session.claims.extend(read_list(cursor, |cursor| Ok((cursor.u16(WHAT)?, Claim::read(cursor)?)))?);
+            session
+                .claims
+                .extend(read_list(cursor, |cursor| Ok((cursor.u16(WHAT)?, PacketIdClaim::read(cursor)?)))?);
             let data = read_list(cursor, |cursor| {
                 cursor.length_prefixed(WHAT, bytes.len()).map(Bytes::copy_from_slice)
             })?;
@@ -289,7 +295,7 @@ impl Area {
         Ok(ImportedSession(id.pop(), session.pop()))
     }
 
-    pub(in crate::area) fn import_hosted(
+    pub(in crate::area) fn import_session(
         &mut self,
         number: u32,
         imported: ImportedSession,
@@ -300,11 +306,11 @@ impl Area {
         let Some(session) = session else { return };
         session.save(number, commit);
         for (packet, claim) in &session.claims {
-            commit.set(keys::claim(number, *packet), claim.to_bytes());
+            commit.set(keys::packet_id_claim(number, *packet), claim.to_bytes());
         }
         for (serial, data) in &session.correlations {
             commit.set(keys::correlation(number, *serial), data.clone());
         }
-        self.hosted.sessions.insert(number, session);
+        self.hosted_sessions.sessions.insert(number, session);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use store::{Batch, Commit};
 
-use super::{Claim, Filters, Session, UNNUMBERED, WillId};
+use super::{Filters, PacketIdClaim, Session, UNNUMBERED, WillId};
 use crate::area::deliver::{Window, message_head};
 use crate::area::device::{Device, WaitingGet};
 use crate::area::history::TraceEventKind;
@@ -18,7 +18,7 @@ use crate::{ConnId, Incarnation, Now, RequestId, Uid};
 /// One action of a device in an MQTT or HTTP session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Step {
+pub enum SessionAction {
     /// Settles a message and frees its slot. A rejection also gets a REJECTED response.
     Settle {
         /// The uid of the message.
@@ -59,7 +59,7 @@ pub enum Step {
     Stopping,
 }
 
-/// The fields of [`Step::Settle`].
+/// The fields of [`SessionAction::Settle`].
 struct Settlement {
     uid: Uid,
     packet: Option<u16>,
@@ -69,11 +69,11 @@ struct Settlement {
 impl Area {
     /// Applies steps in one unit. Unless `request` is 0, responds with CONFIRMED once they and all earlier
     /// changes are durable.
-    pub fn steps(
+    pub fn apply_session_actions(
         &mut self,
         now: Now,
         (conn, request): (ConnId, RequestId),
-        steps: &[Step],
+        steps: &[SessionAction],
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
@@ -81,52 +81,55 @@ impl Area {
         let Some(number) = self.require_resumed(conn, request, out) else { return };
         let Some(link) = self.devices.get(number).and_then(|device| device.link_for(conn)) else { return };
         let (protocol, is_http, will) = (link.protocol, link.is_http(), WillId(number, link.session.0));
-        let Some(mut session) = self.hosted.sessions.remove(&number) else { return };
+        let Some(mut session) = self.hosted_sessions.sessions.remove(&number) else { return };
         // Set aside the other protocol's in-flight messages, which this connection must not change.
         let foreign_slots = (session.receiver != protocol).then(|| std::mem::take(&mut session.slots));
         let (mut commit, mut changed, mut missing) = (Commit::default(), false, Vec::new());
         let mut get = None;
         for step in steps {
-            changed |= !matches!(step, Step::Get { .. } | Step::Unclaim(_) | Step::Stopping);
+            changed |= !matches!(
+                step,
+                SessionAction::Get { .. } | SessionAction::Unclaim(_) | SessionAction::Stopping
+            );
             match *step {
-                Step::Settle { uid, packet, refusal } => {
+                SessionAction::Settle { uid, packet, refusal } => {
                     let settlement = Settlement { uid, packet, refusal };
-                    if !self.settle_slot(number, &mut session, settlement, &mut commit, out) {
+                    if !self.settle_in_flight_message(number, &mut session, settlement, &mut commit, out) {
                         missing.push(uid);
                     }
                 }
-                Step::Received(packet) => {
+                SessionAction::Received(packet) => {
                     for slot in session.slots.iter_mut().filter(|slot| slot.packet == packet) {
                         (slot.received, slot.sent) = (true, true);
                     }
                 }
-                Step::Unclaim(packet) => {
+                SessionAction::Unclaim(packet) => {
                     if session.claims.remove(&packet).is_some() {
-                        commit.remove(keys::claim(number, packet));
+                        commit.remove(keys::packet_id_claim(number, packet));
                     }
                 }
-                Step::Subscribe(filters) => session.filters = filters,
-                Step::Disconnect { keep_will, expiry_s } => {
+                SessionAction::Subscribe(filters) => session.filters = filters,
+                SessionAction::Disconnect { keep_will, expiry_s } => {
                     (session.expiry_s, session.window) = (expiry_s.unwrap_or(session.expiry_s), 0);
                     if !keep_will {
-                        self.hosted.wills.remove(will, &mut commit);
+                        self.hosted_sessions.wills.remove(will, &mut commit);
                     }
                 }
-                Step::Get { request, qos, bytes, wait } => {
+                SessionAction::Get { request, qos, bytes, wait } => {
                     if !is_http {
                         session.qos = qos;
                     }
                     let messages = if is_http { 1 } else { session.window };
                     get = Some((Window { request, messages, bytes }, wait));
                 }
-                Step::Stopping => session.is_stopping = true,
+                SessionAction::Stopping => session.is_stopping = true,
             }
         }
         session.slots.extend(foreign_slots.into_iter().flatten());
         if changed {
             session.save(number, &mut commit);
         }
-        self.hosted.sessions.insert(number, session);
+        self.hosted_sessions.sessions.insert(number, session);
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
         let needs = Some(device.last_change());
@@ -142,7 +145,8 @@ impl Area {
                 && let Some(link) = active.second_link.as_mut().filter(|link| link.conn == conn)
             {
                 let Window { request, messages, bytes } = window;
-                link.get = Some(WaitingGet { request, messages, bytes, until: now.instant + wait });
+                link.waiting_get =
+                    Some(WaitingGet { request, messages, bytes, deadline: now.instant + wait });
             } else {
                 return self.request_window(number, now, window, wait, batch, out);
             }
@@ -152,7 +156,7 @@ impl Area {
     }
 
     /// Settles one message. Returns `false` for the rejection of a message that no longer exists.
-    fn settle_slot(
+    fn settle_in_flight_message(
         &mut self,
         number: u32,
         session: &mut Session,
@@ -168,7 +172,7 @@ impl Area {
         let slot = found.map(|at| session.slots.remove(at));
         match (refusal, slot) {
             (None, Some(slot)) if slot.qos == 0 => self.delete_unconfirmed(number, uid.id, commit),
-            (None, _) => _ = self.settle(number, &uid, commit),
+            (None, _) => _ = self.complete_delivery(number, &uid, commit),
             (Some(Refusal::Rejected(reason)), _) => {
                 return self.begin_reject(number, &uid, reason, commit, effects);
             }
@@ -185,13 +189,19 @@ impl Area {
 
     /// Resends the slots not yet sent on the current connection, as far as its window allows. Returns how
     /// many were sent.
-    pub(in crate::area) fn resend_slots(&mut self, number: u32, now: Now, out: &mut Vec<AreaEffect>) -> u32 {
-        let Some((session, device)) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))
+    pub(in crate::area) fn resend_in_flight(
+        &mut self,
+        number: u32,
+        now: Now,
+        out: &mut Vec<AreaEffect>,
+    ) -> u32 {
+        let Some((session, device)) =
+            self.hosted_sessions.sessions.get_mut(&number).zip(self.devices.get_mut(number))
         else {
             return 0;
         };
         let link = device.link().filter(|link| link.protocol == session.receiver);
-        let Some((conn, suspect)) = link.map(|link| (link.conn, link.suspect)) else { return 0 };
+        let Some((conn, suspect)) = link.map(|link| (link.conn, link.suspected_poison)) else { return 0 };
         let (needs, mut suspect) = (device.last_change(), suspect.filter(|id| device.is_unsettled(*id)));
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let (free, mut repeats) = (session.free_slots() as usize, Vec::new());
@@ -208,11 +218,11 @@ impl Area {
             suspect = Some(slot.id).filter(|_| is_suspect(&self.attempts, number, &doubt.entry, true));
         }
         if let Some(link) = device.link_mut() {
-            link.suspect = suspect;
+            link.suspected_poison = suspect;
         }
         for (request, entry) in &repeats {
             self.history.record(number, entry.id, TraceEventKind::HandedOut);
-            let head = message_head(self.known_uid(number, entry.id), entry, now);
+            let head = message_head(self.device_visible_uid(number, entry.id), entry, now);
             let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request: *request, head, id, place, bytes });
         }
@@ -224,15 +234,15 @@ impl Area {
     pub fn remember_put(
         &mut self,
         conn: ConnId,
-        claim: Option<(u16, Claim)>,
+        claim: Option<(u16, PacketIdClaim)>,
         correlation: Option<Bytes>,
         commit: &mut Commit,
     ) {
         let Some(number) = self.links.get(&conn).copied() else { return };
-        let Some(session) = self.hosted.sessions.get_mut(&number) else { return };
+        let Some(session) = self.hosted_sessions.sessions.get_mut(&number) else { return };
         if let Some((packet, claim)) = claim {
             session.claims.insert(packet, claim);
-            commit.set(keys::claim(number, packet), claim.to_bytes());
+            commit.set(keys::packet_id_claim(number, packet), claim.to_bytes());
         }
         if let Some(data) = correlation {
             session.add_correlation(number, data, commit);
@@ -252,17 +262,18 @@ impl Area {
     /// Selects the incarnation for the next put: a reserved one, or with `None` the caller's own numbering.
     /// No other put may be in flight. The first use of a reserved incarnation invalidates the earlier ones.
     /// Returns whether the selection is valid.
-    pub fn number_puts(
+    pub fn select_put_incarnation(
         &mut self,
         conn: ConnId,
         reserved: Option<Incarnation>,
         batch: &mut Batch,
     ) -> Option<bool> {
         let number = *self.links.get(&conn)?;
-        let (session, device) = self.hosted.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
+        let (session, device) =
+            self.hosted_sessions.sessions.get_mut(&number).zip(self.devices.get_mut(number))?;
         if let Some(reserved) = reserved {
             let is_used = reserved == device.active_incarnation
-                || device.puts.iter().any(|(other, _)| *other == reserved);
+                || device.put_histories.iter().any(|(other, _)| *other == reserved);
             let is_new =
                 reserved > session.http_incarnation && reserved <= device.highest_incarnation && !is_used;
             if reserved == UNNUMBERED || (reserved != session.http_incarnation && !is_new) {
@@ -276,7 +287,7 @@ impl Area {
         }
         let incarnation = reserved.unwrap_or(UNNUMBERED);
         let link = device.link_for_mut(conn)?;
-        (link.incarnation, link.busy) = (incarnation, None);
+        (link.incarnation, link.busy_sequence) = (incarnation, None);
         Some(true)
     }
 }

@@ -1,6 +1,6 @@
 //! MQTT wills: puts that a device registers with the gateway, to be made if its connection is lost.
 //!
-//! The caller runs each due will through the exits, and calls [`Area::end_will`] in the unit of the put.
+//! The caller runs each due will through the exits, and calls [`Area::remove_will`] in the unit of the put.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,11 +132,11 @@ impl Area {
     /// Returns some of the wills that are due. Any that the caller does not complete are returned again after
     /// a few seconds.
     pub fn take_due_wills(&mut self, now_ms: u64) -> Vec<(WillId, DeviceName, Put)> {
-        let due = self.hosted.wills.due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
+        let due = self.hosted_sessions.wills.due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
         let due: Vec<WillId> = due.take(STEP_MAX).map(|(_, id)| *id).collect();
         let take = |id: WillId| {
-            self.hosted.wills.schedule(id, State::Due, now_ms + RETRY_MS);
-            Some((id, self.name_of(id.0)?, self.hosted.wills.all.get(&id)?.put.clone()))
+            self.hosted_sessions.wills.schedule(id, State::Due, now_ms + RETRY_MS);
+            Some((id, self.name_of(id.0)?, self.hosted_sessions.wills.all.get(&id)?.put.clone()))
         };
         due.into_iter().filter_map(take).collect()
     }
@@ -145,21 +145,23 @@ impl Area {
     /// next publication.
     #[doc(hidden)]
     pub fn pending_wills(&self, device: &DeviceName) -> Vec<(WillId, DeviceName, Put)> {
-        let wills =
-            self.number(device).map(|number| self.hosted.wills.for_device(number)).unwrap_or_default();
+        let wills = self
+            .number(device)
+            .map(|number| self.hosted_sessions.wills.for_device(number))
+            .unwrap_or_default();
         let pending = wills.into_iter().filter(|(_, state, _)| *state != State::Armed);
         pending
-            .filter_map(|(id, ..)| Some((id, *device, self.hosted.wills.all.get(&id)?.put.clone())))
+            .filter_map(|(id, ..)| Some((id, *device, self.hosted_sessions.wills.all.get(&id)?.put.clone())))
             .collect()
     }
 
     /// Returns whether a will has yet to be put.
     pub fn has_will(&self, id: WillId) -> bool {
-        self.hosted.wills.all.contains_key(&id)
+        self.hosted_sessions.wills.all.contains_key(&id)
     }
 
     /// Removes a will in the unit of this commit.
-    pub fn end_will(&mut self, id: WillId, commit: &mut Commit) {
-        self.hosted.wills.remove(id, commit);
+    pub fn remove_will(&mut self, id: WillId, commit: &mut Commit) {
+        self.hosted_sessions.wills.remove(id, commit);
     }
 }

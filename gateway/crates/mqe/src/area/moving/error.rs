@@ -3,11 +3,11 @@
 use mq_wire::QMgrName;
 
 use crate::DecodeError;
-use crate::area::{OnboardError, Undelivered};
+use crate::area::{EnqueueError, OnboardError};
 
 /// The reason why a move cannot hold a device yet.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HoldError {
+pub(super) enum FreezeError {
     #[error("the outbox still holds messages of the device: see `sources list`")]
     OutboxNotEmpty,
     #[error("the index of the device's messages is being loaded")]
@@ -31,7 +31,7 @@ pub(super) enum RequestError {
     #[error("this move is not in progress there")]
     NotInProgress,
     #[error("that is its own name")]
-    OwnName,
+    SameAsGatewayName,
     #[error("a device of that name has connected there; remove that device, or abandon the move")]
     NameInUse,
     #[error("another move of the device is in progress there")]
@@ -39,7 +39,7 @@ pub(super) enum RequestError {
     #[error("the batch is empty")]
     EmptyBatch,
     #[error("it has moved another device of that name to {0}; remove that device there, or abandon the move")]
-    NameMoved(QMgrName),
+    NameUsedByMovedDevice(QMgrName),
     #[error("the messages it forwarded to {0} are not acknowledged yet")]
     Unacknowledged(QMgrName),
     #[error("it is waiting for {next} to pass on the messages that were forwarded there{}",
@@ -48,11 +48,11 @@ pub(super) enum RequestError {
     #[error("the move is over {days_max} days old by its clock; abandon it and start it again")]
     TooOld { days_max: u64 },
     #[error(transparent)]
-    Hold(#[from] HoldError),
+    Freeze(#[from] FreezeError),
     #[error(transparent)]
     Device(#[from] OnboardError),
     #[error(transparent)]
     Handover(#[from] DecodeError),
     #[error("{0}")]
-    Undelivered(Undelivered),
+    Undelivered(EnqueueError),
 }

@@ -17,7 +17,7 @@ use store::Id;
 use super::Role;
 use super::error::RequestError;
 use super::send::{RETRY_MAX, newest_id};
-use super::state::Progress;
+use super::state::TransferProgress;
 use crate::area::Area;
 use crate::peer::{MoveId, Request, Response};
 use crate::{DeviceName, Now};
@@ -34,9 +34,9 @@ pub(super) struct Flush {
     /// the move.
     pub(super) requester: Option<(QMgrName, u64)>,
     /// The last message to forward before the flush is sent to the next gateway.
-    pub(super) last: Id,
+    pub(super) last_id: Id,
     /// The deadline for the request to be repeated, after which normal forwarding resumes.
-    until: Instant,
+    deadline: Instant,
     /// Whether the outstanding request to the next gateway is this flush.
     pub(super) is_sent: bool,
     pub(super) is_done: bool,
@@ -49,9 +49,9 @@ impl Flush {
     }
 }
 
-impl Progress {
+impl TransferProgress {
     pub(super) fn is_flushing(&self, now: Instant) -> bool {
-        self.flush.as_ref().is_some_and(|flush| !flush.is_done && flush.until > now)
+        self.flush.as_ref().is_some_and(|flush| !flush.is_done && flush.deadline > now)
     }
 }
 
@@ -121,15 +121,15 @@ impl Area {
             // The next gateway has been permanently removed from the peers.
             return true;
         }
-        let (progress, until) = (&mut state.progress, now.instant + 2 * RETRY_MAX);
+        let (progress, deadline) = (&mut state.progress, now.instant + 2 * RETRY_MAX);
         progress.flush.take_if(|flush| (flush.move_number, flush.requester) != (move_number, requester));
         let is_new = progress.flush.is_none();
         // The destination keeps the messages that it has not forwarded yet.
-        let last = if requester.is_some() { newest_id(device) } else { Id::from_u64(0) };
+        let last_id = if requester.is_some() { newest_id(device) } else { Id::from_u64(0) };
         let flush = progress.flush.get_or_insert_with(|| {
-            Box::new(Flush { move_number, requester, last, until, is_sent: false, is_done: false })
+            Box::new(Flush { move_number, requester, last_id, deadline, is_sent: false, is_done: false })
         });
-        flush.until = until;
+        flush.deadline = deadline;
         let is_done = flush.is_done;
         if !is_done && (is_new || progress.due.is_none()) {
             self.reschedule(now, number);

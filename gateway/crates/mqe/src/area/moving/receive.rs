@@ -8,7 +8,7 @@ use store::{Batch, Commit, Id};
 use super::error::RequestError;
 use super::send::{RETRY_MAX, oldest_entries};
 use super::{Role, flush, unreachable_peer};
-use crate::area::device::{Flags, InDoubt};
+use crate::area::device::{Flags, InDoubtMessage};
 use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
@@ -80,9 +80,9 @@ impl Area {
         };
         // The role applies only if the move is with this peer.
         let (role, current_move) = (if state.peer == from { state.role } else { Role::Home }, state.id);
-        if role.receives() {
+        if role.is_move_target() {
             state.progress.stall_reason = None;
-            self.moves.monitor.set_awaited(number, true);
+            self.moves.monitor.set_incoming(number, true);
         }
         let receipt = state.receipt(from);
         match request {
@@ -92,7 +92,7 @@ impl Area {
             {
                 Ok(Response::Ended)
             }
-            Request::Begin(id) if role.receives() && id == current_move => Ok(Response::Begun),
+            Request::Begin(id) if role.is_move_target() && id == current_move => Ok(Response::Begun),
             Request::Begin(id) => self.begin_arrival(now, from, device, id, batch),
             Request::Batch(..) if role == Role::Away => Err(RequestError::AlreadyMoved),
             Request::Batch(next, messages) if next == receipt.batch.wrapping_add(1) => {
@@ -101,7 +101,7 @@ impl Area {
                 Ok(self.accept_batch(now, number, device, received, batch, out))
             }
             Request::Ask | Request::Batch(..) => Ok(Response::Last(receipt.batch, receipt.uids.clone())),
-            Request::End(id, handover) if role.receives() && id == current_move => {
+            Request::End(id, handover) if role.is_move_target() && id == current_move => {
                 self.complete_arrival(now, number, handover, batch)?;
                 Ok(Response::Ended)
             }
@@ -127,7 +127,7 @@ impl Area {
         batch: &mut Batch,
     ) -> Result<Response, RequestError> {
         if device.queue_manager() == self.settings.gateway {
-            return Err(RequestError::OwnName);
+            return Err(RequestError::SameAsGatewayName);
         }
         unreachable_peer::check_move_age(id, now)?;
         if self.number(&device).is_err() {
@@ -142,7 +142,7 @@ impl Area {
                 return Err(RequestError::AnotherMove);
             }
             Some(state) if id.number <= state.id.number => {
-                return Err(RequestError::NameMoved(state.peer));
+                return Err(RequestError::NameUsedByMovedDevice(state.peer));
             }
             Some(state) if state.progress.has_unacked_batch => {
                 // Pause forwarding, because a steady flow might otherwise always leave a batch
@@ -153,7 +153,7 @@ impl Area {
             _ => {}
         }
         self.flush_for_move(now, number, from, id)?;
-        self.prepare_hold(number)?;
+        self.prepare_freeze(number)?;
         self.moves.begin(number, from, id);
         self.set_role(now, number, Role::Arriving, Commit::default(), batch);
         Ok(Response::Begun)
@@ -185,7 +185,11 @@ impl Area {
             .and_then(|()| {
                 // Skip the device's limits for messages that are part of a move. If a disabled device refused
                 // them, the move could never finish and the device could not be enabled.
-                if role.receives() { Ok(()) } else { self.ensure_capacity(number, now, bytes, device, batch) }
+                if role.is_move_target() {
+                    Ok(())
+                } else {
+                    self.ensure_capacity(number, now, bytes, device, batch)
+                }
             })
             .map_err(RequestError::Undelivered)
     }
@@ -200,8 +204,11 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) -> Response {
-        let is_part_of_move =
-            self.moves.states.get(&number).is_some_and(|state| state.role.receives() && state.peer == from);
+        let is_part_of_move = self
+            .moves
+            .states
+            .get(&number)
+            .is_some_and(|state| state.role.is_move_target() && state.peer == from);
         let has_open_unit = self.devices.get(number).is_some_and(|device| device.uncommitted > 0);
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -276,25 +283,27 @@ impl Area {
         let Some(device) = self.devices.get_mut(number).filter(|_| !in_doubt.is_empty()) else { return };
         let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let active = device.active.get_or_insert_default();
-        let before = active.mark.clone();
+        let before = active.delivery_mark.clone();
         for (mut entry, device_uid, since_ms) in in_doubt {
             entry.count_delivery();
             let age = Duration::from_millis(now.wall_ms.saturating_sub(since_ms));
             let deadline = limit.map(|limit| now.instant + limit.saturating_sub(age));
-            active.in_doubt.insert(entry.id, InDoubt { entry, sent: None, deadline, rejected: None });
-            active.mark.raise(entry.priority, entry.id);
-            active.mark.when_ms = active.mark.when_ms.max(since_ms);
+            active
+                .in_doubt
+                .insert(entry.id, InDoubtMessage { entry, sent_at: None, deadline, reject_reason: None });
+            active.delivery_mark.raise(entry.priority, entry.id);
+            active.delivery_mark.last_delivery_ms = active.delivery_mark.last_delivery_ms.max(since_ms);
             device.bytes += u64::from(entry.length());
             self.bytes += u64::from(entry.length());
             self.moves.aliases.entry(number).or_default().insert(entry.id, device_uid);
             commit.set(keys::alias(number, entry.id), device_uid.to_bytes().to_vec());
         }
         for Entry { priority, id, .. } in device.queue.iter() {
-            if active.mark.covers(priority, id) && !before.covers(priority, id) {
-                active.mark.except.insert(id);
+            if active.delivery_mark.covers(priority, id) && !before.covers(priority, id) {
+                active.delivery_mark.unsent_ids.insert(id);
             }
         }
-        commit.set(keys::mark(number), keys::encode_mark(&active.mark));
+        commit.set(keys::delivery_mark(number), keys::encode_delivery_mark(&active.delivery_mark));
     }
 
     /// Handles END. This gateway serves the device from this unit on.
@@ -331,9 +340,9 @@ impl Area {
             .iter()
             .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
         let histories = histories.collect::<Result<Box<[_]>, DecodeError>>()?;
-        let hosted = self.read_hosted(number, &handover.hosted)?;
+        let hosted = self.decode_session(number, &handover.encoded_session)?;
         self.import_access_state(number, &handover.access_state, commit)?;
-        self.import_hosted(number, hosted, commit);
+        self.import_session(number, hosted, commit);
         if handover.last_seen_ms > 0 {
             self.last_seen.record(number, handover.last_seen_ms);
         }
@@ -344,8 +353,8 @@ impl Area {
         };
         (state.previous_stores, state.tombstones, state.session_offset) =
             (handover.previous_stores, handover.tombstones, session_offset);
-        for (incarnation, _) in std::mem::replace(&mut device.puts, histories) {
-            if device.puts.iter().all(|(kept, _)| *kept != incarnation) {
+        for (incarnation, _) in std::mem::replace(&mut device.put_histories, histories) {
+            if device.put_histories.iter().all(|(kept, _)| *kept != incarnation) {
                 commit.remove(keys::puts(number, incarnation));
             }
         }

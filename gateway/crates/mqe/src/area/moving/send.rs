@@ -3,7 +3,7 @@
 //! The caller keeps one connection to each peer, and works in rounds. It calls [`Area::next_requests`], waits
 //! until that turn's batch and all earlier ones are durable, sends the requests, and calls
 //! [`Area::peer_answered`] for each response. If the connection is lost at any point, it calls
-//! [`Area::link_ended`].
+//! [`Area::on_peer_disconnected`].
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use mq_wire::QMgrName;
 use store::{Batch, Commit, Id, Location};
 
 use super::Role;
-use super::error::HoldError;
+use super::error::FreezeError;
 use crate::area::device::{Device, Flags};
 use crate::area::queue::Entry;
 use crate::area::{AccessState, Area, AreaEffect, Counter, NoticeKind, keys};
@@ -30,7 +30,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(8);
 
 /// The remaining capacity of a batch of requests to a peer.
-struct RoundBudget {
+struct BatchBudget {
     messages: usize,
     bytes: usize,
 }
@@ -54,7 +54,7 @@ impl Area {
         let due = self.moves.due.get(&peer).into_iter().flatten().take_while(|(at, _)| *at <= now.instant);
         let numbers: Vec<u32> = due.take(DEVICES_MAX).map(|(_, number)| *number).collect();
         let (mut requests, mut budget) =
-            (Vec::new(), RoundBudget { messages: MESSAGES_MAX, bytes: BYTES_MAX });
+            (Vec::new(), BatchBudget { messages: MESSAGES_MAX, bytes: BYTES_MAX });
         for number in numbers {
             let Some((state, name)) = self.moves.states.get(&number).zip(self.name_of(number)) else {
                 continue;
@@ -91,8 +91,11 @@ impl Area {
             return;
         };
         let number = found.number;
-        let Some(state) =
-            self.moves.states.get_mut(&number).filter(|state| state.peer == peer && state.role.sends())
+        let Some(state) = self
+            .moves
+            .states
+            .get_mut(&number)
+            .filter(|state| state.peer == peer && state.role.can_send_to_peer())
         else {
             return;
         };
@@ -119,7 +122,7 @@ impl Area {
                 self.delete_transferred(number, &uids, batch);
             }
             (Response::Begun, _) => {
-                progress.begun = Some(newest_id(found));
+                progress.newest_id_at_begin = Some(newest_id(found));
             }
             (Response::Ended, Role::Frozen | Role::Abandoning | Role::Returning) => {
                 self.complete_departure(now, number, batch);
@@ -143,12 +146,13 @@ impl Area {
 
     /// Handles a lost or failed connection to a peer. The next connection starts by querying the peer's
     /// state.
-    pub fn link_ended(&mut self, now: Now, peer: QMgrName, stall_reason: Option<&str>) {
-        let states = self.moves.states.iter().filter(|(_, state)| state.peer == peer && state.role.sends());
+    pub fn on_peer_disconnected(&mut self, now: Now, peer: QMgrName, stall_reason: Option<&str>) {
+        let states =
+            self.moves.states.iter().filter(|(_, state)| state.peer == peer && state.role.can_send_to_peer());
         for number in states.map(|(number, _)| *number).collect::<Vec<_>>() {
             let has_work = self.reschedule(now, number);
             let Some(state) = self.moves.states.get_mut(&number) else { continue };
-            (state.progress.last_batch, state.progress.begun) = (None, None);
+            (state.progress.last_batch, state.progress.newest_id_at_begin) = (None, None);
             state.progress.flush.iter_mut().for_each(|flush| flush.is_sent = false);
             state.progress.stall_reason = stall_reason.filter(|_| has_work).map(str::to_owned);
         }
@@ -161,16 +165,16 @@ impl Area {
         in_outbox: bool,
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
-    ) -> Result<(), HoldError> {
+    ) -> Result<(), FreezeError> {
         if in_outbox {
-            return Err(HoldError::OutboxNotEmpty);
+            return Err(FreezeError::OutboxNotEmpty);
         }
-        self.prepare_hold(number)?;
+        self.prepare_freeze(number)?;
         let active = self.devices.get_mut(number).and_then(|device| device.active.as_deref_mut());
         for doubt in active.into_iter().flat_map(|active| active.in_doubt.values_mut()) {
             // Cancel any dead letter in progress. The device repeats its rejection at whichever gateway it
             // resumes.
-            (doubt.rejected, doubt.sent) = (None, None);
+            (doubt.reject_reason, doubt.sent_at) = (None, None);
         }
         if let Some(state) = self.moves.states.get_mut(&number) {
             // Refresh the timestamp, because the receiver refuses an old move and this one may have waited
@@ -184,16 +188,16 @@ impl Area {
 
     /// Checks that a move can hold the device: all of its entries must be in memory, and no purge or removal
     /// may be in progress. Requests a load if needed.
-    pub(super) fn prepare_hold(&mut self, number: u32) -> Result<(), HoldError> {
+    pub(super) fn prepare_freeze(&mut self, number: u32) -> Result<(), FreezeError> {
         if self.offloaded.contains(number) {
             self.offloaded.request_load(number);
             self.moves.pinned.insert(number);
-            return Err(HoldError::Loading);
+            return Err(FreezeError::Loading);
         }
         self.moves.pinned.remove(&number);
         match self.devices.get(number) {
-            Some(device) if device.access.is_retiring() => Err(HoldError::Retiring),
-            Some(device) if device.clearing() > 0 => Err(HoldError::Purging),
+            Some(device) if device.access.is_retiring() => Err(FreezeError::Retiring),
+            Some(device) if device.purging_count() > 0 => Err(FreezeError::Purging),
             _ => Ok(()),
         }
     }
@@ -202,7 +206,7 @@ impl Area {
         &mut self,
         now: Now,
         number: u32,
-        budget: &mut RoundBudget,
+        budget: &mut BatchBudget,
         batch: &Batch,
     ) -> Option<Request<(Id, Location)>> {
         let (state, device) = self.moves.states.get(&number).zip(self.devices.get(number))?;
@@ -213,14 +217,14 @@ impl Area {
         let Some(last) = state.progress.last_batch else { return Some(Request::Ask) };
         let up_to = |last| Some(Id::from_u64(0)..=last);
         let flush = state.progress.flush.as_deref().filter(|_| state.progress.is_flushing(now.instant));
-        let (first, rest) = match (state.role, state.progress.begun) {
+        let (first, rest) = match (state.role, state.progress.newest_id_at_begin) {
             (Role::Abandoning, _) => return Some(Request::Abandon(state.id)),
             (Role::Regaining, _) => return Some(Request::Abandon(state.id.previous())),
             (Role::Frozen | Role::Returning, None) => return Some(Request::Begin(state.id)),
             (Role::Frozen, Some(newest)) => (&state.transferred, up_to(newest)),
             (Role::Returning, Some(_)) => (&state.incoming, None),
             (Role::Away, _) if flush.is_some() => {
-                (&state.transferred, flush.and_then(|flush| up_to(flush.last)))
+                (&state.transferred, flush.and_then(|flush| up_to(flush.last_id)))
             }
             (Role::Away, _) if state.progress.paused_until > Some(now.instant) => {
                 self.moves.schedule(number, state.progress.paused_until);
@@ -234,14 +238,15 @@ impl Area {
             if flush.is_some() {
                 return Some(self.moves.states.get_mut(&number)?.progress.flush.as_mut()?.next_request());
             }
-            let handover = (state.role == Role::Frozen).then(|| Box::new(self.handover(device, batch)));
+            let handover = (state.role == Role::Frozen).then(|| Box::new(self.build_handover(device, batch)));
             return (state.role != Role::Away).then_some(Request::End(state.id, handover));
         };
         let mut messages = Vec::new();
         for entry in entries {
             let uid = self.uid(entry.id);
             let active = device.active.as_deref().filter(|active| active.in_doubt.contains_key(&entry.id));
-            let doubt = active.map(|active| (self.moves.device_uid(number, uid), active.mark.when_ms));
+            let doubt = active
+                .map(|active| (self.moves.device_uid(number, uid), active.delivery_mark.last_delivery_ms));
             let releases = self.attempts.get(&(number, entry.id)).map_or(0, |attempts| attempts.releases);
             messages.push((
                 DeliveryState { uid, expiry_ms: entry.expiry_ms, releases, doubt },
@@ -260,7 +265,7 @@ impl Area {
         Some(Request::Batch(last.wrapping_add(1), messages))
     }
 
-    fn handover(&self, device: &Device, batch: &Batch) -> Handover {
+    fn build_handover(&self, device: &Device, batch: &Batch) -> Handover {
         let (number, state) = (device.number, self.moves.states.get(&device.number));
         let mut previous_stores: Vec<_> = self.identities.iter().map(|(_, identity)| *identity).collect();
         previous_stores.extend(state.iter().flat_map(|state| &state.previous_stores));
@@ -281,13 +286,13 @@ impl Area {
             previous_stores,
             tombstones,
             put_histories: device
-                .puts
+                .put_histories
                 .iter()
                 .map(|(incarnation, history)| (*incarnation, history.to_bytes()))
                 .collect(),
             access_state: self.export_access_state(number),
             last_seen_ms: self.last_seen.get(number).unwrap_or(0),
-            hosted: self.export_hosted(number),
+            encoded_session: self.export_session(number),
         }
     }
 

@@ -61,20 +61,20 @@ impl Role {
     }
 
     /// Returns whether this gateway must neither deliver nor delete the device's messages on its own.
-    pub(crate) fn is_held(self) -> bool {
+    pub(crate) fn is_locked_by_move(self) -> bool {
         !matches!(self, Self::Home | Self::Leaving)
     }
 
     /// Returns whether the device belongs to another gateway.
-    pub(crate) fn is_elsewhere(self) -> bool {
+    pub(crate) fn belongs_to_peer(self) -> bool {
         matches!(self, Self::Away | Self::Arriving | Self::Returning)
     }
 
-    pub(super) fn receives(self) -> bool {
+    pub(super) fn is_move_target(self) -> bool {
         matches!(self, Self::Arriving | Self::Regaining)
     }
 
-    pub(super) fn sends(self) -> bool {
+    pub(super) fn can_send_to_peer(self) -> bool {
         !matches!(self, Self::Home | Self::Arriving)
     }
 }
@@ -98,7 +98,7 @@ pub(super) struct MoveState {
     /// The ids of transferred messages, which are delivered before all others, in this order.
     pub(super) transferred: Vec<RangeInclusive<Id>>,
     pub(super) receipts: Vec<Receipt>,
-    pub(super) progress: Progress,
+    pub(super) progress: TransferProgress,
 }
 
 /// The last batch accepted from a peer, and the last move completed with it.
@@ -112,12 +112,12 @@ pub(super) struct Receipt {
 
 /// The progress of the sending side. It is not stored, because each new connection queries the peer.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct TransferProgress {
     /// The last batch that the peer has acknowledged on this connection.
     pub(super) last_batch: Option<u64>,
     /// The id of the newest message when BEGIN was acknowledged on this connection. Later messages do not
     /// delay END.
-    pub(super) begun: Option<Id>,
+    pub(super) newest_id_at_begin: Option<Id>,
     /// Whether the peer may have accepted a batch that it has not acknowledged.
     pub(super) has_unacked_batch: bool,
     /// The time until which forwarding is paused, so that a move back can begin.
@@ -140,7 +140,7 @@ impl MoveState {
             incoming: Vec::new(),
             transferred: Vec::new(),
             receipts: Vec::new(),
-            progress: Progress::default(),
+            progress: TransferProgress::default(),
         }
     }
 
@@ -219,7 +219,7 @@ impl MoveState {
                     completed_move: MoveId::read(cursor)?,
                 })
             })?,
-            progress: Progress::default(),
+            progress: TransferProgress::default(),
         };
         cursor.finish(WHAT)?;
         Ok(state)

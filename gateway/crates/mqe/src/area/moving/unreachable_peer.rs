@@ -48,31 +48,31 @@ pub enum AdoptError {
 #[derive(Debug, Default)]
 pub(super) struct MoveMonitor {
     /// The devices that are being received, and whether the sender has made a request since the last check.
-    awaited: BTreeMap<u32, bool>,
+    incoming_moves: BTreeMap<u32, bool>,
     /// The last removed device that was examined.
     cursor: Option<DeviceName>,
     next: Option<Instant>,
 }
 
 impl MoveMonitor {
-    pub(super) fn set_awaited(&mut self, number: u32, is_awaited: bool) {
+    pub(super) fn set_incoming(&mut self, number: u32, is_awaited: bool) {
         if is_awaited {
-            self.awaited.insert(number, true);
+            self.incoming_moves.insert(number, true);
         } else {
-            self.awaited.remove(&number);
+            self.incoming_moves.remove(&number);
         }
     }
 }
 
 impl Moves {
     /// Returns the devices that are being received and have no request of their own scheduled.
-    pub(super) fn unscheduled_arrivals(&self) -> impl Iterator<Item = u32> {
-        let numbers = self.monitor.awaited.keys().copied();
+    pub(super) fn unscheduled_incoming_moves(&self) -> impl Iterator<Item = u32> {
+        let numbers = self.monitor.incoming_moves.keys().copied();
         numbers.filter(|number| self.states.get(number).is_some_and(|state| state.progress.due.is_none()))
     }
 
     fn report_silent_senders(&mut self) {
-        for (number, was_active) in &mut self.monitor.awaited {
+        for (number, was_active) in &mut self.monitor.incoming_moves {
             if !std::mem::take(was_active)
                 && let Some(state) = self.states.get_mut(number)
             {
@@ -141,17 +141,18 @@ impl Area {
     #[doc(hidden)]
     pub fn may_adopt(&self, device: &DeviceName) -> Result<bool, AdoptError> {
         let state = self.moves.states.get(&self.number(device)?);
-        let state = state.filter(|state| state.role.is_held() && state.role != Role::Away);
+        let state = state.filter(|state| state.role.is_locked_by_move() && state.role != Role::Away);
         let state = state.ok_or(AdoptError::NotMoving(*device))?;
         if state.role != Role::Arriving && self.settings.peers.contains_key(&state.peer) {
             return Err(AdoptError::StillAPeer { device: *device, peer: state.peer });
         }
-        Ok(!state.role.is_elsewhere())
+        Ok(!state.role.belongs_to_peer())
     }
 
     pub(in crate::area) fn next_move_check(&self) -> Option<Instant> {
         let Moves { monitor, completed, .. } = &self.moves;
-        (!monitor.awaited.is_empty() || !completed.is_empty()).then(|| monitor.next.unwrap_or(self.now))
+        (!monitor.incoming_moves.is_empty() || !completed.is_empty())
+            .then(|| monitor.next.unwrap_or(self.now))
     }
 
     /// Runs the periodic check of moves if it is due. Old moves are pruned only if the wall clock is trusted.

@@ -8,8 +8,8 @@ use super::{CREDIT_MAX, Decision, PutHistory, PutStatus};
 use crate::Sequence;
 use crate::frame::PutOutcome;
 
-const ACCEPTED: PutStatus = PutStatus::Seen(PutOutcome::Taken);
-const REFUSED: PutStatus = PutStatus::Seen(PutOutcome::Refused(Reason::Q_FULL));
+const ACCEPTED: PutStatus = PutStatus::Duplicate(PutOutcome::Taken);
+const REFUSED: PutStatus = PutStatus::Duplicate(PutOutcome::Refused(Reason::Q_FULL));
 
 fn history_with(steps: &[(u64, bool)]) -> PutHistory {
     let mut history = PutHistory::default();
@@ -39,7 +39,7 @@ fn recorded_put_keeps_its_outcome() {
 }
 
 #[test]
-fn puts_below_credit_window_are_forgotten() {
+fn puts_below_credit_window_are_pruned() {
     check(&[(1, true), (CREDIT_MAX, true)], 1, ACCEPTED);
     check(&[(1, true), (CREDIT_MAX, true)], 2, PutStatus::New);
     check(&[(1, true), (CREDIT_MAX + 1, true)], 1, PutStatus::TooOld);
@@ -59,7 +59,7 @@ fn entry_id(number: u64) -> Id {
 fn put_waits_for_its_outbox_entry() {
     let mut history = PutHistory::default();
     for sequence in 1..=3 {
-        history.record(Sequence(sequence), Decision::WithEntry(entry_id(sequence)));
+        history.record(Sequence(sequence), Decision::AwaitingOutbox(entry_id(sequence)));
         assert_eq!(PutHistory::from_bytes(&history.to_bytes()), Ok(history.clone()), "survives a restart");
     }
     let completed = [
@@ -72,9 +72,9 @@ fn put_waits_for_its_outbox_entry() {
     assert_eq!(completed, [true, true, false, false]);
     assert_eq!(
         [1, 2, 3, 4].map(|number| history.lookup(Sequence(number))),
-        [PutStatus::Waits, ACCEPTED, REFUSED, PutStatus::New]
+        [PutStatus::AwaitingOutbox, ACCEPTED, REFUSED, PutStatus::New]
     );
-    assert_eq!(history.waits().collect::<Vec<_>>(), [(1, entry_id(1))]);
+    assert_eq!(history.deferred_puts().collect::<Vec<_>>(), [(1, entry_id(1))]);
     let before = history.to_bytes();
     for length in before.len() - 13..before.len() {
         assert!(PutHistory::from_bytes(&before[..length]).is_err(), "{length} of {}", before.len());
@@ -82,7 +82,7 @@ fn put_waits_for_its_outbox_entry() {
     // Puts that fall below the credit window are forgotten, because the device has already received their
     // responses.
     history.record(Sequence(CREDIT_MAX + 1), Decision::Accepted);
-    assert_eq!(history.waits().count(), 0);
+    assert_eq!(history.deferred_puts().count(), 0);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use store::{Id, Location};
 
-use super::{Entry, Lane, Lanes, Slot, SubQueue};
+use super::{Entry, PriorityBucket, PriorityBuckets, Slot, SubQueue};
 
 fn entry(number: u64, priority: u8, expiry_ms: u64) -> Entry {
     let location = Location { segment: 1, offset: number as u32, record: 0 };
@@ -19,21 +19,22 @@ fn malloc_size(bytes: usize) -> usize {
 
 fn heap_bytes(queue: &SubQueue) -> usize {
     let Some(lanes) = queue.0.as_deref() else { return 0 };
-    let slots: usize = queue.lanes().map(|lane| malloc_size(lane.slots.capacity() * size_of::<Slot>())).sum();
+    let slots: usize =
+        queue.buckets().map(|lane| malloc_size(lane.slots.capacity() * size_of::<Slot>())).sum();
     let more = lanes
         .lower
         .as_ref()
-        .map_or(0, |more| malloc_size(24) + malloc_size(more.capacity() * size_of::<Lane>()));
+        .map_or(0, |more| malloc_size(24) + malloc_size(more.capacity() * size_of::<PriorityBucket>()));
     let expiries =
         lanes.expiries.as_ref().map_or(0, |all| malloc_size(32) + malloc_size(all.capacity() * 16));
-    malloc_size(size_of::<Lanes>()) + slots + more + expiries
+    malloc_size(size_of::<PriorityBuckets>()) + slots + more + expiries
 }
 
 /// In a queue of ten or more, a message without an expiry time takes less than 40 bytes, including malloc
 /// overhead and the deque's spare capacity.
 #[test]
 fn memory_per_message_is_bounded() {
-    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<Lanes>()), (24, 8, 56));
+    assert_eq!((size_of::<Slot>(), size_of::<SubQueue>(), size_of::<PriorityBuckets>()), (24, 8, 56));
     for (count, max_bytes) in [(1, 120), (2, 72), (10, 34), (100, 28), (10_000, 27)] {
         let mut queue = SubQueue::default();
         (0..count).for_each(|number| queue.insert(entry(number, 0, 0)));
@@ -60,11 +61,11 @@ fn empty_queue_holds_no_allocations() {
 #[test]
 fn expected_inserts_are_preallocated() {
     let mut queue = SubQueue::default();
-    (0..10).for_each(|number| queue.insert_expecting(entry(number, 0, 0), 10 - number as usize));
-    assert!(queue.lanes().all(|lane| lane.slots.capacity() == 10));
-    queue.insert_expecting(entry(10, 4, 0), 7);
+    (0..10).for_each(|number| queue.insert_with_capacity(entry(number, 0, 0), 10 - number as usize));
+    assert!(queue.buckets().all(|lane| lane.slots.capacity() == 10));
+    queue.insert_with_capacity(entry(10, 4, 0), 7);
     queue.shrink();
-    assert!(queue.lanes().all(|lane| lane.slots.capacity() == lane.slots.len()));
+    assert!(queue.buckets().all(|lane| lane.slots.capacity() == lane.slots.len()));
 }
 
 #[test]
@@ -102,10 +103,10 @@ fn expired_entries_are_removed_in_batches() {
     assert!(expired.entries.iter().all(|entry| entry.is_expired(101)));
     let expired = queue.take_expired(101, 15);
     assert_eq!((expired.entries.len(), expired.next_expiry_ms), (5, Some(102)));
-    assert_eq!((queue.len(), queue.expiring()), (20, 10));
+    assert_eq!((queue.len(), queue.expiring_count()), (20, 10));
     let expired = queue.take_expired(102, 15);
     assert_eq!((expired.entries.len(), expired.next_expiry_ms), (10, None));
-    assert_eq!((queue.len(), queue.expiring()), (10, 0));
+    assert_eq!((queue.len(), queue.expiring_count()), (10, 0));
 }
 
 #[test]
@@ -154,7 +155,7 @@ fn queue_matches_sorted_list_model() {
         assert_eq!((queue.len(), queue.first()), (list.len(), list.values().next().copied()));
         if step % 1_000 == 0 {
             assert!(queue.iter().eq(list.values().copied()));
-            assert_eq!(queue.expiring(), list.values().filter(|entry| entry.expiry_ms != 0).count());
+            assert_eq!(queue.expiring_count(), list.values().filter(|entry| entry.expiry_ms != 0).count());
         }
     }
 }

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use store::Commit;
 
 use super::advance;
-use crate::area::{AreaEffect, CORRELATIONS_MAX, Claim, Counter, Join, Joined, Protocol, Slot, Step};
+use crate::area::{
+    AreaEffect, CORRELATIONS_MAX, Counter, InFlightSlot, PacketIdClaim, Protocol, SessionAction,
+    SessionParams, SessionSnapshot,
+};
 use crate::frame::{Hello, Refusal};
 use crate::tests::pair::{Pair, device_name};
 use crate::{ConnId, Incarnation, RequestId, Sequence, Uid};
@@ -14,28 +17,30 @@ use crate::{ConnId, Incarnation, RequestId, Sequence, Uid};
 const FIRST: ConnId = ConnId(1);
 const SECOND: ConnId = ConnId(2);
 
-fn mqtt() -> Join {
-    Join { expiry_s: u32::MAX, window: 4, ..Join::default() }
+fn mqtt() -> SessionParams {
+    SessionParams { expiry_s: u32::MAX, window: 4, ..SessionParams::default() }
 }
 
-fn http() -> Join {
-    Join { protocol: Protocol::Http, ..Join::default() }
+fn http() -> SessionParams {
+    SessionParams { protocol: Protocol::Http, ..SessionParams::default() }
 }
 
 /// Opens a session without requesting messages.
-fn open(pair: &mut Pair, conn: ConnId, options: Join) -> Joined {
+fn open(pair: &mut Pair, conn: ConnId, options: SessionParams) -> SessionSnapshot {
     let joined = pair.turn(|area, _, batch, out| {
-        area.introduce(conn, device_name(0).into(), Some(Box::new(options)));
+        area.set_login_params(conn, device_name(0).into(), Some(Box::new(options)));
         area.hello(conn, RequestId(0), &Hello::new(device_name(0)), batch, out);
-        area.take_joined(conn)
+        area.take_session_snapshot(conn)
     });
     pair.sync_all();
     joined.unwrap()
 }
 
-fn apply(pair: &mut Pair, conn: ConnId, step: Step) -> Vec<AreaEffect> {
+fn apply(pair: &mut Pair, conn: ConnId, step: SessionAction) -> Vec<AreaEffect> {
     let mut out = Vec::new();
-    pair.turn(|area, now, batch, _| area.steps(now, (conn, RequestId(0)), &[step], batch, &mut out));
+    pair.turn(|area, now, batch, _| {
+        area.apply_session_actions(now, (conn, RequestId(0)), &[step], batch, &mut out);
+    });
     pair.sync_all();
     out
 }
@@ -44,15 +49,16 @@ fn apply(pair: &mut Pair, conn: ConnId, step: Step) -> Vec<AreaEffect> {
 fn receive(pair: &mut Pair, conn: ConnId, qos: u8) -> Vec<(u16, Uid)> {
     let sent = |effect| match effect {
         AreaEffect::Message { request, head, .. } => {
-            Some((Slot::of_message(request, head.uid).packet, head.uid))
+            Some((InFlightSlot::of_message(request, head.uid).packet, head.uid))
         }
         _ => None,
     };
-    let get = Step::Get { request: RequestId(2), qos: Some(qos), bytes: u32::MAX, wait: Duration::ZERO };
+    let get =
+        SessionAction::Get { request: RequestId(2), qos: Some(qos), bytes: u32::MAX, wait: Duration::ZERO };
     apply(pair, conn, get).into_iter().filter_map(sent).collect()
 }
 
-fn remember(pair: &mut Pair, claim: Option<(u16, Claim)>, correlation: Option<Bytes>) {
+fn record_put(pair: &mut Pair, claim: Option<(u16, PacketIdClaim)>, correlation: Option<Bytes>) {
     pair.turn(|area, _, batch, _| {
         let mut commit = Commit::default();
         area.remember_put(FIRST, claim, correlation, &mut commit);
@@ -66,13 +72,13 @@ fn reserve(pair: &mut Pair, conn: ConnId) -> Incarnation {
 }
 
 fn accepts_incarnation(pair: &mut Pair, conn: ConnId, incarnation: Incarnation) -> bool {
-    pair.turn(|area, _, batch, _| area.number_puts(conn, Some(incarnation), batch)).unwrap()
+    pair.turn(|area, _, batch, _| area.select_put_incarnation(conn, Some(incarnation), batch)).unwrap()
 }
 
 #[test]
 fn session_resumes_until_it_expires() {
     for (absent_s, is_resumed) in [(1, true), (4, true), (5, false)] {
-        let (mut pair, options) = (Pair::new(), Join { expiry_s: 4, ..mqtt() });
+        let (mut pair, options) = (Pair::new(), SessionParams { expiry_s: 4, ..mqtt() });
         advance(&mut pair, 0);
         open(&mut pair, FIRST, options.clone());
         pair.area.closed(FIRST);
@@ -99,7 +105,7 @@ fn status_shows_protocol_and_subscription() {
 /// After a forced removal, only a QoS 2 packet id survives a reconnect, so only a QoS 2 device can still
 /// report on the message.
 #[test]
-fn tombstone_survives_only_with_slot() {
+fn tombstone_survives_reconnect_only_at_qos2() {
     for (qos, expected) in [(1, 0), (2, 1)] {
         let mut pair = Pair::new();
         let uid = pair.enqueue(1, 0);
@@ -108,20 +114,20 @@ fn tombstone_survives_only_with_slot() {
         assert_eq!(pair.turn(|area, now, batch, _| area.force(now, &device_name(0), uid, batch)), Ok(true));
         let slots = open(&mut pair, SECOND, mqtt()).slots;
         assert_eq!((slots.len(), pair.view().tombstones), (expected, expected), "QoS {qos}");
-        apply(&mut pair, SECOND, Step::Settle { uid, packet: Some(1), refusal: None });
+        apply(&mut pair, SECOND, SessionAction::Settle { uid, packet: Some(1), refusal: None });
         assert_eq!(pair.view().counters.get(Counter::Late), expected as u64, "QoS {qos}");
     }
 }
 
 #[test]
 fn clean_start_discards_session_state() {
-    let (filters, claim) = ([Some(2), None, None], Claim::new(Sequence(1), 7));
+    let (filters, claim) = ([Some(2), None, None], PacketIdClaim::new(Sequence(1), 7));
     for clean in [false, true] {
         let mut pair = Pair::new();
         open(&mut pair, FIRST, mqtt());
-        apply(&mut pair, FIRST, Step::Subscribe(filters));
-        remember(&mut pair, Some((1, claim)), None);
-        let before_crash = open(&mut pair, SECOND, Join { clean, ..mqtt() });
+        apply(&mut pair, FIRST, SessionAction::Subscribe(filters));
+        record_put(&mut pair, Some((1, claim)), None);
+        let before_crash = open(&mut pair, SECOND, SessionParams { clean, ..mqtt() });
         pair.crash_gateway();
         let expected = if clean { ([None; 3], None) } else { (filters, Some(&claim)) };
         for joined in [before_crash, open(&mut pair, FIRST, mqtt())] {
@@ -136,7 +142,7 @@ fn only_newest_correlations_are_kept() {
     open(&mut pair, FIRST, mqtt());
     let all: Vec<_> = (0..=CORRELATIONS_MAX).map(|number| Bytes::from(number.to_string())).collect();
     for data in &all {
-        remember(&mut pair, None, Some(data.clone()));
+        record_put(&mut pair, None, Some(data.clone()));
     }
     assert_eq!(open(&mut pair, SECOND, mqtt()).correlations, all[1..]);
     pair.crash_gateway();
@@ -149,7 +155,8 @@ fn release_needs_matching_packet_id() {
     let [one, two] = [1, 2].map(|number| pair.enqueue(number, 0));
     open(&mut pair, FIRST, mqtt());
     assert_eq!(receive(&mut pair, FIRST, 1), [(1, one), (2, two)]);
-    let release = |packet| Step::Settle { uid: two, packet: Some(packet), refusal: Some(Refusal::Released) };
+    let release =
+        |packet| SessionAction::Settle { uid: two, packet: Some(packet), refusal: Some(Refusal::Released) };
     apply(&mut pair, FIRST, release(1));
     assert_eq!(pair.in_doubt(), [one, two].into());
     apply(&mut pair, FIRST, release(2));

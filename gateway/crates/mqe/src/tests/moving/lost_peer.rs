@@ -2,7 +2,7 @@
 
 use super::world::{A, B, World};
 use super::{BEGUN, ENDED, SENT, move_after_steps, world_with_message_in_doubt};
-use crate::area::{Access, AdoptError, Removal, Role};
+use crate::area::{Access, AdoptError, RemovalMode, Role};
 use crate::tests::pair::{Decision, device_name};
 
 const DAY: u64 = 86_400;
@@ -20,25 +20,25 @@ fn enable(world: &mut World, at: usize) {
     world.gateways[at].sync_all();
 }
 
-fn move_problem(world: &World, at: usize) -> Option<String> {
+fn stall_reason(world: &World, at: usize) -> Option<String> {
     world.gateways[at].area.stalled_moves().next().and_then(|(_, view)| view.trouble)
 }
 
 #[test]
-fn silent_sender_is_reported_until_it_resumes() {
+fn unresponsive_peer_is_reported_until_it_resumes() {
     let mut world = move_after_steps(BEGUN);
     for restarts in [false, true] {
         if restarts {
             world.crash(B);
         }
-        assert_eq!(move_problem(&world, B), None);
+        assert_eq!(stall_reason(&world, B), None);
         world.advance(61);
         world.advance(61);
-        assert!(move_problem(&world, B).unwrap().contains("--adopt"));
+        assert!(stall_reason(&world, B).unwrap().contains("--adopt"));
         world.steps(A, B, 3);
     }
     world.finish();
-    assert_eq!(move_problem(&world, B), None);
+    assert_eq!(stall_reason(&world, B), None);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn adopted_device_gets_transferred_messages_first() {
     enable(&mut world, B);
     world.gateways[A].put(0, 7);
     assert!(world.run_session(B));
-    assert_eq!((world.received(), world.gateways[B].in_mq()), (vec![1, 2, 3], vec![7]));
+    assert_eq!((world.received(), world.gateways[B].messages_in_mq()), (vec![1, 2, 3], vec![7]));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn sender_forwards_remaining_messages_after_adoption() {
 }
 
 #[test]
-fn adoption_in_other_roles_requires_peer_removal() {
+fn forced_takeover_requires_peer_removal_unless_receiving() {
     for (at, lost, steps, role) in [
         (A, B, None, Role::Frozen),
         (A, B, Some(0), Role::Abandoning),
@@ -96,7 +96,7 @@ fn adoption_in_other_roles_requires_peer_removal() {
         }
         assert_eq!(world.role(at), role);
         assert!(matches!(adopt(&mut world, at), Err(AdoptError::StillAPeer { .. })));
-        world.forget_peer(at, lost);
+        world.remove_peer(at, lost);
         assert_eq!(adopt(&mut world, at), Ok(at == A));
         enable(&mut world, at);
         assert!(world.run_session(at));
@@ -108,13 +108,13 @@ fn adoption_in_other_roles_requires_peer_removal() {
 }
 
 #[test]
-fn removed_device_move_is_remembered_until_stale() {
+fn move_record_of_removed_device_is_kept_until_stale() {
     for (days, is_remembered) in [(29, true), (32, false)] {
         let mut world = move_after_steps(ENDED - 1);
         world.disconnect(A, B);
         world.gateways[B]
             .turn(|area, now, batch, out| {
-                area.retire(now, &device_name(0), Removal::Purge, false, batch, out)
+                area.retire(now, &device_name(0), RemovalMode::Purge, false, batch, out)
             })
             .unwrap();
         world.gateways[B].sync_all();
@@ -126,7 +126,7 @@ fn removed_device_move_is_remembered_until_stale() {
         assert_eq!(world.gateways[B].area.device_count(), 0);
         assert_eq!(world.role(A) == Role::Away, is_remembered);
         assert_eq!(
-            move_problem(&world, A).is_some_and(|problem| problem.contains("abandon")),
+            stall_reason(&world, A).is_some_and(|problem| problem.contains("abandon")),
             !is_remembered
         );
     }

@@ -3,11 +3,11 @@
 use super::world::{A, B, World};
 use super::{BEGUN, ENDED, SENT, move_after_steps};
 use crate::area::{
-    Access, Class, Credential, MoveError, NoticeKind, OnboardError, Policy, Removal, Role, TokenDigest,
+    Access, Class, Credential, MoveError, NoticeKind, OnboardError, Policy, RemovalMode, Role, TokenDigest,
 };
 use crate::tests::pair::device_name;
 
-fn remove(world: &mut World, at: usize, mode: Removal) -> Result<bool, OnboardError> {
+fn remove(world: &mut World, at: usize, mode: RemovalMode) -> Result<bool, OnboardError> {
     world.gateways[at]
         .turn(|area, now, batch, out| area.retire(now, &device_name(0), mode, false, batch, out))
 }
@@ -55,14 +55,14 @@ fn tokenless_device_gets_new_gateways_token() {
 }
 
 #[test]
-fn returning_forwarded_messages_waits_for_peer_refusal() {
+fn dead_lettering_forwarded_messages_waits_for_peer() {
     let mut world = move_after_steps(ENDED);
-    assert_eq!(remove(&mut world, B, Removal::Purge), Ok(true));
+    assert_eq!(remove(&mut world, B, RemovalMode::Purge), Ok(true));
     world.gateways[A].enqueue(3, 0);
     world.steps(A, B, 2);
-    assert!(matches!(remove(&mut world, A, Removal::Return), Err(OnboardError::Forwarding { .. })));
+    assert!(matches!(remove(&mut world, A, RemovalMode::Return), Err(OnboardError::Forwarding { .. })));
     world.steps(A, B, 1);
-    assert_eq!(remove(&mut world, A, Removal::Return), Ok(true));
+    assert_eq!(remove(&mut world, A, RemovalMode::Return), Ok(true));
     world.gateways[A].sync_all();
     world.crash(A);
     assert_eq!((world.gateways[A].area.device_count(), world.gateways[A].area.bytes()), (0, 0));
@@ -75,7 +75,7 @@ fn removal_stops_forwarding_and_survives_crash() {
     for number in 3..1_010 {
         world.gateways[A].enqueue(number, 0);
     }
-    assert_eq!(remove(&mut world, A, Removal::Purge), Ok(false));
+    assert_eq!(remove(&mut world, A, RemovalMode::Purge), Ok(false));
     assert!(!world.step(A, B));
     world.gateways[A].sync_all();
     world.crash(A);
@@ -87,7 +87,7 @@ fn removal_stops_forwarding_and_survives_crash() {
 fn device_being_removed_cannot_move() {
     let mut world = World::new();
     world.gateways[A].enqueue(1, 0);
-    assert_eq!(remove(&mut world, A, Removal::Drain), Ok(false));
+    assert_eq!(remove(&mut world, A, RemovalMode::Drain), Ok(false));
     assert_eq!(
         (world.start_move(A, B), world.role(A)),
         (Err(MoveError::Retiring(device_name(0))), Role::Home)
@@ -99,7 +99,7 @@ fn retried_move_does_not_restore_removed_device() {
     for abandons in [false, true] {
         let mut world = move_after_steps(ENDED - 1);
         world.disconnect(A, B);
-        assert_eq!(remove(&mut world, B, Removal::Purge), Ok(true));
+        assert_eq!(remove(&mut world, B, RemovalMode::Purge), Ok(true));
         world.gateways[B].sync_all();
         world.crash(B);
         if abandons {

@@ -27,10 +27,10 @@ fn move_back_waits_for_intermediate_gateways() {
             for crashed in [None, Some(A), Some(B), Some(C)] {
                 let mut world = start_move_back(route);
                 let stalled = (stalled[0], stalled[1]);
-                world.run_without(stalled.0, stalled.1, 40);
+                world.run_with_link_down(stalled.0, stalled.1, 40);
                 crashed.into_iter().for_each(|at| world.crash(at));
                 world.gateways[A].enqueue(3, 0);
-                world.run_without(stalled.0, stalled.1, 40);
+                world.run_with_link_down(stalled.0, stalled.1, 40);
                 assert_eq!(
                     (world.settle_and_check(), world.device_gateway),
                     (vec![1, 2, 3], A),
@@ -49,7 +49,7 @@ fn steady_forwarding_does_not_block_move_back() {
         assert!(offered < 200);
         world.gateways[A].enqueue(offered + 1, 0);
         world.gateways[B].enqueue(1_000 + offered, 0);
-        world.run_without(D, B, 1);
+        world.run_with_link_down(D, B, 1);
         offered += 1;
     }
     let from_a = world.settle_and_check().into_iter().filter(|number| *number < 1_000);
@@ -59,7 +59,7 @@ fn steady_forwarding_does_not_block_move_back() {
 #[test]
 fn forwarding_resumes_after_abandoned_move_back() {
     let mut world = start_move_back(&[A, B, C]);
-    world.run_without(B, C, 20);
+    world.run_with_link_down(B, C, 20);
     assert_eq!(world.role(A), Role::Away);
     world.abandon(C).unwrap();
     assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], C));
@@ -68,7 +68,7 @@ fn forwarding_resumes_after_abandoned_move_back() {
 #[test]
 fn move_back_ignores_removed_peer() {
     let mut world = start_move_back(&[A, B, C]);
-    world.forget_peer(A, B);
+    world.remove_peer(A, B);
     world.steps(A, B, ASKED);
     world.steps(C, A, BEGUN);
     assert_eq!(world.role(A), Role::Arriving);

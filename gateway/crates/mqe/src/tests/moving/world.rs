@@ -168,7 +168,8 @@ impl World {
             link.stale_request = Some((link.number, bytes));
         }
         link.number += 1;
-        self.gateways[from].turn(|area, now, _, _| area.link_ended(now, gateway_name(to), Some("cut")));
+        self.gateways[from]
+            .turn(|area, now, _, _| area.on_peer_disconnected(now, gateway_name(to), Some("cut")));
     }
 
     /// Delivers the request that was left on a closed link. Returns whether it was accepted.
@@ -189,14 +190,14 @@ impl World {
     }
 
     /// Restarts gateway `at` without the `[[peer]]` section for `peer`.
-    pub(super) fn forget_peer(&mut self, at: usize, peer: usize) {
+    pub(super) fn remove_peer(&mut self, at: usize, peer: usize) {
         self.gateways[at].sync_all();
         self.gateways[at].settings.peers.remove(&gateway_name(peer));
         self.crash(at);
     }
 
     /// Runs for `seconds`, advancing every link except that from `from` to `to` by one step per second.
-    pub(super) fn run_without(&mut self, from: usize, to: usize, seconds: usize) {
+    pub(super) fn run_with_link_down(&mut self, from: usize, to: usize, seconds: usize) {
         let routes: Vec<_> = self.links.keys().copied().filter(|route| *route != (from, to)).collect();
         for _ in 0..seconds {
             for (from, to) in &routes {
@@ -256,10 +257,10 @@ impl World {
     /// accepted.
     pub(super) fn run_session(&mut self, to: usize) -> bool {
         self.connect(to);
-        self.gateways[to].settle();
+        self.gateways[to].run_until_idle();
         let was_ready = self.gateways[to].devices[0].endpoint.is_ready();
         self.gateways[to].close_at_device(0);
-        self.gateways[to].settle();
+        self.gateways[to].run_until_idle();
         was_ready
     }
 

@@ -14,9 +14,9 @@ const ENTRY: &[u8] = b"w";
 impl Pair {
     /// Takes the oldest put from the exits, and handles it according to the current [`PutMode`] setting.
     pub(in super::super) fn finish_next_put(&mut self) {
-        let Some((conn, request, put)) = self.in_exits.pop_front() else { return };
-        let (sequence, mode, key) = (put.sequence, self.put_mode, self.next_mq);
-        self.next_mq += 1;
+        let Some((conn, request, put)) = self.puts_in_exits.pop_front() else { return };
+        let (sequence, mode, key) = (put.sequence, self.put_mode, self.next_mq_key);
+        self.next_mq_key += 1;
         self.turn(|area, now, batch, out| match mode {
             PutMode::Outbox => {
                 let mut commit = Commit::default();
@@ -57,7 +57,7 @@ impl Pair {
         let number = key[ENTRY.len()..].try_into().map(u64::from_be_bytes).unwrap();
         self.turn(|area, _, batch, out| {
             let mut commit = Commit::default();
-            area.entries_ended(&[Id::from_u64(number)], refused, &mut commit, batch, out);
+            area.on_outbox_entries_completed(&[Id::from_u64(number)], refused, &mut commit, batch, out);
             commit.remove(key);
             if refused.is_none() {
                 commit.set([&b"q"[..], &number.to_be_bytes()].concat(), payload);
@@ -99,7 +99,7 @@ impl Pair {
     }
 
     /// Returns the numbers of the messages that are durably in the simulated MQ, in put order.
-    pub(in super::super) fn in_mq(&self) -> Vec<u32> {
+    pub(in super::super) fn messages_in_mq(&self) -> Vec<u32> {
         self.disk.values(b"q").iter().map(|payload| message_number(payload)).collect()
     }
 

@@ -35,7 +35,7 @@ impl Pair {
         self.crash_device(0);
         self.devices[0].decision = decision;
         self.connect(0);
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Advances the clock, and runs all the gateway's work that is then due.
@@ -43,7 +43,7 @@ impl Pair {
         self.advance(Duration::from_secs(seconds));
         self.offload();
         for _ in 0..1_000 {
-            self.settle();
+            self.run_until_idle();
             if self.area.poll_timeout().is_none_or(|at| at > self.time) {
                 return;
             }

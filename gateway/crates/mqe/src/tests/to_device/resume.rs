@@ -10,17 +10,17 @@ fn resume_repeats_unacknowledged_refusals() {
         pair.devices[0].decision = Decision::Reject;
         let conn = connect_until_get(&mut pair);
         pair.sync_all();
-        pair.carry_to_device(conn, 1000);
+        pair.transmit_to_device(conn, 1000);
         while pair.device_sync(0) {}
         if !is_reject_lost {
-            pair.carry_to_gateway(conn, 1000);
+            pair.transmit_to_gateway(conn, 1000);
         }
         pair.close_at_gateway(conn);
         pair.crash_device(0);
         pair.crash_gateway();
         pair.devices[0].decision = Decision::Store;
         pair.connect(0);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!((pair.received(0).len(), pair.dead_letters()), (0, 1));
         assert!(pair.devices[0].endpoint.is_settled());
     }
@@ -35,7 +35,7 @@ fn resume_settles_all_in_doubt_messages() {
     let conn = connect_until_get(&mut pair);
     pair.sync_all();
     pair.devices[0].decision = Decision::Hold;
-    pair.carry_to_device(conn, 10_000);
+    pair.transmit_to_device(conn, 10_000);
     // Two of the four messages are stored when the connection is lost.
     pair.devices[0].decision = Decision::Store;
     pair.apply_decision(0);
@@ -57,13 +57,13 @@ fn resume_settles_all_in_doubt_messages() {
     assert_eq!(again, [2, 2], "marked as sent before, even after a restart");
     pair.devices[0].decision = Decision::Store;
     pair.connect(0);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.received(0), [1, 2, 3, 4]);
     assert_eq!(pair.ledger.check(&[], true), []);
 }
 
 #[test]
-fn resume_clears_mark() {
+fn resume_clears_high_water_mark() {
     let mut pair = Pair::with(|settings| settings.limits.window_messages_max = 1);
     let (one, two) = (expiring_message(&pair, 1, 0), expiring_message(&pair, 2, 9));
     pair.offer(device_name(0), &one).unwrap();
@@ -88,7 +88,7 @@ fn resume_clears_mark() {
 }
 
 #[test]
-fn resume_clears_mark_durably() {
+fn resume_clears_high_water_mark_durably() {
     let mut pair = Pair::new();
     let message = expiring_message(&pair, 1, 0);
     pair.offer(device_name(0), &message).unwrap();

@@ -68,7 +68,7 @@ impl QueueManager {
                 self.raise_event(event.with_parameters(pcf::parameters(&object)));
             }
         }
-        let omits_display = self.own_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
+        let omits_display = self.qmgr_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
         if self.is_event_enabled(Attribute::CMDEV)
             && !(omits_display && matches!(command, Command::Display(_)))
         {

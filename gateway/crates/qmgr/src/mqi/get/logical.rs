@@ -7,7 +7,7 @@ use mq_wire::{GetOptions, MatchOptions, Reason};
 use crate::mqi::connection::Handle;
 use crate::mqi::get::GetAction;
 use crate::mqi::verb::GetRequest;
-use crate::queue::index::{GroupPosition, Key, MatchCriteria, Member, Readiness};
+use crate::queue::index::{GroupPosition, GroupReadiness, Key, MatchCriteria, Member};
 
 /// A handle's position in a group or logical message after its last get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(crate) struct GroupProgress {
 impl GroupProgress {
     /// Returns the position after a get. `last` describes the last segment that the get returned, or is
     /// `None` if the message is in no group. `next_offset` is the offset of the segment that would follow it.
-    pub(crate) fn after(
+    pub(crate) fn from_last_get(
         previous: Option<&Self>,
         key: Key,
         last: Option<(GroupPosition, Member)>,
@@ -34,10 +34,10 @@ impl GroupProgress {
         logical: bool,
     ) -> Self {
         let next = last.and_then(|(position, member)| {
-            if !member.ends_message() {
+            if !member.is_last_segment() {
                 return Some(GroupPosition { offset: next_offset, ..position });
             }
-            let group_continues = member.in_group() && !member.ends_group();
+            let group_continues = member.in_group() && !member.is_last_in_group();
             group_continues.then_some(GroupPosition {
                 seq_number: position.seq_number.saturating_add(1),
                 offset: 0,
@@ -72,7 +72,7 @@ pub(super) struct LogicalMatch {
     /// The MsgId and CorrelId hashes that the next message must have (2247).
     pub(super) required_hashes: [Option<u64>; 2],
     /// The key after which the search starts.
-    pub(super) after: Option<Key>,
+    pub(super) start_after: Option<Key>,
 }
 
 /// Restricts a get's match criteria to the next message in logical order.
@@ -83,7 +83,7 @@ pub(super) fn apply_order(
     matching: MatchOptions,
     criteria: MatchCriteria,
 ) -> Result<LogicalMatch, Reason> {
-    let progress = handle.progress(action.browses()).filter(|_| action != GetAction::BrowseFirst);
+    let progress = handle.progress(action.is_browse()).filter(|_| action != GetAction::BrowseFirst);
     let position = progress.and_then(|progress| progress.next);
     let first = GroupPosition { group_id: request.group_id, seq_number: 1, offset: 0 };
     let next = position.unwrap_or(first);
@@ -101,43 +101,47 @@ pub(super) fn apply_order(
     let needs_all_messages = has(GetOptions::ALL_MSGS_AVAILABLE);
     let Some(position) = position else {
         let ready = match (needs_all_messages, complete, needs_all_segments) {
-            (true, true, _) => Readiness::StartHeadOfGroup,
-            (true, false, _) => Readiness::StartOfGroup,
-            (false, true, _) => Readiness::StartHead,
-            (false, false, true) => Readiness::StartOfMessage,
-            (false, false, false) => Readiness::Start,
+            (true, true, _) => GroupReadiness::FirstSegmentAtGroupStart,
+            (true, false, _) => GroupReadiness::StartOfGroup,
+            (false, true, _) => GroupReadiness::FirstSegmentAtStart,
+            (false, false, true) => GroupReadiness::StartOfMessage,
+            (false, false, false) => GroupReadiness::Start,
         };
         let criteria = MatchCriteria { seq_number: None, offset: None, ready: Some(ready), ..criteria };
-        let after = match action {
+        let start_after = match action {
             GetAction::BrowseNext => progress.map(|progress| progress.start).or(handle.cursor),
             _ => None,
         };
-        return Ok(LogicalMatch { criteria, required_hashes: [None; 2], after });
+        return Ok(LogicalMatch { criteria, required_hashes: [None; 2], start_after });
     };
     // Once a group has been started, wait for each logical message to be complete, but not for the rest of
     // the group.
     let ready = match (position.offset == 0, complete, needs_all_segments || needs_all_messages) {
-        (_, true, _) => Some(Readiness::Head),
-        (true, _, true) => Some(Readiness::Message),
+        (_, true, _) => Some(GroupReadiness::FirstSegment),
+        (true, _, true) => Some(GroupReadiness::Message),
         _ => None,
     };
     let required_hashes = [criteria.msg_id, criteria.correl_id];
     Ok(LogicalMatch {
-        criteria: MatchCriteria { ready, at: criteria.at, ..MatchCriteria::at_group_position(position) },
+        criteria: MatchCriteria {
+            ready,
+            token_key: criteria.token_key,
+            ..MatchCriteria::at_group_position(position)
+        },
         required_hashes,
-        after: None,
+        start_after: None,
     })
 }
 
 /// Returns the completeness requirement of a get that is not in logical order.
-pub(super) fn required_readiness(options: GetOptions) -> Option<Readiness> {
+pub(super) fn required_readiness(options: GetOptions) -> Option<GroupReadiness> {
     let has = |option| options.contains(option);
     let needs_all_messages = has(GetOptions::ALL_MSGS_AVAILABLE);
     match (has(GetOptions::COMPLETE_MSG), needs_all_messages, has(GetOptions::ALL_SEGMENTS_AVAILABLE)) {
-        (true, true, _) => Some(Readiness::HeadInGroup),
-        (true, false, _) => Some(Readiness::Head),
-        (false, true, _) => Some(Readiness::Group),
-        (false, false, true) => Some(Readiness::Message),
+        (true, true, _) => Some(GroupReadiness::FirstSegmentInGroup),
+        (true, false, _) => Some(GroupReadiness::FirstSegment),
+        (false, true, _) => Some(GroupReadiness::Group),
+        (false, false, true) => Some(GroupReadiness::Message),
         (false, false, false) => None,
     }
 }

@@ -123,7 +123,7 @@ pub(crate) fn check_descriptor(
 /// Checks for unknown report options, which are rejected (2061) or ignored with a warning (2104), depending
 /// on their bits. A with-data bit counts as unknown if its report is not requested.
 fn check_report(report: ReportOptions, remote: bool) -> Result<Reason, Reason> {
-    let unknown = (report.unknown() & !ACTIVITY) | stray_data_bits(report);
+    let unknown = (report.unknown() & !ACTIVITY) | invalid_report_data_bits(report);
     let refused = if remote { REJECT_UNSUP_MASK } else { REJECT_UNSUP_MASK | ACCEPT_UNSUP_IF_XMIT_MASK };
     if unknown & refused != 0 {
         return Err(Reason::REPORT_OPTIONS_ERROR);
@@ -131,7 +131,7 @@ fn check_report(report: ReportOptions, remote: bool) -> Result<Reason, Reason> {
     Ok(if unknown == 0 { Reason::NONE } else { Reason::UNKNOWN_REPORT_OPTION })
 }
 
-fn stray_data_bits(report: ReportOptions) -> u32 {
+fn invalid_report_data_bits(report: ReportOptions) -> u32 {
     let families = [
         [ReportOptions::COA, ReportOptions::COA_WITH_DATA, ReportOptions::COA_WITH_FULL_DATA],
         [ReportOptions::COD, ReportOptions::COD_WITH_DATA, ReportOptions::COD_WITH_FULL_DATA],

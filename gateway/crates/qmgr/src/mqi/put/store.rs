@@ -18,15 +18,15 @@ use crate::message::envelope::{
 };
 use crate::message::headers;
 use crate::message::order;
-use crate::message::order::{PutMode, PutOrder};
+use crate::message::order::{PutGroupState, PutMode};
 use crate::message::report::ReportKind;
 use crate::message::segment;
 use crate::mqi::connection::Route;
 use crate::mqi::verb::{Now, Properties};
 use crate::object::DefinitionType;
+use crate::queue::extra_attributes::ExtraAttributes;
 use crate::queue::held::HeldMessage;
 use crate::queue::index::{Entry, Flags};
-use crate::queue::extra_attributes::SpecialAttributes;
 use crate::queue::{expiry_ms, owner_id};
 use crate::trigger::is_dead_lettered_trigger_for;
 
@@ -46,7 +46,7 @@ pub(crate) struct Message {
     /// MQPMO_SUPPRESS_REPLYTO and MQPMO_SYNCPOINT are used.
     pub(crate) options: PutOptions,
     /// The handle's incomplete group or logical message, if any.
-    pub(crate) put_order: Option<Box<PutOrder>>,
+    pub(crate) put_group_state: Option<Box<PutGroupState>>,
     /// The bytes allowed above the queue manager's MAXMSGL, for headers that the application did not add.
     pub(crate) header_allowance: u32,
     /// Whether to accept any descriptor that can be stored, because the message is only being forwarded.
@@ -63,12 +63,12 @@ pub(crate) struct PreparedPut {
     /// The descriptor of the message before segmentation.
     pub(crate) md: Mqmd,
     pub(crate) reason: Reason,
-    pub(crate) put_order: Option<Box<PutOrder>>,
+    pub(crate) put_group_state: Option<Box<PutGroupState>>,
     /// The unsplit body, or its segments.
     parts: Parts,
     file: Option<BodyFile>,
     properties: Properties,
-    /// The time at which a delayed message becomes available. See [`SpecialAttributes::due_ms`].
+    /// The time at which a delayed message becomes available. See [`ExtraAttributes::due_ms`].
     pub(crate) due_ms: u64,
 }
 
@@ -116,7 +116,7 @@ impl QueueManager {
             body,
             file,
             options,
-            put_order,
+            put_group_state: put_order,
             header_allowance,
             skip_descriptor_checks,
             check_headers,
@@ -164,7 +164,7 @@ impl QueueManager {
             .into_iter()
             .find(|reason| *reason != Reason::NONE);
         let reason = reason.unwrap_or(Reason::NONE);
-        let prepared = PreparedPut { md, reason, put_order: next, parts, file, properties, due_ms: 0 };
+        let prepared = PreparedPut { md, reason, put_group_state: next, parts, file, properties, due_ms: 0 };
         self.check_capacity(now, route, &prepared)?;
         Ok(prepared)
     }
@@ -187,7 +187,7 @@ impl QueueManager {
         // requested expiry report.
         let special = match route.remote {
             true => prepared.md.report.contains(ReportOptions::EXPIRATION),
-            false => SpecialAttributes::from_message(&prepared.md, properties, 0).is_some(),
+            false => ExtraAttributes::from_message(&prepared.md, properties, 0).is_some(),
         };
         let needs_atomicity = prepared.is_segmented() || needs_coa || special || prepared.due_ms > 0;
         let survives = prepared.is_persistent() || self.is_npm_class_high(route.local_queue);
@@ -245,9 +245,9 @@ impl QueueManager {
             self.evaluate_put_trigger(now, first, before, messages, batch);
         }
         if let Some(unit) = own_unit {
-            self.tallies.commit(unit);
+            self.undelivered_counters.commit(unit);
             let mut commit = Commit { unit: own_unit, ..Commit::default() };
-            held.iter().for_each(|held| self.specials.write(&held.entry, &mut commit));
+            held.iter().for_each(|held| self.extra_attributes.write(&held.entry, &mut commit));
             batch.commit(commit);
         }
         Ok(held)
@@ -282,7 +282,7 @@ impl QueueManager {
             Some((outer, data)) => (outer, data.clone()),
             None => (md, data),
         };
-        let special = SpecialAttributes::from_message(stored_md, properties, due_ms);
+        let special = ExtraAttributes::from_message(stored_md, properties, due_ms);
         let tags = [self.hash_id(&stored_md.msg_id.0), self.hash_id(&stored_md.correl_id.0)];
         let expiry_ms = expiry_ms(now, md.expiry);
         let priority = md.priority.clamp(0, PRIORITY_MAX) as u8;
@@ -300,15 +300,16 @@ impl QueueManager {
             body: data,
             file,
         });
-        let (id, place) = (stored.id, stored.place);
+        let (id, location) = (stored.id, stored.place);
         self.highest_id = id;
         let flags = special.map_or(Flags::default(), |special| special.flags());
         let flags = flags.with(Flags::PERSISTENT, persistent);
         let flags = flags.with(Flags::NPM_HIGH, !persistent && self.is_npm_class_high(route.local_queue));
         if let Some(special) = special {
-            self.specials.add(id, special);
+            self.extra_attributes.add(id, special);
         }
-        let entry = Entry { id, expiry_ms, tags, place, body_length, batch: 0, backouts: 0, priority, flags };
+        let entry =
+            Entry { id, expiry_ms, tags, location, body_length, batch: 0, backouts: 0, priority, flags };
         let object = self.directory.get_mut(route.local_queue).ok_or(Reason::UNEXPECTED_ERROR)?;
         let held = HeldMessage { queue: route.local_queue, key: object.key(priority, stored.order), entry };
         if let Some(local) = object.local.as_deref_mut() {
@@ -328,7 +329,7 @@ impl QueueManager {
 
     /// Checks the length of the message properties against MAXPROPL (2478), which can be NOLIMIT (-1).
     fn check_properties(&self, properties: Properties) -> Result<(), Reason> {
-        match self.own_definition.attributes.int(Attribute::MAXPROPL).map(u32::try_from) {
+        match self.qmgr_definition.attributes.int(Attribute::MAXPROPL).map(u32::try_from) {
             Some(Ok(max_length)) if properties.length > max_length => Err(reason::PROPERTIES_TOO_BIG),
             _ => Ok(()),
         }

@@ -19,13 +19,13 @@ use crate::queue::extra_attributes::GroupFields;
 
 /// A condition on a message's group position and completeness that a get can require, in addition to ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Readiness {
+pub(crate) enum GroupReadiness {
     /// The message is the first segment of the first logical message of its group.
     Start,
     /// The message is a segment of a complete logical message.
     Message,
     /// The message is the first segment of a logical message that can be reassembled.
-    Head,
+    FirstSegment,
     /// The message is a member of a complete group.
     Group,
     /// The message starts its group, and its logical message is complete.
@@ -34,11 +34,11 @@ pub(crate) enum Readiness {
     StartOfGroup,
     /// The message is the first segment of a logical message that can be reassembled, and its group is
     /// complete.
-    HeadInGroup,
+    FirstSegmentInGroup,
     /// The message starts its group, and its logical message can be reassembled.
-    StartHead,
+    FirstSegmentAtStart,
     /// The message starts a complete group, and its logical message can be reassembled.
-    StartHeadOfGroup,
+    FirstSegmentAtGroupStart,
 }
 
 /// The position of a message in its group.
@@ -72,12 +72,12 @@ impl Member {
     }
 
     /// Returns `true` if the message belongs to the last logical message of its group.
-    pub(crate) fn ends_group(self) -> bool {
+    pub(crate) fn is_last_in_group(self) -> bool {
         self.flags.contains(MessageFlags::LAST_MSG_IN_GROUP)
     }
 
     /// Returns `true` if the message is the last or only segment of its logical message.
-    pub(crate) fn ends_message(self) -> bool {
+    pub(crate) fn is_last_segment(self) -> bool {
         !self.is_segment() || self.flags.contains(MessageFlags::LAST_SEGMENT)
     }
 
@@ -124,7 +124,7 @@ pub(super) struct Groups {
     positions: BTreeMap<Key, (GroupPosition, Option<Feedback>)>,
     messages: BTreeMap<LogicalMessageId, LogicalMessage>,
     groups: BTreeMap<GroupId, Group>,
-    /// For each [`Readiness`] condition, the messages that satisfy it.
+    /// For each [`GroupReadiness`] condition, the messages that satisfy it.
     ready: [BTreeSet<Key>; 9],
 }
 
@@ -142,12 +142,12 @@ impl Groups {
         Some((position, *self.members.get(&(logical_id(position, feedback), position.offset, key))?))
     }
 
-    pub(super) fn is_ready(&self, key: Key, ready: Readiness) -> bool {
+    pub(super) fn is_ready(&self, key: Key, ready: GroupReadiness) -> bool {
         self.ready[ready as usize].contains(&key)
     }
 
     /// Returns the next message in queue order that satisfies `ready`.
-    pub(super) fn next_ready(&self, ready: Option<Readiness>, after: Option<Key>) -> Option<Key> {
+    pub(super) fn next_ready(&self, ready: Option<GroupReadiness>, after: Option<Key>) -> Option<Key> {
         match ready {
             Some(ready) => first_after(&self.ready[ready as usize], after),
             None => {
@@ -164,7 +164,7 @@ impl Groups {
     }
 
     /// Returns the next message with this group position.
-    pub(super) fn next_at(&self, position: GroupPosition, after: Option<Key>) -> Option<Key> {
+    pub(super) fn next_at_position(&self, position: GroupPosition, after: Option<Key>) -> Option<Key> {
         let (all, offset) = (logical_id(position, None), position.offset);
         let from = after.map_or(Included((all, offset, FIRST)), |key| Excluded((all, offset, key)));
         self.members.range((from, Included((all, offset, LAST)))).next().map(|((_, _, key), _)| *key)
@@ -176,7 +176,7 @@ impl Groups {
         let (position, mut member) = self.member(head)?;
         let (message_id, mut offset) = (logical_id(position, member.feedback), position.offset);
         let mut keys = vec![head];
-        while !member.ends_message() {
+        while !member.is_last_segment() {
             let later = (Excluded((message_id, offset, LAST)), Included((message_id, i32::MAX, LAST)));
             let ((_, next, key), found) = self.members.range(later).next()?;
             if !member.is_followed_by(offset, *next) {
@@ -193,7 +193,7 @@ impl Groups {
     pub(super) fn next_offset(&self, position: GroupPosition, member: Member) -> i32 {
         let without_properties =
             position.offset.saturating_add_unsigned(member.length.saturating_sub(member.properties));
-        let at = |offset| self.next_at(GroupPosition { offset, ..position }, None).is_some();
+        let at = |offset| self.next_at_position(GroupPosition { offset, ..position }, None).is_some();
         if member.properties > 0 && at(without_properties) {
             return without_properties;
         }
@@ -267,7 +267,7 @@ impl Groups {
         let logical = self.messages.entry(message_id).or_default();
         logical.bytes = (logical.bytes + after.0).saturating_sub(before.0);
         logical.properties = (logical.properties + after.1).saturating_sub(before.1);
-        if member.ends_message() {
+        if member.is_last_segment() {
             set_membership(&mut logical.last_segments, (position.offset, key), is_insert);
         }
         let end = logical.last_segments.first().and_then(|(offset, key)| {
@@ -296,7 +296,7 @@ impl Groups {
         let at = |offset| self.members.range((message_id, offset, FIRST)..=(message_id, offset, LAST)).next();
         let Some((_, mut member)) = at(0) else { return false };
         let mut offset = 0;
-        while !member.ends_message() {
+        while !member.is_last_segment() {
             let later = (Excluded((message_id, offset, LAST)), Included((message_id, i32::MAX, LAST)));
             let Some(((_, next, _), found)) = self.members.range(later).next() else { return false };
             if !member.is_followed_by(offset, *next) {
@@ -345,7 +345,7 @@ impl Groups {
         member.map_or((0, 0), |member| (member.length.into(), member.properties.into()))
     }
 
-    /// Recomputes which [`Readiness`] conditions the message satisfies.
+    /// Recomputes which [`GroupReadiness`] conditions the message satisfies.
     fn refresh_readiness(&mut self, key: Key) {
         let Some((position, member)) = self.member(key) else { return };
         let is_standalone = !member.is_segment() && !member.in_group();
@@ -427,7 +427,7 @@ mod tests {
         Key { class: 9, order }
     }
 
-    fn ready(groups: &Groups, ready: Readiness) -> Vec<u64> {
+    fn ready(groups: &Groups, ready: GroupReadiness) -> Vec<u64> {
         groups.ready[ready as usize].iter().map(|key| key.order).collect()
     }
 
@@ -436,14 +436,14 @@ mod tests {
         let mut groups = Groups::default();
         groups.insert(key(3), &grouped(1, 3, 0, LAST_MEMBER), 10, 0);
         groups.insert(key(1), &grouped(1, 1, 0, MEMBER), 10, 0);
-        assert_eq!(ready(&groups, Readiness::Group), []);
-        assert_eq!(ready(&groups, Readiness::Start), [1]);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 3], "each is a complete message");
+        assert_eq!(ready(&groups, GroupReadiness::Group), []);
+        assert_eq!(ready(&groups, GroupReadiness::Start), [1]);
+        assert_eq!(ready(&groups, GroupReadiness::Message), [1, 3], "each is a complete message");
         groups.insert(key(2), &grouped(1, 2, 0, MEMBER), 0, 0);
-        assert_eq!(ready(&groups, Readiness::Group), [1, 2, 3]);
-        assert_eq!(ready(&groups, Readiness::StartOfGroup), [1]);
+        assert_eq!(ready(&groups, GroupReadiness::Group), [1, 2, 3]);
+        assert_eq!(ready(&groups, GroupReadiness::StartOfGroup), [1]);
         groups.remove(key(2));
-        assert_eq!(ready(&groups, Readiness::Group), []);
+        assert_eq!(ready(&groups, GroupReadiness::Group), []);
         groups.remove(key(1));
         groups.remove(key(3));
         assert!(groups.is_empty() && groups.messages.is_empty() && groups.groups.is_empty());
@@ -455,16 +455,16 @@ mod tests {
         let mut groups = Groups::default();
         groups.insert(key(1), &grouped(1, 1, 0, PART), 10, 0);
         groups.insert(key(5), &grouped(1, 1, 20, LAST_PART), 5, 0);
-        assert_eq!((ready(&groups, Readiness::Message), groups.segments(key(1))), (vec![], None));
+        assert_eq!((ready(&groups, GroupReadiness::Message), groups.segments(key(1))), (vec![], None));
         groups.insert(key(7), &grouped(1, 1, 10, PART), 10, 0);
         groups.insert(key(9), &grouped(1, 1, 10, PART), 10, 0);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 5, 7, 9], "one segment is duplicated");
-        assert_eq!(ready(&groups, Readiness::Head), [1]);
+        assert_eq!(ready(&groups, GroupReadiness::Message), [1, 5, 7, 9], "one segment is duplicated");
+        assert_eq!(ready(&groups, GroupReadiness::FirstSegment), [1]);
         assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(7), key(5)]));
         groups.remove(key(7));
         assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(9), key(5)]));
         groups.remove(key(9));
-        assert_eq!(ready(&groups, Readiness::Head), []);
+        assert_eq!(ready(&groups, GroupReadiness::FirstSegment), []);
     }
 
     /// A report counts with the length of its original, whatever data it carries. Only reports of one type
@@ -480,9 +480,13 @@ mod tests {
         groups.insert(key(1), &report(Feedback::COA, 0, PART, 10), 0, 0);
         groups.insert(key(2), &report(Feedback::COD, 0, PART, 10), 5, 0);
         groups.insert(key(3), &report(Feedback::COD, 10, LAST_PART, 7), 0, 0);
-        assert_eq!(ready(&groups, Readiness::Message), [1, 2, 3], "every segment has a report of some type");
-        assert_eq!(ready(&groups, Readiness::Head), [2]);
-        assert_eq!(ready(&groups, Readiness::StartHead), [2]);
+        assert_eq!(
+            ready(&groups, GroupReadiness::Message),
+            [1, 2, 3],
+            "every segment has a report of some type"
+        );
+        assert_eq!(ready(&groups, GroupReadiness::FirstSegment), [2]);
+        assert_eq!(ready(&groups, GroupReadiness::FirstSegmentAtStart), [2]);
         assert_eq!(groups.segments(key(2)), Some(vec![key(2), key(3)]));
         assert_eq!(groups.segments(key(1)), None);
         let (position, member) = groups.member(key(1)).unwrap();
@@ -490,7 +494,7 @@ mod tests {
         groups.insert(key(4), &report(Feedback::COA, 10, LAST_PART, 7), 0, 0);
         assert_eq!(groups.segments(key(1)), Some(vec![key(1), key(4)]));
         assert_eq!(
-            groups.next_at(GroupPosition { offset: 10, ..position }, None),
+            groups.next_at_position(GroupPosition { offset: 10, ..position }, None),
             Some(key(3)),
             "matches any report type"
         );
@@ -504,13 +508,13 @@ mod tests {
         groups.insert(key(1), &grouped(1, 1, 0, MEMBER | PART), 10, 4);
         groups.insert(key(2), &grouped(1, 1, 6, MEMBER | LAST_PART), 10, 0);
         groups.insert(key(3), &grouped(1, 2, 0, LAST_MEMBER), 10, 0);
-        assert_eq!(ready(&groups, Readiness::Group), [1, 2, 3]);
-        assert_eq!(ready(&groups, Readiness::HeadInGroup), [1, 3]);
+        assert_eq!(ready(&groups, GroupReadiness::Group), [1, 2, 3]);
+        assert_eq!(ready(&groups, GroupReadiness::FirstSegmentInGroup), [1, 3]);
         let (position, member) = groups.member(key(1)).unwrap();
         assert_eq!(groups.next_offset(position, member), 6, "properties are not counted");
         groups.remove(key(2));
         assert_eq!(groups.next_offset(position, member), 10);
-        assert_eq!(ready(&groups, Readiness::Message), [3]);
+        assert_eq!(ready(&groups, GroupReadiness::Message), [3]);
     }
 
     #[test]
@@ -530,7 +534,7 @@ mod tests {
         for (count, number) in numbers.enumerate() {
             let flags = if number == 999 { LAST_PART } else { PART };
             groups.insert(key(number), &grouped(1, 1, number as i32 * 10, flags), 10, 0);
-            assert_eq!(ready(&groups, Readiness::Message).len(), if count == 999 { 1_000 } else { 0 });
+            assert_eq!(ready(&groups, GroupReadiness::Message).len(), if count == 999 { 1_000 } else { 0 });
         }
         assert_eq!(groups.segments(key(0)).unwrap().len(), 1_000);
     }

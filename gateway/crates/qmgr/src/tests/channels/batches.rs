@@ -18,8 +18,8 @@ fn setup_with_messages(count: usize) -> Qm {
     qm
 }
 
-fn next_batch(qm: &mut Qm, run: ChannelRun) -> Option<ChannelBatch> {
-    qm.turn(|qm, now, batch, _| qm.channel_next(now, run, batch)).unwrap()
+fn next_batch(qm: &mut Qm, run: ChannelInstanceId) -> Option<ChannelBatch> {
+    qm.run_step(|qm, now, batch, _| qm.channel_next(now, run, batch)).unwrap()
 }
 
 #[test]
@@ -28,12 +28,12 @@ fn batches_respect_size_and_delete_on_commit() {
     let run = qm.run_channel("TO.QM2");
     let first = next_batch(&mut qm, run).unwrap();
     assert_eq!((first.messages.len(), first.before, first.last, first.full), (3, 0, true, true));
-    qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
+    qm.run_step(|qm, _, batch, _| qm.channel_committed(run, batch));
     let second = next_batch(&mut qm, run).unwrap();
     assert_eq!((second.messages.len(), second.before, second.last, second.full), (1, 3, true, false));
     assert!(second.luwid.0 > first.luwid.0, "each batch has its own LUWID");
     assert_eq!(qm.statuses("TO.QM2) ALL", Attribute::CURMSGS), ["1"]);
-    qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
+    qm.run_step(|qm, _, batch, _| qm.channel_committed(run, batch));
     assert_eq!(next_batch(&mut qm, run), None);
     assert_eq!(qm.statuses("TO.QM2) SAVED ALL", Attribute::LSTSEQNO), ["4"]);
     assert_eq!(qm.restart().depth("QM2"), 0);
@@ -57,8 +57,8 @@ fn batchlim_applies_to_existing_backlog() {
     let mut qm = setup_with_messages(10);
     qm.script("ALTER CHANNEL(TO.QM2) CHLTYPE(SDR) BATCHLIM(1)\nSTART CHANNEL(TO.QM2)");
     let run = qm.take_start_request();
-    qm.turn(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
-    qm.turn(|qm, _, batch, _| {
+    qm.run_step(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
+    qm.run_step(|qm, _, batch, _| {
         qm.channel_bound(run, NegotiatedParameters { batch_messages: 50, ..negotiated(true) }, batch)
     });
     let steps = [(); 2].map(|()| next_batch(&mut qm, run).map(|step| (step.messages.len(), step.full)));
@@ -127,9 +127,9 @@ fn in_doubt_batch_is_resolved_after_crash() {
         let run = qm.take_start_request();
         let sync_state = qm.bind_channel(run, true);
         assert_eq!(sync_state.doubt, Some(LastBatch { luwid: sent.luwid, sequence: 3 }));
-        let early = qm.turn(|qm, now, batch, _| qm.channel_next(now, run, batch));
+        let early = qm.run_step(|qm, now, batch, _| qm.channel_next(now, run, batch));
         assert_eq!(early, Err(Reason::HCONN_ERROR), "the in-doubt batch must be resolved first");
-        qm.turn(|qm, now, batch, out| qm.channel_resolved(now, run, committed, batch, out));
+        qm.run_step(|qm, now, batch, out| qm.channel_resolved(now, run, committed, batch, out));
         let again = next_batch(&mut qm, run).map(|batch| (batch.messages.len(), batch.before));
         assert_eq!(again, (!committed).then_some((3, 0)));
         let mut qm = qm.restart();
@@ -145,11 +145,11 @@ fn failure_requeues_batch_unless_in_doubt() {
     let mut qm = setup_with_messages(3);
     let run = qm.run_channel("TO.QM2");
     next_batch(&mut qm, run).unwrap();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!((qm.depth("QM2"), qm.view("QM2").uncommitted), (3, 0));
     let run = qm.run_channel("TO.QM2");
     next_batch(&mut qm, run).unwrap();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: true });
     assert_eq!((qm.depth("QM2"), qm.view("QM2").uncommitted), (0, 3));
 }
 
@@ -166,7 +166,7 @@ fn resolve_channel_commits_or_backs_out() {
         let run = qm.run_channel("TO.QM2");
         next_batch(&mut qm, run).unwrap();
         assert_eq!(failed(&mut qm, &command), Amq::CHANNEL_IN_USE);
-        qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
+        qm.end_channel(run, ChannelEndReason::Failed { in_doubt: true });
         assert_eq!(failed(&mut qm, "RESET CHANNEL(TO.QM2)"), Amq::CHANNEL_DOUBT);
         assert_eq!(qm.qm.in_doubt_batches(name("TO.QM2"))[0].messages, 3);
         qm.script(&command);
@@ -179,11 +179,11 @@ fn in_doubt_sender_rejects_other_partner() {
     let mut qm = setup_with_messages(1);
     let run = qm.run_channel("TO.QM2");
     next_batch(&mut qm, run).unwrap();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: true });
     qm.script("START CHANNEL(TO.QM2)");
     let run = qm.take_start_request();
     let other = NegotiatedParameters { partner: QMgrName(Chars::truncated("QM3")), ..negotiated(true) };
-    assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, other, batch).unwrap()), Err(partner()));
+    assert_eq!(qm.run_step(|qm, _, batch, _| qm.channel_bound(run, other, batch).unwrap()), Err(partner()));
 }
 
 /// The number set by RESET CHANNEL is sent to the partner, and is cleared when the next batch commits.
@@ -201,7 +201,7 @@ fn reset_sets_next_sequence_number() {
     let run = qm.take_start_request();
     assert_eq!(qm.bind_channel(run, true).next, Some(7));
     assert_eq!(next_batch(&mut qm, run).unwrap().before, 6);
-    qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
+    qm.run_step(|qm, _, batch, _| qm.channel_committed(run, batch));
     assert_eq!(reset_seq(&mut qm), Value::Int(0));
 }
 
@@ -234,10 +234,10 @@ fn dead_lettered_message_uses_no_sequence_number() {
         body: Bytes::from_static(b"long"),
     };
     let id = batch.messages[0].id;
-    qm.turn(|qm, now, batch, out| qm.channel_dispose_unsendable(now, run, id, letter, batch, out))
+    qm.run_step(|qm, now, batch, out| qm.channel_dispose_unsendable(now, run, id, letter, batch, out))
         .unwrap()
         .unwrap();
-    qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
+    qm.run_step(|qm, _, batch, _| qm.channel_committed(run, batch));
     let mut qm = qm.restart();
     assert_eq!((qm.depth("QM2"), qm.depth("DEV.DEAD.LETTER.QUEUE")), (0, 1));
     assert_eq!(qm.statuses("TO.QM2) SAVED ALL", Attribute::LSTSEQNO), ["1"]);
@@ -254,16 +254,16 @@ fn message(queue: &str, in_batch: bool) -> ChannelMessage {
 }
 
 /// Puts a received message and abandons it on failure, like a channel task that does not retry.
-fn put(qm: &mut Qm, run: ChannelRun, message: ChannelMessage) {
-    if let Err(reason) = qm.turn(|qm, now, batch, out| qm.channel_put(now, run, &message, batch, out)) {
-        qm.turn(|qm, now, batch, out| qm.channel_abandon_put(now, run, message, reason, batch, out));
+fn put(qm: &mut Qm, run: ChannelInstanceId, message: ChannelMessage) {
+    if let Err(reason) = qm.run_step(|qm, now, batch, out| qm.channel_put(now, run, &message, batch, out)) {
+        qm.run_step(|qm, now, batch, out| qm.channel_abandon_put(now, run, message, reason, batch, out));
     }
 }
 
 const BATCH: LastBatch = LastBatch { luwid: Luwid([5; 8]), sequence: 2 };
 
-fn confirm(qm: &mut Qm, run: ChannelRun) -> Result<ConfirmedBatch, Reason> {
-    qm.turn(|qm, now, batch, out| qm.channel_commit_received(now, run, BATCH, batch, out))
+fn confirm(qm: &mut Qm, run: ChannelInstanceId) -> Result<ConfirmedBatch, Reason> {
+    qm.run_step(|qm, now, batch, out| qm.channel_commit_received(now, run, BATCH, batch, out))
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn received_messages_are_visible_only_after_confirm() {
     let mut qm = qm.restart();
     assert_eq!((qm.depth("DEV.QUEUE.2"), qm.view("DEV.QUEUE.2").uncommitted), (1, 0));
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     assert_eq!(qm.statuses("FROM.QM2) SAVED ALL", Attribute::LSTLUWID), ["0505050505050505"]);
 }
 
@@ -369,7 +369,7 @@ fn clearing_syncq_keeps_channel_state() {
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
     put(&mut qm, run, message("DEV.QUEUE.1", true));
     confirm(&mut qm, run).unwrap();
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     qm.script("CLEAR QLOCAL(SYSTEM.CHANNEL.SYNCQ)");
     let mut qm = qm.restart();
     assert_eq!(qm.statuses("FROM.QM2) SAVED ALL", Attribute::LSTSEQNO), ["2"]);
@@ -396,12 +396,15 @@ fn in_doubt_server_rejects_other_requester() {
     let mut qm = setup_with_messages(1);
     let run = qm.accept_partner("FOR.QM2", true).unwrap();
     next_batch(&mut qm, run).unwrap();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
-    let call = PartnerCall { partner: QMgrName(Chars::truncated("QM3")), ..partner_call("FOR.QM2", true) };
-    let outcome = qm.turn(|qm, now, batch, out| qm.channel_called(now, &call, batch, out));
-    let CallOutcome::Accepted { run, .. } = outcome else { panic!("{outcome:?}") };
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: true });
+    let call = PartnerConnectRequest {
+        partner: QMgrName(Chars::truncated("QM3")),
+        ..partner_request("FOR.QM2", true)
+    };
+    let outcome = qm.run_step(|qm, now, batch, out| qm.channel_called(now, &call, batch, out));
+    let PartnerConnectOutcome::Accepted { run, .. } = outcome else { panic!("{outcome:?}") };
     let other = NegotiatedParameters { partner: call.partner, ..negotiated(true) };
-    assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, other, batch)), Some(Err(partner())));
+    assert_eq!(qm.run_step(|qm, _, batch, _| qm.channel_bound(run, other, batch)), Some(Err(partner())));
 }
 
 #[test]
@@ -409,14 +412,14 @@ fn stale_resolution_is_rejected() {
     let (mut qm, channel) = (setup_with_messages(4), name("TO.QM2"));
     let [old, new] = [(); 2].map(|()| {
         let run = qm.run_channel("TO.QM2");
-        qm.turn(|qm, now, batch, out| qm.channel_resolved(now, run, true, batch, out));
+        qm.run_step(|qm, now, batch, out| qm.channel_resolved(now, run, true, batch, out));
         next_batch(&mut qm, run).unwrap();
         assert!(qm.qm.channel_in_doubt(channel).is_err(), "the channel is running");
-        qm.end_channel(run, ChannelEnding::Failed { in_doubt: true });
+        qm.end_channel(run, ChannelEndReason::Failed { in_doubt: true });
         qm.qm.channel_in_doubt(channel).unwrap().1.unwrap()
     });
-    qm.turn(|qm, now, batch, out| qm.resolve_batch(now, (channel, &old), true, batch, out)).unwrap_err();
-    qm.turn(|qm, now, batch, out| qm.resolve_batch(now, (channel, &new), false, batch, out)).unwrap();
+    qm.run_step(|qm, now, batch, out| qm.resolve_batch(now, (channel, &old), true, batch, out)).unwrap_err();
+    qm.run_step(|qm, now, batch, out| qm.resolve_batch(now, (channel, &new), false, batch, out)).unwrap();
     assert_eq!(qm.restart().depth("QM2"), 1);
 }
 
@@ -431,9 +434,9 @@ fn statchl_controls_channel_statistics() {
         ));
         let run = qm.run_channel("TO.QM2");
         while next_batch(&mut qm, run).is_some() {
-            qm.turn(|qm, _, batch, _| qm.channel_committed(run, batch));
+            qm.run_step(|qm, _, batch, _| qm.channel_committed(run, batch));
         }
-        qm.end_channel(run, ChannelEnding::InOrder);
+        qm.end_channel(run, ChannelEndReason::InOrder);
         qm.advance(60_000);
         let statistics = drain_records(&mut qm, "SYSTEM.ADMIN.STATISTICS.QUEUE");
         assert_eq!(statistics.len(), usize::from(enabled), "{q_mgr_level} {channel_level}");
@@ -466,7 +469,7 @@ fn undelivered_counts_update_only_on_commit() {
         run
     };
     let run = receive(&mut qm);
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     let run = receive(&mut qm);
     assert_eq!(counts(&qm), (0, 0));
     confirm(&mut qm, run).unwrap();

@@ -60,10 +60,11 @@ fn partner_is_admitted_by_matching_sslpeer() {
     ] {
         let mut qm = setup();
         qm.script(script);
-        let call = PartnerCall { exposed: true, ..partner_call("FROM.QM2", false) };
+        let call = PartnerConnectRequest { exposed: true, ..partner_request("FROM.QM2", false) };
         let tls = Some(session("CN=qm2"));
-        let outcome = qm.turn(|qm, now, batch, out| qm.channel_called_with_tls(now, &call, tls, batch, out));
-        assert_eq!(matches!(outcome, CallOutcome::Accepted { .. }), is_admitted, "{script}");
+        let outcome =
+            qm.run_step(|qm, now, batch, out| qm.channel_called_with_tls(now, &call, tls, batch, out));
+        assert_eq!(matches!(outcome, PartnerConnectOutcome::Accepted { .. }), is_admitted, "{script}");
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn exposed_call(channel: &str, requests: bool) -> PartnerCall {
-    PartnerCall { exposed: true, ..partner_call(channel, requests) }
+fn exposed_listener_request(channel: &str, requests: bool) -> PartnerConnectRequest {
+    PartnerConnectRequest { exposed: true, ..partner_request(channel, requests) }
 }
 
 #[test]
@@ -19,7 +19,11 @@ fn remote_partner_needs_chlauth_or_security_exit() {
     ] {
         let mut qm = setup();
         qm.script(script);
-        assert_eq!(qm.accept_partner_call(exposed_call("FROM.QM2", false)).is_ok(), is_admitted, "{script}");
+        assert_eq!(
+            qm.accept_partner_request(exposed_listener_request("FROM.QM2", false)).is_ok(),
+            is_admitted,
+            "{script}"
+        );
     }
 }
 
@@ -29,13 +33,13 @@ fn suggested_command_admits_refused_partner() {
         let mut qm = setup();
         qm.script("ALTER QMGR CHAD(ENABLED)");
         assert_eq!(
-            qm.accept_partner_call(exposed_call(channel, requests)),
-            Err(CallOutcome::Refused(CallRefusal::Blocked))
+            qm.accept_partner_request(exposed_listener_request(channel, requests)),
+            Err(PartnerConnectOutcome::Refused(PartnerConnectError::Blocked))
         );
         assert_eq!(qm.qm.ping_plan(name("NEW")), None, "no channel is auto-defined for a refused partner");
         let remedy = qm.refused.pop().unwrap().remedy;
         qm.script(&remedy);
-        qm.accept_partner_call(exposed_call(channel, requests)).unwrap();
+        qm.accept_partner_request(exposed_listener_request(channel, requests)).unwrap();
     }
 }
 
@@ -56,11 +60,13 @@ fn no_auto_definition_for_unauthorized_client() {
 #[test]
 fn invalid_partner_name_is_rejected() {
     for text in ["", "A') MCAUSER('x", "two\nlines"] {
-        let call =
-            PartnerCall { partner: QMgrName(Chars::truncated(text)), ..partner_call("FROM.QM2", false) };
+        let call = PartnerConnectRequest {
+            partner: QMgrName(Chars::truncated(text)),
+            ..partner_request("FROM.QM2", false)
+        };
         assert_eq!(
-            setup().accept_partner_call(call),
-            Err(CallOutcome::Refused(CallRefusal::Nameless)),
+            setup().accept_partner_request(call),
+            Err(PartnerConnectOutcome::Refused(PartnerConnectError::Nameless)),
             "{text}"
         );
     }

@@ -18,11 +18,11 @@ fn start_takes_sender_from_inactive_to_running() {
     qm.script("START CHANNEL(TO.QM2)");
     assert_eq!(qm.status("TO.QM2"), "INITIALIZING");
     let run = qm.take_start_request();
-    qm.turn(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
+    qm.run_step(|qm, now, batch, _| qm.open_channel(now, run, batch)).unwrap();
     assert_eq!(qm.status("TO.QM2"), "STARTING");
     qm.qm.channel_connected(run, "10.0.0.2(1414)".to_owned());
     assert_eq!(qm.status("TO.QM2"), "BINDING");
-    let sync_state = qm.turn(|qm, _, batch, _| qm.channel_bound(run, negotiated(true), batch).unwrap());
+    let sync_state = qm.run_step(|qm, _, batch, _| qm.channel_bound(run, negotiated(true), batch).unwrap());
     assert_eq!((sync_state, qm.status("TO.QM2")), (Ok(INITIAL_STATE), "RUNNING".to_owned()));
     assert_eq!(expect_refusal(&mut qm, "START CHANNEL(TO.QM2)"), Amq::CHANNEL_IN_USE);
     assert_eq!(expect_refusal(&mut qm, "DELETE CHANNEL(TO.QM2)"), Amq::IN_USE);
@@ -35,15 +35,15 @@ fn start_takes_sender_from_inactive_to_running() {
 fn trigger_starts_only_inactive_channel() {
     let mut qm = setup();
     let trigger = |qm: &mut Qm| {
-        qm.turn(|qm, now, batch, out| {
-            qm.start_channel(now, name("TO.QM2"), StartedBy::Initiator, batch, out).unwrap();
+        qm.run_step(|qm, now, batch, out| {
+            qm.start_channel(now, name("TO.QM2"), ChannelStartSource::Initiator, batch, out).unwrap();
         });
         qm.channels.len()
     };
     assert_eq!(trigger(&mut qm), 1);
     assert_eq!(trigger(&mut qm), 1, "the channel is already active");
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!((trigger(&mut qm), qm.status("TO.QM2")), (0, "RETRYING".to_owned()));
     qm.script("STOP CHANNEL(TO.QM2)");
     assert_eq!((trigger(&mut qm), qm.status("TO.QM2")), (0, "STOPPED".to_owned()));
@@ -54,7 +54,7 @@ fn receiver_runs_while_partner_is_connected() {
     let mut qm = setup();
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
     assert_eq!(qm.status("FROM.QM2"), "RUNNING");
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     assert_eq!(qm.status("FROM.QM2"), "INACTIVE");
 }
 
@@ -62,7 +62,7 @@ fn receiver_runs_while_partner_is_connected() {
 fn receiver_is_inactive_after_error() {
     let mut qm = setup();
     let run = qm.accept_partner("FROM.QM2", false).unwrap();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!(qm.status("FROM.QM2"), "INACTIVE");
 }
 
@@ -71,18 +71,18 @@ fn requester_waits_for_sender_callback() {
     let mut qm = setup();
     qm.script("START CHANNEL(ASK.QM2)");
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::CallsBack);
+    qm.end_channel(run, ChannelEndReason::CallsBack);
     assert_eq!(qm.status("ASK.QM2"), "REQUESTING");
     qm.accept_partner("ASK.QM2", false).unwrap();
     assert_eq!(qm.statuses("ASK.QM2)", Attribute::STATUS), ["RUNNING"]);
 }
 
 #[test]
-fn requested_sender_calls_back_but_server_sends() {
+fn requester_gets_callback_from_sender_but_not_server() {
     let mut qm = setup();
-    assert_eq!(qm.accept_partner("TO.QM2", true), Err(CallOutcome::CallsBack));
+    assert_eq!(qm.accept_partner("TO.QM2", true), Err(PartnerConnectOutcome::CallsBack));
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     qm.accept_partner("FOR.QM2", true).unwrap();
     assert_eq!(qm.status("FOR.QM2"), "RUNNING");
 }
@@ -91,7 +91,7 @@ fn requested_sender_calls_back_but_server_sends() {
 fn idle_sender_becomes_inactive() {
     let mut qm = setup();
     let run = qm.run_channel("TO.QM2");
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("INACTIVE".to_owned(), (true, true)));
 }
 
@@ -102,7 +102,7 @@ fn stopped_state_persists_until_start() {
     qm.script("STOP CHANNEL(TO.QM2)");
     assert_eq!(qm.status("TO.QM2"), "STOPPING");
     assert_eq!(qm.channels.pop(), Some(ChannelRequest::Stop { run, at_once: false }));
-    qm.end_channel(run, ChannelEnding::InOrder);
+    qm.end_channel(run, ChannelEndReason::InOrder);
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("STOPPED".to_owned(), (false, false)));
     let mut qm = qm.restart();
     assert_eq!(qm.status("TO.QM2"), "STOPPED", "the state survives a restart");
@@ -116,7 +116,7 @@ fn stop_can_leave_channel_inactive() {
     let run = qm.run_channel("TO.QM2");
     qm.script("STOP CHANNEL(TO.QM2) MODE(FORCE) STATUS(INACTIVE)");
     assert_eq!(qm.channels.pop(), Some(ChannelRequest::Stop { run, at_once: true }));
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("INACTIVE".to_owned(), (true, true)));
     assert_eq!(expect_refusal(&mut qm, "STOP CHANNEL(TO.QM2) STATUS(INACTIVE)"), Amq::CHANNEL_NOT_ACTIVE);
     qm.script("STOP CHANNEL(TO.QM2) STATUS(INACTIVE) IGNSTATE(YES)");
@@ -134,7 +134,10 @@ fn terminate_stops_immediately() {
 fn stopped_receiver_refuses_connections() {
     let mut qm = setup();
     qm.script("STOP CHANNEL(FROM.QM2)");
-    assert_eq!(qm.accept_partner("FROM.QM2", false), Err(CallOutcome::Refused(CallRefusal::Stopped)));
+    assert_eq!(
+        qm.accept_partner("FROM.QM2", false),
+        Err(PartnerConnectOutcome::Refused(PartnerConnectError::Stopped))
+    );
     qm.script("START CHANNEL(FROM.QM2)");
     assert_eq!(qm.status("FROM.QM2"), "INACTIVE");
     qm.accept_partner("FROM.QM2", false).unwrap();
@@ -147,7 +150,7 @@ fn channel_stops_when_retries_are_exhausted() {
     qm.script("START CHANNEL(TO.QM2)");
     for (wait_s, remaining) in [(10, ["1", "1"]), (10, ["0", "1"]), (100, ["0", "0"])] {
         let run = qm.take_start_request();
-        qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+        qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
         assert_eq!(qm.status("TO.QM2"), "RETRYING");
         let counts =
             [Attribute::SHORTRTS, Attribute::LONGRTS].map(|a| qm.statuses("TO.QM2) ALL", a).concat());
@@ -158,7 +161,7 @@ fn channel_stops_when_retries_are_exhausted() {
         assert_eq!(qm.status("TO.QM2"), "INITIALIZING");
     }
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!((qm.status("TO.QM2"), qm.xmitq_get_and_trigger()), ("STOPPED".to_owned(), (false, false)));
 }
 
@@ -167,12 +170,12 @@ fn successful_run_resets_retry_counts() {
     let mut qm = setup();
     qm.script("START CHANNEL(TO.QM2)");
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     qm.advance(10_000);
     let run = qm.take_start_request();
     qm.bind_channel(run, true);
-    assert_eq!(qm.turn(|qm, now, batch, _| qm.channel_next(now, run, batch)), Ok(None));
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    assert_eq!(qm.run_step(|qm, now, batch, _| qm.channel_next(now, run, batch)), Ok(None));
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!(qm.statuses("TO.QM2) ALL", Attribute::SHORTRTS), ["1"]);
 }
 
@@ -180,9 +183,9 @@ fn successful_run_resets_retry_counts() {
 fn start_retries_immediately_and_stop_cancels_retries() {
     let mut qm = setup();
     let run = qm.run_channel("TO.QM2");
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     let run = qm.run_channel("TO.QM2");
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     qm.script("STOP CHANNEL(TO.QM2)");
     assert_eq!(qm.status("TO.QM2"), "STOPPED");
     qm.advance(1_000_000);
@@ -196,7 +199,7 @@ fn running_channel_resumes_after_restart() {
         let mut qm = setup();
         let run = qm.run_channel("TO.QM2");
         if is_clean_stop {
-            qm.end_channel(run, ChannelEnding::WithQueueManager { in_doubt: false });
+            qm.end_channel(run, ChannelEndReason::WithQueueManager { in_doubt: false });
         }
         let mut qm = qm.restart();
         qm.advance(1);
@@ -215,7 +218,7 @@ fn restored_channel_retries_before_initiator_starts() {
     qm.qm.serve_channels();
     qm.advance(1);
     let run = qm.take_start_request();
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!(qm.status("TO.QM2"), "RETRYING");
 }
 
@@ -223,9 +226,9 @@ fn restored_channel_retries_before_initiator_starts() {
 fn no_retry_without_channel_initiator() {
     let mut qm = setup();
     let (kind, queue) = (mqsc::ObjectKind::LocalQueue, name("SYSTEM.CHANNEL.INITQ"));
-    qm.turn(|qm, now, _, _| qm.set_running_process(now, kind, queue, None));
+    qm.run_step(|qm, now, _, _| qm.set_running_process(now, kind, queue, None));
     let run = qm.run_channel("TO.QM2");
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!(qm.status("TO.QM2"), "INACTIVE");
 }
 
@@ -238,7 +241,7 @@ fn reconnecting_partner_replaces_old_instance() {
     assert_ne!(old, new);
     assert_eq!(qm.channels.pop(), Some(ChannelRequest::Stop { run: old, at_once: true }));
     assert_eq!(qm.statuses("FROM.QM2)", Attribute::STATUS), ["RUNNING"]);
-    qm.end_channel(old, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(old, ChannelEndReason::Failed { in_doubt: false });
     assert_eq!(qm.status("FROM.QM2"), "RUNNING", "the replaced instance does not affect the status");
 }
 
@@ -253,9 +256,15 @@ fn incompatible_channel_types_are_refused() {
         ("DEV.APP.SVRCONN", false),
     ] {
         let refused = qm.accept_partner(channel, requests);
-        assert!(matches!(refused, Err(CallOutcome::Refused(CallRefusal::Type(_)))), "{channel}: {refused:?}");
+        assert!(
+            matches!(refused, Err(PartnerConnectOutcome::Refused(PartnerConnectError::Type(_)))),
+            "{channel}: {refused:?}"
+        );
     }
-    assert_eq!(qm.accept_partner("NOT.THERE", false), Err(CallOutcome::Refused(CallRefusal::Unknown)));
+    assert_eq!(
+        qm.accept_partner("NOT.THERE", false),
+        Err(PartnerConnectOutcome::Refused(PartnerConnectError::Unknown))
+    );
 }
 
 #[test]
@@ -263,7 +272,7 @@ fn start_and_stop_emit_channel_events() {
     let mut qm = setup();
     qm.script("ALTER QMGR CHLEV(ENABLED)");
     let run = qm.run_channel("TO.QM2");
-    qm.end_channel(run, ChannelEnding::Failed { in_doubt: false });
+    qm.end_channel(run, ChannelEndReason::Failed { in_doubt: false });
     qm.advance(1);
     assert_eq!(qm.depth("SYSTEM.ADMIN.CHANNEL.EVENT"), 2);
 }
@@ -275,7 +284,10 @@ fn receiver_is_auto_defined_for_inbound_sender() {
     qm.accept_partner("NEW.ONE", false).unwrap();
     qm.advance(1);
     assert_eq!(qm.depth("SYSTEM.ADMIN.CHANNEL.EVENT"), 1);
-    assert_eq!(qm.accept_partner("OTHER", true), Err(CallOutcome::Refused(CallRefusal::Unknown)));
+    assert_eq!(
+        qm.accept_partner("OTHER", true),
+        Err(PartnerConnectOutcome::Refused(PartnerConnectError::Unknown))
+    );
     let Outcome::Displayed(found) = qm.mqsc("DISPLAY CHANNEL(NEW.ONE) DESCR") else { panic!("none") };
     assert_eq!(found[0].attributes[0].1, Value::Text("Auto-defined by QM2".to_owned()));
 }
@@ -286,8 +298,8 @@ fn open_fails_on_unusable_transmission_queue() {
     let try_open = |qm: &mut Qm| {
         qm.script("START CHANNEL(TO.QM2)");
         let run = qm.take_start_request();
-        let opened = qm.turn(|qm, now, batch, _| qm.open_channel(now, run, batch));
-        qm.end_channel(run, ChannelEnding::InOrder);
+        let opened = qm.run_step(|qm, now, batch, _| qm.open_channel(now, run, batch));
+        qm.end_channel(run, ChannelEndReason::InOrder);
         opened
     };
     qm.script("ALTER QLOCAL(QM2) GET(DISABLED)");

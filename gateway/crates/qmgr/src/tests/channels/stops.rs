@@ -4,14 +4,15 @@ use mq_wire::{GetOptions, Reason};
 
 use super::*;
 
-const BROKEN: ChannelEnding = ChannelEnding::Failed { in_doubt: false };
-const IN_USE: Result<ChannelRun, CallOutcome> = Err(CallOutcome::Refused(CallRefusal::InUse));
+const BROKEN: ChannelEndReason = ChannelEndReason::Failed { in_doubt: false };
+const IN_USE: Result<ChannelInstanceId, PartnerConnectOutcome> =
+    Err(PartnerConnectOutcome::Refused(PartnerConnectError::InUse));
 
-fn call_from_qm3(channel: &str, requests: bool) -> PartnerCall {
-    PartnerCall {
+fn request_from_qm3(channel: &str, requests: bool) -> PartnerConnectRequest {
+    PartnerConnectRequest {
         partner: QMgrName(Chars::truncated("QM3")),
         connection: "10.0.0.23".to_owned(),
-        ..partner_call(channel, requests)
+        ..partner_request(channel, requests)
     }
 }
 
@@ -21,7 +22,7 @@ fn stop_right_after_start_survives_crash() {
     qm.script("START CHANNEL(TO.QM2)");
     let run = qm.take_start_request();
     qm.script("STOP CHANNEL(TO.QM2)");
-    assert_eq!(qm.turn(|qm, _, batch, _| qm.channel_bound(run, negotiated(true), batch)), None);
+    assert_eq!(qm.run_step(|qm, _, batch, _| qm.channel_bound(run, negotiated(true), batch)), None);
     assert_eq!(qm.restart().status("TO.QM2"), "STOPPED");
 }
 
@@ -37,14 +38,17 @@ fn stopping_receiver_refuses_reconnects() {
     let mut qm = setup();
     let (quick, slow) = (
         qm.accept_partner("FROM.QM2", false).unwrap(),
-        qm.accept_partner_call(call_from_qm3("FROM.QM2", false)).unwrap(),
+        qm.accept_partner_request(request_from_qm3("FROM.QM2", false)).unwrap(),
     );
     qm.script("STOP CHANNEL(FROM.QM2) CONNAME('10.0.0.2')");
     assert_eq!(qm.statuses("FROM.QM2)", Attribute::STATUS), ["STOPPING", "RUNNING"]);
     qm.script("STOP CHANNEL(FROM.QM2)");
-    qm.end_channel(quick, ChannelEnding::InOrder);
-    assert_eq!(qm.accept_partner("FROM.QM2", false), Err(CallOutcome::Refused(CallRefusal::Stopped)));
-    qm.end_channel(slow, ChannelEnding::InOrder);
+    qm.end_channel(quick, ChannelEndReason::InOrder);
+    assert_eq!(
+        qm.accept_partner("FROM.QM2", false),
+        Err(PartnerConnectOutcome::Refused(PartnerConnectError::Stopped))
+    );
+    qm.end_channel(slow, ChannelEndReason::InOrder);
     assert_eq!(qm.status("FROM.QM2"), "STOPPED");
 }
 
@@ -52,9 +56,9 @@ fn stopping_receiver_refuses_reconnects() {
 fn server_serves_one_requester_at_a_time() {
     let mut qm = setup();
     let first = qm.accept_partner("FOR.QM2", true).unwrap();
-    assert_eq!(qm.accept_partner_call(call_from_qm3("FOR.QM2", true)), IN_USE);
-    qm.end_channel(first, ChannelEnding::InOrder);
-    qm.accept_partner_call(call_from_qm3("FOR.QM2", true)).unwrap();
+    assert_eq!(qm.accept_partner_request(request_from_qm3("FOR.QM2", true)), IN_USE);
+    qm.end_channel(first, ChannelEndReason::InOrder);
+    qm.accept_partner_request(request_from_qm3("FOR.QM2", true)).unwrap();
 }
 
 #[test]

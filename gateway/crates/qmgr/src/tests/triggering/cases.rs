@@ -22,7 +22,7 @@ fn run_script(qm: &mut Qm, name: &str) {
     let script = mqsc::read_script(name, &std::fs::read(folder.join(name)).unwrap());
     for located in script.commands {
         let command = located.command.unwrap();
-        let outcome = qm.turn(|qm, now, batch, out| qm.run(now, &command, batch, out));
+        let outcome = qm.run_step(|qm, now, batch, out| qm.run(now, &command, batch, out));
         assert!(matches!(outcome, Outcome::Done { .. }), "{name}: {outcome:?}");
     }
 }

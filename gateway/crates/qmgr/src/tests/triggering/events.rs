@@ -40,7 +40,7 @@ fn reenabled_depth_trigger_fires_above_trigdpth() {
     let (server, _) = world.open_server();
     world.mqsc("ALTER QLOCAL(Q) TRIGGER");
     assert_eq!(world.take_trigger_count(), 0, "it is open for input");
-    world.qm.closed(server);
+    world.qm.close_socket(server);
     assert_eq!((world.take_trigger_count(), world.is_trigger_on()), (1, false));
 }
 
@@ -87,7 +87,7 @@ fn lost_connection_triggers_like_close() {
     let (server, handle) = world.open_server();
     world.put(0);
     world.qm.get(server, handle, GetOptions::SYNCPOINT).unwrap();
-    world.qm.closed(server);
+    world.qm.close_socket(server);
     assert_eq!(world.take_trigger_count(), 1);
 }
 

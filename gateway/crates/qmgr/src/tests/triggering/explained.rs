@@ -61,8 +61,8 @@ fn explains_conditions_that_depend_on_runtime_state() {
     assert_eq!(past, expected);
     let (server, _) = world.open_server();
     assert_eq!(explain(&mut world, "Q").unwrap().unmet, Some(Condition::NotOpen));
-    world.qm.closed(server);
-    world.qm.closed(world.monitor);
+    world.qm.close_socket(server);
+    world.qm.close_socket(world.monitor);
     assert_eq!(explain(&mut world, "Q").unwrap().unmet, Some(Condition::Count));
     let monitor = explain(&mut world, "Q").unwrap().conditions.remove(7);
     assert!(!monitor.holds && monitor.advice.contains("runmqtrm -m QM1 -q INIT"), "{monitor:?}");

@@ -74,31 +74,31 @@ fn trigger_uses_attributes_at_put_time() {
 }
 
 #[test]
-fn gateway_put_triggers_when_unit_ends() {
+fn gateway_put_triggers_when_transaction_ends() {
     use store::{Commit, UnitId};
     for commits in [true, false] {
         let mut world = fixture("TRIGTYPE(FIRST)");
-        let putter = Putter {
+        let putter = PutIdentity {
             user: Chars::BLANK,
             appl_name: Chars::BLANK,
             appl_type: ApplType::QMGR,
             rights: Rights::Admin,
             context: PutContext::Default,
         };
-        let put = UnitPut {
+        let put = TransactionalPut {
             queue: QName::new("Q").unwrap(),
             q_mgr: QMgrName::BLANK,
             md: persistent(),
             body: bytes::Bytes::from_static(b"work"),
         };
-        let unit: UnitId = world.qm.turn(|qm, now, batch, _| {
+        let unit: UnitId = world.qm.run_step(|qm, now, batch, _| {
             let unit = batch.new_unit();
             let mut commit = Commit { unit: Some(unit), ..Commit::default() };
             qm.put_in_unit(now, &putter, put, &mut commit, batch).unwrap();
             unit
         });
         assert_eq!(world.take_trigger_count(), 0);
-        world.qm.turn(|qm, now, batch, out| {
+        world.qm.run_step(|qm, now, batch, out| {
             if commits {
                 batch.commit(Commit { unit: Some(unit), ..Commit::default() });
                 qm.on_commit(now, unit, batch, out);

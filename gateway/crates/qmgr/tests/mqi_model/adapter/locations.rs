@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use store::mem::MemStore;
-use store::{Deletion, Id, Location, Moved, Op, RecoveredMessage};
+use store::{Deletion, Id, Location, MovedMessage, Op, RecoveredMessage};
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     /// The most recent move. Its source and destination are equal if the message has not moved.
-    moved: Moved,
+    moved: MovedMessage,
     actual: Location,
 }
 
@@ -26,7 +26,7 @@ impl Locations {
     pub(crate) fn from_store(store: &MemStore) -> Self {
         let found = store.recovered().messages.into_iter().map(|message| {
             let RecoveredMessage { id, owner, order, priority, place: location, .. } = message;
-            let moved = Moved { id, owner, order, priority, from: location, to: location };
+            let moved = MovedMessage { id, owner, order, priority, from: location, to: location };
             (id, Entry { moved, actual: location })
         });
         Self { live: found.collect(), ..Self::default() }
@@ -39,7 +39,7 @@ impl Locations {
                 Op::Message(stored, message) => {
                     let (id, order, actual) = (stored.id, stored.order, stored.place);
                     let (owner, priority) = (message.owner, message.priority);
-                    let moved = Moved { id, owner, order, priority, from: actual, to: actual };
+                    let moved = MovedMessage { id, owner, order, priority, from: actual, to: actual };
                     self.live.insert(id, Entry { moved, actual });
                     &[]
                 }
@@ -68,12 +68,12 @@ impl Locations {
     }
 
     /// Moves every second message, and calls `notify` for each move.
-    pub(crate) fn compact(&mut self, mut notify: impl FnMut(&Moved)) {
+    pub(crate) fn compact(&mut self, mut notify: impl FnMut(&MovedMessage)) {
         self.compactions += 1;
         for (id, entry) in &mut self.live {
             if id.counter() % 2 == u64::from(self.compactions) % 2 {
                 let to = Location { segment: 1_000_000 + self.compactions, ..entry.actual };
-                entry.moved = Moved { from: entry.moved.to, to, ..entry.moved };
+                entry.moved = MovedMessage { from: entry.moved.to, to, ..entry.moved };
                 notify(&entry.moved);
             }
         }

@@ -9,7 +9,7 @@ use mq_wire::MsgToken;
 use crate::calls::Id;
 
 #[derive(Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct NameMapping {
     ids: BTreeMap<Id, Id>,
     ids_reverse: BTreeMap<Id, Id>,
     tokens: BTreeMap<u64, MsgToken>,
@@ -23,7 +23,7 @@ fn is_generated(id: &Id) -> bool {
     id.starts_with(b"made.")
 }
 
-impl Names {
+impl NameMapping {
     /// Translates a model id to the queue manager's id.
     pub(crate) fn id(&self, id: &Id) -> Id {
         self.ids.get(id).copied().unwrap_or(*id)
@@ -43,7 +43,7 @@ impl Names {
     }
 
     /// Returns `true` if the model's id can be translated.
-    pub(crate) fn knows_id(&self, id: &Id) -> bool {
+    pub(crate) fn has_id_mapping(&self, id: &Id) -> bool {
         !is_generated(id) || self.ids.contains_key(id)
     }
 
@@ -63,11 +63,11 @@ impl Names {
         expected
     }
 
-    pub(crate) fn knows_token(&self, token: u64) -> bool {
+    pub(crate) fn has_token_mapping(&self, token: u64) -> bool {
         self.tokens.contains_key(&token)
     }
 
-    pub(crate) fn forget_tokens(&mut self) {
+    pub(crate) fn clear_tokens(&mut self) {
         self.tokens.clear();
         self.tokens_reverse.clear();
     }

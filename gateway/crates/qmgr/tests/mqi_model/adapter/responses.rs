@@ -4,13 +4,13 @@ use bytes::Bytes;
 use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, Mqmde, Mqxqh, Reader};
 use qmgr::{CallId, Context, Reply};
 
-use super::{Engine, Pending};
+use super::{Engine, PendingCall};
 use crate::calls::{Body, Call, Data, Extension, Header, Md, NO_ID, Outcome, Output, Retrieved};
 
 impl Engine {
     pub(super) fn outcome(
         &mut self,
-        pending: &Pending,
+        pending: &PendingCall,
         id: CallId,
         reply: Reply,
         expected: &Outcome,
@@ -57,7 +57,7 @@ impl Engine {
 
     fn get_outcome(
         &mut self,
-        pending: &Pending,
+        pending: &PendingCall,
         id: CallId,
         got: qmgr::GetResult,
         expected: &Outcome,

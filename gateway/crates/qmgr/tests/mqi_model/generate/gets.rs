@@ -137,8 +137,8 @@ impl Generator {
             return;
         }
         let browse = gmo.options & GMO_BROWSES != 0;
-        let progress = if browse { &handle.browsing } else { &handle.getting };
-        let unfinished = progress.as_ref().filter(|p| p.unfinished());
+        let progress = if browse { &handle.browse_position } else { &handle.get_position };
+        let unfinished = progress.as_ref().filter(|p| p.is_incomplete());
         let chance = if unfinished.is_some_and(|p| p.logical) { 90 } else { 15 };
         let next = gmo.options & GMO_BROWSE_NEXT != 0 && handle.cursor.is_some();
         let logical = self.random.percent(chance);

@@ -151,7 +151,7 @@ impl Generator {
             md.report &= !RO_EXPIRATION_FULL;
         }
         let grouping = handle.resolved.remote.is_none() && self.features.groups;
-        let unfinished = handle.putting.as_ref().filter(|progress| progress.unfinished());
+        let unfinished = handle.put_position.as_ref().filter(|progress| progress.is_incomplete());
         let on_groups = model.objects[handle.resolved.object].def.name == "Q.GROUPS";
         if let Some(progress) = unfinished.filter(|p| p.logical && grouping && self.random.percent(88)) {
             // A backout can rewind the handle to a position that already has a message. Close the handle in
@@ -210,7 +210,7 @@ impl Generator {
                 .find(|(open, _)| handle.options & open != 0)
                 .map_or(PMO_NO_CONTEXT, |(_, put)| *put);
             let any = [PMO_SET_ALL, PMO_PASS_ALL, PMO_PASS_IDENTITY, PMO_SET_IDENTITY];
-            let saved = |h: &Hobj| model.handles[h].saved.is_some();
+            let saved = |h: &Hobj| model.handles[h].saved_context.is_some();
             options |= if bad_context && conn_handles.iter().any(saved) {
                 self.random.pick(&any)
             } else {

@@ -1,7 +1,7 @@
 //! Validates puts. Each check returns all errors rather than the first, because IBM does not document the
 //! order of the checks.
 
-use super::{Context, Handle, Model, Resolved, TEMPORARY};
+use super::{Context, Handle, Model, Resolution, TEMPORARY};
 use crate::calls::value::*;
 use crate::calls::{Conn, Hobj, Md};
 
@@ -46,7 +46,7 @@ impl Model {
         let mut passed = None;
         if options & (PMO_PASS_ALL | PMO_PASS_IDENTITY) != 0 {
             let from = self.handles.get(&context).filter(|h| h.conn == conn && h.options & OO_SAVE_ALL != 0);
-            passed = from.and_then(|from| from.saved.clone());
+            passed = from.and_then(|from| from.saved_context.clone());
             match from {
                 None => errors.push(2097),
                 Some(_) if passed.is_none() => errors.push(2098),
@@ -72,7 +72,7 @@ impl Model {
 
     /// Returns the errors caused by the queues on the resolution path. `md` must already have its defaults
     /// applied.
-    pub(crate) fn destination_errors(&self, resolved: &Resolved, md: &Md, length: usize) -> Vec<i32> {
+    pub(crate) fn destination_errors(&self, resolved: &Resolution, md: &Md, length: usize) -> Vec<i32> {
         let object = &self.objects[resolved.object];
         let header = if resolved.remote.is_some() { 4000 } else { 0 };
         let checks = [

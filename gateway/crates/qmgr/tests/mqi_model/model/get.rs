@@ -1,6 +1,6 @@
 //! Models MQGET, following IBM's documentation of its options.
 
-use super::{Context, Handle, Message, Model, Progress, State, Waiter};
+use super::{Context, GroupProgress, Handle, Message, Model, State, Waiter};
 use crate::calls::value::*;
 use crate::calls::{Body, Conn, Data, Gmo, Hobj, Id, NO_ID, Outcome, Output, Retrieved};
 
@@ -32,7 +32,7 @@ impl Model {
     fn expire_locked(&mut self, hobj: Hobj, gmo: &Gmo) {
         let Some(handle) = self.handles.get(&hobj).filter(|_| gmo.options & GMO_UNLOCK == 0) else { return };
         let inhibited = handle.resolved.path.iter().any(|index| self.objects[*index].def.get_inhibited);
-        if inhibited || Self::changes_order(handle, gmo) {
+        if inhibited || Self::is_browse_order_changed(handle, gmo) {
             return;
         }
         let (now, object) = (self.now, handle.resolved.object);
@@ -50,7 +50,7 @@ impl Model {
     }
 
     /// Returns `true` if a BROWSE_NEXT switches between logical and physical order.
-    fn changes_order(handle: &Handle, gmo: &Gmo) -> bool {
+    fn is_browse_order_changed(handle: &Handle, gmo: &Gmo) -> bool {
         let logical = gmo.options & GMO_LOGICAL_ORDER != 0;
         gmo.options & GMO_BROWSE_NEXT != 0 && handle.cursor.is_some() && handle.cursor_logical != logical
     }
@@ -121,18 +121,18 @@ impl Model {
         let logical = options & GMO_LOGICAL_ORDER != 0;
         if options & (GMO_UNDER_CURSOR | GMO_BROWSE_UNDER_CURSOR) != 0 {
             let under_cursor = handle.cursor.and_then(|(_, serial)| self.message(object, serial));
-            let Some(message) = under_cursor.filter(|m| self.visible(m, hobj, options)).cloned() else {
+            let Some(message) = under_cursor.filter(|m| self.is_visible(m, hobj, options)).cloned() else {
                 return Some(Outcome::failed(2034));
             };
-            let progress = handle.getting.as_ref().filter(|_| !browse && !logical);
-            let warning = progress.map_or(0, Progress::incomplete_reason);
+            let progress = handle.get_position.as_ref().filter(|_| !browse && !logical);
+            let warning = progress.map_or(0, GroupProgress::incomplete_reason);
             return Some(self.deliver(conn, hobj, gmo, buffer, &[message], warning));
         }
-        if Self::changes_order(&handle, gmo) {
+        if Self::is_browse_order_changed(&handle, gmo) {
             return Some(Outcome::failed(2259));
         }
         let first = options & GMO_BROWSE_FIRST != 0;
-        let progress = if browse { handle.browsing.clone() } else { handle.getting.clone() };
+        let progress = if browse { handle.browse_position.clone() } else { handle.get_position.clone() };
         let mut warning = 0;
         if !logical && let Some(progress) = &progress {
             warning = progress.incomplete_reason();
@@ -142,7 +142,7 @@ impl Model {
         let candidates = self.candidates(object, hobj, &handle, gmo, progress.as_ref())?;
         if logical
             && !browse
-            && let Some(progress) = progress.as_ref().filter(|p| p.unfinished())
+            && let Some(progress) = progress.as_ref().filter(|p| p.is_incomplete())
             && progress.syncpoint != Self::in_syncpoint(options, &candidates[0])
         {
             return Some(Outcome::failed(2245));
@@ -156,7 +156,7 @@ impl Model {
 
     /// Returns `true` if a call with these options can see the message. A unit of work sees its own puts, but
     /// cannot lock them.
-    pub(crate) fn visible(&self, message: &Message, hobj: Hobj, options: i32) -> bool {
+    pub(crate) fn is_visible(&self, message: &Message, hobj: Hobj, options: i32) -> bool {
         let is_in_unit =
             options & GMO_BROWSES != 0 && options & GMO_LOCK == 0 || Self::in_syncpoint(options, message);
         let is_own = || is_in_unit && message.state == State::PutBy(self.handles[&hobj].conn);
@@ -176,13 +176,13 @@ impl Model {
         hobj: Hobj,
         handle: &Handle,
         gmo: &Gmo,
-        progress: Option<&Progress>,
+        progress: Option<&GroupProgress>,
     ) -> Option<Vec<Message>> {
         let options = gmo.options;
         let logical = options & GMO_LOGICAL_ORDER != 0;
-        let continuing = progress.filter(|p| logical && p.unfinished());
+        let continuing = progress.filter(|p| logical && p.is_incomplete());
         for message in &self.objects[object].messages {
-            if !self.visible(message, hobj, options) {
+            if !self.is_visible(message, hobj, options) {
                 continue;
             }
             let md = &message.md;
@@ -212,7 +212,9 @@ impl Model {
                     continue;
                 }
             }
-            if !self.matches(message, gmo, continuing.is_some()) || !self.unmarked(message, handle, options) {
+            if !self.matches(message, gmo, continuing.is_some())
+                || !self.passes_mark_filter(message, handle, options)
+            {
                 continue;
             }
             if continuing.is_none()
@@ -257,7 +259,7 @@ impl Model {
             && (gmo.matches & MO_TOKEN == 0 || gmo.token == message.serial)
     }
 
-    fn unmarked(&self, message: &Message, handle: &Handle, options: i32) -> bool {
+    fn passes_mark_filter(&self, message: &Message, handle: &Handle, options: i32) -> bool {
         if options & GMO_UNMARKED == 0 {
             return true;
         }
@@ -332,7 +334,7 @@ impl Model {
             if options & GMO_BROWSE_FIRST != 0
                 && let Some(handle) = self.handles.get_mut(&hobj)
             {
-                (handle.cursor, handle.logical_cursor, handle.browsing) = (None, None, None);
+                (handle.cursor, handle.logical_cursor, handle.browse_position) = (None, None, None);
             }
             return Outcome::warning(2080, output);
         }
@@ -376,13 +378,14 @@ impl Model {
         if options & GMO_BROWSE_UNDER_CURSOR == 0 {
             let continuing = logical
                 && options & GMO_BROWSE_FIRST == 0
-                && handle.browsing.as_ref().is_some_and(Progress::unfinished);
+                && handle.browse_position.as_ref().is_some_and(GroupProgress::is_incomplete);
             if !continuing {
                 handle.logical_cursor = Some(key);
             }
             handle.cursor = Some(key);
             handle.cursor_logical = logical;
-            handle.browsing = Some(Progress::after(&last.md, last.data.len(), false, logical));
+            handle.browse_position =
+                Some(GroupProgress::from_message(&last.md, last.data.len(), false, logical));
         }
         if options & GMO_LOCK != 0 {
             handle.locked = Some(first.serial);
@@ -447,12 +450,13 @@ impl Model {
                 handle.locked = None;
             }
             let grouped = md.flags & (MF_IN_GROUP | MF_SEGMENT) != 0;
-            if handle.getting.is_some() || logical || grouped {
+            if handle.get_position.is_some() || logical || grouped {
                 handle.save_group_state(syncpoint);
-                handle.getting = Some(Progress::after(&last.md, last.data.len(), syncpoint, logical));
+                handle.get_position =
+                    Some(GroupProgress::from_message(&last.md, last.data.len(), syncpoint, logical));
             }
             if handle.options & OO_SAVE_ALL != 0 {
-                handle.saved = Some(Context {
+                handle.saved_context = Some(Context {
                     user: md.user.clone(),
                     identity: md.identity.clone(),
                     put_type: md.put_type,

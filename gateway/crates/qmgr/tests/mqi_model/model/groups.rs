@@ -8,7 +8,7 @@ use crate::calls::{Hobj, Id, Md, NO_ID};
 
 /// A handle's position within a group or logical message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct GroupProgress {
     pub(crate) group_id: Id,
     pub(crate) seq: i32,
     /// The offset of the next segment. Meaningful only while a logical message is incomplete.
@@ -23,9 +23,9 @@ pub(crate) struct Progress {
     pub(crate) logical: bool,
 }
 
-impl Progress {
+impl GroupProgress {
     /// Returns the position after a message with the given descriptor and data length.
-    pub(crate) fn after(md: &Md, length: usize, syncpoint: bool, logical: bool) -> Self {
+    pub(crate) fn from_message(md: &Md, length: usize, syncpoint: bool, logical: bool) -> Self {
         let in_group = md.flags & (MF_IN_GROUP | MF_LAST_IN_GROUP) != 0;
         let segment = md.flags & (MF_SEGMENT | MF_LAST_SEGMENT) != 0;
         let last_in_group = md.flags & MF_LAST_IN_GROUP != 0;
@@ -48,7 +48,7 @@ impl Progress {
         self.in_group && !self.group_ended
     }
 
-    pub(crate) fn unfinished(&self) -> bool {
+    pub(crate) fn is_incomplete(&self) -> bool {
         self.in_message || self.has_open_group()
     }
 
@@ -78,7 +78,7 @@ impl Model {
         options: i32,
         length: usize,
         syncpoint: bool,
-    ) -> Result<(i32, Option<Option<Progress>>), i32> {
+    ) -> Result<(i32, Option<Option<GroupProgress>>), i32> {
         if md.flags & MF_LAST_IN_GROUP != 0 {
             md.flags |= MF_IN_GROUP;
         }
@@ -90,10 +90,11 @@ impl Model {
         if segment && md.flags & MF_LAST_SEGMENT == 0 && length == 0 {
             return Err(2253);
         }
-        let before = hobj.and_then(|hobj| self.handles.get(&hobj)).and_then(|handle| handle.putting.clone());
+        let before =
+            hobj.and_then(|hobj| self.handles.get(&hobj)).and_then(|handle| handle.put_position.clone());
         let logical = options & PMO_LOGICAL_ORDER != 0;
         let mut warning = 0;
-        let unfinished = before.as_ref().filter(|progress| progress.unfinished());
+        let unfinished = before.as_ref().filter(|progress| progress.is_incomplete());
         if logical {
             if let Some(progress) = unfinished {
                 let same_group = progress.in_group == in_group;
@@ -137,7 +138,7 @@ impl Model {
             }
         }
         md.original_length = if segment { length as i32 } else { -1 };
-        Ok((warning, hobj.map(|_| Some(Progress::after(md, length, syncpoint, logical)))))
+        Ok((warning, hobj.map(|_| Some(GroupProgress::from_message(md, length, syncpoint, logical)))))
     }
 
     /// Returns the segments of a logical message in order, if all are available. With `reassemble`, a
@@ -158,7 +159,7 @@ impl Model {
         let mut found = Vec::new();
         let mut offset = 0;
         loop {
-            let mut all = self.objects[object].messages.iter().filter(|m| self.visible(m, hobj, options));
+            let mut all = self.objects[object].messages.iter().filter(|m| self.is_visible(m, hobj, options));
             let next = all.find(|m| {
                 m.md.flags & MF_SEGMENT != 0
                     && m.md.group_id == first.md.group_id
@@ -185,7 +186,7 @@ impl Model {
         }
         let mut seq = 1;
         loop {
-            let mut all = self.objects[object].messages.iter().filter(|m| self.visible(m, hobj, options));
+            let mut all = self.objects[object].messages.iter().filter(|m| self.is_visible(m, hobj, options));
             let member = all.find(|m| {
                 m.md.flags & MF_IN_GROUP != 0
                     && m.md.group_id == message.md.group_id

@@ -1,6 +1,6 @@
 //! Models MQOPEN, MQCLOSE and the deletion of dynamic queues, following IBM's table of close options.
 
-use super::{Handle, Kind, Model, Progress, State, TEMPORARY};
+use super::{GroupProgress, Handle, Kind, Model, State, TEMPORARY};
 use crate::calls::value::*;
 use crate::calls::{Conn, Hobj, Outcome, Output};
 
@@ -73,11 +73,11 @@ impl Model {
             cursor_logical: false,
             locked: None,
             marks: Vec::new(),
-            saved: None,
-            before_unit: None,
-            putting: None,
-            getting: None,
-            browsing: None,
+            saved_context: None,
+            saved_group_state: None,
+            put_position: None,
+            get_position: None,
+            browse_position: None,
         };
         self.handles.insert(hobj, handle);
         if let Some(connection) = self.conns.get_mut(&conn) {
@@ -112,8 +112,8 @@ impl Model {
             }
         }
         let incomplete =
-            |progress: &Option<Progress>| progress.as_ref().map_or(0, Progress::incomplete_reason);
-        let (put, got) = (incomplete(&handle.putting), incomplete(&handle.getting));
+            |progress: &Option<GroupProgress>| progress.as_ref().map_or(0, GroupProgress::incomplete_reason);
+        let (put, got) = (incomplete(&handle.put_position), incomplete(&handle.get_position));
         let warning = if put != 0 { put } else { got };
         let delete = options != CO_NONE;
         self.drop_handle(hobj);

@@ -55,7 +55,7 @@ impl Definition {
 /// The result of name resolution. `object` is the local queue that is used, which is the transmission queue
 /// for a remote destination. `path` lists all objects traversed, in order.
 #[derive(Clone, Debug)]
-pub(crate) struct Resolved {
+pub(crate) struct Resolution {
     pub(crate) object: usize,
     pub(crate) path: Vec<usize>,
     pub(crate) remote: Option<(String, String)>,
@@ -67,7 +67,7 @@ impl Model {
         self.objects.iter().position(|object| !object.deleted && object.def.name == name)
     }
 
-    pub(crate) fn resolve(&self, qm: &str, name: &str) -> Result<Resolved, i32> {
+    pub(crate) fn resolve(&self, qm: &str, name: &str) -> Result<Resolution, i32> {
         if qm.contains(' ') {
             return Err(2086);
         }
@@ -99,7 +99,7 @@ impl Model {
         }
     }
 
-    fn resolve_local(&self, name: &str) -> Result<Resolved, i32> {
+    fn resolve_local(&self, name: &str) -> Result<Resolution, i32> {
         let first = self.find(name).ok_or(2085)?;
         let mut path = vec![first];
         let mut index = first;
@@ -122,13 +122,13 @@ impl Model {
                 path.push(object);
                 Ok(Self::remote(object, path, q, qm))
             }
-            Kind::Model => Ok(Resolved { object: index, path, remote: None, is_model: true }),
-            _ => Ok(Resolved { object: index, path, remote: None, is_model: false }),
+            Kind::Model => Ok(Resolution { object: index, path, remote: None, is_model: true }),
+            _ => Ok(Resolution { object: index, path, remote: None, is_model: false }),
         }
     }
 
-    fn remote(object: usize, path: Vec<usize>, q: &str, qm: &str) -> Resolved {
-        Resolved { object, path, remote: Some((q.to_owned(), qm.to_owned())), is_model: false }
+    fn remote(object: usize, path: Vec<usize>, q: &str, qm: &str) -> Resolution {
+        Resolution { object, path, remote: Some((q.to_owned(), qm.to_owned())), is_model: false }
     }
 
     fn pick_xmitq(&self, xmitq: &str, qm: &str) -> Result<usize, i32> {

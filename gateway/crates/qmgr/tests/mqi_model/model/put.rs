@@ -1,6 +1,6 @@
 //! Models MQPUT, MQPUT1 and the messages that the queue manager generates itself.
 
-use super::{Context, Kind, Message, Model, Progress, Resolved, State, program_name, user_name};
+use super::{Context, GroupProgress, Kind, Message, Model, Resolution, State, program_name, user_name};
 use crate::calls::value::*;
 use crate::calls::{Body, Conn, Data, Extension, Header, Hobj, Md, NO_ID, Outcome, Output};
 
@@ -11,7 +11,7 @@ const UNGROUPED: Extension = Extension { group_id: NO_ID, seq: 1, offset: 0, fla
 struct PutArgs {
     md: Md,
     options: i32,
-    passed: Option<Context>,
+    passed_context: Option<Context>,
     data: Vec<u8>,
 }
 
@@ -26,8 +26,14 @@ impl Model {
         data: Vec<u8>,
     ) -> Result<Outcome, i32> {
         let handle = self.handle(hobj)?.clone();
-        let (errors, passed) = self.handle_errors(conn, &handle, options, context);
-        self.put_resolved(conn, Some(hobj), &handle.resolved, PutArgs { md, options, passed, data }, errors)
+        let (errors, passed_context) = self.handle_errors(conn, &handle, options, context);
+        self.put_resolved(
+            conn,
+            Some(hobj),
+            &handle.resolved,
+            PutArgs { md, options, passed_context, data },
+            errors,
+        )
     }
 
     pub(crate) fn put1(
@@ -47,15 +53,15 @@ impl Model {
         if resolved.is_model {
             return Err(2057);
         }
-        self.put_resolved(conn, None, &resolved, PutArgs { md, options, passed: None, data }, errors)
+        self.put_resolved(conn, None, &resolved, PutArgs { md, options, passed_context: None, data }, errors)
     }
 
     fn put_resolved(
         &mut self,
         conn: Conn,
         hobj: Option<Hobj>,
-        resolved: &Resolved,
-        PutArgs { mut md, options, passed, data }: PutArgs,
+        resolved: &Resolution,
+        PutArgs { mut md, options, passed_context, data }: PutArgs,
         mut errors: Vec<i32>,
     ) -> Result<Outcome, i32> {
         let syncpoint = options & PMO_SYNCPOINT != 0;
@@ -95,7 +101,7 @@ impl Model {
         if options & PMO_NEW_CORREL_ID != 0 {
             md.correl_id = self.new_id();
         }
-        self.fill_context(conn, &mut md, options, passed);
+        self.fill_context(conn, &mut md, options, passed_context);
         self.resolve_reply(&mut md);
         md.backout = 0;
         let ids = (md.msg_id, md.correl_id, md.group_id, md.seq, md.offset);
@@ -103,10 +109,11 @@ impl Model {
         if let (Some(hobj), Some(progress)) = (hobj, progress)
             && let Some(handle) = self.handles.get_mut(&hobj)
         {
-            let unfinished =
-                |progress: &Option<Progress>| progress.as_ref().is_some_and(Progress::unfinished);
-            handle.save_group_state(syncpoint && (unfinished(&handle.putting) || unfinished(&progress)));
-            handle.putting = progress;
+            let unfinished = |progress: &Option<GroupProgress>| {
+                progress.as_ref().is_some_and(GroupProgress::is_incomplete)
+            };
+            handle.save_group_state(syncpoint && (unfinished(&handle.put_position) || unfinished(&progress)));
+            handle.put_position = progress;
         }
         let (msg_id, correl_id, group_id, seq, offset) = ids;
         Ok(Outcome::warning(warning, Output::Put { msg_id, correl_id, group_id, seq, offset }))
@@ -150,7 +157,7 @@ impl Model {
     /// Stores a prepared message on its local queue along with any COA report, or on the transmission queue.
     fn route_message(
         &mut self,
-        resolved: &Resolved,
+        resolved: &Resolution,
         md: Md,
         data: Vec<u8>,
         owner: Option<Conn>,
@@ -256,7 +263,7 @@ impl Model {
             return;
         }
         let Some(dlq) = self.find(&self.settings.dead_q) else { return };
-        let resolved = Resolved { object: dlq, path: vec![dlq], remote: None, is_model: false };
+        let resolved = Resolution { object: dlq, path: vec![dlq], remote: None, is_model: false };
         let Md { group_id, seq, offset, flags, original_length, .. } = md;
         let extension = Extension { group_id, seq, offset, flags, original_length };
         let extension = (extension != UNGROUPED).then_some(extension);

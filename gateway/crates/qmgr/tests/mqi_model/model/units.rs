@@ -8,8 +8,8 @@ impl Handle {
     /// Saves the group state before the first put or get of a group member under syncpoint, so that a backout
     /// can restore it.
     pub(crate) fn save_group_state(&mut self, syncpoint: bool) {
-        if syncpoint && self.before_unit.is_none() {
-            self.before_unit = Some((self.putting.clone(), self.getting.clone()));
+        if syncpoint && self.saved_group_state.is_none() {
+            self.saved_group_state = Some((self.put_position.clone(), self.get_position.clone()));
         }
     }
 }
@@ -17,7 +17,7 @@ impl Handle {
 impl Model {
     pub(crate) fn commit(&mut self, conn: Conn) {
         for handle in self.handles.values_mut().filter(|handle| handle.conn == conn) {
-            handle.before_unit = None;
+            handle.saved_group_state = None;
         }
         for object in &mut self.objects {
             object.messages.retain(|m| m.state != State::GotBy(conn) && m.state != State::PutAndGotBy(conn));
@@ -34,13 +34,13 @@ impl Model {
     /// Backs out a unit of work. Retrieved messages return to their positions with BackoutCount incremented,
     /// and puts are discarded.
     pub(crate) fn back_out(&mut self, conn: Conn) {
-        self.back_out_counting(conn, 1);
+        self.back_out_with_increment(conn, 1);
     }
 
-    fn back_out_counting(&mut self, conn: Conn, count: i32) {
+    fn back_out_with_increment(&mut self, conn: Conn, count: i32) {
         for handle in self.handles.values_mut().filter(|handle| handle.conn == conn) {
-            if let Some((putting, getting)) = handle.before_unit.take() {
-                (handle.putting, handle.getting) = (putting, getting);
+            if let Some((putting, getting)) = handle.saved_group_state.take() {
+                (handle.put_position, handle.get_position) = (putting, getting);
             }
         }
         for object in &mut self.objects {
@@ -138,7 +138,7 @@ impl Model {
         let conns: Vec<Conn> = self.conns.keys().copied().collect();
         self.waiters.clear();
         for conn in conns {
-            self.back_out_counting(conn, 0);
+            self.back_out_with_increment(conn, 0);
         }
         self.conns.clear();
         self.handles.clear();

@@ -9,7 +9,7 @@ fn unit() -> UnitId {
     UnitId(Id::new(2, 9))
 }
 
-fn message() -> (Stored, NewMessage) {
+fn message() -> (MessagePlacement, NewMessage) {
     let message = NewMessage {
         unit: Some(unit()),
         owner: OwnerId(77),
@@ -22,7 +22,7 @@ fn message() -> (Stored, NewMessage) {
         body: Bytes::from_static(b"the body"),
         file: None,
     };
-    (Stored { id: Id::new(2, 10), order: 10, place: LOCATION }, message)
+    (MessagePlacement { id: Id::new(2, 10), order: 10, place: LOCATION }, message)
 }
 
 fn commit() -> Commit {
@@ -60,7 +60,7 @@ fn all_samples() -> Vec<(Vec<u8>, u64)> {
 fn encoded_length_matches_computed_length() {
     for (bytes, length) in all_samples() {
         assert_eq!(bytes.len() as u64, length);
-        assert_eq!(first_verified(&bytes), Some(bytes.as_slice()));
+        assert_eq!(first_valid_record(&bytes), Some(bytes.as_slice()));
         assert!(parse(&bytes, LOCATION).is_some());
     }
 }
@@ -69,12 +69,12 @@ fn encoded_length_matches_computed_length() {
 fn detects_truncation_and_bit_flips() {
     for (bytes, _) in all_samples() {
         for length in 0..bytes.len() {
-            assert_eq!(first_verified(&bytes[..length]), None);
+            assert_eq!(first_valid_record(&bytes[..length]), None);
         }
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(first_verified(&bad), None, "bit {bit}");
+            assert_eq!(first_valid_record(&bad), None, "bit {bit}");
         }
     }
 }
@@ -82,7 +82,7 @@ fn detects_truncation_and_bit_flips() {
 #[test]
 fn invalid_fields_do_not_panic() {
     for (bytes, _) in all_samples() {
-        for at in CHECKED_FROM..bytes.len() {
+        for at in CHECKSUM_START..bytes.len() {
             for value in [0, 1, 0x7f, 0xff] {
                 let mut bad = bytes.clone();
                 bad[at] = value;
@@ -90,7 +90,7 @@ fn invalid_fields_do_not_panic() {
                 let _ = parse(&bad, LOCATION);
                 let mut lines = Vec::new();
                 if head(&bad).is_some() {
-                    write_lines(&mut lines, 0, &bad);
+                    write_footer_entries(&mut lines, 0, &bad);
                 }
             }
         }
@@ -111,7 +111,7 @@ fn commit_round_trips_with_addressable_changes() {
     for ((change, location), expected) in changes.iter().zip(&commit.changes) {
         assert_eq!(change, expected);
         let at = (location.offset - LOCATION.offset) as usize;
-        let record = first_verified(&bytes[at..]).unwrap();
+        let record = first_valid_record(&bytes[at..]).unwrap();
         assert_eq!(parse(record, *location), Some(ParsedRecord::Keyed(None, expected.clone())));
     }
 }
@@ -121,11 +121,11 @@ fn footer_lines_match_record_heads() {
     let mut lines = Vec::new();
     let mut count = 0;
     for (bytes, _) in all_samples() {
-        count += write_lines(&mut lines, LOCATION.offset, &bytes);
+        count += write_footer_entries(&mut lines, LOCATION.offset, &bytes);
     }
     assert_eq!(count, 7);
     let mut cursor = Cursor::new(&lines);
-    let heads: Vec<_> = (0..count).map(|_| Head::read_line(&mut cursor).unwrap()).collect();
+    let heads: Vec<_> = (0..count).map(|_| RecordHeader::read_footer_entry(&mut cursor).unwrap()).collect();
     assert_eq!(cursor.remaining(), 0);
     let (stored, message) = message();
     let entry = heads[0].1.index_entry(LOCATION).unwrap();

@@ -38,7 +38,7 @@ pub(crate) fn rebuild_at_start(
     let mut build = || {
         flush.segments = indexer.rebuild(&mut flush, segments, needs_replay)?;
         if indexer.stat.is_failing {
-            return Err(UnusableIndex::NotWritten);
+            return Err(UnusableIndex::Unwritable);
         }
         // Merging is left to the indexer's thread.
         let table = indexer.write_runs(&flush)?;
@@ -84,7 +84,7 @@ impl Indexer {
         self.stat.rebuilds += 1;
         let run_rows = self.config.bytes_max / SORT_BUDGET_DIVISOR / size_of::<Row>() as u64;
         let run_rows = run_rows.clamp(RUN_ROWS_MIN, RUN_ROWS_FULL) as usize;
-        let mut open: BTreeSet<u64> = flush.open.iter().copied().collect();
+        let mut open: BTreeSet<u64> = flush.loaded_owners.iter().copied().collect();
         let (mut rows, mut can_write, mut covered) =
             (Vec::with_capacity(run_rows + 1), flush.has_disk_space, Vec::new());
         for segment in segments {
@@ -121,7 +121,7 @@ impl Indexer {
         rows.sort_unstable_by_key(Row::sort_key);
         self.unsaved = Arc::new(rows);
         self.unsaved_summaries.retain(|owner, _| !open.contains(owner));
-        flush.open = open.into_iter().collect();
+        flush.loaded_owners = open.into_iter().collect();
         Ok(covered)
     }
 

@@ -31,7 +31,7 @@ impl World {
     pub(super) fn files_to_serve(&mut self) -> Result<Arc<dyn Files>, ReplicaError> {
         let local: Arc<dyn Files> = Arc::new(self.files.clone());
         let Some(Cluster { mirror, last_holder, .. }) = &mut self.cluster else { return Ok(local) };
-        self.files.forget_writes();
+        self.files.clear_written_ranges();
         let lock = lock_directory(local.as_ref())?;
         let observed = mirror.head()?;
         *last_holder += 1;

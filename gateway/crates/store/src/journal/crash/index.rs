@@ -12,7 +12,7 @@ use crate::{Id, Lookup, OwnerId, Recovered, RecoveredMessage, Store, Summary};
 /// The queue ids of the simulated messages. The first queue is not indexed.
 pub(super) const OWNERS: [OwnerId; 4] = [OwnerId(7), OwnerId(8), OwnerId(9), OwnerId(10)];
 
-pub(super) fn owner_of(id: Id) -> OwnerId {
+pub(super) fn message_owner(id: Id) -> OwnerId {
     OWNERS[(id.counter() / 2 % 4) as usize]
 }
 
@@ -39,7 +39,7 @@ impl IndexClient {
 
     /// Returns `true` if this message's location is known only to the index.
     pub(super) fn is_offloaded(&self, id: Id) -> bool {
-        self.offloaded.get(&owner_of(id)).is_some_and(|summary| id <= summary.last)
+        self.offloaded.get(&message_owner(id)).is_some_and(|summary| id <= summary.last)
     }
 
     /// Clears the in-memory state from before a restart.
@@ -65,13 +65,13 @@ impl World {
             0 => *folder.content() = Content::default(),
             1 => *folder.content() = self.index_client.older_copy.clone(),
             2 => *folder.content() = foreign_index(self.random.below(1_000).into()),
-            3 => folder.lose_notes(),
+            3 => folder.drop_sidecars(),
             4 => folder.damage(&mut self.random),
             5..8 => self.index_client.older_copy = folder.content().clone(),
             _ => {}
         }
         self.index_client.is_tampered |= fault < 5;
-        folder.content().writes_left = None;
+        folder.content().remaining_writes = None;
         STALE_INDEXES.set(0);
         MISMATCHED_REBUILDS.set(0);
     }
@@ -110,8 +110,8 @@ impl World {
         let Some(folder) = self.index_client.folder.clone() else { return Ok(()) };
         let owner = OWNERS[1 + self.random.below(3) as usize];
         match self.random.below(24) {
-            0 => folder.content().writes_left = Some(self.random.below(6)),
-            1..4 => folder.content().writes_left = None,
+            0 => folder.content().remaining_writes = Some(self.random.below(6)),
+            1..4 => folder.content().remaining_writes = None,
             4 => {
                 folder.damage(&mut self.random);
                 self.index_client.is_tampered = true;
@@ -129,7 +129,7 @@ impl World {
 
     fn offload(&mut self, owner: OwnerId) {
         self.submit();
-        let is_busy = self.undecided_ids().any(|id| owner_of(id) == owner);
+        let is_busy = self.undecided_ids().any(|id| message_owner(id) == owner);
         if let (false, Ok(messages)) = (is_busy, self.journal().entries(owner).read())
             && let Some(mut index) = self.journal().queue_index().filter(crate::index::QueueIndex::is_ready)
         {
@@ -154,7 +154,7 @@ impl World {
         };
         messages.retain(|message| self.index_client.is_offloaded(message.id));
         let expected =
-            self.live_ids().filter(|id| owner_of(*id) == owner && self.index_client.is_offloaded(*id));
+            self.live_ids().filter(|id| message_owner(*id) == owner && self.index_client.is_offloaded(*id));
         if !expected.eq(messages.iter().map(|message| message.id)) {
             return Err(format!("{owner:?} loaded {messages:?}").into());
         }

@@ -10,7 +10,7 @@ use super::super::{Journal, OpenOptions, Threads};
 use super::RecordingWatch;
 use super::cluster::Cluster;
 use super::coverage::Coverage;
-use super::index::{IndexClient, OWNERS, owner_of};
+use super::index::{IndexClient, OWNERS, message_owner};
 use super::state::{State, Unit, make_body, to_state};
 use crate::bodies::BodyFile;
 use crate::files::Files;
@@ -29,11 +29,11 @@ pub(super) struct World {
     pub(super) journal: Option<Box<Journal>>,
     batch: Option<Batch>,
     clock_ms: u64,
-    values: u32,
+    value_counter: u32,
     pub(super) locations: BTreeMap<Id, Location>,
     /// The seed from which each message's body is generated. A transferred message keeps its seed.
     pub(super) body_seeds: BTreeMap<Id, u64>,
-    pub(super) issued: BTreeSet<Id>,
+    pub(super) issued_ids: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
     /// The last state that was acknowledged or recovered. `unacknowledged` holds the newer states that may
@@ -44,7 +44,7 @@ pub(super) struct World {
     pub(super) coverage: Coverage,
     pub(super) index_client: IndexClient,
     /// The factor by which faults are made rarer, so that the index does more work between them.
-    pub(super) fault_rarity: u32,
+    pub(super) fault_rate_divisor: u32,
     pub(super) cluster: Option<Cluster>,
 }
 
@@ -59,17 +59,17 @@ impl World {
             journal: None,
             batch: None,
             clock_ms: 0,
-            values: 0,
+            value_counter: 0,
             locations: BTreeMap::new(),
             body_seeds: BTreeMap::new(),
-            issued: BTreeSet::new(),
+            issued_ids: BTreeSet::new(),
             open: BTreeMap::new(),
             state: State::default(),
             acknowledged: State::default(),
             unacknowledged: Vec::new(),
             coverage: Coverage::default(),
             index_client: IndexClient::default(),
-            fault_rarity: 1,
+            fault_rate_divisor: 1,
             cluster: None,
         }
     }
@@ -237,7 +237,7 @@ impl World {
         let id = Id::new(batch.start(), batch.next_id);
         let message = NewMessage {
             unit,
-            owner: owner_of(id),
+            owner: message_owner(id),
             order: None,
             priority: 4,
             persistent: true,
@@ -289,8 +289,8 @@ impl World {
     }
 
     fn random_change(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
-        self.values += 1;
-        let value = (!self.random.one_in(4)).then(|| self.values.to_string().into_bytes());
+        self.value_counter += 1;
+        let value = (!self.random.one_in(4)).then(|| self.value_counter.to_string().into_bytes());
         (vec![b'a' + self.random.below(4) as u8], value)
     }
 
@@ -323,7 +323,7 @@ impl World {
         match self.random.below(20) {
             0..4 => self.with_batch(|world, batch| {
                 let id = world.put(batch, None);
-                world.issued.insert(id);
+                world.issued_ids.insert(id);
                 world.state.messages.insert(id);
             }),
             4..7 => self.with_batch(|world, batch| {
@@ -439,7 +439,7 @@ impl World {
     fn checkpoint(&mut self) {
         drop(self.journal().snapshot());
         self.maintain();
-        self.journal().turn_inline();
+        self.journal().process_jobs_inline();
         if !self.random.one_in(4) {
             self.maintain();
         }
@@ -526,13 +526,13 @@ impl World {
         self.files.set_failing_syncs(self.random.below(3));
         self.start_store()?;
         for _ in 0..steps {
-            if self.random.one_in(12 * self.fault_rarity) {
+            if self.random.one_in(12 * self.fault_rate_divisor) {
                 self.files.set_crash_after(Some(self.random.below(8)));
             }
-            if self.random.one_in(25 * self.fault_rarity) {
+            if self.random.one_in(25 * self.fault_rate_divisor) {
                 self.files.set_failing_syncs(1 + self.random.below(2));
             }
-            if self.random.one_in(60 * self.fault_rarity) {
+            if self.random.one_in(60 * self.fault_rate_divisor) {
                 self.files.set_free_space(Some(u64::from(self.random.below(4)) * 20_000));
             }
             match self.random.below(if self.index_client.index_config().is_some() { 24 } else { 18 }) {
@@ -544,18 +544,18 @@ impl World {
                 }
                 0..9 => self.random_operation(),
                 9 | 10 => self.submit(),
-                11 | 12 => self.journal().turn_inline(),
+                11 | 12 => self.journal().process_jobs_inline(),
                 13 => {
                     self.submit();
-                    self.journal().turn_inline();
+                    self.journal().process_jobs_inline();
                 }
                 14 => match self.random.below(5) {
-                    0 => self.journal().idle_inline(),
+                    0 => self.journal().run_idle_work_inline(),
                     1 => self.journal().check_disk_space_inline(),
                     2 | 3 => self.compact(),
                     _ => self.maintain(),
                 },
-                _ if self.fault_rarity > 1 && !self.random.one_in(2) => self.use_index()?,
+                _ if self.fault_rate_divisor > 1 && !self.random.one_in(2) => self.use_index()?,
                 _ => {
                     if self.random.one_in(3) {
                         self.submit();
@@ -589,7 +589,7 @@ impl World {
     fn finish(&mut self) -> CheckResult {
         self.clear_faults();
         self.submit();
-        self.journal().turn_inline();
+        self.journal().process_jobs_inline();
         self.process_notifications()?;
         self.clear_faults();
         self.load_all()?;
@@ -607,7 +607,7 @@ impl World {
         self.submit();
         for _ in 0..3 {
             self.maintain();
-            self.journal().turn_inline();
+            self.journal().process_jobs_inline();
         }
         self.process_notifications()?;
         self.crash();
@@ -652,13 +652,13 @@ impl World {
     }
 
     /// Runs a random workload without faults, and stops when every group is recorded as synced.
-    pub(super) fn run_until_claimed(&mut self) -> CheckResult {
+    pub(super) fn run_until_sync_marker(&mut self) -> CheckResult {
         self.start_store()?;
         for _ in 0..60 {
             self.random_operation();
             if self.random.one_in(3) {
                 self.submit();
-                self.journal().turn_inline();
+                self.journal().process_jobs_inline();
             }
             if self.random.one_in(15) {
                 self.maintain();
@@ -666,15 +666,15 @@ impl World {
             }
             if self.random.one_in(25) {
                 self.submit();
-                self.journal().turn_inline();
+                self.journal().process_jobs_inline();
                 self.process_notifications()?;
                 self.crash();
                 self.start_store()?;
             }
         }
         self.submit();
-        self.journal().turn_inline();
-        self.journal().idle_inline();
+        self.journal().process_jobs_inline();
+        self.journal().run_idle_work_inline();
         self.process_notifications()
     }
 }

@@ -19,7 +19,7 @@ struct Content {
 /// units.
 fn small_store() -> Rig {
     let mut rig = Rig::new();
-    let first: Vec<Stored> = (0..5).map(|number| rig.put(100 * number)).collect();
+    let first: Vec<MessagePlacement> = (0..5).map(|number| rig.put(100 * number)).collect();
     let body = Bytes::from(vec![b'l'; 3000]);
     let file = rig.journal().body_files().write(&body[1000..]).unwrap();
     rig.write(|batch| batch.message(NewMessage { body, file: Some(file), ..message(0) }));
@@ -44,7 +44,7 @@ fn small_store() -> Rig {
         let unit = batch.new_unit();
         batch.message(NewMessage { unit: Some(unit), ..message(40) });
     });
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     rig.journal = None;
     rig.files.kill();
     rig
@@ -85,7 +85,7 @@ fn all_files(files: &SimFiles) -> Vec<String> {
     paths
 }
 
-fn names_damaged_file(error: &StoreError) -> bool {
+fn identifies_damaged_file(error: &StoreError) -> bool {
     let text = error.to_string();
     matches!(error, StoreError::Damaged { .. } | StoreError::Format { .. })
         && ["checkpoint", "format", ".seg", "bodies/"]
@@ -106,10 +106,10 @@ fn flipped_bytes_are_reported_or_harmless() {
                 continue;
             }
             let files = rig.files.fork(at as u64);
-            files.flip(&path, at, 1 << (at % 8));
+            files.flip_bits(&path, at, 1 << (at % 8));
             match content(files) {
                 Err(error) => {
-                    assert!(names_damaged_file(&error), "{path} at {at}: {error}");
+                    assert!(identifies_damaged_file(&error), "{path} at {at}: {error}");
                     refused += 1;
                 }
                 Ok(got) if got == expected => harmless += 1,
@@ -131,7 +131,7 @@ fn missing_or_resized_files_lose_nothing_silently() {
     for path in all_files(&rig.files) {
         let bytes = rig.files.content(&path).unwrap();
         let check = |files: SimFiles, case: &str| match content(files) {
-            Err(error) => assert!(names_damaged_file(&error), "{path} {case}: {error}"),
+            Err(error) => assert!(identifies_damaged_file(&error), "{path} {case}: {error}"),
             Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path} {case}: {got:?}"),
         };
         let files = rig.files.fork(1);
@@ -164,13 +164,13 @@ fn foreign_files_are_rejected_or_harmless() {
     other.journal.take().unwrap().close().unwrap();
     other.open().unwrap();
     other.put(10);
-    other.journal().idle_inline();
+    other.journal().run_idle_work_inline();
     for path in all_files(&rig.files).iter().filter(|path| !path.starts_with("bodies")) {
         let Some(foreign) = other.files.content(path) else { continue };
         let files = rig.files.fork(1);
         files.set_content(path, foreign);
         match content(files) {
-            Err(error) => assert!(names_damaged_file(&error), "{path}: {error}"),
+            Err(error) => assert!(identifies_damaged_file(&error), "{path}: {error}"),
             Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{path}: {got:?}"),
         }
     }
@@ -191,7 +191,7 @@ fn partial_copy_is_rejected_or_complete() {
         }
         let has_journal = Files::list(&files, "journal").unwrap().iter().any(|name| name.ends_with(".seg"));
         match content(files) {
-            Err(error) => assert!(names_damaged_file(&error), "{kept:b}: {error}"),
+            Err(error) => assert!(identifies_damaged_file(&error), "{kept:b}: {error}"),
             // A directory with no segments, and at most a checkpoint, counts as empty.
             Ok(got) if got.messages.is_empty() => assert!(!has_journal, "{kept:b}: {got:?}"),
             Ok(got) => assert!(has_no_silent_loss(&got, &expected), "{kept:b}: {got:?}"),

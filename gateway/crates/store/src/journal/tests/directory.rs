@@ -117,7 +117,7 @@ fn interrupted_creation_is_retried() {
 }
 
 #[test]
-fn idle_committer_writes_mark() {
+fn idle_committer_writes_sync_marker() {
     let directory = tempfile::tempdir().unwrap();
     let (mut journal, _) = open(directory.path()).unwrap();
     let groups = journal.stat().groups;

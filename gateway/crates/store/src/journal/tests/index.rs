@@ -93,7 +93,7 @@ fn missing_foreign_or_newer_index_is_rebuilt() {
 }
 
 #[test]
-fn index_rebuild_keeps_owners_offloaded() {
+fn index_rebuild_does_not_load_messages() {
     let directory = tempfile::tempdir().unwrap();
     let expected = add_and_offload(directory.path());
     std::fs::remove_dir_all(directory.path().join("index")).unwrap();
@@ -150,7 +150,7 @@ fn damaged_sled_files_lose_nothing() {
 }
 
 #[test]
-fn cold_index_is_cleared_on_restart() {
+fn scratch_index_is_cleared_on_restart() {
     let directory = tempfile::tempdir().unwrap();
     let (journal, _) = open(directory.path());
     let cold = journal.cold_index().unwrap();
@@ -172,7 +172,7 @@ fn cold_index_is_cleared_on_restart() {
 
 /// Covers interleaved owners, written and unwritten batches, and committed and open units.
 #[test]
-fn reads_owner_entries_from_journal() {
+fn reads_queue_entries_from_journal() {
     let mut rig = Rig::new();
     let make_message = |owner: u64, unit| NewMessage { owner: OwnerId(owner), unit, ..message(3000) };
     let mut expected = Vec::new();
@@ -196,6 +196,6 @@ fn reads_owner_entries_from_journal() {
     let ids = |entries: &[RecoveredMessage]| entries.iter().map(|e| e.id).collect::<Vec<_>>();
     assert_eq!(ids(&entries), expected.iter().map(|w| w.id).collect::<Vec<_>>());
     assert!(entries.iter().zip(&expected).all(|(entry, expected)| entry.place == expected.place));
-    rig.journal().turn_inline();
+    rig.journal().process_jobs_inline();
     assert_eq!(rig.journal().entries(OwnerId(1)).read().unwrap(), entries, "after the batch is written");
 }

@@ -7,7 +7,7 @@ use crate::layout::JournalOffset;
 use crate::{KeyedChange, Location};
 
 #[test]
-fn groups_are_aligned_and_claim_synced_data() {
+fn groups_are_aligned_and_record_synced_offset() {
     let mut rig = Rig::new();
     for _ in 0..4 {
         rig.put(5000);
@@ -16,7 +16,7 @@ fn groups_are_aligned_and_claim_synced_data() {
     assert_eq!(groups.len(), 4);
     for pair in groups.windows(2) {
         assert_eq!(pair[1].position, pair[0].end());
-        assert_eq!(pair[1].claim, pair[0].end());
+        assert_eq!(pair[1].synced_to, pair[0].end());
     }
 }
 
@@ -28,51 +28,51 @@ fn pending_batches_share_one_write_and_sync() {
     }
     assert_eq!(rig.journal().in_flight(), 3);
     rig.files.take_log();
-    rig.journal().turn_inline();
+    rig.journal().process_jobs_inline();
     assert_eq!(rig.files.take_log(), ["write journal/00000001.seg", "sync journal/00000001.seg"]);
     assert_eq!((rig.journal().in_flight(), rig.journal().durable().batch), (0, 3));
     assert_eq!(rig.headers(1).iter().filter(|h| h.kind == GroupKind::Records).count(), 3);
 }
 
 #[test]
-fn idle_mark_is_written_only_once() {
+fn idle_sync_marker_is_written_once() {
     let mut rig = Rig::new();
     rig.put(10);
     let end = rig.headers(1).last().unwrap().end();
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     let mark = *rig.headers(1).last().unwrap();
-    assert!(is_mark(&mark));
-    assert_eq!(mark.claim, end);
-    rig.journal().idle_inline();
+    assert!(is_sync_marker(&mark));
+    assert_eq!(mark.synced_to, end);
+    rig.journal().run_idle_work_inline();
     assert_eq!(rig.headers(1).last(), Some(&mark));
     let stored = rig.put(10);
     assert_eq!(rig.journal().body(stored.id, stored.place).read().unwrap().body.len(), 10);
 }
 
 #[test]
-fn open_batch_prevents_mark() {
+fn open_batch_prevents_sync_marker() {
     let mut rig = Rig::new();
     rig.put(10);
     let mut batch = rig.journal().begin();
     let stored = batch.message(message(20));
-    rig.journal().idle_inline();
-    assert!(!is_mark(rig.headers(1).last().unwrap()));
+    rig.journal().run_idle_work_inline();
+    assert!(!is_sync_marker(rig.headers(1).last().unwrap()));
     rig.journal().submit(batch);
-    rig.journal().turn_inline();
+    rig.journal().process_jobs_inline();
     let recovered = rig.reopen().unwrap();
     assert_eq!(recovered.messages.last().map(|m| m.id), Some(stored.id));
 }
 
 #[test]
-fn empty_open_batch_allows_mark() {
+fn empty_batch_allows_sync_marker() {
     let mut rig = Rig::new();
     rig.put(10);
     let mut batch = rig.journal().begin();
-    rig.journal().idle_inline();
-    assert!(is_mark(rig.headers(1).last().unwrap()));
+    rig.journal().run_idle_work_inline();
+    assert!(is_sync_marker(rig.headers(1).last().unwrap()));
     let stored = batch.message(message(20));
     rig.journal().submit(batch);
-    rig.journal().turn_inline();
+    rig.journal().process_jobs_inline();
     assert_eq!(rig.journal().body(stored.id, stored.place).read().unwrap().body.len(), 20);
 }
 
@@ -96,14 +96,15 @@ fn old_segment_is_sealed_before_roll() {
     ];
     assert_eq!(log, expected);
     let old = rig.headers(1);
-    assert!(is_mark(old.last().unwrap()));
-    assert_eq!(rig.headers(2)[0].claim, old.last().unwrap().end());
+    assert!(is_sync_marker(old.last().unwrap()));
+    assert_eq!(rig.headers(2)[0].synced_to, old.last().unwrap().end());
 }
 
 #[test]
 fn batch_spanning_segments_is_recovered() {
     let mut rig = Rig::new();
-    let stored: Vec<Stored> = rig.write(|batch| (0..40).map(|_| batch.message(message(7000))).collect());
+    let stored: Vec<MessagePlacement> =
+        rig.write(|batch| (0..40).map(|_| batch.message(message(7000))).collect());
     assert!(stored.last().unwrap().place.segment > 4);
     for item in &stored {
         assert_eq!(rig.journal().body(item.id, item.place).read().unwrap().body.len(), 7000);
@@ -156,8 +157,8 @@ fn restart_continues_in_new_segment() {
     let from = JournalOffset { segment: 1, offset: end.offset - 4096 };
     assert_eq!(headers[0].kind, GroupKind::Start { from });
     assert_eq!((headers[0].start, headers[0].records), (2, 1));
-    assert!(is_mark(&headers[1]));
-    assert_eq!(headers[1].claim, headers[0].end());
+    assert!(is_sync_marker(&headers[1]));
+    assert_eq!(headers[1].synced_to, headers[0].end());
 }
 
 #[test]
@@ -181,19 +182,19 @@ fn crash_loop_does_not_accumulate_segments() {
 
 /// Returns a journal with five puts in separate groups, and the stored messages. With `claimed`, a sync
 /// marker follows them.
-fn five_puts(claimed: bool) -> (Rig, Vec<Stored>) {
+fn journal_with_five_messages(claimed: bool) -> (Rig, Vec<MessagePlacement>) {
     let mut rig = Rig::new();
     let stored = (0..5).map(|_| rig.put(3000)).collect();
     if claimed {
-        rig.journal().idle_inline();
+        rig.journal().run_idle_work_inline();
     }
     (rig, stored)
 }
 
 #[test]
-fn truncated_tail_is_not_damage() {
+fn truncated_tail_is_tolerated() {
     for removed_bytes in [1, 100, 3000] {
-        let (mut rig, stored) = five_puts(false);
+        let (mut rig, stored) = journal_with_five_messages(false);
         let end = stored[4].place.offset as usize + 72 + 8 + 3000;
         rig.files.truncate("journal/00000001.seg", end - removed_bytes);
         assert_eq!(rig.reopen().unwrap().messages.len(), 4);
@@ -201,18 +202,18 @@ fn truncated_tail_is_not_damage() {
 }
 
 #[test]
-fn corrupt_unclaimed_group_is_torn_tail() {
-    let (mut rig, stored) = five_puts(false);
-    rig.files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
+fn corrupt_last_write_is_treated_as_torn() {
+    let (mut rig, stored) = journal_with_five_messages(false);
+    rig.files.flip_bits("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     assert_eq!(rig.reopen().unwrap().messages.len(), 4);
 }
 
 #[test]
-fn corrupt_claimed_group_is_reported_with_location() {
+fn corrupt_synced_data_is_reported_with_location() {
     for (claimed, number) in [(true, 4), (true, 0), (false, 0), (false, 3)] {
-        let (mut rig, stored) = five_puts(claimed);
+        let (mut rig, stored) = journal_with_five_messages(claimed);
         let location = stored[number].place;
-        rig.files.flip("journal/00000001.seg", location.offset as usize + 500, 1);
+        rig.files.flip_bits("journal/00000001.seg", location.offset as usize + 500, 1);
         let Err(StoreError::Damaged { path, offset, what }) = rig.reopen() else { panic!("no damage") };
         assert_eq!(path, "journal/00000001.seg");
         assert_eq!(offset, u64::from(location.offset) - 80);
@@ -221,14 +222,14 @@ fn corrupt_claimed_group_is_reported_with_location() {
 }
 
 #[test]
-fn corruption_before_start_group_is_damage() {
-    let (mut rig, stored) = five_puts(true);
+fn corruption_before_restart_point_is_reported() {
+    let (mut rig, stored) = journal_with_five_messages(true);
     let before = rig.files.content("checkpoint").unwrap();
     rig.reopen().unwrap();
     // Simulate a crash before the restart wrote its checkpoint.
     let files = rig.files.fork(2);
     files.set_content("checkpoint", before);
-    files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
+    files.flip_bits("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     rig.files = files;
     let Err(StoreError::Damaged { path, what, .. }) = rig.open() else { panic!("no damage") };
     assert_eq!(path, "journal/00000001.seg");
@@ -237,23 +238,23 @@ fn corruption_before_start_group_is_damage() {
 
 #[test]
 fn discarded_tail_never_reappears() {
-    let (mut rig, stored) = five_puts(false);
+    let (mut rig, stored) = journal_with_five_messages(false);
     let before = rig.files.content("checkpoint").unwrap();
-    rig.files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
+    rig.files.flip_bits("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     assert_eq!(rig.reopen().unwrap().messages.len(), 4);
     // Revert to the old checkpoint and repair the tail. The discarded tail must still be ignored.
     let files = rig.files.fork(2);
     files.set_content("checkpoint", before);
-    files.flip("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
+    files.flip_bits("journal/00000001.seg", stored[4].place.offset as usize + 500, 1);
     rig.files = files;
     assert_eq!(rig.open().unwrap().messages.len(), 4);
 }
 
 #[test]
-fn torn_unclaimed_start_group_is_ignored() {
+fn torn_write_during_startup_is_ignored() {
     let mut rig = Rig::new();
     rig.put(10);
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     rig.journal = None;
     rig.files.kill();
     // Allow the checkpoint's two syncs and the segment's creation, then crash while writing the segment's
@@ -274,37 +275,37 @@ fn body_cannot_forge_group_header() {
     let begin = 2 * 4096 + 80 + 72 + 8;
     for at in (3 * 4096..begin + 16_000).step_by(4096) {
         let header = GroupHeader {
-            kind: GroupKind::Mark,
+            kind: GroupKind::SyncMarker,
             start: 1,
             position: JournalOffset { segment: 1, offset: at as u32 },
             nonce: 12345,
-            previous: 0,
+            previous_checksum: 0,
             payload_checksum: 0,
             payload_length: 0,
             first_record: 0,
             records: 0,
-            claim: JournalOffset { segment: 1, offset: 60_000 },
+            synced_to: JournalOffset { segment: 1, offset: 60_000 },
         };
         body[at - begin..at - begin + 80].copy_from_slice(&header.encode());
     }
     let body = Bytes::from(body);
     let stored = rig.write(|batch| batch.message(NewMessage { body, ..message(0) }));
     assert_eq!(stored.place.offset as usize + 72 + 8, begin);
-    rig.files.flip("journal/00000001.seg", begin + 100, 1);
+    rig.files.flip_bits("journal/00000001.seg", begin + 100, 1);
     // The group is damaged and no valid header records it as synced, so it counts as a torn tail.
     assert_eq!(rig.reopen().unwrap().messages.len(), 0);
 }
 
 #[test]
-fn missing_or_corrupt_checkpoint_is_damage() {
+fn missing_or_corrupt_checkpoint_is_reported() {
     let mut rig = Rig::new();
     rig.put(10);
     let good = rig.files.content("checkpoint").unwrap();
-    rig.files.flip("checkpoint", 20, 1);
+    rig.files.flip_bits("checkpoint", 20, 1);
     assert_eq!(rig.reopen().unwrap().messages.len(), 1, "one copy is enough");
     let half = good.len() / 2;
-    rig.files.flip("checkpoint", 20, 1);
-    rig.files.flip("checkpoint", half + 20, 1);
+    rig.files.flip_bits("checkpoint", 20, 1);
+    rig.files.flip_bits("checkpoint", half + 20, 1);
     let Err(StoreError::Damaged { path, .. }) = rig.reopen() else { panic!("no damage") };
     assert_eq!(path, "checkpoint");
     crate::files::Files::remove(&rig.files, "checkpoint").unwrap();
@@ -313,8 +314,8 @@ fn missing_or_corrupt_checkpoint_is_damage() {
 }
 
 #[test]
-fn missing_listed_segment_is_damage() {
-    let (mut rig, _) = five_puts(true);
+fn missing_required_segment_is_reported() {
+    let (mut rig, _) = journal_with_five_messages(true);
     rig.reopen().unwrap();
     rig.journal = None;
     crate::files::Files::remove(&rig.files, "journal/00000001.seg").unwrap();
@@ -351,7 +352,7 @@ fn segment_without_valid_footer_is_scanned() {
         assert_eq!((expected.messages.len(), expected.keyed.len()), (30, 30));
         if flip {
             let last = rig.files.content("journal/00000001.seg").unwrap().len() - 1;
-            rig.files.flip("journal/00000001.seg", last, 1);
+            rig.files.flip_bits("journal/00000001.seg", last, 1);
         }
         assert_eq!(rig.reopen().unwrap(), expected);
     }
@@ -360,7 +361,7 @@ fn segment_without_valid_footer_is_scanned() {
 #[test]
 fn dead_segments_are_removed_after_durable_checkpoint() {
     let mut rig = Rig::new();
-    let stored: Vec<Stored> = (0..10).map(|_| rig.put(20_000)).collect();
+    let stored: Vec<MessagePlacement> = (0..10).map(|_| rig.put(20_000)).collect();
     let handle = rig.journal().body(stored[0].id, stored[0].place);
     let segments = rig.segments().len();
     for item in &stored[..8] {
@@ -403,7 +404,7 @@ fn checkpoint_is_due_one_minute_after_write() {
     rig.put(10);
     for (at_ms, expected) in [(1000, 0), (60_999, 0), (61_000, 1), (200_000, 1)] {
         rig.journal().maintain(at_ms);
-        rig.journal().turn_inline();
+        rig.journal().process_jobs_inline();
         rig.journal().maintain(at_ms);
         assert_eq!(rig.journal().stat().checkpoints - at_start, expected, "{at_ms}");
     }
@@ -412,7 +413,7 @@ fn checkpoint_is_due_one_minute_after_write() {
 #[test]
 fn checkpoints_resume_after_full_disk() {
     let mut rig = Rig::new();
-    let stored: Vec<Stored> = (0..6).map(|_| rig.put(30_000)).collect();
+    let stored: Vec<MessagePlacement> = (0..6).map(|_| rig.put(30_000)).collect();
     stored.iter().for_each(|item| rig.delete(item));
     let checkpoints = rig.journal().stat().checkpoints;
     rig.fill_disk();
@@ -433,7 +434,7 @@ fn nothing_is_acknowledged_after_failed_write() {
     rig.put(10);
     rig.files.kill();
     rig.put(10);
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     rig.journal().maintain(1_000_000);
     assert_eq!(rig.watch.failed.lock().unwrap().len(), 1);
     assert_eq!((rig.journal().durable().batch, rig.journal().in_flight()), (1, 2));
@@ -446,7 +447,7 @@ fn clean_close_leaves_nothing_to_replay() {
     let mut rig = Rig::new();
     rig.put(10);
     rig.journal.take().unwrap().close().unwrap();
-    assert!(is_mark(rig.headers(1).last().unwrap()));
+    assert!(is_sync_marker(rig.headers(1).last().unwrap()));
     let length = rig.files.content("journal/00000001.seg").unwrap().len();
     assert!(length < 5 * 4096, "the space after the footer is released: {length}");
     assert_eq!(rig.open().unwrap().messages.len(), 1);
@@ -456,16 +457,16 @@ fn clean_close_leaves_nothing_to_replay() {
 /// Covers a race: the core reads the next group's offset for a checkpoint, and the committer goes idle before
 /// it receives the checkpoint. The committer must not write a sync marker at that offset.
 #[test]
-fn idle_mark_does_not_invalidate_checkpoint() {
+fn sync_marker_does_not_invalidate_checkpoint() {
     for idle_first in [true, false] {
         let mut rig = Rig::new();
         rig.put(10);
         if idle_first {
-            rig.journal().idle_inline();
+            rig.journal().run_idle_work_inline();
         }
         let taken = rig.journal().take_checkpoint();
         let position = taken.checkpoint.position;
-        rig.journal().idle_inline();
+        rig.journal().run_idle_work_inline();
         assert_eq!(
             rig.journal().shared.head.next_offset(),
             position,
@@ -476,8 +477,8 @@ fn idle_mark_does_not_invalidate_checkpoint() {
         rig.journal().finish_checkpoint();
         assert_eq!(rig.journal().stat().checkpoints, 2);
         rig.put(10);
-        rig.journal().idle_inline();
-        assert!(is_mark(rig.headers(1).last().unwrap()), "marks are written again");
+        rig.journal().run_idle_work_inline();
+        assert!(is_sync_marker(rig.headers(1).last().unwrap()), "marks are written again");
         assert_eq!(rig.reopen().unwrap().messages.len(), 3);
     }
 }
@@ -485,16 +486,16 @@ fn idle_mark_does_not_invalidate_checkpoint() {
 /// Covers the race between a sync marker and the final checkpoint, while an earlier checkpoint is still in
 /// progress.
 #[test]
-fn idle_mark_does_not_invalidate_final_checkpoint() {
+fn sync_marker_does_not_invalidate_final_checkpoint() {
     let mut rig = Rig::new();
     rig.put(10);
     let first = rig.journal().take_checkpoint();
     let last = rig.journal().take_checkpoint();
     rig.journal().shared.push(Job::Checkpoint(first));
-    rig.journal().turn_inline();
-    rig.journal().idle_inline();
+    rig.journal().process_jobs_inline();
+    rig.journal().run_idle_work_inline();
     rig.journal().shared.push(Job::Close(last));
-    rig.journal().turn_inline();
+    rig.journal().process_jobs_inline();
     rig.journal().finish_checkpoint();
     assert_eq!(rig.journal().stat().checkpoints, 2);
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
@@ -505,15 +506,16 @@ fn idle_mark_does_not_invalidate_final_checkpoint() {
 fn body_handle_outlives_batch_and_segment() {
     let mut rig = Rig::new();
     // Two of these unwritten batches belong to segments that do not exist yet.
-    let stored: Vec<Stored> = (0..3).map(|_| rig.submit(|batch| batch.message(message(40_000)))).collect();
+    let stored: Vec<MessagePlacement> =
+        (0..3).map(|_| rig.submit(|batch| batch.message(message(40_000)))).collect();
     assert_eq!(stored.last().unwrap().place.segment, 3);
     let handles: Vec<_> = stored.iter().map(|s| rig.journal().body(s.id, s.place)).collect();
     for handle in &handles {
         assert!(handle.is_cached());
         assert_eq!(handle.read().unwrap().body.len(), 40_000, "before it is written");
     }
-    let batches: Vec<_> = rig.journal().recent.iter().map(Arc::downgrade).collect();
-    rig.journal().turn_inline();
+    let batches: Vec<_> = rig.journal().recent_batches.iter().map(Arc::downgrade).collect();
+    rig.journal().process_jobs_inline();
     rig.journal().maintain(0);
     assert!(batches.iter().all(|batch| batch.upgrade().is_none()), "the handles hold no batch");
     stored.iter().for_each(|stored| rig.delete(stored));
@@ -531,7 +533,9 @@ fn short_record_is_read_from_page_cache() {
     let mut rig = Rig::new();
     let stored = [10, 5_000, 70_000].map(|bytes| rig.write(|batch| batch.message(message(bytes))));
     rig.reopen().unwrap();
-    for (Stored { id, place: location, .. }, is_short) in stored.into_iter().zip([true, true, false]) {
+    for (MessagePlacement { id, place: location, .. }, is_short) in
+        stored.into_iter().zip([true, true, false])
+    {
         let handle = rig.journal().body(id, location);
         assert_eq!(handle.try_read(), is_short.then(|| handle.read().unwrap()));
         assert_eq!(rig.journal().body(crate::Id::from_u64(id.as_u64() + 9), location).try_read(), None);
@@ -548,7 +552,7 @@ fn crash_discards_open_units() {
         batch.keyed(Some(unit), change);
         unit
     });
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     assert_eq!(rig.reopen().unwrap(), Recovered::default());
     assert_eq!(rig.journal().ledger.units(), (vec![], vec![]));
     // A late commit has no effect, because the unit predates the restart.
@@ -567,17 +571,17 @@ fn open_unit_survives_checkpoint() {
     });
     rig.checkpoint();
     rig.write(|batch| batch.commit(Commit { unit: Some(unit), ..Commit::default() }));
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     assert_eq!(rig.reopen().unwrap().messages.len(), 1);
 }
 
 #[test]
 fn damaged_body_is_reported_on_read() {
-    let (mut rig, stored) = five_puts(true);
+    let (mut rig, stored) = journal_with_five_messages(true);
     rig.checkpoint();
     rig.reopen().unwrap();
     let Location { segment, offset, .. } = stored[2].place;
-    rig.files.flip(&format!("journal/{segment:08}.seg"), offset as usize + 1000, 4);
+    rig.files.flip_bits(&format!("journal/{segment:08}.seg"), offset as usize + 1000, 4);
     let read = rig.journal().body(stored[2].id, stored[2].place).read();
     assert!(matches!(read, Err(StoreError::Damaged { .. })), "{read:?}");
 }

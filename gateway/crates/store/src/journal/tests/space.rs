@@ -71,7 +71,7 @@ fn startup_needs_less_than_one_segment() {
     let entry = recovered.messages[0];
     assert_eq!(rig.journal().body(entry.id, entry.place).read().unwrap().body.len(), 10);
     // A small store can be drained, and a clean close needs space only for the checkpoint.
-    rig.delete(&Stored { id: entry.id, order: entry.order, place: entry.place });
+    rig.delete(&MessagePlacement { id: entry.id, order: entry.order, place: entry.place });
     rig.journal.take().unwrap().close().unwrap();
     rig.files.set_free_space(None);
     assert_eq!(rig.open().unwrap(), Recovered::default());
@@ -119,9 +119,9 @@ fn write_without_space_fails_without_loss() {
 /// New messages are refused, draining continues from the reserve, and new messages are accepted again
 /// automatically (store.md#a-full-or-failing-disk).
 #[test]
-fn full_disk_pauses_intake_but_allows_draining() {
+fn full_disk_pauses_puts_but_allows_draining() {
     let mut rig = Rig::new();
-    let stored: Vec<Stored> = (0..20).map(|_| rig.put(20_000)).collect();
+    let stored: Vec<MessagePlacement> = (0..20).map(|_| rig.put(20_000)).collect();
     rig.files.set_free_space(Some(0));
     assert_eq!(rig.journal().room(), DiskSpace::Enough, "no space has been requested yet");
     let mut drained = 0;
@@ -141,7 +141,7 @@ fn full_disk_pauses_intake_but_allows_draining() {
     }
     assert!(rig.watch.failed.lock().unwrap().is_empty(), "{:?}", rig.watch.failed.lock().unwrap());
     assert_eq!(rig.journal().stat().messages, 0);
-    assert!(rig.watch.turns.load(Ordering::Relaxed) > 0, "the store requests a turn from the core");
+    assert!(rig.watch.wake_requests.load(Ordering::Relaxed) > 0, "the store requests a turn from the core");
     // Draining has freed more than enough space to refill the reserve.
     rig.check_disk_space();
     assert_eq!(rig.journal().room(), DiskSpace::Enough);
@@ -178,7 +178,7 @@ fn segment_grows_only_when_needed() {
     let log = rig.files.take_log();
     let name = "journal/00000001.seg";
     assert_eq!(log, [format!("reserve {name}"), format!("write {name}"), format!("sync {name}")]);
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     rig.put(10);
     assert!(!rig.files.take_log().contains(&format!("reserve {name}")));
     assert_eq!(rig.files.content(name).unwrap().len(), 2 * SMALL_STEP);
@@ -188,7 +188,7 @@ fn segment_grows_only_when_needed() {
 fn accepts_segment_of_any_length() {
     let mut rig = Rig::new();
     rig.put(10);
-    rig.journal().idle_inline();
+    rig.journal().run_idle_work_inline();
     let end = rig.headers(1).last().unwrap().end().offset as usize;
     rig.journal = None;
     for length in [end, end + 1, end + 511, end + 4095, end + 4096, end + 5000, SMALL_STEP + 1, 300_000] {

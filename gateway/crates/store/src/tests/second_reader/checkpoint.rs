@@ -13,7 +13,7 @@ const MAGIC_1: &[u8] = b"MQECKPT1";
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
     pub(super) start: u32,
-    pub(super) bits: u64,
+    pub(super) nonce: u64,
     /// The checkpoint's position, called P in disk-format.md.
     pub(super) position: JournalOffset,
     /// The checksum of the group that ends at `position`.
@@ -30,7 +30,7 @@ pub(super) struct ListedSegment {
     pub(super) end: u32,
     pub(super) records: u32,
     /// The random nonce under which the segment was written. `None` in version 1.
-    pub(super) bits: Option<u64>,
+    pub(super) nonce: Option<u64>,
     dead: Vec<u8>,
 }
 
@@ -72,7 +72,7 @@ fn verify_copy(half: &[u8]) -> Option<(bool, &[u8])> {
 }
 
 fn parse_content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> {
-    let (start, bits) = (cursor.u32()?, cursor.u64()?);
+    let (start, nonce) = (cursor.u32()?, cursor.u64()?);
     let position = JournalOffset { segment: cursor.u32()?, offset: cursor.u32()? };
     let previous_checksum = cursor.u32()?;
     // Skip the id counters, which only a writer needs.
@@ -80,13 +80,13 @@ fn parse_content(cursor: &mut Cursor<'_>, has_bits: bool) -> Option<Checkpoint> 
     let mut segments = Vec::new();
     for _ in 0..cursor.u32()? {
         let (number, end, records) = (cursor.u32()?, cursor.u32()?, cursor.u32()?);
-        let bits = if has_bits { Some(cursor.u64()?) } else { None };
+        let nonce = if has_bits { Some(cursor.u64()?) } else { None };
         let dead = cursor.take_bytes(records.div_ceil(8))?.to_vec();
-        segments.push(ListedSegment { number, end, records, bits, dead });
+        segments.push(ListedSegment { number, end, records, nonce, dead });
     }
     let [open, prepared] = [parse_units(cursor)?, parse_units(cursor)?];
     segments.sort_by_key(|listed| listed.number);
-    Some(Checkpoint { start, bits, position, previous_checksum, segments, open, prepared })
+    Some(Checkpoint { start, nonce, position, previous_checksum, segments, open, prepared })
 }
 
 fn parse_units(cursor: &mut Cursor<'_>) -> Option<BTreeSet<u64>> {

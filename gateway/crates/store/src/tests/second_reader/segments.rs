@@ -23,21 +23,21 @@ pub(super) struct Header {
     start: u32,
     pub(super) location: JournalOffset,
     kind: u32,
-    bits: u64,
+    nonce: u64,
     /// The checksum of the previous group.
     pub(super) previous_checksum: u32,
     payload_checksum: u32,
     length: u32,
     pub(super) first_record: u32,
     pub(super) records: u32,
-    pub(super) claim: JournalOffset,
+    pub(super) synced_to: JournalOffset,
     continues_from: JournalOffset,
     /// This header's checksum, by which the next group refers to it.
     pub(super) checksum: u32,
 }
 
 impl Header {
-    pub(super) fn is_mark(&self) -> bool {
+    pub(super) fn is_sync_marker(&self) -> bool {
         self.kind == 1
     }
 
@@ -45,7 +45,7 @@ impl Header {
         self.kind == 2
     }
 
-    pub(super) fn is_of_known_kind(&self) -> bool {
+    pub(super) fn has_known_kind(&self) -> bool {
         self.kind <= 2
     }
 
@@ -63,13 +63,13 @@ impl Header {
             start: cursor.u32()?,
             location: read_offset(&mut cursor)?,
             kind: cursor.u32()?,
-            bits: cursor.u64()?,
+            nonce: cursor.u64()?,
             previous_checksum: cursor.u32()?,
             payload_checksum: cursor.u32()?,
             length: cursor.u32()?,
             first_record: cursor.u32()?,
             records: cursor.u32()?,
-            claim: read_offset(&mut cursor)?,
+            synced_to: read_offset(&mut cursor)?,
             continues_from: read_offset(&mut cursor)?,
             checksum: {
                 cursor.take(8)?;
@@ -103,7 +103,7 @@ impl Segments {
         let first = |(segment, file): (&u32, &Vec<u8>)| {
             Header::read(file, JournalOffset { segment: *segment, offset: 0 })
         };
-        starts.extend(files.iter().filter_map(first).map(|header| (header.start, header.bits)));
+        starts.extend(files.iter().filter_map(first).map(|header| (header.start, header.nonce)));
         Self { files, starts }
     }
 
@@ -112,14 +112,14 @@ impl Segments {
     }
 
     /// Returns the nonce in a segment's first header.
-    pub(super) fn first_bits(&self, number: u32) -> Option<u64> {
+    pub(super) fn first_header_nonce(&self, number: u32) -> Option<u64> {
         Header::read(self.file(number)?, JournalOffset { segment: number, offset: 0 })
-            .map(|header| header.bits)
+            .map(|header| header.nonce)
     }
 
     fn valid_header(&self, location: JournalOffset) -> Option<Header> {
         let header = Header::read(self.file(location.segment)?, location)?;
-        self.starts.contains(&(header.start, header.bits)).then_some(header)
+        self.starts.contains(&(header.start, header.nonce)).then_some(header)
     }
 
     pub(super) fn verified_group(&self, location: JournalOffset) -> Option<Group<'_>> {
@@ -196,7 +196,7 @@ impl Segments {
             let (offset, length) = (cursor.u32()?, cursor.u32()?);
             let is_message = cursor.rest.first() == Some(&records::MESSAGE);
             let bytes = cursor.take(if is_message { 64 } else { 16 })?;
-            lines.push(Line { offset, length, bytes });
+            lines.push(FooterEntry { offset, length, bytes });
         }
         (u32::try_from(lines.len()) == Ok(count)).then_some(Footer { begin, lines })
     }
@@ -206,11 +206,11 @@ impl Segments {
 #[derive(Debug)]
 pub(super) struct Footer<'a> {
     begin: u32,
-    pub(super) lines: Vec<Line<'a>>,
+    pub(super) lines: Vec<FooterEntry<'a>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Line<'a> {
+pub(super) struct FooterEntry<'a> {
     pub(super) offset: u32,
     length: u32,
     bytes: &'a [u8],
@@ -219,7 +219,11 @@ pub(super) struct Line<'a> {
 impl Footer<'_> {
     /// Parses the record that a footer entry describes. The record must match the entry, and end before the
     /// footer.
-    pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
+    pub(super) fn record<'b>(
+        &self,
+        file: &'b [u8],
+        line: &FooterEntry<'_>,
+    ) -> Result<Record<'b>, Box<dyn Error>> {
         let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
         let range = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
         let bytes = range.and_then(|range| file.get(range)).ok_or("a record extends into the footer")?;

@@ -5,8 +5,8 @@ mod writer;
 
 use super::{Contents, Message, ReadError, raw, read};
 use writer::{
-    BLOCK, Checkpoint, Directory, JournalWriter, back_out, commit, message, message_in_file, moved, path,
-    prepare, remove, set,
+    BLOCK, Checkpoint, Directory, JournalWriter, back_out, commit, message, message_in_file, moved_record,
+    path, prepare, remove, set,
 };
 
 fn expected(id: u64, body: &[u8]) -> (u64, Message) {
@@ -48,7 +48,7 @@ fn check_damaged(store: &Directory, expected_path: &str, expected_offset: usize)
 }
 
 /// Returns a journal writer for a new store.
-fn first_start() -> JournalWriter {
+fn new_store_writer() -> JournalWriter {
     JournalWriter::new(1, 1, (0, 0), 0, &[])
 }
 
@@ -75,7 +75,7 @@ fn reads_empty_store() {
     check_damaged(&store, "checkpoint", 0);
     store.0.insert("checkpoint".to_owned(), writer::new_checkpoint());
     check(&store, "");
-    check(&first_start().store(None), "");
+    check(&new_store_writer().store(None), "");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn accepts_only_known_versions() {
         ("", Err(ReadError::NotAStore)),
         ("4294967296\n", Err(ReadError::NotAStore)),
     ] {
-        let mut store = first_start().store(None);
+        let mut store = new_store_writer().store(None);
         store.0.insert("format".to_owned(), text.into());
         assert_eq!(read(&store).map(|_| ()), expected, "{text:?}");
     }
@@ -99,7 +99,7 @@ fn accepts_only_known_versions() {
 
 #[test]
 fn applies_records_and_units_in_order() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[
         message(1, 0, b"one"),
         message(2, 0, b"two"),
@@ -149,7 +149,7 @@ fn applies_records_and_units_in_order() {
 
 #[test]
 fn reads_non_persistent_message() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     let mut record = message(1, 0, b"");
     record[9] = 0;
     let sum = raw::crc32(&record[8..]);
@@ -160,7 +160,7 @@ fn reads_non_persistent_message() {
 
 #[test]
 fn unit_spans_groups_segments_and_checkpoint() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 7, b"one"), set("a", "list", 7), message(2, 8, b"two")]);
     let records = journal.next_record();
     let mut checkpoint = journal.checkpoint();
@@ -181,7 +181,7 @@ fn unit_spans_groups_segments_and_checkpoint() {
 
 #[test]
 fn reads_sealed_segment_through_footer() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one"), message(2, 0, b"two")]);
     journal.group(&[commit(0, &[], &[set("a", "1", 0), set("b", "1", 0)]), set("a", "2", 0)]);
     let (end, records) = (journal.next_offset().1, journal.next_record());
@@ -228,13 +228,13 @@ fn reads_sealed_segment_through_footer() {
     missing.0.remove(&path(1));
     check_damaged(&missing, &path(1), 0);
     let mut leftover = store;
-    leftover.0.insert(path(2), first_start().files[&1].clone());
+    leftover.0.insert(path(2), new_store_writer().files[&1].clone());
     check(&leftover, "1=one 3=three a=2 b=2");
 }
 
 #[test]
 fn rejects_inconsistent_checkpoint_lists() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[set("a", "1", 0), set("a", "2", 0), commit(0, &[], &[]), message(1, 3, b"x")]);
     journal.group(&[prepare(3, &[], b"")]);
     let listed = |dead: &[u32], prepared: &[u64], records| {
@@ -256,10 +256,10 @@ fn rejects_inconsistent_checkpoint_lists() {
 }
 
 #[test]
-fn start_group_replaces_unclaimed_tail() {
-    let mut old = first_start();
+fn restart_discards_unsynced_tail() {
+    let mut old = new_store_writer();
     old.group(&[message(1, 0, b"one"), message(2, 5, b"two")]);
-    old.mark();
+    old.write_sync_marker();
     let continues_from = old.next_offset();
     let previous_checksum = old.previous_checksum;
     // No header records the first group below as synced, so the restart copies its records, except those of
@@ -272,7 +272,7 @@ fn start_group_replaces_unclaimed_tail() {
     let mut new = JournalWriter::new(2, 4, continues_from, previous_checksum, &copies);
     new.files.extend(old.files.clone());
     check(&new.store(None), "1=one 3=three a=1");
-    new.mark();
+    new.write_sync_marker();
     new.group(&[message(7, 0, b"seven"), commit(0, &[1], &[])]);
     let store = new.store(None);
     check(&store, "3=three 7=seven a=1");
@@ -315,8 +315,8 @@ fn start_group_replaces_unclaimed_tail() {
 }
 
 #[test]
-fn follows_segment_roll_before_start_group() {
-    let mut old = first_start();
+fn follows_segment_roll_before_restart() {
+    let mut old = new_store_writer();
     old.group(&[message(1, 0, b"one")]);
     old.roll(3);
     old.group(&[message(2, 0, b"two")]);
@@ -335,7 +335,7 @@ fn follows_segment_roll_before_start_group() {
 
 #[test]
 fn ignores_torn_tail() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one")]);
     let intact = journal.store(None);
     journal.group(&[message(2, 0, &[b'2'; 6000])]);
@@ -352,7 +352,7 @@ fn ignores_torn_tail() {
     // Part of the group is missing. A valid group follows, but does not record the damaged one as synced.
     let mut hole = store.clone();
     hole.segment(1)[3 * BLOCK..].fill(0);
-    let claim = journal.claim;
+    let claim = journal.synced_to;
     journal.group(&[message(3, 0, b"three")]);
     assert_eq!(claim, (1, 8192));
     let file = journal.files[&1].clone();
@@ -365,11 +365,11 @@ fn ignores_torn_tail() {
 }
 
 #[test]
-fn corrupt_claimed_group_is_damage() {
-    let mut journal = first_start();
+fn corrupt_synced_data_is_reported() {
+    let mut journal = new_store_writer();
     let at = journal.group(&[message(1, 0, b"one")]);
     assert_eq!(at, (1, 4096));
-    journal.mark();
+    journal.write_sync_marker();
     let mut store = journal.store(None);
     store.segment(1)[BLOCK + 100] ^= 1;
     check_damaged(&store, &path(1), BLOCK);
@@ -395,7 +395,7 @@ fn corrupt_claimed_group_is_damage() {
 /// Builds a small store that was opened twice, with sealed segments, a checkpoint, a prepared unit and a body
 /// file.
 fn small_store() -> Directory {
-    let mut old = first_start();
+    let mut old = new_store_writer();
     old.group(&[message(1, 0, b"one"), set("a", "1", 0), message(2, 5, b"two"), set("b", "1", 5)]);
     old.group(&[message(3, 0, b"three"), commit(0, &[], &[set("c", "1", 0), set("d", "1", 0)])]);
     old.roll(2);
@@ -404,14 +404,14 @@ fn small_store() -> Directory {
     checkpoint.segments = vec![(1, 16384, 8, vec![5]), (2, 4096, 2, vec![])];
     checkpoint.prepared = vec![5];
     old.group(&[set("a", "2", 0), message(5, 0, b"five")]);
-    old.mark();
+    old.write_sync_marker();
     let mut new =
         JournalWriter::new(2, 4, old.next_offset(), old.previous_checksum, &[message(6, 0, b"six")]);
     new.files.extend(old.files);
     new.group(&[commit(0, &[3], &[remove("d", 0)])]);
     new.roll(5);
     new.group(&[message(7, 0, b"seven")]);
-    new.mark();
+    new.write_sync_marker();
     let mut store = new.store(Some(&checkpoint));
     store.0.insert("bodies/77".to_owned(), b" and more".to_vec());
     store
@@ -479,8 +479,8 @@ fn truncated_or_missing_file_is_rejected_or_harmless() {
 }
 
 #[test]
-fn loss_of_unclaimed_group_is_undetected() {
-    let mut journal = first_start();
+fn loss_without_sync_marker_is_undetected() {
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one")]);
     journal.group(&[message(2, 0, b"two")]);
     let mut store = journal.store(None);
@@ -502,9 +502,9 @@ fn loss_of_unclaimed_group_is_undetected() {
 /// acknowledge nothing before its first checkpoint after startup.
 #[test]
 fn damaged_first_header_is_undetected_without_checkpoint() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one")]);
-    journal.mark();
+    journal.write_sync_marker();
     let mut store = journal.store(None);
     check(&store, "1=one");
     store.segment(1)[75] ^= 1;
@@ -518,7 +518,7 @@ fn damaged_first_header_is_undetected_without_checkpoint() {
 #[test]
 fn ignores_stale_groups_in_recycled_segment() {
     // Segment 1 is recycled as segment 3. Its old groups and footer remain after the new data.
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one")]);
     journal.group(&[message(2, 0, b"two")]);
     journal.roll(2);
@@ -553,13 +553,13 @@ fn ignores_stale_groups_in_recycled_segment() {
 
 #[test]
 fn reads_moved_records() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     let originals = [message(1, 0, b"one"), set("a", "1", 0), set("b", "1", 6), prepare(6, &[1], b"")];
     journal.group(&originals);
     let positions = [0, 1, 2, 3].map(|number: u32| [1, 4096, number]);
     journal.roll(2);
     let copies: Vec<_> = positions.into_iter().zip(originals).collect();
-    journal.group(&[message(2, 0, b"two"), moved(&copies)]);
+    journal.group(&[message(2, 0, b"two"), moved_record(&copies)]);
     let end = journal.next_offset().1;
     journal.group(&[commit(0, &[1], &[])]);
     // After the checkpoint, moved records have no effect.
@@ -588,7 +588,7 @@ fn reads_moved_records() {
 
 #[test]
 fn reads_and_verifies_body_files() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     let end = b"the end";
     journal.group(&[
         message_in_file(1, 0, b"begin, ", 5, end),
@@ -612,7 +612,7 @@ fn reads_and_verifies_body_files() {
 
 #[test]
 fn one_valid_checkpoint_copy_suffices() {
-    let mut journal = first_start();
+    let mut journal = new_store_writer();
     journal.group(&[message(1, 0, b"one")]);
     let good = writer::new_checkpoint();
     let half = good.len() / 2;
@@ -651,7 +651,7 @@ fn malformed_records_do_not_panic() {
         set("key", "value", 0),
         commit(3, &[1, 2], &[set("a", "b", 0), remove("c", 0)]),
         prepare(3, &[1], b"note"),
-        moved(&[([1, 0, 0], message(1, 0, b"")), ([1, 0, 1], set("a", "b", 0))]),
+        moved_record(&[([1, 0, 0], message(1, 0, b"")), ([1, 0, 1], set("a", "b", 0))]),
     ];
     for sample in samples {
         for at in 0..sample.len() {
@@ -678,9 +678,9 @@ fn parse_and_apply(record: &[u8]) {
 
 #[test]
 fn rejects_deeply_nested_records() {
-    let mut record = moved(&[]);
+    let mut record = moved_record(&[]);
     for _ in 0..2000 {
-        record = moved(&[([0; 3], record)]);
+        record = moved_record(&[([0; 3], record)]);
     }
     assert!(super::records::parse_one(&record, 0).is_err());
 }

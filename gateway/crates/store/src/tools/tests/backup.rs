@@ -22,9 +22,9 @@ fn backup_of_stopped_store_restores_everything() {
         rig.checkpoint();
         rig.run_workload();
         rig.stop(killed);
-        let expected = load_contents(&rig.data()).unwrap();
+        let expected = load_contents(&rig.data_directory()).unwrap();
         let to = rig.path("backup");
-        let report = backup(&rig.data(), &to, false, 1_000).unwrap();
+        let report = backup(&rig.data_directory(), &to, false, 1_000).unwrap();
         assert_eq!((report.time_ms, report.files_kept), (1_000, 0));
         assert_eq!(restore_and_load(&rig, &to, "again").unwrap(), expected);
         let (_journal, _, recovered) = open(&rig.path("again")).unwrap();
@@ -38,7 +38,7 @@ fn backup_of_stopped_store_restores_everything() {
 
 fn snapshot(rig: &mut Rig) -> Snapshot {
     let ticket = rig.journal.as_mut().unwrap().snapshot();
-    let data = rig.data();
+    let data = rig.data_directory();
     let waiting = std::thread::spawn(move || Snapshot::from_ticket(ticket, &data, 5));
     rig.maintain_until("the snapshot", |_| waiting.is_finished());
     waiting.join().unwrap().unwrap()
@@ -47,7 +47,7 @@ fn snapshot(rig: &mut Rig) -> Snapshot {
 /// Returns the store's current contents. This restarts the store.
 fn current_contents(rig: &mut Rig) -> StoreContents {
     rig.kill();
-    let contents = load_contents(&rig.data()).unwrap();
+    let contents = load_contents(&rig.data_directory()).unwrap();
     rig.open();
     contents
 }
@@ -61,7 +61,7 @@ fn snapshot_is_unaffected_by_later_writes() {
     let snapshot = snapshot(&mut rig);
     // Before the copy runs, delete all committed messages. This empties the segments that the snapshot refers
     // to, and makes its body file obsolete.
-    let dead: Vec<Stored> = rig.live.drain(..).collect();
+    let dead: Vec<MessagePlacement> = rig.live.drain(..).collect();
     rig.turn(|batch| {
         let mut commit = Commit::default();
         dead.iter().for_each(|stored| commit.delete(stored.id, stored.place));
@@ -196,9 +196,9 @@ fn interrupted_restore_cannot_be_opened() {
     rig.run_workload();
     rig.put_with_body_file();
     rig.close();
-    let expected = load_contents(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
     let from = rig.path("backup");
-    backup(&rig.data(), &from, false, 1).unwrap();
+    backup(&rig.data_directory(), &from, false, 1).unwrap();
     let source = super::super::source::Source::new(&from).unwrap();
     for power_is_lost in [false, true] {
         for operations in 0.. {
@@ -243,19 +243,19 @@ fn restore_detects_corruption_before_writing() {
     rig.put_with_body_file();
     rig.close();
     let to = rig.path("backup");
-    backup(&rig.data(), &to, false, 1).unwrap();
+    backup(&rig.data_directory(), &to, false, 1).unwrap();
     let manifest = Manifest::load(&to).unwrap().unwrap();
     for file in &manifest.files {
         let path = to.join(&file.backup_path);
         let bytes = std::fs::read(&path).unwrap();
-        flip(&path, bytes.len() / 2);
+        flip_bit(&path, bytes.len() / 2);
         let error = restore(&to, &rig.path("again")).unwrap_err();
         assert!(error.to_string().contains(&path.display().to_string()), "{error}");
         assert!(!rig.path("again").exists());
         assert!(check(&to).unwrap().is_damaged());
         std::fs::write(&path, bytes).unwrap();
     }
-    flip(&to.join(manifest::NAME), 40);
+    flip_bit(&to.join(manifest::NAME), 40);
     let error = restore(&to, &rig.path("again")).unwrap_err();
     assert!(error.to_string().contains("does not verify"), "{error}");
 }
@@ -265,39 +265,41 @@ fn backup_of_damaged_store_fails() {
     let mut rig = Rig::new();
     rig.run_workload();
     let snapshot = snapshot(&mut rig);
-    let location = rig.victim().place;
-    let segment = rig.data().join(super::super::segment::path_of(location.segment));
-    flip(&segment, location.offset as usize + 100);
+    let location = rig.message_to_corrupt().place;
+    let segment = rig.data_directory().join(super::super::segment::segment_path(location.segment));
+    flip_bit(&segment, location.offset as usize + 100);
     let error = snapshot.copy_to(&rig.path("backup"), false).unwrap_err();
     let StoreError::Damaged { path, offset, .. } = &error else { panic!("{error}") };
     assert_eq!(*path, segment.display().to_string());
     assert!((*offset..*offset + 20_000).contains(&u64::from(location.offset)), "{error}");
     rig.close();
-    assert!(backup(&rig.data(), &rig.path("other"), false, 1).is_err());
+    assert!(backup(&rig.data_directory(), &rig.path("other"), false, 1).is_err());
 }
 
 #[test]
 fn rejects_invalid_sources_and_targets() {
     let mut rig = Rig::new();
     rig.run_workload();
-    let busy = backup(&rig.data(), &rig.path("busy"), false, 1).unwrap_err();
+    let busy = backup(&rig.data_directory(), &rig.path("busy"), false, 1).unwrap_err();
     assert!(matches!(busy, StoreError::InUse { .. }), "{busy}");
     rig.close();
     let assert_rejected = |to: &Path, incremental, expected_text: &str| {
-        let error = backup(&rig.data(), to, incremental, 1).unwrap_err();
+        let error = backup(&rig.data_directory(), to, incremental, 1).unwrap_err();
         assert!(error.to_string().contains(expected_text), "{error}");
     };
-    assert_rejected(&rig.data().join("backup"), false, "inside the data directory");
-    assert_rejected(&rig.data(), true, "inside the data directory");
+    assert_rejected(&rig.data_directory().join("backup"), false, "inside the data directory");
+    assert_rejected(&rig.data_directory(), true, "inside the data directory");
     let full = rig.path("full");
     std::fs::create_dir(&full).unwrap();
     std::fs::write(full.join("x"), "x").unwrap();
     assert_rejected(&full, false, "not empty");
     assert_rejected(&full, true, "no finished backup");
     let to = rig.path("backup");
-    backup(&rig.data(), &to, false, 1).unwrap();
+    backup(&rig.data_directory(), &to, false, 1).unwrap();
     assert_rejected(&to, false, "--incremental");
     assert!(restore(&to, &full).unwrap_err().to_string().contains("not empty"));
-    assert!(restore(&rig.data(), &rig.path("new")).unwrap_err().to_string().contains("not a backup"));
+    assert!(
+        restore(&rig.data_directory(), &rig.path("new")).unwrap_err().to_string().contains("not a backup")
+    );
     assert!(backup(&to, &rig.path("new"), false, 1).unwrap_err().to_string().contains("already a backup"));
 }

@@ -17,13 +17,13 @@ fn sample(killed: bool) -> Rig {
 fn healthy_store_has_no_findings() {
     for killed in [false, true] {
         let rig = sample(killed);
-        let report = check(&rig.data()).unwrap();
+        let report = check(&rig.data_directory()).unwrap();
         assert_eq!(report.findings, []);
-        let expected = load_contents(&rig.data()).unwrap();
+        let expected = load_contents(&rig.data_directory()).unwrap();
         let messages = expected.messages.len() + expected.prepared.iter().map(|p| p.1.len()).sum::<usize>();
         assert_eq!((report.messages, report.keys), (messages as u64, expected.keyed.len() as u64));
         assert_eq!(report.bodies, 1);
-        let stat = stat(&rig.data()).unwrap();
+        let stat = stat(&rig.data_directory()).unwrap();
         assert_eq!((stat.messages, stat.keys, stat.prepared), (report.messages, report.keys, 2));
         assert_eq!(stat.body_files, 1);
         assert_eq!(stat.by_segment.len() as u64, report.segments);
@@ -46,12 +46,14 @@ fn flipped_byte_is_found_or_harmless() {
         rig.run_workload();
         rig.put(1);
         rig.stop(killed);
-        let expected = load_contents(&rig.data()).unwrap();
+        let expected = load_contents(&rig.data_directory()).unwrap();
         let last = *rig.live.last().unwrap();
-        let newest = segments(&rig.data()).pop().unwrap();
-        let mut files = segments(&rig.data());
-        files.extend(["checkpoint", "format"].map(|name| rig.data().join(name)));
-        files.extend(rig.data().join("bodies").read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        let newest = segments(&rig.data_directory()).pop().unwrap();
+        let mut files = segments(&rig.data_directory());
+        files.extend(["checkpoint", "format"].map(|name| rig.data_directory().join(name)));
+        files.extend(
+            rig.data_directory().join("bodies").read_dir().unwrap().map(|entry| entry.unwrap().path()),
+        );
         if killed {
             // A killed store differs from a closed one only after the checkpoint, so test only the newest
             // segment.
@@ -64,14 +66,14 @@ fn flipped_byte_is_found_or_harmless() {
             let fields = [0, 9, 13, 21, 25, 33, 37, 41, 45, 49, 53, 61, 77, 80, 85, 88, 97];
             let offsets = (0..original.len()).filter(|at| fields.contains(&(at % 32_768)) || at % 4001 == 0);
             for at in offsets {
-                flip(path, at);
-                let report = check(&rig.data());
+                flip_bit(path, at);
+                let report = check(&rig.data_directory());
                 if report.as_ref().map_or(true, CheckReport::is_damaged) {
                     found += 1;
                 } else {
                     harmless += 1;
                     let context = format!("{} at {at}: {report:?}", path.display());
-                    match load_contents(&rig.data()) {
+                    match load_contents(&rig.data_directory()) {
                         Ok(actual) if actual == expected => {}
                         // Damage to the last group is undetectable until a later header records it as synced
                         // (store.md#how-it-is-tested).
@@ -96,18 +98,18 @@ fn flipped_byte_is_found_or_harmless() {
 #[test]
 fn finding_lists_affected_messages_and_owners() {
     let rig = sample(false);
-    let data = rig.data();
+    let data = rig.data_directory();
     // Damage a sealed segment, whose footer identifies the lost record.
-    let victim = rig.victim();
-    let first = data.join(super::super::segment::path_of(victim.place.segment));
-    flip(&first, victim.place.offset as usize + 100);
+    let victim = rig.message_to_corrupt();
+    let first = data.join(super::super::segment::segment_path(victim.place.segment));
+    flip_bit(&first, victim.place.offset as usize + 100);
     let report = check(&data).unwrap();
     let finding = &report.findings[0];
     assert_eq!((finding.severity, &finding.path), (Severity::Damage, &first.display().to_string()));
     assert_eq!((finding.affected.records, &finding.affected.ids), (1, &vec![victim.id]));
     assert_eq!(finding.affected.owners.len(), 1);
     assert!(finding.to_do.contains("store salvage"));
-    flip(&first, victim.place.offset as usize + 100);
+    flip_bit(&first, victim.place.offset as usize + 100);
     assert_eq!(check(&data).unwrap().findings, []);
     std::fs::remove_file(&first).unwrap();
     let report = check(&data).unwrap();
@@ -121,7 +123,7 @@ fn finding_lists_affected_messages_and_owners() {
 fn reports_stray_and_read_only_files() {
     use std::os::unix::fs::PermissionsExt;
     let rig = sample(false);
-    let data = rig.data();
+    let data = rig.data_directory();
     for stray in ["notes.txt", "journal/x", "bodies/007", "bodies/12345", "checkpoint.new", "restored"] {
         std::fs::write(data.join(stray), "").unwrap();
         let report = check(&data).unwrap();
@@ -144,10 +146,10 @@ fn rejects_missing_locked_or_newer_store() {
     assert!(stat(folder.path()).is_err());
     assert!(check(&folder.path().join("nowhere")).is_err() || report.is_damaged());
     let mut rig = Rig::new();
-    assert!(matches!(check(&rig.data()), Err(StoreError::InUse { .. })));
+    assert!(matches!(check(&rig.data_directory()), Err(StoreError::InUse { .. })));
     rig.close();
-    std::fs::write(rig.data().join("format"), "3\n").unwrap();
-    assert!(matches!(check(&rig.data()), Err(StoreError::Format { found: 3, .. })));
+    std::fs::write(rig.data_directory().join("format"), "3\n").unwrap();
+    assert!(matches!(check(&rig.data_directory()), Err(StoreError::Format { found: 3, .. })));
 }
 
 /// Covers a header that declares billions of records. Counting them one by one would take minutes, and
@@ -155,7 +157,7 @@ fn rejects_missing_locked_or_newer_store() {
 #[test]
 fn huge_record_count_is_reported() {
     let rig = sample(false);
-    let path = &segments(&rig.data())[0];
+    let path = &segments(&rig.data_directory())[0];
     let mut bytes = std::fs::read(path).unwrap();
     // Without a footer, the segment is read by its group headers.
     *bytes.last_mut().unwrap() ^= 1;
@@ -167,5 +169,5 @@ fn huge_record_count_is_reported() {
     // Corrupt the payload too, so that its records count as lost.
     group[90] ^= 1;
     std::fs::write(path, bytes).unwrap();
-    assert_ne!(check(&rig.data()).unwrap().findings, []);
+    assert_ne!(check(&rig.data_directory()).unwrap().findings, []);
 }

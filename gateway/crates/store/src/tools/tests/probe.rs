@@ -6,7 +6,7 @@ use crate::tools::{backup, is_data_directory, is_in_use, read_key};
 #[test]
 fn detects_data_directory_and_lock() {
     let mut rig = Rig::new();
-    let data = rig.data();
+    let data = rig.data_directory();
     assert!(is_data_directory(&data) && is_in_use(&data).unwrap());
     rig.turn(|batch| batch.commit(Commit { changes: vec![set("name", "QM1")], ..Commit::default() }));
     assert!(matches!(read_key(&data, b"name"), Err(StoreError::InUse { .. })));

@@ -1,6 +1,6 @@
 //! Tests that `salvage` saves exactly the readable data and reports the rest.
 
-use super::super::segment::path_of;
+use super::super::segment::segment_path;
 use super::super::{SalvageReport, backup, check, restore, salvage};
 use super::*;
 
@@ -16,7 +16,7 @@ fn sample() -> Rig {
 /// Runs a salvage, and returns its report and the contents of the new store.
 fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
     let to = rig.path("saved");
-    let report = salvage(&rig.data(), &to).unwrap();
+    let report = salvage(&rig.data_directory(), &to).unwrap();
     let contents = load_contents(&to).unwrap();
     let (_journal, _, recovered) = open(&to).unwrap();
     assert!(recovered.restored);
@@ -36,7 +36,7 @@ fn eq_ignoring_ids(a: &StoreContents, b: &StoreContents) -> bool {
 fn intact_store_is_saved_with_new_ids() {
     let mut rig = sample();
     rig.kill();
-    let expected = load_contents(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
     let (report, found) = salvage_and_load(&rig);
     assert!(eq_ignoring_ids(&found, &expected));
     assert!(report.lost.is_empty() && report.doubtful.is_empty(), "{report:?}");
@@ -48,8 +48,8 @@ fn intact_store_is_saved_with_new_ids() {
 fn missing_checkpoint_loses_nothing() {
     let mut rig = sample();
     rig.kill();
-    let expected = load_contents(&rig.data()).unwrap();
-    std::fs::remove_file(rig.data().join("checkpoint")).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
+    std::fs::remove_file(rig.data_directory().join("checkpoint")).unwrap();
     let (report, found) = salvage_and_load(&rig);
     assert!(eq_ignoring_ids(&found, &expected));
     assert!(report.lost.is_empty() && report.doubtful.is_empty(), "{report:?}");
@@ -60,9 +60,9 @@ fn missing_checkpoint_loses_nothing() {
 fn missing_segment_loses_only_its_messages() {
     let mut rig = sample();
     rig.close();
-    let expected = load_contents(&rig.data()).unwrap();
-    let number = rig.victim().place.segment;
-    std::fs::remove_file(rig.data().join(path_of(number))).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
+    let number = rig.message_to_corrupt().place.segment;
+    std::fs::remove_file(rig.data_directory().join(segment_path(number))).unwrap();
     let (report, found) = salvage_and_load(&rig);
     let mut rest = expected.messages.clone();
     let affected: Vec<u64> = rig.live.iter().filter(|s| s.place.segment == number).map(|s| s.order).collect();
@@ -78,9 +78,9 @@ fn damaged_range_is_skipped_and_reported() {
     for footer in [true, false] {
         let mut rig = sample();
         rig.close();
-        let expected = load_contents(&rig.data()).unwrap();
-        let number = rig.victim().place.segment;
-        let path = rig.data().join(path_of(number));
+        let expected = load_contents(&rig.data_directory()).unwrap();
+        let number = rig.message_to_corrupt().place.segment;
+        let path = rig.data_directory().join(segment_path(number));
         let original = std::fs::read(&path).unwrap();
         let mut bytes = original.clone();
         let destroyed = 20_000..45_000;
@@ -97,7 +97,7 @@ fn damaged_range_is_skipped_and_reported() {
         assert!(found.messages.iter().all(|(order, content)| expected.messages.get(order) == Some(content)));
         assert_eq!(found.prepared, expected.prepared);
         // With a footer to locate the records, only those that overlap the damage are lost.
-        let touched = |s: &Stored| {
+        let touched = |s: &MessagePlacement| {
             let begin = s.place.offset as usize;
             let length = u32::from_le_bytes(record_length_bytes(&original, begin)) as usize;
             s.place.segment == number && begin < destroyed.end && begin + length > destroyed.start
@@ -120,7 +120,7 @@ fn record_length_bytes(segment: &[u8], at: usize) -> [u8; 4] {
 }
 
 #[test]
-fn possibly_deleted_messages_are_doubtful() {
+fn possibly_deleted_messages_are_flagged() {
     let mut rig = sample();
     // After the checkpoint, put and delete a message. The deletion record is then corrupted.
     rig.put(2);
@@ -135,15 +135,16 @@ fn possibly_deleted_messages_are_doubtful() {
     assert_eq!(key, 1);
     rig.put(1);
     rig.kill();
-    let expected = load_contents(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
     let needle = b"with the end";
     let find = |path: &PathBuf| {
         let bytes = std::fs::read(path).unwrap();
         bytes.windows(needle.len()).position(|window| window == needle)
     };
-    let (path, at) = segments(&rig.data()).iter().find_map(|path| Some((path.clone(), find(path)?))).unwrap();
-    flip(&path, at);
-    assert!(load_contents(&rig.data()).is_err(), "startup must fail on the damage");
+    let (path, at) =
+        segments(&rig.data_directory()).iter().find_map(|path| Some((path.clone(), find(path)?))).unwrap();
+    flip_bit(&path, at);
+    assert!(load_contents(&rig.data_directory()).is_err(), "startup must fail on the damage");
     let (report, found) = salvage_and_load(&rig);
     assert_eq!(report.lost.len(), 1, "{:?}", report.lost);
     assert!(found.messages.contains_key(&deleted.order) && !expected.messages.contains_key(&deleted.order));
@@ -176,11 +177,11 @@ fn body_is_not_mistaken_for_records() {
     rig.put(3);
     rig.checkpoint();
     rig.kill();
-    let path = rig.data().join(path_of(stored.place.segment));
+    let path = rig.data_directory().join(segment_path(stored.place.segment));
     // Corrupt the record's length, so that the reader must search for the next record.
     let offset = stored.place.offset as usize;
-    flip(&path, offset);
-    flip(&path, offset + 1);
+    flip_bit(&path, offset);
+    flip_bit(&path, offset + 1);
     let (report, found) = salvage_and_load(&rig);
     assert!(found.keyed.is_empty());
     assert_eq!(report.lost.len(), 1);
@@ -197,10 +198,10 @@ fn tools_handle_compacted_store() {
     rig.churn();
     rig.put(3);
     rig.kill();
-    let expected = load_contents(&rig.data()).unwrap();
-    assert_eq!(check(&rig.data()).unwrap().findings, []);
+    let expected = load_contents(&rig.data_directory()).unwrap();
+    assert_eq!(check(&rig.data_directory()).unwrap().findings, []);
     let to = rig.path("backup");
-    backup(&rig.data(), &to, false, 1).unwrap();
+    backup(&rig.data_directory(), &to, false, 1).unwrap();
     restore(&to, &rig.path("again")).unwrap();
     assert_eq!(load_contents(&rig.path("again")).unwrap(), expected);
     let (report, found) = salvage_and_load(&rig);
@@ -213,7 +214,7 @@ fn tools_handle_compacted_store() {
 /// segment may reappear, but must be reported as doubtful.
 fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
     let _ = std::fs::remove_dir_all(rig.path("saved"));
-    let _ = std::fs::remove_file(rig.data().join("checkpoint"));
+    let _ = std::fs::remove_file(rig.data_directory().join("checkpoint"));
     let (report, found) = salvage_and_load(rig);
     let doubtful: Vec<u64> = report.doubtful.iter().map(|doubt| doubt.id.as_u64()).collect();
     for (order, content) in &expected.messages {
@@ -247,12 +248,12 @@ fn check_salvage_without_checkpoint(rig: &Rig, expected: &StoreContents) {
 
 /// Returns the segments without live records, which are the only ones that a running store may remove.
 fn removable_segments(rig: &Rig) -> Vec<PathBuf> {
-    let source = super::super::source::Source::new(&rig.data()).unwrap();
-    let survey = super::super::survey::survey(&source, Default::default()).unwrap();
+    let source = super::super::source::Source::new(&rig.data_directory()).unwrap();
+    let survey = super::super::survey::scan_store(&source, Default::default()).unwrap();
     let live: std::collections::HashSet<u32> = survey.contents.live_records().into_keys().collect();
     let newest = *survey.segments.keys().last().unwrap();
     let dead = survey.segments.keys().filter(|number| **number < newest && !live.contains(number));
-    dead.map(|number| rig.data().join(path_of(*number))).collect()
+    dead.map(|number| rig.data_directory().join(segment_path(*number))).collect()
 }
 
 /// Salvages without the checkpoint for every subset of the removable segments. Returns the number of segments
@@ -300,7 +301,7 @@ fn units_survive_missing_checkpoint_and_segments() {
             (unit, stored)
         })
     };
-    let end = |rig: &mut Rig, (unit, stored): (UnitId, Stored), commits: bool| {
+    let end = |rig: &mut Rig, (unit, stored): (UnitId, MessagePlacement), commits: bool| {
         rig.turn(|batch| match commits {
             true => batch.commit(Commit { unit: Some(unit), ..Commit::default() }),
             false => batch.back_out(unit, vec![Deletion { id: stored.id, place: stored.place }]),
@@ -311,7 +312,7 @@ fn units_survive_missing_checkpoint_and_segments() {
         for _ in 0..3 {
             rig.put(20);
             let from = rig.live.len() - 20;
-            let deleted: Vec<Stored> = rig.live.drain(from..).collect();
+            let deleted: Vec<MessagePlacement> = rig.live.drain(from..).collect();
             rig.turn(|batch| {
                 let mut commit = Commit::default();
                 deleted.iter().for_each(|stored| commit.delete(stored.id, stored.place));
@@ -337,7 +338,7 @@ fn units_survive_missing_checkpoint_and_segments() {
     fill(&mut rig);
     rig.put(2);
     rig.kill();
-    let expected = load_contents(&rig.data()).unwrap();
+    let expected = load_contents(&rig.data_directory()).unwrap();
     assert!(check_all_segment_removals(&rig, &expected) > 3);
 }
 
@@ -367,12 +368,12 @@ fn interrupted_salvage_cannot_be_opened() {
 #[test]
 fn rejects_locked_source_and_occupied_target() {
     let mut rig = sample();
-    assert!(matches!(salvage(&rig.data(), &rig.path("to")), Err(StoreError::InUse { .. })));
+    assert!(matches!(salvage(&rig.data_directory(), &rig.path("to")), Err(StoreError::InUse { .. })));
     rig.close();
     let full = rig.path("full");
     std::fs::create_dir(&full).unwrap();
     std::fs::write(full.join("x"), "x").unwrap();
-    assert!(salvage(&rig.data(), &full).unwrap_err().to_string().contains("not empty"));
+    assert!(salvage(&rig.data_directory(), &full).unwrap_err().to_string().contains("not empty"));
     std::fs::create_dir(rig.path("to.unfinished")).unwrap();
-    assert!(salvage(&rig.data(), &rig.path("to")).unwrap_err().to_string().contains("interrupted"));
+    assert!(salvage(&rig.data_directory(), &rig.path("to")).unwrap_err().to_string().contains("interrupted"));
 }

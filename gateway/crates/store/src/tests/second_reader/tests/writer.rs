@@ -6,7 +6,7 @@ use super::super::Source;
 use super::super::raw::crc32;
 
 pub(super) const BLOCK: usize = 4096;
-const BITS: u64 = 0x1122_3344_5566_7788;
+const NONCE: u64 = 0x1122_3344_5566_7788;
 
 /// A journal offset: a segment number and an offset in that segment.
 pub(super) type JournalOffset = (u32, u32);
@@ -101,7 +101,7 @@ pub(super) fn prepare(unit: u64, deletions: &[u64], note: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a moved record. Each copy comes with its previous segment, offset and record number.
-pub(super) fn moved(copies: &[([u32; 3], Vec<u8>)]) -> Vec<u8> {
+pub(super) fn moved_record(copies: &[([u32; 3], Vec<u8>)]) -> Vec<u8> {
     let mut rest = u64s(&[0]);
     rest.extend(copies.iter().flat_map(|(location, _)| [u32s(location), u32s(&[0])].concat()));
     rest.extend(copies.iter().flat_map(|(_, copy)| copy.clone()));
@@ -134,7 +134,7 @@ pub(super) struct JournalWriter {
     pub(super) segment: u32,
     /// The checksum of the previous group.
     pub(super) previous_checksum: u32,
-    pub(super) claim: JournalOffset,
+    pub(super) synced_to: JournalOffset,
     next_record: u32,
     lines: Vec<u8>,
     pub(super) files: BTreeMap<u32, Vec<u8>>,
@@ -154,7 +154,7 @@ impl JournalWriter {
             start,
             segment,
             previous_checksum,
-            claim: continues_from,
+            synced_to: continues_from,
             next_record: 0,
             lines: Vec::new(),
             files,
@@ -163,8 +163,8 @@ impl JournalWriter {
         journal
     }
 
-    pub(super) fn bits(&self) -> u64 {
-        BITS + u64::from(self.start)
+    pub(super) fn nonce(&self) -> u64 {
+        NONCE + u64::from(self.start)
     }
 
     pub(super) fn next_offset(&self) -> JournalOffset {
@@ -182,8 +182,8 @@ impl JournalWriter {
         self.raw_group(0, records, (0, 0))
     }
 
-    pub(super) fn mark(&mut self) {
-        self.claim = self.next_offset();
+    pub(super) fn write_sync_marker(&mut self) {
+        self.synced_to = self.next_offset();
         self.raw_group(1, &[], (0, 0));
     }
 
@@ -204,7 +204,7 @@ impl JournalWriter {
         }
         let mut header = b"MQEGRP01".to_vec();
         header.extend(u32s(&[self.start, at.0, at.1, kind]));
-        header.extend(self.bits().to_le_bytes());
+        header.extend(self.nonce().to_le_bytes());
         let length = u32::try_from(payload.len()).unwrap();
         header.extend(u32s(&[
             self.previous_checksum,
@@ -213,7 +213,7 @@ impl JournalWriter {
             self.next_record,
             record_count,
         ]));
-        header.extend(u32s(&[self.claim.0, self.claim.1, continues_from.0, continues_from.1, 0, 0]));
+        header.extend(u32s(&[self.synced_to.0, self.synced_to.1, continues_from.0, continues_from.1, 0, 0]));
         self.previous_checksum = crc32(&header);
         header.extend(self.previous_checksum.to_le_bytes());
         let file = self.files.get_mut(&at.0).unwrap();
@@ -221,13 +221,13 @@ impl JournalWriter {
         file.extend(payload);
         file.resize(file.len().next_multiple_of(BLOCK), 0);
         self.next_record += record_count;
-        self.claim = at;
+        self.synced_to = at;
         at
     }
 
     /// Seals the current segment and continues in `segment`.
     pub(super) fn roll(&mut self, segment: u32) {
-        self.mark();
+        self.write_sync_marker();
         let (number, end) = self.next_offset();
         let lines = std::mem::take(&mut self.lines);
         let mut trailer = b"MQEFOOT1".to_vec();
@@ -258,7 +258,7 @@ impl JournalWriter {
     pub(super) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             start: self.start,
-            bits: self.bits(),
+            nonce: self.nonce(),
             position: self.next_offset(),
             previous_checksum: self.previous_checksum,
             ..Checkpoint::default()
@@ -271,7 +271,7 @@ impl JournalWriter {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Checkpoint {
     pub(super) start: u32,
-    pub(super) bits: u64,
+    pub(super) nonce: u64,
     pub(super) position: JournalOffset,
     pub(super) previous_checksum: u32,
     /// For each segment: its number, end offset, record count and the numbers of its dead records.
@@ -287,7 +287,7 @@ pub(super) fn new_checkpoint() -> Vec<u8> {
 impl Checkpoint {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut rest = u32s(&[self.start]);
-        rest.extend(u64s(&[self.bits]));
+        rest.extend(u64s(&[self.nonce]));
         rest.extend(u32s(&[self.position.0, self.position.1, self.previous_checksum]));
         rest.extend(u64s(&[1, 1]));
         rest.extend(u32s(&[u32::try_from(self.segments.len()).unwrap()]));
