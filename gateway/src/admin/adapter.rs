@@ -142,12 +142,17 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
     api.get("/status", "status", "Get the service status", |context, NoParams {}, NoParams {}| async move {
         Ok(context.backend.status_and_health().await?.0)
     });
-    api.get("/ha", "ha", "Get the roles of the nodes", |context, NoParams {}, NoParams {}| async move {
-        context
-            .backend
-            .ha()
-            .ok_or_else(|| schema::Problem::not_found("the configuration has no [ha] postgres"))
-    });
+    api.get(
+        "/ha",
+        "ha",
+        "Get the roles of the nodes; a standby answers it too",
+        |context, NoParams {}, NoParams {}| async move {
+            context
+                .backend
+                .ha()
+                .ok_or_else(|| schema::Problem::not_found("the configuration has no [ha] postgres"))
+        },
+    );
     api.get("/store", "store", "Get store statistics", |context, NoParams {}, NoParams {}| async move {
         Ok(context.backend.0.store().await)
     });
@@ -167,7 +172,7 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
     api.get(
         "/trace/{id}",
         "trace",
-        "Get a message's history",
+        "Get the delivery history of a message",
         |context, path: TracePath, NoParams {}| async move {
             context.backend.0.trace(&path.id).await.map_err(Problem::into_internal)
         },
@@ -187,9 +192,14 @@ pub(super) fn routes(api: &mut ApiBuilder<Adapter>) {
     api.get("/exits", "exits", "List the exits", |context, NoParams {}, NoParams {}| async move {
         Ok(context.backend.0.exits())
     });
-    api.get("/route", "route", "Show a message's route", |context, NoParams {}, to: RouteQuery| async move {
-        context.backend.0.route(&to.queue, &to.q_mgr).await.map_err(refused)
-    });
+    api.get(
+        "/route",
+        "route",
+        "Show how a message would be routed",
+        |context, NoParams {}, to: RouteQuery| async move {
+            context.backend.0.route(&to.queue, &to.q_mgr).await.map_err(refused)
+        },
+    );
     api.get("/trigger", "trigger", "Explain whether a queue would trigger", trigger);
     api.get("/definitions", "definitions", "Export object definitions as MQSC", definitions);
     api.post("/operate", "operate", "Perform an administrative operation", OPERATION_BYTES_MAX, operate);

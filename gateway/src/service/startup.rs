@@ -39,14 +39,14 @@ pub(super) fn replay_problem(directory: &Path) -> Option<String> {
 /// so that a later start does not revoke a token that was issued to another device in the meantime.
 async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
     let Some(mut operations) = replay::pending(directory)? else { return Ok(()) };
-    let (mut last, mut failed) = (None, BTreeSet::new());
+    let (mut all_applied, mut failed) = (Vec::new(), BTreeSet::new());
     for operation in &operations {
         let (action, details) = crate::audit::action_and_details(operation);
         let entry = Entry::new(Actor::with_name("data-directory", REPLAY_FILE), &action, details);
         match operations::apply(backend, operation.clone()).await {
             Ok(applied) => {
                 backend.core.audit().record_unsynced(entry.with_result(json!(applied.report))).await;
-                last = Some(applied);
+                all_applied.push(applied);
             }
             Err(problem) if problem.is_unavailable() => return Err(problem.into()),
             Err(Problem { detail, .. }) => {
@@ -64,8 +64,8 @@ async fn apply_replay(backend: &Backend, directory: &Path) -> anyhow::Result<()>
             }
         }
     }
-    if let Some(last) = last {
-        last.wait_until_durable().await.ok().context("the journal failed")?;
+    for applied in all_applied {
+        applied.wait_until_durable().await.ok().context("the journal failed")?;
     }
     operations.retain(|operation| failed.contains(replay::target_device(operation)));
     let directory = directory.to_owned();

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::net::Ipv4Addr;
 
 use mq_client::{ClientError, ConnectOptions, Connection};
-use mq_wire::{ApplName, MsgId, QName};
+use mq_wire::{ApplName, MsgId, QName, Reason};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
@@ -83,7 +83,7 @@ async fn re_drive(context: Context, request: ReDriveRequest) -> Result<Operation
             let is_unknown =
                 !report.lines.is_empty() || error.downcast_ref().is_some_and(ClientError::is_broken);
             let message = format!("{error:#}");
-            let reason = error.downcast_ref().map(ClientError::reason);
+            let reason = error.downcast_ref().and_then(reported_reason);
             return Err(if is_unknown { Problem::unavailable(message) } else { Problem::refused(message) }
                 .with_reason(reason));
         }
@@ -138,12 +138,17 @@ fn message_id(text: &str) -> Result<MsgId, Problem> {
 }
 
 fn to_problem(error: ClientError) -> Problem {
-    let reason = error.reason();
-    if error.is_broken() {
-        Problem::unavailable(error).with_reason(reason)
-    } else {
-        Problem::from_reason(reason, error)
+    match reported_reason(&error) {
+        reason if error.is_broken() => Problem::unavailable(error).with_reason(reason),
+        Some(reason) => Problem::from_reason(reason, error),
+        None => Problem::refused(error),
     }
+}
+
+/// Returns the reason code of an error that came from the queue manager.
+fn reported_reason(error: &ClientError) -> Option<Reason> {
+    matches!(error, ClientError::Call { .. } | ClientError::Refused { .. } | ClientError::Channel { .. })
+        .then(|| error.reason())
 }
 
 /// Collects the first lines of a re-drive's report, and its last line, which has the totals.

@@ -24,7 +24,7 @@ pub(in crate::service) struct AppliedOperation {
 }
 
 impl AppliedOperation {
-    /// Waits until this operation, and every earlier one, is durable.
+    /// Waits until the operation is durable.
     pub(in crate::service) async fn wait_until_durable(self) -> Result<OperationReport, Problem> {
         if let Some((core, position)) = self.pending {
             core.wait_durable(Some(position)).await?;
