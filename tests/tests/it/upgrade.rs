@@ -180,7 +180,7 @@ fn previous_release_index_and_operators_load_intact() {
     let mut gateway = prepare_indexed();
     copy_dir(&indexed_fixture("data"), &gateway.data());
     gateway.restart();
-    let trace: serde_json::Value = serde_json::from_str(&gateway.get("/v1/trace/SHOP1").1).unwrap();
+    let trace: serde_json::Value = serde_json::from_str(&gateway.get("/trace/SHOP1").1).unwrap();
     assert_eq!(trace["totals"]["delivered"], 40, "{trace}");
     assert_indexed_state_intact(&gateway, &["ann", "cy"]);
 }

@@ -52,7 +52,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
         let (mut connection, mut peer) = connected(config).await;
         let handle = open(&mut connection, &mut peer, 2).await;
         let mut base = [0x41; 24];
-        base[21..].copy_from_slice(&[0x77, 0xFF, 0x00]);
+        base[21..].copy_from_slice(&[0xFF, 0x77, 0x00]);
         let script = async {
             // Grant only two ids, so that the third put needs a new reservation.
             grant_reservation(&mut peer, 2, 22, base).await;
@@ -98,7 +98,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
                 ids.push(put.md.msg_id.0);
             }
             assert_eq!(ids[0], base);
-            assert_eq!(ids[1][21..], [0x77, 0x00, 0x01], "the counter carries into the next byte");
+            assert_eq!(ids[1][21..], [0x00, 0x78, 0x00], "the counter carries into the next byte");
             assert_eq!(
                 ids[2..],
                 [[0x42; 24], {

@@ -498,8 +498,8 @@ fn deleted_queue_leaves_no_message_state() {
     let md = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..md_with_report(COD) };
     put(&mut qm, conn, handle, md, PutOptions::SYNCPOINT, "x");
     let message_state = |qm: &mut Qm| qm.run_step(|qm, _, _, _| format!("{:?}", qm.extra_attributes));
-    assert_ne!(message_state(&mut qm), "Specials({})");
+    assert_ne!(message_state(&mut qm), "ExtraAttributeTable({})");
     qm.close(creator, opened.handle, CloseOptions::empty());
     qm.commit(conn);
-    assert_eq!(message_state(&mut qm), "Specials({})");
+    assert_eq!(message_state(&mut qm), "ExtraAttributeTable({})");
 }
