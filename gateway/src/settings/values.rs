@@ -87,7 +87,7 @@ words! {
         Auto = "auto";
         /// Only the names in `listed`.
         Listed = "listed";
-        /// Listed names, and names that match `pattern`, on their first message or login.
+        /// Enrols the listed devices, and any device that matches `pattern` at its first message or login.
         Pattern = "pattern";
         /// Any name.
         Open = "open";

@@ -26,7 +26,8 @@ fn source_waits_for_uncommitted_transaction() {
         held.close_queue().unwrap();
         // Retry immediately instead of after the retry delay.
         world.run_cli(&["sources", "start", "hq"]);
-        // The queue is free and the messages are not on it, but that does not prove that they were committed.
+        // The queue is empty and no longer open exclusively, but that does not prove that the gets were
+        // committed.
         world.gateway.wait_until_source_reason("remote", "RETRYING", "waiting for an earlier unit of work");
         assert_eq!(world.queue_manager.depth("GATE1"), 0);
         let status = world.gateway.status();

@@ -238,7 +238,7 @@ impl Field for u8 {
     }
 }
 
-/// Plain bytes, the same in every coding.
+/// Raw bytes, unaffected by encoding and CCSID.
 impl<const N: usize> Field for [u8; N] {
     const LENGTH: usize = N;
     fn read(bytes: &[u8], _coding: Coding) -> Self {

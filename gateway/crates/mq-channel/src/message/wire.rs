@@ -236,8 +236,8 @@ fn write_next_segment(
     };
     msh.encode(&mut Writer::new(out, coding));
     out.extend_from_slice(part);
-    // Patch SegmentLength, because the body was appended after the header was written. It is big-endian in
-    // every coding.
+    // Patch SegmentLength, because the body was appended after the header was written. It is big-endian
+    // regardless of the negotiated encoding.
     let length = (out.len() - start) as u32;
     out[start + 4..start + 8].copy_from_slice(&length.to_be_bytes());
     message.offset = end;

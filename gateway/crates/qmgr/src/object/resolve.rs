@@ -21,7 +21,7 @@ pub(crate) struct Resolution {
     /// transmission queue, or a model queue.
     pub(crate) local_queue: u64,
     pub(crate) kind: DestinationKind,
-    /// The object numbers of all definitions involved, from the named one to the used one.
+    /// The object numbers on the resolution path, from the opened object to the resolved queue.
     pub(crate) path: Vec<u64>,
 }
 

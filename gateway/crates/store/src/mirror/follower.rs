@@ -42,7 +42,7 @@ struct VerifiedPrefix {
     modified: Option<SystemTime>,
 }
 
-/// The outcome of a pass.
+/// The outcome of one synchronization with the mirror.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SyncOutcome {
     /// The directory matches the mirror's file list.
