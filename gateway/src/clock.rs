@@ -71,12 +71,12 @@ pub(crate) async fn sleep_until(moment: Option<Instant>) {
 /// The timer is reset only if the deadline moves earlier, or after it has fired. It may therefore fire early,
 /// so the caller must check the clock.
 #[derive(Debug)]
-pub(crate) struct Alarm {
+pub(crate) struct DeadlineTimer {
     sleep: Pin<Box<Sleep>>,
     deadline: Option<Instant>,
 }
 
-impl Alarm {
+impl DeadlineTimer {
     pub(crate) fn new() -> Self {
         Self { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), deadline: None }
     }

@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn classifies_foreign_damaged_and_misrouted() {
+    fn classifies_unknown_corrupt_and_misrouted_messages() {
         let mut ledger = Ledger::new(1);
         ledger.sent(STREAM, 1);
         let good = message(STREAM, 1);

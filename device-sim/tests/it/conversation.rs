@@ -227,7 +227,7 @@ async fn crash_at_any_write_delivers_once() {
 }
 
 #[tokio::test]
-async fn file_store_redelivers_unused_messages() {
+async fn file_store_redelivers_unprocessed_messages() {
     let gateway = gateway().await;
     let directory = tempfile::tempdir().unwrap();
     let location = StateLocation::Directory(directory.path().to_owned());

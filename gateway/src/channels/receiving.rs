@@ -66,7 +66,7 @@ struct ChannelReceiver<'a> {
 
 impl ChannelReceiver<'_> {
     async fn run(&mut self) -> Result<(), ChannelError> {
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         let mut stopping = false;
         loop {
             while let Some(event) = self.protocol.poll_event() {

@@ -125,7 +125,7 @@ impl ChannelSender<'_> {
             }
             None => self.begin(sync_state).await?,
         }
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         while !self.is_finished {
             self.flush().await?;
             while let Some(event) = self.protocol.poll_event() {

@@ -254,7 +254,7 @@ impl Core {
         let mut lanes = self.lanes.take()?;
         let notifier = Arc::clone(&self.context.notifier);
         let mut notified = std::pin::pin!(notifier.notified());
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         let mut turn: Option<Turn> = None;
         while !self.stopped {
             // The linger timer is needed only if no response is pending and the committer is idle. Otherwise

@@ -184,7 +184,7 @@ impl<'a> Connection<'a> {
         // Create these futures once, because each new wait takes a lock that all connections share.
         let mut stop = std::pin::pin!(self.server.stop.cancelled());
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         loop {
             self.handle_events().await?;
             let pong_at = self.send_keepalive_if_delayed();

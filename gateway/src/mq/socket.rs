@@ -287,7 +287,7 @@ impl Socket<'_> {
         let mut stopped = std::pin::pin!(server.stop.cancelled());
         let mut quiesced = std::pin::pin!(server.quiesce.cancelled());
         let mut quiescing = false;
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         loop {
             while let Some(event) = self.state_machine.poll_server_event() {
                 self.on_event(event).await?;

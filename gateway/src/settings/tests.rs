@@ -45,7 +45,7 @@ fn rejects_invalid_peers() {
 }
 
 #[test]
-fn annotated_source_equals_defaults() {
+fn template_source_section_matches_defaults() {
     let (config, problems) = Config::parse(Path::new("mqe-gateway.toml"), &uncommented_template());
     assert_eq!(problems, []);
     let [source] = &config.sources[..] else { panic!("{:?}", config.sources) };

@@ -105,7 +105,7 @@ fn dropped_report_is_counted_and_identified() {
 }
 
 #[test]
-fn status_lists_pending_report_until_put() {
+fn status_shows_blocked_report_until_delivered() {
     let gateway = Service::start(GATEWAY);
     gateway.mqsc(&format!("ALTER QLOCAL({DEAD}) PUT(DISABLED)"));
     app(&gateway)

@@ -354,7 +354,7 @@ impl Journal {
         PendingCheckpoint {
             checkpoint: recover::build_checkpoint(&self.ledger, start, nonce, position, next_id, next_unit),
             removable_segments: self.ledger.dead_segments(position.segment),
-            dead_bodies: self.ledger.take_dead_bodies(),
+            dead_bodies: self.ledger.take_unreferenced_body_files(),
             snapshot,
         }
     }

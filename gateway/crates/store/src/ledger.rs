@@ -107,7 +107,7 @@ impl Ledger {
         if self
             .segments
             .get_mut(&location.segment)
-            .is_some_and(|segment| segment.mark_message_dead(location.record))
+            .is_some_and(|segment| segment.mark_message_deleted(location.record))
         {
             self.messages -= 1;
             self.bodies.remove_reference(location);
@@ -256,10 +256,11 @@ impl Ledger {
     /// Moves a message to `to`. Returns whether it was live at `from`.
     fn move_message(&mut self, unit: Option<UnitId>, from: Location, to: Location, bytes: u64) -> bool {
         self.segment(to.segment).add_message(to.record, bytes);
-        let was_live = self.segments.get_mut(&from.segment).is_some_and(|s| s.mark_message_dead(from.record))
-            || is_injected(Bug::MoveWithoutRecheck);
+        let was_live =
+            self.segments.get_mut(&from.segment).is_some_and(|s| s.mark_message_deleted(from.record))
+                || is_injected(Bug::MoveWithoutRecheck);
         if !was_live {
-            self.segment(to.segment).mark_message_dead(to.record);
+            self.segment(to.segment).mark_message_deleted(to.record);
             return false;
         }
         self.bodies.move_reference(from, to);
@@ -463,7 +464,7 @@ impl Ledger {
     }
 
     /// Returns the body files whose last message was deleted since the previous call.
-    pub(crate) fn take_dead_bodies(&mut self) -> Vec<BodyFile> {
+    pub(crate) fn take_unreferenced_body_files(&mut self) -> Vec<BodyFile> {
         self.bodies.take_dead()
     }
 

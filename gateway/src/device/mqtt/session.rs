@@ -158,7 +158,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), CloseReason> {
         // Create this future once, because each new wait takes a lock that all connections share.
         let mut quiesce = std::pin::pin!(self.server.quiesce.cancelled());
-        let mut alarm = clock::Alarm::new();
+        let mut alarm = clock::DeadlineTimer::new();
         loop {
             self.acknowledge(wire)?;
             if let Err(fault) = self.handle_packets(wire) {

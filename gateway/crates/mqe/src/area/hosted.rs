@@ -214,7 +214,7 @@ impl Area {
     /// Prepares the messages in flight for a new receiver, or with `discard` returns them to the queue.
     fn restore_slots(&mut self, number: u32, session: &mut Session, discard: bool, commit: &mut Commit) {
         self.dead_letter_exhausted(number, commit);
-        self.check_slots(number, session, commit);
+        self.prepare_in_flight_for_resume(number, session, commit);
         if discard {
             session.slots.clear();
         }
@@ -224,7 +224,7 @@ impl Area {
     }
 
     /// Prepares a session's in-flight messages for a new connection.
-    fn check_slots(&mut self, number: u32, session: &mut Session, commit: &mut Commit) {
+    fn prepare_in_flight_for_resume(&mut self, number: u32, session: &mut Session, commit: &mut Commit) {
         // After an abandoned move, the returned messages have new ids.
         let local = self.local_uids(number);
         session.slots.retain_mut(|slot| {

@@ -9,7 +9,7 @@ use super::record::{IdleState, RetryCounts, SyncState};
 use super::{ChannelEnd, ChannelInstance, ChannelState, UndeliveredCounts, is_sending_kind};
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
-use crate::monitoring::tally::UndeliveredTally;
+use crate::monitoring::tally::DispositionCounts;
 
 /// A summary of all message channels.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct ChannelSummary {
 impl QueueManager {
     /// Returns a summary of all message channels.
     pub fn channel_summary(&self) -> ChannelSummary {
-        let UndeliveredTally { dead_letters, discarded, dropped, .. } = self.undelivered_counters.committed;
+        let DispositionCounts { dead_letters, discarded, dropped, .. } = self.undelivered_counters.committed;
         let (active, retries, backed_out) =
             (self.channels.instances.len(), self.channels.retries, self.channels.backed_out);
         let undelivered = UndeliveredCounts { retries, dead_letters, discarded, dropped, backed_out };

@@ -12,7 +12,7 @@ const LISTED_MAX: usize = 1_000;
 
 /// The outcomes of messages that could not be delivered.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct UndeliveredTally {
+pub(crate) struct DispositionCounts {
     /// Messages that channels put to the dead-letter queue.
     pub(crate) dead_letters: u64,
     /// Messages that channels discarded as their report options asked.
@@ -26,15 +26,15 @@ pub(crate) struct UndeliveredTally {
 /// The totals since the start, and the counts of open units.
 #[derive(Debug, Default)]
 pub(crate) struct UndeliveredCounters {
-    pub(crate) committed: UndeliveredTally,
-    open: BTreeMap<UnitId, UndeliveredTally>,
+    pub(crate) committed: DispositionCounts,
+    open: BTreeMap<UnitId, DispositionCounts>,
     /// The reports dropped by each open unit. The committed ones are under `None`.
     dropped_reports: BTreeMap<Option<UnitId>, Vec<DroppedReport>>,
 }
 
 impl UndeliveredCounters {
     /// Returns the counts of an open unit.
-    pub(crate) fn for_unit(&mut self, unit: UnitId) -> &mut UndeliveredTally {
+    pub(crate) fn for_unit(&mut self, unit: UnitId) -> &mut DispositionCounts {
         self.open.entry(unit).or_default()
     }
 
@@ -51,7 +51,7 @@ impl UndeliveredCounters {
     }
 
     pub(crate) fn commit(&mut self, unit: UnitId) {
-        let Some(UndeliveredTally { dead_letters, discarded, dropped, reports_dropped }) =
+        let Some(DispositionCounts { dead_letters, discarded, dropped, reports_dropped }) =
             self.open.remove(&unit)
         else {
             return;

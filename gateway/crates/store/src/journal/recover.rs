@@ -356,7 +356,7 @@ pub(crate) fn recover(
         writer.retire(*unneeded, slot);
     }
     remove_orphans(files.as_ref(), &ledger);
-    drop(ledger.take_dead_bodies());
+    drop(ledger.take_unreferenced_body_files());
     writer.space.refill();
     writer.space.set_aside_startup_reserve();
     recovered.restored =

@@ -58,7 +58,7 @@ impl Segment {
     }
 
     /// Marks a message as dead. Returns whether it was live.
-    pub(super) fn mark_message_dead(&mut self, record: u32) -> bool {
+    pub(super) fn mark_message_deleted(&mut self, record: u32) -> bool {
         let was_live = self.mark_dead(record);
         if was_live {
             self.live_messages -= 1;
