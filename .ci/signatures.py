@@ -14,6 +14,7 @@ from typing import Any
 Json = Any
 # The kind of an item and the path of its definition, such as ("struct", "store::batch::Batch").
 Definition = tuple[str, str]
+PRIVATE = "private "
 
 
 class Crate:
@@ -65,11 +66,14 @@ class Api:
         for path, crate, item in sorted(self.exports, key=lambda export: export[0]):
             if path in released and item["id"] in crate.definitions:
                 names.setdefault(crate.definitions[item["id"]], path)
-        return {
+        names |= {definition: PRIVATE + definition[1] for definition in self.defined if definition not in names}
+        described = (
             (member, json.dumps(with_names(types, crate, names), sort_keys=True))
             for path, crate, item in self.exports
             for member, types in members(crate, item, path)
-        }
+        )
+        # No other crate can use a trait implementation that involves a private trait or type.
+        return {(member, types) for member, types in described if not (": " in member and PRIVATE in types)}
 
 
 def members(crate: Crate, item: Json, path: str) -> Iterator[tuple[str, Json]]:
