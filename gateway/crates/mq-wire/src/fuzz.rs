@@ -15,6 +15,9 @@ use crate::{
     encode_text, parse_properties, prepend_properties, properties_length, without_properties,
 };
 
+#[doc(hidden)]
+pub use crate::released::fuzz::*;
+
 /// Decodes the bytes as a segment, and checks that the body round-trips.
 pub fn segment(bytes: &[u8]) {
     let Ok(Some((header, length))) = SegmentHeader::peek(bytes, 32_766) else { return };

@@ -12,6 +12,10 @@ pub use crate::{
     parse_properties as properties_of, prepend_properties as rfh2_of, skip_properties as behind_properties,
 };
 
+pub(crate) mod fuzz {
+    pub use crate::fuzz::conversion_with_format as conversion_of;
+}
+
 impl DataDescription {
     #[doc(hidden)]
     pub fn by(md: &Mqmd) -> Self {

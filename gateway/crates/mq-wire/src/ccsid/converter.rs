@@ -94,7 +94,7 @@ impl Converter {
     }
 
     /// Returns `true` if the source and target are the same character set.
-    pub fn is_credentials_segment(&self) -> bool {
+    pub fn is_identity(&self) -> bool {
         self.from == self.to
     }
 

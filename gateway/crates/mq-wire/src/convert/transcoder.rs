@@ -70,7 +70,7 @@ impl Transcoder {
         }
         let from = (ccsid, self.from.encoding);
         match Converter::new(from, (self.to.ccsid, self.to.encoding), self.newline) {
-            Ok(converter) => Ok(Some(converter).filter(|converter| !converter.is_credentials_segment())),
+            Ok(converter) => Ok(Some(converter).filter(|converter| !converter.is_identity())),
             Err(UnknownCcsid::Source(_)) => Err(Reason::SOURCE_CCSID_ERROR),
             Err(UnknownCcsid::Target(_)) => Err(Reason::TARGET_CCSID_ERROR),
         }
