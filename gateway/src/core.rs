@@ -53,10 +53,10 @@ pub(crate) use event_loop::Core;
 pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
-pub(crate) use operator::error::{OperationError, OperationResult};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::DeviceListBuilder;
+pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{

@@ -1,12 +1,12 @@
 //! The core's implementation of operator queries and operations.
 
 pub(super) mod diagnose;
-pub(super) mod error;
 pub(super) mod exposure;
 pub(super) mod inspect;
 pub(super) mod listing;
 mod name_suggestion;
 pub(super) mod operate;
 mod predict;
+mod route;
 pub(super) mod scan;
 pub(super) mod status;

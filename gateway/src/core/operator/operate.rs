@@ -1,18 +1,70 @@
-//! Operator operations on devices and parked messages, and the core's part of `route`.
+//! An operator's operations on the core's state, and the reasons why one is refused.
 
-use mq_wire::{QMgrName, QName, Reason};
-use mqe::DeviceName;
-use mqe::area::{DeviceView, MoveView, Role};
-use qmgr::RouteOutcome;
-use store::Id;
+use mq_wire::{NameError, Reason};
+use mqe::area::{AdoptError, MoveError, OnboardError};
+use mqe::{DeviceId, DeviceName, InvalidDeviceId};
+use store::{Id, IdError};
 
 use crate::core::command::StateMutation;
 use crate::core::event_loop::{Core, Turn};
-use crate::core::{OperationError, OperationResult};
-use crate::schema::{ParkAct, ParkedReport};
+use crate::schema::{ParkAct, ParkedReport, Problem};
 
 /// The maximum number of parked messages that one command purges or retries.
 pub(super) const PURGE_MAX: u64 = 10_000;
+
+/// A sentence for each effect of an operation, or the reason why nothing was done.
+pub(crate) type OperationResult = Result<Vec<String>, OperationError>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OperationError {
+    #[error(transparent)]
+    Registry(#[from] OnboardError),
+    #[error(transparent)]
+    Move(#[from] MoveError),
+    #[error(transparent)]
+    Adopt(#[from] AdoptError),
+    #[error("{text}: {error}")]
+    InvalidDevice { text: String, error: InvalidDeviceId },
+    #[error("{text}: {error}")]
+    InvalidPeer { text: String, error: NameError },
+    #[error("{text}: {error}")]
+    InvalidEntry { text: String, error: IdError },
+    #[error("{id} has the MQ name {}, which belongs to device {owner}", id.name())]
+    NameTaken { id: DeviceId, owner: Box<DeviceId> },
+    #[error("{0} is a name of the gateway and cannot be used for a device")]
+    GatewayName(DeviceName),
+    #[error("device {0} already has a token; use `devices rotate` to replace it")]
+    HasToken(DeviceName),
+    #[error("device {0} is revoked; use `devices rotate` to issue a new token")]
+    Revoked(DeviceName),
+    #[error("device {0} is listed twice")]
+    ListedTwice(String),
+    #[error("device {0}: token_sha256 is not 64 or 32 hexadecimal digits")]
+    InvalidDigest(String),
+    #[error("nothing is parked for device {0}")]
+    NothingParked(DeviceName),
+    #[error("the outbox for {outbox} has no entry {id}")]
+    UnknownEntry { outbox: String, id: Id },
+    #[error("entry {0} is not known to be damaged; it will be put when its queue manager accepts it")]
+    EntryNotDamaged(Id),
+    #[error("device {0} is listed but is being removed; `devices enable` cancels the removal")]
+    ListedWhileRemoving(DeviceName),
+    #[error("device {0} is no longer listed; use `reload --remove MODE` to remove it")]
+    Unlisted(DeviceName),
+    #[error(
+        "a message to class {0} is being copied; change class names and patterns after `status` shows that \
+         copying has finished"
+    )]
+    FanOutInProgress(String),
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Several(Vec<OperationError>),
+}
+
+impl From<OperationError> for Problem {
+    fn from(error: OperationError) -> Self {
+        Self::refused(error)
+    }
+}
 
 impl Core {
     pub(crate) fn parked_reports(&self) -> Vec<ParkedReport> {
@@ -134,51 +186,5 @@ impl Core {
     /// first of them.
     pub(in crate::core) fn is_gateway_name(&self, device: &DeviceName) -> bool {
         self.context.names.contains(&device.queue_manager())
-    }
-
-    /// Describes what would happen to a message for a device.
-    pub(crate) fn describe_device_route(&self, device: &DeviceName) -> String {
-        if device.is_class() {
-            return match self
-                .area
-                .classes()
-                .index_of_address(device)
-                .and_then(|at| self.area.class_usage().nth(at))
-            {
-                Some((class, usage)) => {
-                    format!("class {} has {} devices; each gets a copy", class.name, usage.devices)
-                }
-                None => format!("{device} does not match any class: undelivered"),
-            };
-        }
-        match self.area.device(device) {
-            Some(DeviceView { moving: Some(MoveView { role: Role::Away, peer, .. }), .. }) => {
-                format!("device {device} was moved to gateway {peer}: the message is forwarded there")
-            }
-            Some(view) if !view.standing.access.takes_messages() => format!(
-                "device {device} is {} and does not accept messages: undelivered",
-                view.standing.access.name()
-            ),
-            Some(view) => format!("device {device} is known and has {} messages waiting", view.waiting),
-            None if self.area.may_enrol(device) => {
-                format!("device {device} is unknown and will be created by its first message")
-            }
-            None => format!("device {device} is unknown and no onboarding rule admits it: undelivered"),
-        }
-    }
-
-    /// Describes what would happen to a message for one of the gateway's own queues.
-    pub(crate) fn describe_gateway_queue_route(&self, queue: &QName) -> String {
-        if let Some((device, queue)) = self.tokens.find(queue) {
-            return format!("the address is a reply token for queue {queue} of device {device}");
-        }
-        match self.queue_manager.explain_route(*queue, QMgrName::BLANK).outcome {
-            RouteOutcome::Local { queue } => {
-                format!("the message is for the gateway's own local queue {queue}")
-            }
-            _ => format!(
-                "the message is for the gateway itself, which has no local queue {queue}: undelivered"
-            ),
-        }
     }
 }

@@ -1,0 +1,56 @@
+//! The core's part of the `route` command: describes what would happen to a message at its destination.
+
+use mq_wire::{QMgrName, QName};
+use mqe::DeviceName;
+use mqe::area::{DeviceView, MoveView, Role};
+use qmgr::RouteOutcome;
+
+use crate::core::event_loop::Core;
+
+impl Core {
+    /// Describes what would happen to a message for a device.
+    pub(crate) fn describe_device_route(&self, device: &DeviceName) -> String {
+        if device.is_class() {
+            return match self
+                .area
+                .classes()
+                .index_of_address(device)
+                .and_then(|at| self.area.class_usage().nth(at))
+            {
+                Some((class, usage)) => {
+                    format!("class {} has {} devices; each gets a copy", class.name, usage.devices)
+                }
+                None => format!("{device} does not match any class: undelivered"),
+            };
+        }
+        match self.area.device(device) {
+            Some(DeviceView { moving: Some(MoveView { role: Role::Away, peer, .. }), .. }) => {
+                format!("device {device} was moved to gateway {peer}: the message is forwarded there")
+            }
+            Some(view) if !view.standing.access.takes_messages() => format!(
+                "device {device} is {} and does not accept messages: undelivered",
+                view.standing.access.name()
+            ),
+            Some(view) => format!("device {device} is known and has {} messages waiting", view.waiting),
+            None if self.area.may_enrol(device) => {
+                format!("device {device} is unknown and will be created by its first message")
+            }
+            None => format!("device {device} is unknown and no onboarding rule admits it: undelivered"),
+        }
+    }
+
+    /// Describes what would happen to a message for one of the gateway's own queues.
+    pub(crate) fn describe_gateway_queue_route(&self, queue: &QName) -> String {
+        if let Some((device, queue)) = self.tokens.find(queue) {
+            return format!("the address is a reply token for queue {queue} of device {device}");
+        }
+        match self.queue_manager.explain_route(*queue, QMgrName::BLANK).outcome {
+            RouteOutcome::Local { queue } => {
+                format!("the message is for the gateway's own local queue {queue}")
+            }
+            _ => format!(
+                "the message is for the gateway itself, which has no local queue {queue}: undelivered"
+            ),
+        }
+    }
+}
