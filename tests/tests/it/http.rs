@@ -9,6 +9,7 @@ use std::time::Duration;
 use integration_tests::linked::{app, get_texts};
 use integration_tests::mq::dead_letter;
 use integration_tests::service::Service;
+use integration_tests::wait;
 use mq_wire::Reason;
 use serde_json::Value;
 
@@ -220,8 +221,10 @@ fn temporary_put_failures_are_retryable() {
 fn rate_limited_delivery_does_not_block_puts() {
     let service = start("[limits]\ndevice_bytes_per_second_max = 1000\n");
     send(&service, "DEV_1", &[&"x".repeat(200_000)]);
-    let _poll = begin_request(&service, "GET messages/next", &[], "");
-    wait_for_device_details(&service, "DEV-1", "not confirmed yet");
+    let _poll = begin_request(&service, "GET messages/next?wait=60", &[], "");
+    wait::until("a message in doubt", Duration::from_secs(60), || {
+        (service.device("DEV-1")?["in_doubt"] == 1).then_some(())
+    });
     assert_eq!(call(&service, "POST queues/DEV.QUEUE.1", &[], "up").status, 201);
 }
 
