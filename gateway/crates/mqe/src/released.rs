@@ -8,11 +8,11 @@ use crate::DeviceName;
 use crate::device_end::Device;
 use crate::frame::ErrorCode;
 
-#[cfg(feature = "gateway")]
 pub(crate) mod parts {
     pub use crate::parts::PartSpan as Span;
 }
 
+#[cfg(feature = "gateway")]
 pub(crate) mod outbox {
     pub use crate::outbox::OutboxDepth as Depth;
 }
