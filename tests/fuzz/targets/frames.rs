@@ -22,7 +22,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |input: &[u8]|
         let written = fields.to_bytes();
         assert_eq!(Fields::from_bytes(&written).unwrap().to_bytes(), written);
     }
-    _ = (peer::decode_requests(&bytes), peer::decode_answers(input));
+    _ = (peer::decode_requests(&bytes), peer::decode_responses(input));
     serve(input);
 });
 

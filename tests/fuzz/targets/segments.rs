@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use mq_channel::{ChannelTerms, Event, OpenDefaults, Reply, Request, ServerConfig, ServerConnection};
+use mq_channel::{Event, OpenDefaults, Reply, Request, ServerChannelConfig, ServerConfig, ServerConnection};
 use mq_wire::{Body, Ccsid, Chars, CompCode, FormatName, MsgId, Reason, SegmentHeader, Writer, fuzz};
 
 const SEGMENT: u8 = 0;
@@ -55,7 +55,7 @@ fn serve(stream: &[u8]) {
         let mut open = server.handle_bytes(now, piece).is_ok();
         while let Some(event) = server.poll_event() {
             open &= match event {
-                Event::ChannelRequested(_) => server.channel_accepted(ChannelTerms::default()).is_ok(),
+                Event::ChannelRequested(_) => server.channel_accepted(ServerChannelConfig::default()).is_ok(),
                 Event::Call { call, request, .. } => server.reply(now, call, reply_to(request)).is_ok(),
                 _ => true,
             };
