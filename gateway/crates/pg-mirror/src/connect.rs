@@ -7,18 +7,14 @@ use std::time::Duration;
 
 use mqe_tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::task::{JoinError, JoinSet};
-use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Statement};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{AsyncMessage, Client, Config, Statement};
 
-use crate::Options;
 use crate::servers::Server;
+use crate::{Options, transport};
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The failure to reach a primary, with the outcome for each server.
 #[derive(Debug, thiserror::Error)]
@@ -120,36 +116,7 @@ pub(crate) async fn connect_to_primary(
 }
 
 async fn open(options: &Options, connector: Option<Connector>, server: &Server) -> Result<Session, Failure> {
-    let mut config = options.servers.config.clone();
-    if let Some(password) = &options.password {
-        config.password(password());
-    }
-    if config.get_application_name().is_none() {
-        config.application_name(format!("mqe-gateway {}", options.node));
-    }
-    let uses_tls = options.servers.uses_tls(server, options.certificates != mqe_tls::Files::default());
-    config.ssl_mode(if uses_tls { SslMode::Require } else { SslMode::Disable });
-    let session = match &server.host {
-        Host::Unix(_) => log_in(&config, UnixStream::connect(server.to_string()).await?, NoTls).await?,
-        Host::Tcp(host) => {
-            let socket = match server.address {
-                Some(address) => TcpStream::connect((address, server.port)).await?,
-                None => TcpStream::connect((host.as_str(), server.port)).await?,
-            };
-            socket.set_nodelay(true)?;
-            if uses_tls {
-                let mut tls = connector
-                    .map_or_else(|| Connector::new(options.certificates.clone()), Ok)?
-                    .client_config();
-                tls.alpn_protocols = vec![b"postgresql".to_vec()];
-                let tls =
-                    MakeTlsConnect::<TcpStream>::make_tls_connect(&mut MakeRustlsConnect::new(tls), host)?;
-                log_in(&config, socket, tls).await?
-            } else {
-                log_in(&config, socket, NoTls).await?
-            }
-        }
-    };
+    let session = transport::log_in_to(options, connector, server).await?;
     // These override any settings of the role or the database.
     let settings = "SELECT pg_is_in_recovery(), set_config('search_path', quote_ident($1), false), \
          set_config('lock_timeout', $2, false), set_config('statement_timeout', '0', false), \
@@ -162,7 +129,11 @@ async fn open(options: &Options, connector: Option<Connector>, server: &Server) 
     Ok(session)
 }
 
-async fn log_in<S, T>(config: &Config, socket: S, tls: T) -> Result<Session, tokio_postgres::Error>
+pub(crate) async fn log_in<S, T>(
+    config: &Config,
+    socket: S,
+    tls: T,
+) -> Result<Session, tokio_postgres::Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     T: tokio_postgres::tls::TlsConnect<S, Stream: Send + 'static>,

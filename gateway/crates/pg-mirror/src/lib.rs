@@ -13,6 +13,7 @@ mod database;
 mod mirror;
 mod released;
 mod servers;
+mod transport;
 
 pub use cluster::NodeRow;
 pub use database::{Database, Options};
