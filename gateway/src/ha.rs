@@ -21,7 +21,7 @@ pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
 
 /// Loads the certificate files of `[ha]`, if it names any.
 pub(crate) fn connector(config: &Config) -> anyhow::Result<Option<Connector>> {
-    let files = Some(certificate_files(config)).filter(|files| *files != mqe_tls::Files::default());
+    let files = Some(config.ha.certificates().context("[ha]")?).filter(|files| *files != mqe_tls::Files::default());
     files.map(Connector::new).transpose().context("[ha]")
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn database_with_connector(
     let options = Options {
         servers,
         password: password.map(|file| Arc::new(move || file.current()) as _),
-        certificates: certificate_files(config),
+        certificates: ha.certificates().context("[ha]")?,
         schema: config.ha_schema(),
         gateway: config.gateway.name.to_string(),
         node: node_name(config),
@@ -59,11 +59,4 @@ pub(crate) fn node_name(config: &Config) -> String {
     }
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
     host.map_or_else(|_| "localhost".to_owned(), |host| host.trim().to_owned())
-}
-
-/// Returns the files for TLS to the database.
-fn certificate_files(config: &Config) -> mqe_tls::Files {
-    let (ha, mut files) = (&config.ha, mqe_tls::Files::default());
-    (files.ca, files.cert, files.key) = (ha.ca_file.clone(), ha.cert_file.clone(), ha.key_file.clone());
-    files
 }

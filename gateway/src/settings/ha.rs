@@ -1,9 +1,10 @@
 //! The `[ha]` section.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pg_mirror::Servers;
+use mqe_tls::Files;
+use pg_mirror::{ConnectionStringError, Servers};
 use toml::de::DeValue;
 
 use super::section::section;
@@ -47,6 +48,10 @@ impl Setting for Option<Servers> {
         let text = String::read(value)?;
         (!text.is_empty()).then(|| text.parse::<Servers>().map_err(|error| error.to_string())).transpose()
     }
+
+    fn rebase(&mut self, folder: &Path) {
+        self.iter_mut().for_each(|servers| servers.rebase(folder));
+    }
 }
 
 impl Ha {
@@ -58,6 +63,13 @@ impl Ha {
     /// Returns the lease time.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms.into())
+    }
+
+    /// Returns the files for TLS to the database, from this section and from its connection string.
+    pub(crate) fn certificates(&self) -> Result<Files, ConnectionStringError> {
+        let mut files = Files::default();
+        (files.ca, files.cert, files.key) = (self.ca_file.clone(), self.cert_file.clone(), self.key_file.clone());
+        self.postgres.as_ref().map_or(Ok(files.clone()), |servers| servers.certificates(&files))
     }
 }
 
@@ -78,6 +90,10 @@ impl Config {
             name.len() <= SCHEMA_BYTES_MAX && name.bytes().all(is_allowed) && !name.starts_with("pg_")
         };
         let has_certificates = ha.ca_file.is_some() || ha.cert_file.is_some();
+        let files = ha.certificates().unwrap_or_else(|conflict| {
+            problems.push(Problem::without_location(format!("[ha]: {conflict}")));
+            Files::default()
+        });
         let checks = [
             (!ha.is_on() && *ha != Ha::default(), "its other keys have no effect without a valid postgres"),
             (
@@ -88,7 +104,7 @@ impl Config {
                 ha.node.len() > NODE_BYTES_MAX || !ha.node.bytes().all(|byte| byte.is_ascii_graphic()),
                 "node must have at most 64 ASCII characters without spaces",
             ),
-            (ha.key_file.is_some() && ha.cert_file.is_none(), "key_file needs cert_file"),
+            (files.key.is_some() && files.cert.is_none(), "key_file needs cert_file, and sslkey needs sslcert"),
             (
                 has_certificates && ha.postgres.as_ref().is_some_and(Servers::disables_tls),
                 "ca_file and cert_file have no effect with sslmode=disable",
@@ -123,6 +139,7 @@ mod tests {
             (format!("{on}schema = 'a;b'"), "schema must"),
             (format!("{on}node = 'a b'"), "node must"),
             (format!("{on}ca_file = 'ca.pem'"), "sslmode=disable"),
+            ("postgres = 'host=db user=gate sslmode=verify-ca'".to_owned(), "ca_file or sslrootcert"),
             (format!("{on}bytes_max = 1000"), "four times"),
         ] {
             let found = problems(&keys);

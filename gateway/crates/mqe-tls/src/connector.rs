@@ -114,6 +114,14 @@ impl Connector {
         ClientConfig::clone(&self.loaded().config.resumption_config)
     }
 
+    /// Like [`Connector::client_config`], but verifies only the certificate's chain and not its host name.
+    #[doc(hidden)]
+    pub fn client_config_for_any_host(&self) -> Result<ClientConfig, TlsError> {
+        let client = &self.loaded().config;
+        let verifier = ServerVerifier { name: HostName::Any, ..client.verifier.clone() };
+        configure(crate::provider(), verifier, client.identity.clone()).map_err(TlsError::from_rustls)
+    }
+
     fn loaded(&self) -> Arc<LoadedConfig<Client>> {
         // Ignore errors, because the files may be in the middle of being replaced. A caller that needs the
         // error calls `reload` itself.

@@ -1,20 +1,67 @@
-//! Parses the connection string into the servers to try and their TLS modes.
+//! Interprets the connection string: the servers to try, and the TLS and TCP settings for reaching them.
+//!
+//! The client library has a parser too, but it lacks many of libpq's keys and URL forms.
+
+mod syntax;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
+use mqe_tls::Files;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{ChannelBinding, Host, SslNegotiation};
+
+use syntax::Parameter;
 
 const DEFAULT_PORT: u16 = 5432;
+/// The value of `sslrootcert` that selects the system's CAs.
+const SYSTEM_CAS: &str = "system";
+
+/// The keys whose values are free text.
+const TEXT_KEYS: [&str; 10] = [
+    "host",
+    "user",
+    "dbname",
+    "options",
+    "application_name",
+    "fallback_application_name",
+    "sslrootcert",
+    "sslcert",
+    "sslkey",
+    "sslcrl",
+];
+
+/// The keys that are accepted only with the values that describe what the gateway does anyway.
+const FIXED_KEYS: [(&str, &[&str]); 12] = [
+    ("target_session_attrs", &["primary", "read-write", "any"]),
+    ("load_balance_hosts", &["disable"]),
+    ("gssencmode", &["disable", "prefer"]),
+    ("gssdelegation", &["0"]),
+    ("sslcompression", &["0"]),
+    ("sslcertmode", &["allow"]),
+    ("ssl_min_protocol_version", &["TLSv1.2", "TLSv1.1", "TLSv1"]),
+    ("ssl_max_protocol_version", &["TLSv1.3"]),
+    ("min_protocol_version", &["3.0"]),
+    ("max_protocol_version", &["3.0", "3.2", "latest"]),
+    ("client_encoding", &["UTF8", "UTF-8"]),
+    ("replication", &["false", "off", "no", "0"]),
+];
 
 /// A connection string in libpq's key/value or URL form. It never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     text: String,
+    /// The settings for logging in.
     pub(crate) config: Config,
     pub(crate) list: Vec<Server>,
+    pub(crate) tls: TlsSettings,
+    pub(crate) tcp: TcpSettings,
+    pub(crate) connect_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,15 +71,55 @@ pub(crate) struct Server {
     pub(crate) port: u16,
 }
 
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct TlsSettings {
+    pub(crate) mode: TlsMode,
+    pub(crate) omits_sni: bool,
+    uses_system_cas: bool,
+    files: Files,
+}
+
+/// The meaning of `sslmode`. The server's certificate is always verified, so `require` means `verify-full`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum TlsMode {
+    Disable,
+    #[default]
+    Prefer,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// The socket options. As in libpq, 0 selects the operating system's default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TcpSettings {
+    pub(crate) has_keepalive: bool,
+    pub(crate) keepalive_idle_s: u32,
+    pub(crate) keepalive_interval_s: u32,
+    pub(crate) keepalive_count: u32,
+    pub(crate) user_timeout_ms: u32,
+}
+
+impl Default for TcpSettings {
+    /// Detects a vanished peer within a minute. The operating system's default takes over two hours.
+    fn default() -> Self {
+        Self {
+            has_keepalive: true,
+            keepalive_idle_s: 30,
+            keepalive_interval_s: 10,
+            keepalive_count: 3,
+            user_timeout_ms: 0,
+        }
+    }
+}
+
 /// An invalid connection string. The message never quotes a value, which could be a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectionStringError {
     /// The string cannot be parsed.
     #[error(
-        "expected a connection string such as \"host=db1,db2 user=gate dbname=mqe\"; the keys are host, hostaddr, \
-         port, user, dbname, options, application_name, channel_binding and sslmode (disable, require or verify-full), \
-         and certificates are set with ca_file, cert_file and key_file"
+        "expected a connection string such as \"host=db1,db2 user=gate dbname=mqe\" or \
+         \"postgresql://gate@db1,db2/mqe\""
     )]
     Syntax,
     /// The string contains a password.
@@ -46,60 +133,107 @@ pub enum ConnectionStringError {
         "the connection string needs one port or one for each host, and no hostaddr or one for each host"
     )]
     Lists,
-    /// The string has an option that would have no effect.
-    #[error(
-        "{0} is not supported: the gateway uses whichever host is the primary, with timeouts from lease_ms"
-    )]
+    /// The string has a setting that the gateway cannot apply.
+    #[error("{0}")]
     Unsupported(&'static str),
+    /// The string has a key that libpq does not know, or that the gateway does not support.
+    #[doc(hidden)]
+    #[error("the key {0} is not supported; remove it from the connection string")]
+    Key(String),
+    /// A key has an invalid or unsupported value.
+    #[doc(hidden)]
+    #[error("{key} must be {expected}")]
+    Value {
+        /// The key.
+        key: String,
+        /// A description of the supported values.
+        expected: String,
+    },
+}
+
+/// The values of the keys that describe the servers. A repeated key extends its list.
+#[derive(Default)]
+struct ServerLists {
+    hosts: Vec<String>,
+    addresses: Vec<Option<IpAddr>>,
+    /// One list for each occurrence of the key.
+    ports: Vec<Vec<u16>>,
 }
 
 impl FromStr for Servers {
     type Err = ConnectionStringError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // TLS certificates are always verified, so `verify-full` and `require` are equivalent.
-        let config = text.replace("sslmode=verify-full", "sslmode=require").parse::<Config>();
-        let config = config.map_err(|_| ConnectionStringError::Syntax)?;
-        if config.get_password().is_some() {
+        let parameters = syntax::parameters(text)?;
+        // Check this first, because the words of an unquoted password could be mistaken for keys.
+        if parameters.iter().any(|parameter| parameter.key == "password") {
             return Err(ConnectionStringError::Password);
         }
-        refuse_unsupported(&config)?;
-        let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
-        config.get_user().ok_or(ConnectionStringError::Missing("user"))?;
-        hosts.first().ok_or(ConnectionStringError::Missing("host"))?;
-        if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
-            return Err(ConnectionStringError::Lists);
-        }
-        let server = |(at, host): (usize, &Host)| Server {
-            host: host.clone(),
-            address: addresses.get(at).copied(),
-            port: ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT),
+        let mut servers = Self {
+            text: text.to_owned(),
+            config: Config::new(),
+            list: Vec::new(),
+            tls: TlsSettings::default(),
+            tcp: TcpSettings::default(),
+            connect_timeout: None,
         };
-        let list = hosts.iter().enumerate().map(server).collect();
-        Ok(Self { text: text.to_owned(), config, list })
+        let mut lists = ServerLists::default();
+        parameters.iter().try_for_each(|parameter| servers.apply(parameter, &mut lists))?;
+        servers.config.get_user().ok_or(ConnectionStringError::Missing("user"))?;
+        servers.list = lists.into_servers()?;
+        if servers.tls.uses_system_cas && servers.tls.mode == TlsMode::Prefer {
+            servers.tls.mode = TlsMode::VerifyFull;
+        }
+        Ok(servers)
     }
-}
-
-fn refuse_unsupported(config: &Config) -> Result<(), ConnectionStringError> {
-    let keepalives = |config: &Config| {
-        let times = (config.get_keepalives_idle(), config.get_keepalives_interval());
-        (config.get_keepalives(), times, config.get_keepalives_retries())
-    };
-    let unsupported = [
-        ("connect_timeout", config.get_connect_timeout().is_some()),
-        ("tcp_user_timeout", config.get_tcp_user_timeout().is_some()),
-        ("keepalives", keepalives(config) != keepalives(&Config::new())),
-        ("load_balance_hosts", config.get_load_balance_hosts() != LoadBalanceHosts::Disable),
-        ("target_session_attrs=read-only", config.get_target_session_attrs() == TargetSessionAttrs::ReadOnly),
-    ];
-    let found = unsupported.into_iter().find(|(_, is_set)| *is_set);
-    found.map_or(Ok(()), |(key, _)| Err(ConnectionStringError::Unsupported(key)))
 }
 
 impl Servers {
     /// Returns `true` if the string sets `sslmode=disable`.
     pub fn disables_tls(&self) -> bool {
-        self.config.get_ssl_mode() == SslMode::Disable
+        self.tls.mode == TlsMode::Disable
+    }
+
+    /// Resolves the relative paths of the certificate files against `folder`.
+    #[doc(hidden)]
+    pub fn rebase(&mut self, folder: &Path) {
+        let Files { ca, cert, key, crl, .. } = &mut self.tls.files;
+        [ca, cert, key, crl].into_iter().flatten().for_each(|path| *path = folder.join(&*path));
+    }
+
+    /// Combines the certificate files of the string with those that are `configured` outside it. Fails if
+    /// they contradict each other or `sslmode`.
+    #[doc(hidden)]
+    pub fn certificates(&self, configured: &Files) -> Result<Files, ConnectionStringError> {
+        let (own, mut files) = (&self.tls.files, configured.clone());
+        let mut is_repeated = self.tls.uses_system_cas && files.ca.is_some();
+        for (own, combined) in [
+            (&own.ca, &mut files.ca),
+            (&own.cert, &mut files.cert),
+            (&own.key, &mut files.key),
+            (&own.crl, &mut files.crl),
+        ] {
+            is_repeated |= own.is_some() && combined.is_some() && *own != *combined;
+            *combined = combined.take().or_else(|| own.clone());
+        }
+        let conflicts = [
+            (
+                is_repeated,
+                "sslrootcert, sslcert and sslkey mean the same as ca_file, cert_file and key_file; set each file \
+                 only once",
+            ),
+            (
+                self.disables_tls() && (self.tls.uses_system_cas || *own != Files::default()),
+                "sslrootcert, sslcert, sslkey and sslcrl have no effect with sslmode=disable",
+            ),
+            (
+                self.tls.mode == TlsMode::VerifyCa && files.ca.is_none(),
+                "sslmode=verify-ca needs the database's own CA in ca_file or sslrootcert, because anyone can get a \
+                 certificate from the system's CAs",
+            ),
+        ];
+        let conflict = conflicts.into_iter().find(|(is_found, _)| *is_found);
+        conflict.map_or(Ok(files), |(_, message)| Err(ConnectionStringError::Unsupported(message)))
     }
 
     /// Returns `true` if a connection to `server` uses TLS. There is never a fallback to plain text.
@@ -110,11 +244,143 @@ impl Servers {
         let Host::Tcp(host) = &server.host else { return false };
         let address = server.address.or(host.parse().ok());
         let is_local = address.map_or(host == "localhost", |address| address.is_loopback());
-        match self.config.get_ssl_mode() {
-            SslMode::Disable => false,
-            SslMode::Prefer => has_certificates || !is_local,
-            _ => true,
+        match self.tls.mode {
+            TlsMode::Disable => false,
+            TlsMode::Prefer => has_certificates || !is_local,
+            TlsMode::VerifyCa | TlsMode::VerifyFull => true,
         }
+    }
+
+    fn apply(&mut self, parameter: &Parameter, lists: &mut ServerLists) -> Result<(), ConnectionStringError> {
+        let (Self { config, tls, tcp, connect_timeout, .. }, value) = (self, parameter.value.as_str());
+        let path = || Some(PathBuf::from(value)).filter(|_| !value.is_empty());
+        match parameter.key.as_str() {
+            "port" => lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?),
+            "sslrootcert" => {
+                tls.uses_system_cas = value == SYSTEM_CAS;
+                tls.files.ca = path().filter(|_| !tls.uses_system_cas);
+            }
+            "sslcert" => tls.files.cert = path(),
+            "sslkey" => tls.files.key = path(),
+            "sslcrl" => tls.files.crl = path(),
+            // As in libpq, an empty value selects the default.
+            _ if value.is_empty() => {}
+            "host" => lists.hosts.extend(value.split(',').map(str::to_owned)),
+            "hostaddr" => {
+                lists.addresses.extend(parameter.list(None, |text| text.parse().ok().map(Some), "IP addresses")?);
+            }
+            "user" => _ = config.user(value),
+            "dbname" => _ = config.dbname(value),
+            "options" => _ = config.options(value),
+            "fallback_application_name" if config.get_application_name().is_some() => {}
+            "application_name" | "fallback_application_name" => _ = config.application_name(value),
+            "channel_binding" => {
+                config.channel_binding(parameter.choice(&[
+                    ("disable", ChannelBinding::Disable),
+                    ("prefer", ChannelBinding::Prefer),
+                    ("require", ChannelBinding::Require),
+                ])?);
+            }
+            "sslnegotiation" => {
+                let choices = [("postgres", SslNegotiation::Postgres), ("direct", SslNegotiation::Direct)];
+                config.ssl_negotiation(parameter.choice(&choices)?);
+            }
+            "sslmode" => {
+                tls.mode = parameter.choice(&[
+                    ("disable", TlsMode::Disable),
+                    ("prefer", TlsMode::Prefer),
+                    ("require", TlsMode::VerifyFull),
+                    ("verify-ca", TlsMode::VerifyCa),
+                    ("verify-full", TlsMode::VerifyFull),
+                ])?;
+            }
+            "sslsni" => tls.omits_sni = parameter.choice(&[("0", true), ("1", false)])?,
+            "connect_timeout" => {
+                let seconds = parameter.number(i32::MAX)?;
+                *connect_timeout = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
+            }
+            "keepalives" => tcp.has_keepalive = parameter.number(i32::MAX)? > 0,
+            // These limits are Linux's.
+            "keepalives_idle" => tcp.keepalive_idle_s = parameter.number(32_767)?,
+            "keepalives_interval" => tcp.keepalive_interval_s = parameter.number(32_767)?,
+            "keepalives_count" => tcp.keepalive_count = parameter.number(127)?,
+            "tcp_user_timeout" if cfg!(target_os = "linux") => tcp.user_timeout_ms = parameter.number(i32::MAX)?,
+            "passfile" => {
+                return Err(ConnectionStringError::Unsupported("passfile is not supported; use password_file"));
+            }
+            key => {
+                let fixed = FIXED_KEYS.iter().find(|(known, _)| *known == key);
+                let (_, accepted) = fixed.ok_or_else(|| unsupported_key(key))?;
+                if !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(value)) {
+                    return Err(parameter.invalid(accepted.join(" or ")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Names a key only if it looks like one, because other text may be part of a mistyped URL with a password.
+fn unsupported_key(key: &str) -> ConnectionStringError {
+    let is_word = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if is_word { ConnectionStringError::Key(key.to_owned()) } else { ConnectionStringError::Syntax }
+}
+
+impl Parameter {
+    fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, ConnectionStringError> {
+        let found = choices.iter().find(|(name, _)| *name == self.value).map(|(_, choice)| *choice);
+        found.ok_or_else(|| self.invalid(Vec::from_iter(choices.iter().map(|(name, _)| *name)).join(" or ")))
+    }
+
+    /// Parses a number. As in libpq, a negative one means 0.
+    fn number(&self, max: i32) -> Result<u32, ConnectionStringError> {
+        let number = self.value.trim().parse::<i32>().ok().filter(|number| *number <= max);
+        let number = number.ok_or_else(|| self.invalid(format!("a whole number up to {max}")))?;
+        Ok(number.try_into().unwrap_or(0))
+    }
+
+    /// Parses a list, in which an empty item means `default`.
+    fn list<T: Copy>(
+        &self,
+        default: T,
+        parse: impl Fn(&str) -> Option<T>,
+        items: &str,
+    ) -> Result<Vec<T>, ConnectionStringError> {
+        let item = |text: &str| if text.is_empty() { Some(default) } else { parse(text) };
+        let list: Option<_> = self.value.split(',').map(str::trim).map(item).collect();
+        list.ok_or_else(|| self.invalid(format!("one or more {items}, separated by commas")))
+    }
+
+    fn invalid(&self, expected: String) -> ConnectionStringError {
+        ConnectionStringError::Value { key: self.key.clone(), expected }
+    }
+}
+
+impl ServerLists {
+    fn into_servers(mut self) -> Result<Vec<Server>, ConnectionStringError> {
+        if self.hosts.is_empty() {
+            self.hosts.resize(self.addresses.len(), String::new());
+        }
+        let count = self.hosts.len();
+        let mut ports = self.ports.concat();
+        if ports.len() != count {
+            // The last list replaces the others, as in `postgresql://db/mqe?port=5433`.
+            ports = self.ports.pop().unwrap_or_default();
+        }
+        if ![0, 1, count].contains(&ports.len()) || ![0, count].contains(&self.addresses.len()) {
+            return Err(ConnectionStringError::Lists);
+        }
+        let server = |(at, host): (usize, String)| {
+            let address: Option<IpAddr> = self.addresses.get(at).copied().flatten();
+            let host = match host {
+                host if host.is_empty() => Host::Tcp(address?.to_string()),
+                host if host.starts_with('/') => Host::Unix(host.into()),
+                host => Host::Tcp(host),
+            };
+            Some(Server { host, address, port: ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT) })
+        };
+        let servers: Vec<_> = self.hosts.into_iter().enumerate().filter_map(server).collect();
+        if servers.is_empty() { Err(ConnectionStringError::Missing("host")) } else { Ok(servers) }
     }
 }
 
@@ -129,45 +395,6 @@ impl fmt::Display for Server {
         match &self.host {
             Host::Tcp(host) => write!(f, "{host}:{}", self.port),
             Host::Unix(directory) => write!(f, "{}/.s.PGSQL.{}", directory.display(), self.port),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn resolves_port_and_tls_per_host() {
-        let described = |text: &str, has_certificates| {
-            let servers: Servers = text.parse().unwrap();
-            let describe = |server| format!("{server} {}", servers.uses_tls(server, has_certificates));
-            servers.list.iter().map(describe).collect::<Vec<_>>().join(", ")
-        };
-        assert_eq!(described("host=db,127.0.0.1 port=1,2 user=u", false), "db:1 true, 127.0.0.1:2 false");
-        assert_eq!(
-            described("host=localhost,/run user=u", true),
-            "localhost:5432 true, /run/.s.PGSQL.5432 false"
-        );
-        assert_eq!(described("postgres://u@db:7/mqe?sslmode=disable", false), "db:7 false");
-        assert_eq!(described("host=::1 user=u sslmode=verify-full", false), "::1:5432 true");
-    }
-
-    #[test]
-    fn rejects_passwords_and_unsupported_options() {
-        for (text, expected) in [
-            ("host=db user=u password=hush", "password_file"),
-            ("postgres://u:hush@db", "password_file"),
-            ("host=db user=u hush=1", "the keys are"),
-            ("host=db user=u sslmode=hush", "the keys are"),
-            ("host=db", "needs a user"),
-            ("user=u", "needs a host"),
-            ("host=a,b,c port=1,2 user=u", "one for each host"),
-            ("host=db user=u connect_timeout=3", "connect_timeout is not"),
-            ("host=db user=u keepalives_idle=3", "keepalives is not"),
-        ] {
-            let error = text.parse::<Servers>().unwrap_err().to_string();
-            assert!(error.contains(expected) && !error.contains("hush"), "{text}: {error}");
         }
     }
 }
