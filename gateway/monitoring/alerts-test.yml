@@ -168,7 +168,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
-              summary: A node cannot follow, take over or write. Its log has the cause.
+              summary: A node cannot follow, take over or write, or its last takeover had a problem. See `mqe-gateway ha status`.
   - interval: 5m
     input_series:
       - {series: 'mqe_backup_last_success_timestamp_seconds{instance="working"}', values: 0+300x72}

@@ -92,4 +92,4 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A node cannot follow, take over or write. Its log has the cause.
+          summary: A node cannot follow, take over or write, or its last takeover had a problem. See `mqe-gateway ha status`.

@@ -124,7 +124,7 @@ async fn serve(
         }
     };
     if let Err(error) = started {
-        service.shut_down(Duration::ZERO).await;
+        service.abort().await;
         close_store(core_task).await?;
         return Err(error);
     }
@@ -148,7 +148,7 @@ async fn serve(
             }
             failure = &mut core_task => return Err(service.fail(failure).await),
             failure = tasks.failure() => {
-                service.shut_down(Duration::ZERO).await;
+                service.abort().await;
                 // Tasks also return when the core fails. In that case, report the core's error as the cause.
                 close_store(core_task).await?;
                 return Err(failure.into());
@@ -366,10 +366,10 @@ impl Service {
         invocation: Invocation,
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
-        let certificates = Arc::new(Certificates::load(config)?);
+        let certificates =
+            Arc::new(parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?);
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
-        parts.node.iter().for_each(|node| node.watch_certificates(&certificates));
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
         let listeners = sockets.addresses()?;
         let (quiesce, close_connections) = (tasks.stopping.clone(), CancellationToken::new());
@@ -442,7 +442,7 @@ impl Service {
         let backend = Arc::new(Backend {
             core: core.connection(),
             serving: parts.serving,
-            node: parts.node,
+            node: parts.node.clone(),
             origin: identity.origin(),
             listeners,
             open_listeners: Arc::default(),
@@ -458,6 +458,7 @@ impl Service {
             routing: RouteContext::new(config, core.connection(), Arc::clone(&chain)),
             reloader: Arc::new(Reloader {
                 invocation,
+                node: parts.node,
                 core: core.connection(),
                 chain: Arc::clone(&chain),
                 certificates: Arc::clone(&certificates),
@@ -508,11 +509,11 @@ impl Service {
         let started =
             self.core.send(Lane::Control, Command::Object(ObjectCommand::StartWithQueueManager)).await;
         started.map_err(|_| anyhow::anyhow!("the core stopped"))?;
-        objects::scripts::apply(&self.core, &config.queue_manager).await?;
         let directory = &config.store.directory;
+        startup::apply_scripts(&self.backend, &config.queue_manager).await?;
         startup::finish_startup(&self.backend, directory).await?;
         let token = admin::ensure_token(directory)?;
-        admin::write_endpoints(directory, &self.endpoints())?;
+        self.backend.tolerate_on_node(admin::write_endpoints(directory, &self.endpoints()))?;
         if let Some(command_server) = self.command_server.take() {
             self.tasks.spawn("command server", command_server.run());
         }
@@ -584,6 +585,11 @@ impl Service {
             self.step_down().await;
         }
         core_exit_error(result)
+    }
+
+    /// Shuts down after a failure. A node steps down, because the gateway continues on another node.
+    async fn abort(self) {
+        if self.backend.node.is_some() { self.step_down().await } else { self.shut_down(Duration::ZERO).await }
     }
 
     /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the

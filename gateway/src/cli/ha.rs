@@ -2,6 +2,7 @@
 //! the database, so they work on any node, even a stopped one.
 
 mod status;
+mod switch;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -20,7 +21,6 @@ use super::{PROGRAM, owner};
 use crate::audit::{Actor, Audit, Entry};
 use crate::clock;
 use crate::ha::{self, accounts};
-use crate::schema::NodeRole;
 use crate::settings::Config;
 
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ enum HaCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Hand the active role to a standby, and wait until it has taken the lease
+    /// Hand the active role to a standby, and wait until it serves
     #[command(after_help = "Example:\n  mqe-gateway ha switch --to node-b")]
     Switch {
         #[command(flatten)]
@@ -101,7 +101,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     );
     let (action, summary) = match &args.command {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
-        HaCommand::Switch { to, .. } => ("ha-switch", switch(&config, &database, to.as_deref())?),
+        HaCommand::Switch { to, .. } => ("ha-switch", switch::run(&config, &database, to.as_deref())?),
         HaCommand::Import { dry_run, .. } if dry_run.is_on => {
             return destructive::print_effects(&[predict_import(&config, &database)?]);
         }
@@ -137,36 +137,6 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             .context("it was done, but could not be recorded in the audit trail")?;
     }
     Ok(())
-}
-
-fn switch(config: &Config, database: &Database, to: Option<&str>) -> anyhow::Result<String> {
-    let head = database.head()?;
-    let nodes = status::nodes(config, database, &head)?;
-    anyhow::ensure!(head.holder.is_some(), "no node is active; see `{PROGRAM} ha status`");
-    if to == Some(&head.node) {
-        return Ok(format!("node {} is already active", head.node));
-    }
-    let standbys = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
-    let standbys = standbys.filter(|node| node.role == NodeRole::Standby && node.problem.is_none());
-    let chosen =
-        standbys.filter(|node| to.is_none_or(|to| to == node.node)).min_by_key(|node| node.lag_bytes);
-    let successor = chosen.map(|node| node.node.as_str()).with_context(|| {
-        let name = to.map(|to| format!(" named {to:?}")).unwrap_or_default();
-        format!("no standby{name} is available; see `{PROGRAM} ha status`")
-    })?;
-    anyhow::ensure!(
-        database.request_switch(&head, successor)?,
-        "the active node has just changed; try again"
-    );
-    let current = wait_for(config, database, 3, |current| current.epoch > head.epoch)?;
-    let current =
-        current.with_context(|| format!("no node has taken over yet; see `{PROGRAM} ha status`"))?;
-    anyhow::ensure!(
-        current.node == successor,
-        "node {successor} did not take over in time; node {} has",
-        current.node
-    );
-    Ok(format!("node {successor} has taken over from {}, in epoch {}", head.node, current.epoch))
 }
 
 /// Polls the mirror's head until `is_reached` returns `true`. Returns `None` after `leases` lease periods.

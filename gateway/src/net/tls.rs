@@ -116,6 +116,20 @@ impl Certificates {
         Ok(Self { mq, devices, mqtt, http, admin, ..loaded })
     }
 
+    /// Returns a set with the same acceptors and connector, but without the files that were added with
+    /// [`Certificates::watch`].
+    pub(crate) fn duplicate(&self) -> Self {
+        let copy = Self { outbound_files: self.outbound_files.clone(), ..Self::default() };
+        let share = |section: &str, acceptor: &Option<Acceptor>| {
+            acceptor.clone().inspect(|acceptor| copy.watch(format!("[{section}]"), acceptor.clone()))
+        };
+        let (mq, devices) = (share(QueueManager::NAME, &self.mq), share(Devices::NAME, &self.devices));
+        let (mqtt, http) = (share(Mqtt::NAME, &self.mqtt), share(Http::NAME, &self.http));
+        let admin = share(Admin::NAME, &self.admin);
+        self.outbound.get().into_iter().for_each(|connector| copy.watch("[tls]", connector.clone()));
+        Self { mq, devices, mqtt, http, admin, outbound: self.outbound.clone(), ..copy }
+    }
+
     /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the
     /// system's CAs.
     pub(crate) fn outbound(&self) -> Result<Connector, FileError> {

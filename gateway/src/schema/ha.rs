@@ -36,6 +36,11 @@ pub struct NodeReport {
     pub lag_bytes: u64,
     /// Why the node cannot follow, take over or write.
     pub problem: Option<String>,
+    /// What failed when the node took up its role, such as a startup script, or why it gave up the active role.
+    /// Unlike `problem`, these do not keep it from serving or from trying to take over.
+    pub role_problems: Vec<String>,
+    /// Whether the node holds the lease, but does not serve clients yet.
+    pub is_starting: bool,
     /// The node's program version.
     pub version: String,
     /// Digests of the configuration that must be identical on all nodes.
@@ -77,11 +82,11 @@ pub(crate) fn node_problems(nodes: &[&NodeReport]) -> Vec<String> {
     if !nodes.iter().any(|node| node.role == NodeRole::Standby) {
         problems.push("no standby is running, so nothing would take over".to_owned());
     }
-    for (index, NodeReport { node: name, problem, .. }) in nodes.iter().enumerate() {
+    for (index, NodeReport { node: name, problem, role_problems, .. }) in nodes.iter().enumerate() {
         if nodes[..index].iter().any(|earlier| earlier.node == *name) {
             problems.push(format!("two nodes are named {name}: give each its own [ha] node"));
         }
-        problems.extend(problem.iter().map(|problem| format!("node {name}: {problem}")));
+        problems.extend(problem.iter().chain(role_problems).map(|problem| format!("node {name}: {problem}")));
     }
     problems
 }

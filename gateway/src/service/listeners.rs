@@ -91,7 +91,7 @@ impl Service {
             self.backend.reloader.compare_with_file(config);
         }
         let bounds = admin_bounds(config);
-        if let Some(listener) = listen_for_monitoring(config)? {
+        if let Some(listener) = self.backend.tolerate_on_node(listen_for_monitoring(config))? {
             listening.add("monitoring", listener.local_addr()?, ListenerTls::Off);
             let serve = admin::serve_monitoring(
                 listener,

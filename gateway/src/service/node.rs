@@ -3,6 +3,9 @@
 //!
 //! Each term as the active node has its own runtime. Shutting that runtime down ends every task and
 //! connection of the term.
+//!
+//! A node exits for a fault in its own setup only while the process starts. The nodes share their setup, so a
+//! later exit would stop them all. A later fault is reported, and ends at most the current term.
 
 mod maintenance;
 mod state;
@@ -22,7 +25,6 @@ use super::signals::{SignalRequest, Signals};
 use super::sockets::PersistentSockets;
 use super::{ExitReason, Invocation, Sockets, listeners, systemd};
 use crate::admin::{self, Endpoints, Stage, StandbyAdmin};
-use crate::net::Certificates;
 use crate::settings::Config;
 use crate::{standby, system};
 
@@ -59,9 +61,9 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
     let _maintenance = maintenance::start(Arc::clone(&state))?;
     let watchdog_state = Arc::clone(&state);
     runtime.spawn(systemd::feed_watchdog_unless(move || watchdog_state.is_serving()));
-    loop {
+    for is_first in std::iter::once(true).chain(std::iter::repeat(false)) {
         let active;
-        (watcher, active) = runtime.block_on(run_standby(watcher, &state, &sockets, &mut signals))?;
+        (watcher, active) = runtime.block_on(run_standby(watcher, &state, &sockets, &mut signals, is_first))?;
         let Some(active) = active else { break };
         let lease = Arc::clone(active.lease());
         tracing::info!(epoch = lease.epoch(), "taking over");
@@ -80,10 +82,12 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
         {
             tracing::warn!(%error, "cannot free the lease; a standby takes over when it expires");
         }
+        let has_served = state.is_serving();
         state.set_lease(None);
         match (result, lease_end) {
             (Ok(ExitReason::Stopped), _) => break,
-            (Err(error), None) => return Err(error),
+            (Err(error), None) => give_way(&state, &mut watcher, &error),
+            (Err(error), Some(LeaseEndReason::LocalDisk(_))) if !has_served => give_way(&state, &mut watcher, &error),
             (Ok(ExitReason::SteppedDown), None) => {
                 tracing::info!("handing over, as an operator has requested");
             }
@@ -92,8 +96,19 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
                 watcher.on_step_down(&lease_end);
             }
         }
+        if state.has_config_problem() {
+            // The file may have been corrected during the term.
+            state.reload();
+        }
     }
     Ok(())
+}
+
+/// Reports why a term has failed, and lets the other nodes try before this one tries again.
+fn give_way(state: &NodeState, watcher: &mut Watcher, error: &anyhow::Error) {
+    tracing::error!("stepping down: {error:#}");
+    state.set_term_failure(Some(format!("gave up the active role: {error:#}")));
+    watcher.defer_takeover();
 }
 
 fn serve(term: &ActiveTerm, signals: &mut Signals) -> anyhow::Result<ExitReason> {
@@ -111,11 +126,27 @@ async fn run_standby(
     state: &Arc<NodeState>,
     sockets: &PersistentSockets,
     signals: &mut Signals,
+    is_first: bool,
 ) -> anyhow::Result<(Watcher, Option<ActiveReplica>)> {
     let stop = CancellationToken::new();
     let _stop_on_return = stop.clone().drop_guard();
-    watcher.open_directory()?;
-    let mut refusing = Box::pin(refuse_clients(state, sockets.duplicate()?, stop.clone()));
+    if let Err(error) = watcher.open_directory() {
+        // The watcher tries again, and reports the error if it lasts.
+        tracing::warn!("{error:#}");
+    }
+    let mut refusing = Box::pin(async {
+        while let Err(error) = refuse_clients(state, sockets, stop.child_token(), is_first).await {
+            if is_first {
+                return Err(error);
+            }
+            state.add_role_problem(format!("cannot serve the standby's listeners: {error:#}"));
+            if stop.run_until_cancelled(tokio::time::sleep(state.lease_time())).await.is_none() {
+                break;
+            }
+            state.clear_role_problems();
+        }
+        Ok(())
+    });
     let stopped = stop.clone();
     let mut following = std::pin::pin!(system::blocking(move || {
         let takeover = watcher.follow_until_takeover(&stopped);
@@ -135,7 +166,9 @@ async fn run_standby(
                 SignalRequest::Stop => break,
                 SignalRequest::Reload => {
                     systemd::reloading();
-                    state.reload();
+                    if state.reload() {
+                        state.set_term_failure(None);
+                    }
                     systemd::ready();
                 }
             },
@@ -156,16 +189,18 @@ async fn run_standby(
     Ok((watcher, None))
 }
 
-/// Announces the standby, and serves its listeners until `stop` is cancelled.
+/// Announces the standby, and serves its listeners until `stop` is cancelled. After the first time, it does
+/// without the endpoints file and the monitoring listener if necessary.
 async fn refuse_clients(
     state: &Arc<NodeState>,
-    sockets: Sockets,
+    sockets: &PersistentSockets,
     stop: CancellationToken,
+    is_first: bool,
 ) -> anyhow::Result<()> {
-    let config = state.config();
+    let (config, sockets) = (state.config(), sockets.duplicate()?);
+    let _stop_on_error = stop.clone().drop_guard();
     let directory = &config.store.directory;
-    let certificates = Arc::new(Certificates::load(&config)?);
-    state.watch_certificates(&certificates);
+    let certificates = Arc::new(state.certificates()?);
     let reporter = Arc::clone(state);
     let admin = Arc::new(StandbyAdmin {
         report: Box::new(move || reporter.report()),
@@ -180,9 +215,16 @@ async fn refuse_clients(
         stage: Stage::Running,
         listeners: sockets.addresses()?,
     };
-    admin::write_endpoints(directory, &endpoints)?;
+    let (written, monitoring) = (admin::write_endpoints(directory, &endpoints), listeners::listen_for_monitoring(&config));
+    let monitoring = if is_first {
+        written?;
+        monitoring?
+    } else {
+        state.tolerate(written);
+        state.tolerate(monitoring)
+    };
     let mut tasks = tokio::task::JoinSet::new();
-    if let Some(listener) = listeners::listen_for_monitoring(&config)? {
+    if let Some(listener) = monitoring {
         tasks.spawn(Arc::clone(&admin).serve_monitoring(listener, stop.clone()));
     }
     let (node, optional) = (state.report().own.node, sockets.optional_addresses()?);

@@ -33,6 +33,8 @@ pub(crate) struct Invocation {
 
 pub(super) struct Reloader {
     pub(super) invocation: Invocation,
+    /// Set if the store is mirrored.
+    pub(super) node: Option<Arc<super::node::NodeState>>,
     pub(super) core: CoreHandle,
     pub(super) chain: Arc<Chain>,
     pub(super) certificates: Arc<Certificates>,
@@ -143,6 +145,7 @@ impl Reloader {
         if !dry_run {
             *current = new;
             self.changed.notify_one();
+            self.node.iter().for_each(|node| node.clear_config_problem());
             self.needs_restart.send_replace(config.changes(&from_file));
             summary.iter().for_each(|line| tracing::info!(what = line, "reload"));
             restart_notes.iter().for_each(|line| tracing::warn!(what = line, "reload"));

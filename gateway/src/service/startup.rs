@@ -1,5 +1,5 @@
-//! The last startup steps before the listeners accept connections: applying the operations that a restore
-//! deferred, and logging warnings.
+//! The last startup steps before the listeners accept connections: applying the scripts and the operations
+//! that a restore deferred, and logging warnings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +10,33 @@ use store::tools::REPLAY_FILE;
 
 use super::api::backend::Backend;
 use super::api::operations;
+use super::objects::scripts;
 use crate::audit::{Actor, Entry, replay};
 use crate::core::Core;
 use crate::schema::Problem;
+use crate::settings::QueueManager;
 use crate::system;
+
+impl Backend {
+    /// Returns the result of a startup step that clients do not depend on. A standalone gateway fails if the
+    /// step does, but a node reports the failure and serves.
+    pub(super) fn tolerate_on_node<T: Default>(
+        &self,
+        result: Result<T, impl Into<anyhow::Error>>,
+    ) -> anyhow::Result<T> {
+        match &self.node {
+            Some(node) => Ok(node.tolerate(result)),
+            None => result.map_err(Into::into),
+        }
+    }
+}
+
+pub(super) async fn apply_scripts(backend: &Backend, config: &QueueManager) -> anyhow::Result<()> {
+    let Some(node) = &backend.node else { return scripts::apply(&backend.core, config).await };
+    let problems = scripts::apply_at_takeover(&backend.core, config).await?;
+    problems.into_iter().for_each(|problem| node.add_role_problem(problem));
+    Ok(())
+}
 
 pub(super) async fn finish_startup(backend: &Backend, directory: &Path) -> anyhow::Result<()> {
     apply_replay(backend, directory).await?;

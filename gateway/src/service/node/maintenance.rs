@@ -4,7 +4,7 @@
 //! It has its own database connection, so that it never delays a write to the mirror.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, TryRecvError};
 use std::thread::JoinHandle;
 
 use anyhow::Context;
@@ -26,6 +26,8 @@ pub(super) struct MaintenanceHandle(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> {
     let (database, (stop, stopped)) = (state.database()?, mpsc::channel());
     let run = move || {
+        state.reporter.get_or_init(std::thread::current);
+        let is_stopped = || stopped.try_recv() != Err(TryRecvError::Empty);
         let mut is_connected = false;
         for number in 0_u64.. {
             if number.is_multiple_of(DIGEST_INTERVAL_TICKS) {
@@ -35,7 +37,10 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> 
             let outcome =
                 run_maintenance(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
             is_connected = outcome.is_ok();
-            if stopped.recv_timeout(state.lease_time() / 10) != Err(RecvTimeoutError::Timeout) {
+            if !is_stopped() {
+                std::thread::park_timeout(state.lease_time() / 10);
+            }
+            if is_stopped() {
                 break;
             }
         }
@@ -52,6 +57,7 @@ impl Drop for MaintenanceHandle {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
+            thread.thread().unpark();
             let _ = thread.join();
         }
     }

@@ -1,6 +1,7 @@
 //! The state that a node's threads share: its configuration, its role, and the other nodes' reports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
 use std::time::Duration;
 
 use store::mirror::Lease;
@@ -18,14 +19,24 @@ pub(in crate::service) struct NodeState {
     lease_time: Duration,
     /// The TLS connector for the database, which is kept across role changes.
     connector: Option<mqe_tls::Connector>,
+    /// The thread that publishes the report. It is woken when the role changes.
+    pub(super) reporter: OnceLock<Thread>,
     current: Mutex<NodeStateInner>,
 }
 
 struct NodeStateInner {
     config: Arc<Config>,
+    /// The last valid certificates of `config`.
+    certificates: Option<Certificates>,
     report: HaReport,
     lease: Option<Arc<Lease>>,
     is_serving: bool,
+    /// Why the configuration file is not in effect.
+    config_problem: Option<String>,
+    /// Why the last term ended. It is kept until the node serves, so that an alert outlasts the retries.
+    term_failure: Option<String>,
+    /// The failures that the node has tolerated in its current role.
+    tolerated: Vec<String>,
 }
 
 impl NodeState {
@@ -34,8 +45,17 @@ impl NodeState {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
-        let current = NodeStateInner { config: Arc::new(config), report, lease: None, is_serving: false };
-        Ok(Self { invocation, check, lease_time, connector, current: current.into() })
+        let current = NodeStateInner {
+            config: Arc::new(config),
+            certificates: None,
+            report,
+            lease: None,
+            is_serving: false,
+            config_problem: None,
+            term_failure: None,
+            tolerated: Vec::new(),
+        };
+        Ok(Self { invocation, check, lease_time, connector, reporter: OnceLock::new(), current: current.into() })
     }
 
     /// Prepares a connection to the database.
@@ -43,9 +63,21 @@ impl NodeState {
         ha::database_with_connector(&self.config(), self.connector.clone())
     }
 
-    /// Includes the certificates for the database in reloads and in `status`.
-    pub(in crate::service) fn watch_certificates(&self, certificates: &Certificates) {
+    /// Loads the certificates for a new role, including those for the database. If a file has become invalid,
+    /// the last valid ones are used, and their watcher reports the file.
+    pub(in crate::service) fn certificates(&self) -> anyhow::Result<Certificates> {
+        let loaded = Certificates::load(&self.config());
+        let mut current = self.lock();
+        let certificates = match (loaded, &current.certificates) {
+            (Ok(loaded), _) => current.certificates.insert(loaded).duplicate(),
+            (Err(error), Some(previous)) => {
+                tracing::error!("keeping the previous certificates: {error:#}");
+                previous.duplicate()
+            }
+            (Err(error), None) => return Err(error),
+        };
         self.connector.iter().for_each(|connector| certificates.watch("[ha]", connector.clone()));
+        Ok(certificates)
     }
 
     pub(super) fn config(&self) -> Arc<Config> {
@@ -73,20 +105,65 @@ impl NodeState {
         Ok(new)
     }
 
-    /// Rereads the configuration, as a restart would. If it is invalid, keeps the previous one, so that a
-    /// takeover remains possible.
-    pub(super) fn reload(&self) {
-        match self.load_next_config().and_then(|config| self.check(&config).map(|()| config)) {
-            Ok(config) => {
+    /// Rereads the configuration, as a restart would, and returns `true` if it is valid. Otherwise keeps the
+    /// previous one, so that a takeover remains possible.
+    pub(super) fn reload(&self) -> bool {
+        let load = || {
+            let config = self.load_next_config()?;
+            self.check(&config)?;
+            anyhow::Ok((Certificates::load(&config)?, config))
+        };
+        match load() {
+            Ok((certificates, config)) => {
                 let changes = self.config().changes(&config);
                 tracing::info!(
                     ?changes,
                     "read the configuration again; listeners, the directory and [ha] need a restart"
                 );
-                self.lock().config = Arc::new(config);
+                let mut current = self.lock();
+                (current.config, current.certificates) = (Arc::new(config), Some(certificates));
+                current.config_problem = None;
+                true
             }
-            Err(error) => tracing::error!("keeping the previous configuration: {error:#}"),
+            Err(error) => {
+                let problem = format!("keeping the previous configuration: {error:#}");
+                tracing::error!("{problem}");
+                self.lock().config_problem = Some(problem);
+                false
+            }
         }
+    }
+
+    pub(super) fn has_config_problem(&self) -> bool {
+        self.lock().config_problem.is_some()
+    }
+
+    /// Records that the active node has reloaded the configuration file.
+    pub(in crate::service) fn clear_config_problem(&self) {
+        self.lock().config_problem = None;
+    }
+
+    /// Logs a failure that does not end the current role, and reports it until the role changes.
+    pub(in crate::service) fn add_role_problem(&self, problem: String) {
+        let tolerated = &mut self.lock().tolerated;
+        if !tolerated.contains(&problem) {
+            tracing::error!("{problem}");
+            tolerated.push(problem);
+        }
+    }
+
+    /// Returns the result of a step that the role can do without. A failure is reported, and gives the default.
+    pub(in crate::service) fn tolerate<T: Default>(&self, result: Result<T, impl Into<anyhow::Error>>) -> T {
+        result.map_err(|error| self.add_role_problem(format!("{:#}", error.into()))).unwrap_or_default()
+    }
+
+    pub(super) fn clear_role_problems(&self) {
+        self.lock().tolerated.clear();
+    }
+
+    pub(super) fn set_term_failure(&self, failure: Option<String>) {
+        self.lock().term_failure = failure;
+        self.wake_reporter();
     }
 
     pub(super) fn lease_time(&self) -> Duration {
@@ -105,11 +182,15 @@ impl NodeState {
     pub(super) fn set_lease(&self, lease: Option<Arc<Lease>>) {
         let mut current = self.lock();
         (current.lease, current.is_serving) = (lease, false);
+        current.tolerated.clear();
+        self.wake_reporter();
     }
 
     /// Records that the takeover is complete.
     pub(in crate::service) fn set_serving(&self) {
-        self.lock().is_serving = true;
+        let mut current = self.lock();
+        (current.is_serving, current.term_failure) = (true, None);
+        self.wake_reporter();
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -131,18 +212,26 @@ impl NodeState {
     }
 
     pub(in crate::service) fn report(&self) -> HaReport {
-        let (mut report, lease) = (self.edit_report(|report| report.clone()), self.lease());
+        let current = self.lock();
+        let (mut report, lease, is_starting) = (current.report.clone(), current.lease.clone(), !current.is_serving);
+        let problems = current.term_failure.iter().chain(&current.config_problem).chain(&current.tolerated);
+        report.own.role_problems = problems.cloned().collect();
+        drop(current);
         if let Some(lease) = lease.filter(|lease| lease.end().is_none()) {
             let (epoch, seq, problem) =
                 (lease.epoch(), lease.seq(), lease.error().map(|error| error.to_string()));
             report.own =
-                NodeReport { role: NodeRole::Active, epoch, seq, lag_bytes: 0, problem, ..report.own };
+                NodeReport { role: NodeRole::Active, epoch, seq, lag_bytes: 0, problem, is_starting, ..report.own };
         }
         // Drop reports from the active nodes of older epochs. A node that lost the lease may have been unable
         // to update its report.
         let epoch = report.own.epoch;
         report.others.retain(|other| other.role == NodeRole::Standby || other.epoch >= epoch);
         report
+    }
+
+    fn wake_reporter(&self) {
+        self.reporter.get().into_iter().for_each(Thread::unpark);
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeStateInner> {

@@ -68,8 +68,13 @@ impl Watcher {
     pub(super) fn on_step_down(&mut self, end: &LeaseEndReason) {
         self.state.edit_report(|report| report.own.problem = Some(end.to_string()));
         if matches!(end, LeaseEndReason::LocalDisk(_)) {
-            self.not_before = clock::now().instant + self.state.lease_time();
+            self.defer_takeover();
         }
+    }
+
+    /// Lets the other nodes take over first.
+    pub(super) fn defer_takeover(&mut self) {
+        self.not_before = clock::now().instant + self.state.lease_time();
     }
 
     /// Follows the database until this node takes the lease, and returns the lease. Returns `None` when

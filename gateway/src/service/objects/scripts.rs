@@ -21,22 +21,34 @@ const COMMANDS_MAX: u32 = 500_000;
 /// Applies the scripts. If any of them has a syntax error, none is applied. An object that already exists
 /// causes a warning; any other failure aborts startup unless `mqsc_continue` is set.
 pub(crate) async fn apply(core: &CoreHandle, config: &QueueManager) -> anyhow::Result<()> {
-    let (mut scripts, mut syntax_errors) = (Vec::new(), CappedErrors::default());
-    for file in &config.mqsc {
-        let mut commands = Vec::new();
-        read(file, config.name, |located| match &located.command {
-            Ok(_) => commands.push(located),
-            Err(errors) => errors.iter().for_each(|error| syntax_errors.push(error)),
-        })?;
-        scripts.push(Script { name: file.display().to_string().into(), commands });
-    }
-    if syntax_errors.count() > 0 {
-        return Err(syntax_errors).context("no script was applied");
-    }
-    for script in scripts {
-        run(core, script, config.mqsc_continue).await?;
+    for script in read_all(config)? {
+        if let Some(failure) = run(core, script, config.mqsc_continue).await?.first {
+            anyhow::ensure!(config.mqsc_continue, "{failure}; the commands before it were applied");
+        }
     }
     Ok(())
+}
+
+/// Like [`apply`], but for a takeover, which a script must not prevent. Applies every command that it can, and
+/// returns the problems. Fails only if the store does.
+pub(in crate::service) async fn apply_at_takeover(
+    core: &CoreHandle,
+    config: &QueueManager,
+) -> anyhow::Result<Vec<String>> {
+    const REMEDY: &str = "correct the script; the next takeover runs it again";
+    let scripts = match read_all(config) {
+        Ok(scripts) => scripts,
+        Err(error) => return Ok(vec![format!("the startup scripts were skipped: {error:#}; {REMEDY}")]),
+    };
+    let mut problems = Vec::new();
+    for script in scripts {
+        let Failures { first, count } = run(core, script, true).await?;
+        let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
+        problems.extend(first.filter(|_| !config.mqsc_continue).map(|first| {
+            format!("a command of a startup script failed, and the others were applied: {first}{more}; {REMEDY}")
+        }));
+    }
+    Ok(problems)
 }
 
 /// Passes each command of a startup script to `each`. A YAML wrapper, such as a ConfigMap, gets one error
@@ -80,10 +92,35 @@ pub(crate) fn is_yaml_start(line: &str) -> Option<bool> {
     Some(word == "---" || (word.ends_with(':') && word.starts_with(char::is_alphabetic)))
 }
 
-async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyhow::Result<()> {
+/// The commands of a script that failed, apart from those that were already applied.
+#[derive(Default)]
+struct Failures {
+    /// The location and the reason of the first failure.
+    first: Option<String>,
+    count: usize,
+}
+
+fn read_all(config: &QueueManager) -> anyhow::Result<Vec<Script>> {
+    let (mut scripts, mut syntax_errors) = (Vec::new(), CappedErrors::default());
+    for file in &config.mqsc {
+        let mut commands = Vec::new();
+        read(file, config.name, |located| match &located.command {
+            Ok(_) => commands.push(located),
+            Err(errors) => errors.iter().for_each(|error| syntax_errors.push(error)),
+        })?;
+        scripts.push(Script { name: file.display().to_string().into(), commands });
+    }
+    if syntax_errors.count() > 0 {
+        return Err(syntax_errors).context("no script was applied");
+    }
+    Ok(scripts)
+}
+
+async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyhow::Result<Failures> {
+    let mut failures = Failures::default();
     let (mut applied, mut warned, mut after_durable) = (0, 0, None);
     let is_fatal = if continue_on_error { |_: &Outcome| false } else { is_error };
-    // `apply` has checked that every command in the script parses.
+    // `read_all` has checked that every command in the script parses.
     let read =
         script.commands.into_iter().filter_map(|located| Some((located.place.line, located.command.ok()?)));
     let mut remaining = read.take_while(|(_, command)| *command != MqscCommand::End).peekable();
@@ -112,12 +149,12 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
                 tracing::debug!(place = location(), "{}", mqsc::print_outcome(&outcome).trim_end());
                 continue;
             };
-            if is_fatal(&outcome) {
-                anyhow::bail!(
-                    "{}: {}: {refusal}; the commands before it were applied",
-                    location(),
-                    refusal.amq()
-                );
+            if is_error(&outcome) {
+                failures.first.get_or_insert_with(|| format!("{}: {}: {refusal}", location(), refusal.amq()));
+                failures.count += 1;
+                if !continue_on_error {
+                    return Ok(failures);
+                }
             }
             warned += 1;
             tracing::warn!(place = location(), "{}: {refusal}", refusal.amq());
@@ -127,7 +164,7 @@ async fn run(core: &CoreHandle, script: Script, continue_on_error: bool) -> anyh
         anyhow::bail!("{}: the journal failed", script.name);
     }
     tracing::info!(script = %script.name, done = applied, warned, "script applied");
-    Ok(())
+    Ok(failures)
 }
 
 /// Returns whether a command needs more than one step in the core, and so cannot be batched.
