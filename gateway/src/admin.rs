@@ -87,6 +87,10 @@ pub enum BackupError {
     /// The service is stopping, or the store failed.
     #[error("the service is stopping or its journal failed; retry the request")]
     Stopped,
+    /// The users and operators of a mirrored gateway could not be read from its database.
+    #[doc(hidden)]
+    #[error("cannot update the users and operators: {0}")]
+    Accounts(String),
     /// Reading the store or writing the target failed.
     #[error("{0}")]
     Store(#[from] store::StoreError),
@@ -103,7 +107,7 @@ impl From<BackupError> for schema::Problem {
         let status = match &error {
             BackupError::Relative { .. } => StatusCode::BAD_REQUEST,
             BackupError::Busy => StatusCode::CONFLICT,
-            BackupError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+            BackupError::Stopped | BackupError::Accounts(_) => StatusCode::SERVICE_UNAVAILABLE,
             BackupError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, format!("backup failed: {error}"))

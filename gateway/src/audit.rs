@@ -5,16 +5,19 @@
 //! them and they can be moved at any time.
 
 pub(crate) mod replay;
+pub(crate) mod shared;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use jiff::Timestamp;
+use pg_mirror::{Database, OperationLine};
 use serde::Serialize;
 use serde_json::{Value, json};
+use store::mirror::MirrorError;
 
 use crate::schema::{Operation, Problem};
 use crate::{clock, system};
@@ -73,6 +76,15 @@ struct AuditTrail {
     state: Mutex<State>,
     /// Held while a file is written or renamed.
     write_lock: Mutex<()>,
+    /// The database that holds the shared trail, if the gateway is mirrored.
+    database: OnceLock<Arc<Database>>,
+}
+
+/// The results of recording an operator action.
+struct Recorded {
+    local: io::Result<()>,
+    /// The result of the commit to the shared trail, if the action belongs there.
+    shared: Option<Result<(), MirrorError>>,
 }
 
 #[derive(Debug, Default)]
@@ -174,13 +186,16 @@ impl Entry {
     }
 
     fn line(&self) -> String {
+        self.line_at(now())
+    }
+
+    fn line_at(&self, time: Timestamp) -> String {
         #[derive(Serialize)]
         struct Line<'a> {
             time: String,
             #[serde(flatten)]
             entry: &'a Entry,
         }
-        let time = Timestamp::from_millisecond(clock::now().wall_ms.cast_signed()).unwrap_or_default();
         // Serializing strings and JSON values cannot fail.
         serde_json::to_string(&Line { time: format!("{time:.3}"), entry: self }).unwrap_or_default() + "\n"
     }
@@ -189,28 +204,51 @@ impl Entry {
 impl Audit {
     /// Creates the audit trail of a data directory. Each file is rotated when it reaches the given size.
     pub fn new(directory: &Path, file_bytes_max: u64) -> Self {
-        let (state, write_lock) = Default::default();
+        let (state, write_lock, database) = Default::default();
         Self(Some(Arc::new(AuditTrail {
             directory: directory.to_owned(),
             file_bytes_max,
             state,
             write_lock,
+            database,
         })))
     }
 
+    /// Commits the later actions that belong in the [shared trail](shared) to `database` as well.
+    pub(crate) fn share_in(&self, database: Arc<Database>) {
+        if let Some(trail) = &self.0 {
+            trail.database.get_or_init(|| database);
+        }
+    }
+
     /// Records an action before and after running `work`. The first line is synced, so that a crash cannot
-    /// leave an action unrecorded.
+    /// leave an action unrecorded. A shared action succeeds only if both lines are in the database.
     pub(crate) async fn perform<T: Serialize>(
         &self,
         entry: Entry,
         work: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
-        // Ignore a write error, because a full disk must not stop an operator from freeing space. The line is
-        // then in the log.
-        let _ = self.record(entry.clone().mark_requested()).await;
+        if let Err(error) = self.record_shared(entry.clone().mark_requested(), true).await {
+            let reason = format!("nothing was done, because the database cannot record the request: {error}");
+            self.record_unsynced(entry.mark_refused(&reason)).await;
+            return Err(Problem::unavailable(reason));
+        }
         let outcome = work.await;
-        self.record_unsynced(entry.with_outcome_and_result(&outcome)).await;
-        outcome
+        let recorded = self.record_shared(entry.with_outcome_and_result(&outcome), false).await;
+        let result = outcome?;
+        recorded.map(|()| result).map_err(|error| {
+            Problem::unavailable(format!(
+                "it was done, but the database cannot record that; repeat it: {error}"
+            ))
+        })
+    }
+
+    /// Writes an operator action, and fails only if it belongs in the shared trail and is not committed there.
+    /// A full local disk must not stop an operator from freeing space; the line is then in the log.
+    pub(crate) async fn record_shared(&self, entry: Entry, sync: bool) -> Result<(), MirrorError> {
+        let Some(trail) = self.0.clone() else { return Ok(()) };
+        let recorded = system::blocking(move || trail.write_action(&entry, sync).shared).await;
+        recorded.map_err(|error| MirrorError::Unavailable(error.to_string()))?.unwrap_or(Ok(()))
     }
 
     /// Writes and syncs an operator action. If that fails, the line is logged instead.
@@ -221,16 +259,20 @@ impl Audit {
 
     /// Like `record`, but blocks, for use outside an async runtime.
     pub(crate) fn record_blocking(&self, entry: &Entry) -> io::Result<()> {
-        self.0.as_ref().map_or(Ok(()), |trail| trail.write_action(entry, true))
+        let Some(trail) = &self.0 else { return Ok(()) };
+        match trail.write_action(entry, true) {
+            Recorded { shared: Some(Err(error)), .. } => Err(io::Error::other(error)),
+            // An operator's host has the configuration of a mirrored gateway, but no data directory.
+            Recorded { shared: Some(Ok(())), .. } if !trail.directory.exists() => Ok(()),
+            Recorded { local, .. } => local,
+        }
     }
 
     /// Writes an operator action without syncing. The line survives a process crash, but may not survive a
     /// power loss.
     pub(crate) async fn record_unsynced(&self, entry: Entry) {
-        if let Some(trail) = self.0.clone() {
-            // A failure is logged, and reported in the status.
-            let _ = system::blocking(move || trail.write_action(&entry, false)).await;
-        }
+        // A failure is logged, and reported in the status.
+        let _ = self.record_shared(entry, false).await;
     }
 
     /// Records an accepted or refused login. Never blocks on I/O, so the core may call it.
@@ -259,14 +301,25 @@ impl Audit {
 }
 
 impl AuditTrail {
-    fn write_action(&self, entry: &Entry, sync: bool) -> io::Result<()> {
-        let _writing = lock(&self.write_lock);
-        let line = entry.line();
-        let written = self.append(ACTIONS_FILE, &line, sync);
-        lock(&self.state).failure = written.as_ref().err().map(|error| format!("{ACTIONS_FILE}: {error}"));
-        written.inspect_err(
+    fn write_action(&self, entry: &Entry, sync: bool) -> Recorded {
+        let writing = lock(&self.write_lock);
+        let time = now();
+        let line = entry.line_at(time);
+        let local = self.append(ACTIONS_FILE, &line, sync).inspect_err(
             |error| tracing::error!(%error, line = line.trim(), "event not recorded in the audit trail"),
-        )
+        );
+        lock(&self.state).failure = local.as_ref().err().map(|error| format!("{ACTIONS_FILE}: {error}"));
+        drop(writing);
+        let database = self.database.get().filter(|_| shared::is_shared(&entry.act, &entry.details));
+        let shared = database.map(|database| {
+            let lines = [OperationLine::new(time.as_millisecond(), line.trim_end().to_owned())];
+            // Try twice, because the first attempt may only find that the connection is broken.
+            let added = database.add_operations(&lines).or_else(|_| database.add_operations(&lines));
+            added.inspect_err(
+                |error| tracing::error!(%error, line = line.trim(), "event not recorded in the database"),
+            )
+        });
+        Recorded { local, shared }
     }
 
     fn write_access(&self) {
@@ -308,6 +361,10 @@ impl AuditTrail {
         }
         Ok(())
     }
+}
+
+fn now() -> Timestamp {
+    Timestamp::from_millisecond(clock::now().wall_ms.cast_signed()).unwrap_or_default()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

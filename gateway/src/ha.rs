@@ -21,7 +21,8 @@ pub(crate) fn database(config: &Config) -> anyhow::Result<Database> {
 
 /// Loads the certificate files of `[ha]`, if it names any.
 pub(crate) fn connector(config: &Config) -> anyhow::Result<Option<Connector>> {
-    let files = Some(config.ha.certificates().context("[ha]")?).filter(|files| *files != mqe_tls::Files::default());
+    let files =
+        Some(config.ha.certificates().context("[ha]")?).filter(|files| *files != mqe_tls::Files::default());
     files.map(Connector::new).transpose().context("[ha]")
 }
 

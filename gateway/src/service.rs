@@ -108,6 +108,7 @@ async fn serve(
     let open = offline::open_indexed(&config, active);
     let (mut core, mut parts) = start_core(&config, exit_names(&invocation.registry), open, lease).await?;
     parts.node = term.map(|term| Arc::clone(&term.state));
+    parts.node.iter().for_each(|node| parts.core.audit().share_in(Arc::clone(&node.audit_database)));
     core.start_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
     let chain = start_chain(&config, registry).await?;
@@ -366,8 +367,9 @@ impl Service {
         invocation: Invocation,
         sockets: Sockets,
     ) -> anyhow::Result<Self> {
-        let certificates =
-            Arc::new(parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?);
+        let certificates = Arc::new(
+            parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?,
+        );
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;
@@ -589,7 +591,11 @@ impl Service {
 
     /// Shuts down after a failure. A node steps down, because the gateway continues on another node.
     async fn abort(self) {
-        if self.backend.node.is_some() { self.step_down().await } else { self.shut_down(Duration::ZERO).await }
+        if self.backend.node.is_some() {
+            self.step_down().await
+        } else {
+            self.shut_down(Duration::ZERO).await
+        }
     }
 
     /// Shuts down without notifying clients that the queue manager is stopping, so that they reconnect to the

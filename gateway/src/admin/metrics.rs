@@ -223,9 +223,12 @@ const HA: &[Metric<HaReport>] = &[
     ("mqe_ha_standbys", Gauge, "Other nodes that are following the database.", |ha| {
         ha.standbys().count() as u64
     }),
-    ("mqe_ha_problem", Gauge, "1 if this node cannot follow, take over or write, or its last takeover had a problem.", |ha| {
-        (ha.own.problem.is_some() || !ha.own.role_problems.is_empty()).into()
-    }),
+    (
+        "mqe_ha_problem",
+        Gauge,
+        "1 if this node cannot follow, take over or write, or its last takeover had a problem.",
+        |ha| (ha.own.problem.is_some() || !ha.own.role_problems.is_empty()).into(),
+    ),
 ];
 
 /// Metrics for each certificate file, with the label `file`.

@@ -4,7 +4,7 @@
 //! The trail holds no tokens or passwords. Lockouts can be replayed, but new credentials can only be listed
 //! for the operator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,18 +12,19 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use jiff::Timestamp;
+use pg_mirror::OperationLine;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use store::tools::REPLAY_FILE;
+use store::tools::{REPLAY_FILE, SHARED_TRAIL_FILE};
 use user_input::Kind;
 
-use super::{ACTIONS_FILE, ROTATED_FILES};
+use super::{ACTIONS_FILE, ROTATED_FILES, shared};
 use crate::schema::{DeviceChange, Intake, LastBackup, Operation, ReplayAction};
 
 /// The action that a restore records first in the audit trail of the new data directory.
 pub(crate) const RESTORE: &str = "restore";
 
-/// The actions in an audit trail that were not refused, oldest first.
+/// The actions in one or more audit trails that were not refused, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     actions: Vec<Line>,
@@ -37,19 +38,21 @@ pub(crate) struct History {
     pub(crate) backups: Vec<LastBackup>,
     /// The operations from an earlier replay that are still waiting to be applied at startup.
     pending: Vec<Operation>,
-    /// The text of each file, oldest first.
+    /// The text of each file of the first trail, oldest first.
     texts: Vec<String>,
+    /// The shared lines, if there are several trails.
+    shared: Vec<OperationLine>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Line {
+pub(super) struct Line {
     #[serde(deserialize_with = "timestamp")]
-    time: Timestamp,
-    act: String,
+    pub(super) time: Timestamp,
+    pub(super) act: String,
     outcome: String,
     who: Value,
     #[serde(default)]
-    details: Value,
+    pub(super) details: Value,
     #[serde(default)]
     result: Value,
 }
@@ -103,65 +106,78 @@ struct DeviceChanges {
 }
 
 impl History {
-    /// Reads the trail of a data directory, or a copy of its file, with the rotated files in the same
-    /// directory.
-    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let current = if path.is_dir() { path.join(ACTIONS_FILE) } else { path.to_owned() };
-        let rotated =
-            (1..=ROTATED_FILES).rev().map(|number| PathBuf::from(format!("{}.{number}", current.display())));
-        let mut files: Vec<_> = rotated.filter(|file| file.exists()).collect();
-        let mut history = Self { is_rotated: files.len() == ROTATED_FILES as usize, ..Self::default() };
-        files.extend(Some(current).filter(|file| !path.is_dir() || file.exists()));
-        if path.is_dir() {
-            // A damaged replay file must not block the restore that replaces its directory.
-            match pending(path) {
-                Ok(operations) => history.pending = operations.unwrap_or_default(),
-                Err(_) => history.unreadable.push(path.join(REPLAY_FILE).display().to_string()),
+    /// Reads and merges trails. Each path is a data directory, or a copy of an audit file with the rotated files
+    /// in the same directory. `from_database` has the lines of the shared trail.
+    pub(crate) fn read(paths: &[PathBuf], from_database: &[OperationLine]) -> anyhow::Result<Self> {
+        let (mut history, mut lines) = (Self::default(), Vec::new());
+        let mut is_merged = paths.len() > 1 || !from_database.is_empty();
+        history.parse("the database", &shared::to_text(from_database), &mut lines)?;
+        for (index, path) in paths.iter().enumerate() {
+            let current = if path.is_dir() { path.join(ACTIONS_FILE) } else { path.clone() };
+            let mut files = existing_files(&current);
+            history.is_rotated |=
+                files.iter().filter(|file| **file != current).count() == ROTATED_FILES as usize;
+            // Reading a missing file gives the error that names it.
+            files.extend((!path.exists()).then_some(current));
+            let found_before = lines.len() + history.pending.len();
+            for file in files {
+                let text = read_text(&file)?;
+                history.parse(&file.display().to_string(), &text, &mut lines)?;
+                history.texts.extend((index == 0).then_some(text));
             }
-        }
-        let mut lines_read = 0;
-        for file in &files {
-            let error_context = || format!("cannot read {}", file.display());
-            let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(error_context)?;
-            // A crash can leave zero bytes in a file. Replace them, so that only their own line is lost.
-            if bytes.starts_with(b"{\"") {
-                bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b'?');
+            let copy = Some(path.join(SHARED_TRAIL_FILE)).filter(|copy| copy.exists());
+            if let Some(copy) = &copy {
+                history.parse(&copy.display().to_string(), &read_text(copy)?, &mut lines)?;
+                is_merged = true;
             }
-            let text = user_input::decode(&bytes, Kind::AUDIT).with_context(error_context)?;
-            for (number, line) in (1..).zip(text.lines()) {
-                match serde_json::from_str::<Line>(line) {
-                    Ok(line) => {
-                        let (first, last) =
-                            if lines_read == 0 { (line.time, line.time) } else { history.span };
-                        history.span = (first.min(line.time), last.max(line.time));
-                        lines_read += 1;
-                        history.add(line);
-                    }
-                    Err(_) if line.trim().is_empty() => {}
-                    Err(_) => {
-                        anyhow::ensure!(
-                            history.unreadable.len() < 10_000,
-                            "{} is not an audit trail: too many lines are not JSON",
-                            file.display()
-                        );
-                        history.unreadable.push(format!("{}:{number}", file.display()));
-                    }
+            if path.is_dir() {
+                // A damaged replay file must not block the restore that replaces its directory.
+                match pending(path) {
+                    Ok(operations) => history.pending.extend(operations.into_iter().flatten()),
+                    Err(_) => history.unreadable.push(path.join(REPLAY_FILE).display().to_string()),
                 }
             }
-            history.texts.push(text.to_string());
+            anyhow::ensure!(
+                lines.len() + history.pending.len() > found_before || copy.is_some(),
+                "no audit trail found in {}; specify the old data directory or a copy of its {ACTIONS_FILE} \
+                 (JSON lines in UTF-8)",
+                path.display()
+            );
         }
-        anyhow::ensure!(
-            lines_read > 0 || !history.pending.is_empty(),
-            "no audit trail found in {}; specify the old data directory or a copy of its {ACTIONS_FILE} \
-             (JSON lines in UTF-8)",
-            path.display()
-        );
+        // A single trail keeps its order, which is right even if the clock was set back.
+        if is_merged {
+            let mut seen = HashSet::new();
+            lines.retain(|(_, text)| seen.insert(text.clone()));
+            lines.sort_by_key(|(line, _)| line.time);
+            history.shared = lines.iter().filter_map(|(_, text)| shared::shared_line(text)).collect();
+        }
+        let times = || lines.iter().map(|(line, _)| line.time);
+        history.span = times().min().zip(times().max()).unwrap_or_default();
+        lines.into_iter().for_each(|(line, _)| history.add(line));
         Ok(history)
     }
 
-    /// Writes the trail into a restored data directory as its rotated files, so that a later replay sees all
-    /// of it.
+    /// Appends the valid lines of `text` to `lines`, each with its own text, and notes the others.
+    fn parse(&mut self, name: &str, text: &str, lines: &mut Vec<(Line, String)>) -> anyhow::Result<()> {
+        for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+            match serde_json::from_str(text) {
+                Ok(line) => lines.push((line, text.to_owned())),
+                Err(_) => self.unreadable.push(format!("{name}:{number}")),
+            }
+            anyhow::ensure!(
+                self.unreadable.len() <= 10_000,
+                "{name} is not an audit trail: too many lines are not JSON"
+            );
+        }
+        Ok(())
+    }
+
+    /// Writes the first trail into a restored data directory as its rotated files, and the shared lines of all
+    /// trails as its shared trail, so that a later replay sees them.
     pub(crate) fn copy_into(&self, directory: &Path) -> anyhow::Result<()> {
+        if !self.shared.is_empty() {
+            shared::write(directory, &self.shared)?;
+        }
         for (number, text) in (1..=ROTATED_FILES).zip(self.texts.iter().rev()) {
             let path = directory.join(format!("{ACTIONS_FILE}.{number}"));
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
@@ -173,6 +189,9 @@ impl History {
 
     /// Describes the time span that was read, and how many entries are at or after `since`.
     pub(crate) fn describe(&self, since: Timestamp) -> String {
+        if self.span == <(Timestamp, Timestamp)>::default() {
+            return "The audit trail has no entries".to_owned();
+        }
         let ((first, last), later) =
             (self.span, self.actions.iter().filter(|line| line.time >= since).count());
         format!(
@@ -246,6 +265,15 @@ impl History {
                 first.time
             ));
         }
+        if let Some(dropped) =
+            self.actions.iter().rfind(|line| line.act == shared::DROPPED && line.time > since)
+        {
+            plan.warnings.push(format!(
+                "the nodes' shared audit trail has dropped the operations before {} to limit its size; they are \
+                 replayed only from the audit.jsonl of the node that made them",
+                dropped.time
+            ));
+        }
         if let Some(first) = self.actions.first().filter(|first| first.act == RESTORE && first.time > since)
             && first.details["time_ms"].as_i64() >= Some(since.as_millisecond())
         {
@@ -257,6 +285,30 @@ impl History {
         }
         plan
     }
+}
+
+/// Returns the files that exist of an audit file and its rotated predecessors, oldest first.
+pub(super) fn existing_files(current: &Path) -> Vec<PathBuf> {
+    let rotated =
+        (1..=ROTATED_FILES).rev().map(|number| PathBuf::from(format!("{}.{number}", current.display())));
+    rotated.chain([current.to_owned()]).filter(|file| file.exists()).collect()
+}
+
+/// Reads an audit file.
+pub(super) fn read_text(file: &Path) -> anyhow::Result<String> {
+    let error_context = || format!("cannot read {}", file.display());
+    let mut bytes = user_input::read_bytes(file, Kind::AUDIT).with_context(error_context)?;
+    // A crash can leave zero bytes in a file. Replace them, so that only their own line is lost.
+    if bytes.starts_with(b"{\"") {
+        bytes.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b'?');
+    }
+    Ok(user_input::decode(&bytes, Kind::AUDIT).with_context(error_context)?.to_string())
+}
+
+/// Returns whether the details of an `mqsc` action are those of a CHLAUTH or AUTHREC command.
+pub(super) fn changes_rights(details: &Value) -> bool {
+    let command = details["command"].as_str().unwrap_or_default();
+    matches!(command.split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC"))
 }
 
 /// Normalizes a device name, because operators can refer to a device by its id or by its MQ name.
@@ -284,9 +336,7 @@ impl Plan {
                 self.added_operators.remove(&text("operator"));
                 self.removed_operators.insert(text("operator"));
             }
-            "mqsc" if matches!(text("command").split([' ', '(']).nth(1), Some("CHLAUTH" | "AUTHREC")) => {
-                self.rights.push(text("command"));
-            }
+            "mqsc" if changes_rights(details) => self.rights.push(text("command")),
             "mqsc" => self.definitions.push(text("command")),
             "list-messages" | "read-message" => {}
             // A later release may have recorded an operation that this one cannot parse.
@@ -391,19 +441,25 @@ pub(crate) fn defer(directory: &Path, operations: &[Operation]) -> anyhow::Resul
 
 /// Durably replaces the operations to apply at the next start. If there are none, removes the file.
 pub(crate) fn replace(directory: &Path, operations: &[Operation]) -> anyhow::Result<()> {
-    let (file, temp_path) = (directory.join(REPLAY_FILE), directory.join(format!("{REPLAY_FILE}.new")));
+    let file = directory.join(REPLAY_FILE);
     let write = || {
-        if operations.is_empty() {
-            fs::remove_file(&file)?;
-        } else {
-            let mut new = File::create(&temp_path)?;
-            new.write_all(&serde_json::to_vec_pretty(operations)?)?;
-            new.sync_all()?;
-            fs::rename(&temp_path, &file)?;
+        if !operations.is_empty() {
+            return replace_file(directory, REPLAY_FILE, &serde_json::to_vec_pretty(operations)?);
         }
+        fs::remove_file(&file)?;
         File::open(directory)?.sync_all()
     };
     write().with_context(|| format!("cannot update {}", file.display()))
+}
+
+/// Atomically and durably replaces a private file of a data directory.
+pub(super) fn replace_file(directory: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+    let temp_path = directory.join(format!("{name}.new"));
+    let mut new = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
+    new.write_all(content)?;
+    new.sync_all()?;
+    fs::rename(&temp_path, directory.join(name))?;
+    File::open(directory)?.sync_all()
 }
 
 fn timestamp<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {

@@ -11,9 +11,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use anyhow::Context;
 use clap::Args;
 
 use super::{PROGRAM, owner};
+use crate::audit::{Actor, Entry};
 use crate::settings::{Config, Overrides, Problems, StoreSection, file_to_read};
 
 /// The system-wide configuration file, which the packaged service uses.
@@ -131,6 +133,19 @@ impl LocationArgs {
         work: impl FnOnce(&Path) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         crate::ha::accounts::with_files(&self.valid_settings(), &self.directory()?, work)
+    }
+
+    /// Records a change to the users or operators in the audit trail.
+    pub(super) fn record_account_change(
+        &self,
+        action: &str,
+        details: serde_json::Value,
+    ) -> anyhow::Result<()> {
+        let record = || {
+            let audit = crate::ha::accounts::audit(&self.valid_settings(), &self.directory()?)?;
+            anyhow::Ok(audit.record_blocking(&Entry::new(Actor::current_process(), action, details))?)
+        };
+        record().context("the change was made, but could not be recorded in the audit trail")
     }
 
     /// Reads the data directory from the configuration.

@@ -2,9 +2,7 @@
 //! running. If it is, changes apply from its next request.
 
 use std::io::{self, Write};
-use std::path::Path;
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -13,7 +11,6 @@ use super::location::LocationArgs;
 use super::table::table;
 use super::users::check_identifier;
 use crate::admin::{Operators, Role};
-use crate::audit::{Actor, Audit, Entry};
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -85,7 +82,7 @@ pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
                 (location.unused_directory_warning()?, location.directory_for_writing()?);
             let token =
                 location.with_accounts(|files| Operators::update_file(files, |all| all.add(name, *role)))?;
-            record(&directory, "add-operator", json!({ "operator": name, "role": role }))?;
+            location.record_account_change("add-operator", json!({ "operator": name, "role": role }))?;
             warning.inspect(|warning| eprintln!("{warning}"));
             eprintln!("added operator {name} to the gateway in {}", directory.display());
             Ok(writeln!(io::stdout(), "{token}")?)
@@ -117,14 +114,7 @@ pub(super) fn remove(location: &LocationArgs, name: &str) -> anyhow::Result<bool
         Ok(exists && Operators::update_file(files, |operators| Ok(operators.remove(name)))?)
     })?;
     if existed {
-        record(&location.directory()?, "remove-operator", json!({ "operator": name }))?;
+        location.record_account_change("remove-operator", json!({ "operator": name }))?;
     }
     Ok(existed)
-}
-
-fn record(directory: &Path, action: &str, details: Value) -> anyhow::Result<()> {
-    // Only the service rotates the file, because it knows the size limit.
-    Audit::new(directory, u64::MAX)
-        .record_blocking(&Entry::new(Actor::current_process(), action, details))
-        .context("the change was made, but could not be recorded in the audit trail")
 }

@@ -7,6 +7,7 @@ mod replay;
 mod restore;
 mod show;
 mod stale;
+mod trails;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -19,11 +20,11 @@ use store::StoreError;
 use store::tools;
 
 use progress::with_progress;
+use trails::{SchemaArgs, Trails};
 
 use super::http::ServiceArgs;
 use super::location::LocationArgs;
 use super::{AlreadyReported, owner};
-use crate::audit::replay::History;
 use crate::cli::response::parse;
 use crate::schema::IndexReport;
 use crate::users;
@@ -74,9 +75,11 @@ enum StoreCommand {
              `store restore` prints this command with the time of the backup filled in."
     )]
     Replay {
-        /// Old data directory, or a copy of its audit.jsonl
+        /// Old data directories, or copies of their audit.jsonl; with [ha], the database is read as well
         #[arg(value_name = "OLD")]
-        old: PathBuf,
+        old: Vec<PathBuf>,
+        #[command(flatten)]
+        schemas: SchemaArgs,
         /// Time of the backup, including its UTC offset
         #[arg(long, value_name = "TIME")]
         since: Timestamp,
@@ -144,13 +147,18 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         StoreCommand::Stat(StoreAccessArgs { data, admin, tls }) => stat(data, admin.as_deref(), tls),
         StoreCommand::Backup(args) => backup::run(args),
         StoreCommand::Restore(args) => restore::run(args),
-        StoreCommand::Replay { old, since, dry_run, data, tls } => {
-            let history = History::read(old)?;
-            eprintln!("{}", history.describe(*since));
-            stale::trail_warnings(old, &history, *since)
+        StoreCommand::Replay { old, schemas, since, dry_run, data, tls } => {
+            let trails = Trails::read(old, schemas, &data.location)?;
+            if trails.is_empty() {
+                let missing =
+                    || anyhow::anyhow!("specify the old data directory, or a configuration with [ha]");
+                return Err(trails.schema_error.unwrap_or_else(missing));
+            }
+            eprintln!("{}", trails.history.describe(*since));
+            stale::trail_warnings(&trails, *since, false)
                 .iter()
                 .for_each(|warning| eprintln!("WARNING: {warning}"));
-            let mut plan = history.plan_since(*since);
+            let mut plan = trails.history.plan_since(*since);
             let lines = replay::apply(&mut plan, &data.location, tls, *dry_run)?;
             print(data.json, || json!(plan), || lines.join("\n") + "\n")?;
             let failed = plan.not_applied.len();

@@ -14,7 +14,6 @@ use super::destructive::{self, DryRun};
 use super::location::LocationArgs;
 use super::password::read_password;
 use super::table::table;
-use crate::audit::{Actor, Audit, Entry};
 use crate::users::{self, User, UserTable};
 
 const NO_USERS_LEFT: &str = "that is the last user; without users, the queue manager checks no passwords";
@@ -104,12 +103,7 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
     let (warning, directory) = (location.unused_directory_warning()?, location.directory_for_writing()?);
     warning.inspect(|warning| eprintln!("{warning}"));
     apply(args)?;
-    let entry =
-        Entry::new(Actor::current_process(), action, serde_json::json!({ "user": user, "groups": groups }));
-    // Only the service rotates the audit file, because it knows the size limit.
-    Audit::new(&directory, u64::MAX)
-        .record_blocking(&entry)
-        .context("the change was made, but could not be recorded in the audit trail")?;
+    location.record_account_change(action, json!({ "user": user, "groups": groups }))?;
     if store::mirror::is_replica(&directory) {
         eprintln!("changed the users in the database");
     } else {

@@ -2,12 +2,14 @@
 //! node has a copy.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Context;
 use pg_mirror::Database;
 use store::mirror::is_replica;
 use store::tools::{OPERATORS_FILE, USERS_FILE, is_data_directory};
 
+use crate::audit::Audit;
 use crate::settings::Config;
 use crate::users::rewrite;
 
@@ -68,15 +70,7 @@ pub(crate) fn with_files<T>(
     directory: &Path,
     work: impl FnOnce(&Path) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let is_replica = is_replica(directory);
-    if !is_replica && (!config.ha.is_on() || is_data_directory(directory)) {
-        return work(directory);
-    }
-    let database = super::database(config).with_context(|| format!("{} is mirrored", directory.display()))?;
-    if !is_replica && !database.exists()? {
-        // The mirror does not exist yet. The first node to start uploads these files.
-        return work(directory);
-    }
+    let Some(database) = database_for(config, directory)? else { return work(directory) };
     let copy = tempfile::Builder::new().prefix("mqe-accounts-").tempdir()?;
     download(&database, copy.path(), &|| true)?;
     let before = FILES.map(|name| read(copy.path(), name));
@@ -85,12 +79,36 @@ pub(crate) fn with_files<T>(
         let before = before?.unwrap_or_default();
         if let Some(after) = read(copy.path(), name)?.filter(|after| *after != before) {
             store(&database, name, Some(&before), &after)?;
-            if is_replica {
+            if is_replica(directory) {
                 download(&database, directory, &|| true)?;
             }
         }
     }
     Ok(result)
+}
+
+/// Returns the audit trail for a command that has changed the account files.
+pub(crate) fn audit(config: &Config, directory: &Path) -> anyhow::Result<Audit> {
+    // Only the service rotates the file, because it knows the size limit.
+    let audit = Audit::new(directory, u64::MAX);
+    // During an upgrade, the schema may not have a shared trail yet. The node uploads the line later.
+    if let Some(database) = database_for(config, directory)?
+        && database.has_operations()?
+    {
+        audit.share_in(Arc::new(database));
+    }
+    Ok(audit)
+}
+
+/// Returns the database that holds the accounts of `directory`, or `None` if its own files do.
+fn database_for(config: &Config, directory: &Path) -> anyhow::Result<Option<Database>> {
+    let is_replica = is_replica(directory);
+    if !is_replica && (!config.ha.is_on() || is_data_directory(directory)) {
+        return Ok(None);
+    }
+    let database = super::database(config).with_context(|| format!("{} is mirrored", directory.display()))?;
+    // If the mirror does not exist yet, the first node to start uploads the files.
+    Ok((is_replica || database.exists()?).then_some(database))
 }
 
 fn store(database: &Database, name: &str, expected: Option<&str>, text: &str) -> anyhow::Result<()> {

@@ -63,7 +63,8 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
     runtime.spawn(systemd::feed_watchdog_unless(move || watchdog_state.is_serving()));
     for is_first in std::iter::once(true).chain(std::iter::repeat(false)) {
         let active;
-        (watcher, active) = runtime.block_on(run_standby(watcher, &state, &sockets, &mut signals, is_first))?;
+        (watcher, active) =
+            runtime.block_on(run_standby(watcher, &state, &sockets, &mut signals, is_first))?;
         let Some(active) = active else { break };
         let lease = Arc::clone(active.lease());
         tracing::info!(epoch = lease.epoch(), "taking over");
@@ -87,7 +88,9 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
         match (result, lease_end) {
             (Ok(ExitReason::Stopped), _) => break,
             (Err(error), None) => give_way(&state, &mut watcher, &error),
-            (Err(error), Some(LeaseEndReason::LocalDisk(_))) if !has_served => give_way(&state, &mut watcher, &error),
+            (Err(error), Some(LeaseEndReason::LocalDisk(_))) if !has_served => {
+                give_way(&state, &mut watcher, &error)
+            }
             (Ok(ExitReason::SteppedDown), None) => {
                 tracing::info!("handing over, as an operator has requested");
             }
@@ -215,7 +218,8 @@ async fn refuse_clients(
         stage: Stage::Running,
         listeners: sockets.addresses()?,
     };
-    let (written, monitoring) = (admin::write_endpoints(directory, &endpoints), listeners::listen_for_monitoring(&config));
+    let (written, monitoring) =
+        (admin::write_endpoints(directory, &endpoints), listeners::listen_for_monitoring(&config));
     let monitoring = if is_first {
         written?;
         monitoring?

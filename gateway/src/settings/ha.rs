@@ -68,7 +68,8 @@ impl Ha {
     /// Returns the files for TLS to the database, from this section and from its connection string.
     pub(crate) fn certificates(&self) -> Result<Files, ConnectionStringError> {
         let mut files = Files::default();
-        (files.ca, files.cert, files.key) = (self.ca_file.clone(), self.cert_file.clone(), self.key_file.clone());
+        (files.ca, files.cert, files.key) =
+            (self.ca_file.clone(), self.cert_file.clone(), self.key_file.clone());
         self.postgres.as_ref().map_or(Ok(files.clone()), |servers| servers.certificates(&files))
     }
 }
@@ -104,7 +105,10 @@ impl Config {
                 ha.node.len() > NODE_BYTES_MAX || !ha.node.bytes().all(|byte| byte.is_ascii_graphic()),
                 "node must have at most 64 ASCII characters without spaces",
             ),
-            (files.key.is_some() && files.cert.is_none(), "key_file needs cert_file, and sslkey needs sslcert"),
+            (
+                files.key.is_some() && files.cert.is_none(),
+                "key_file needs cert_file, and sslkey needs sslcert",
+            ),
             (
                 has_certificates && ha.postgres.as_ref().is_some_and(Servers::disables_tls),
                 "ca_file and cert_file have no effect with sslmode=disable",

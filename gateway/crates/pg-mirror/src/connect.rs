@@ -129,11 +129,7 @@ async fn open(options: &Options, connector: Option<Connector>, server: &Server) 
     Ok(session)
 }
 
-pub(crate) async fn log_in<S, T>(
-    config: &Config,
-    socket: S,
-    tls: T,
-) -> Result<Session, tokio_postgres::Error>
+pub(crate) async fn log_in<S, T>(config: &Config, socket: S, tls: T) -> Result<Session, tokio_postgres::Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     T: tokio_postgres::tls::TlsConnect<S, Stream: Send + 'static>,

@@ -11,10 +11,13 @@ mod cluster;
 mod connect;
 mod database;
 mod mirror;
+mod operations;
 mod released;
 mod servers;
 mod transport;
 
 pub use cluster::NodeRow;
 pub use database::{Database, Options};
+#[doc(hidden)]
+pub use operations::{OperationCursor, OperationLine};
 pub use servers::{ConnectionStringError, Servers};

@@ -56,7 +56,12 @@ impl Database {
         let created = self.run(async |session| {
             let row = session.client.query_one(template, parameters).await?;
             let (before, after): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
-            Ok(session.client.batch_execute(&[before, include_str!("schema.sql"), after].join("\n")).await?)
+            Ok(session
+                .client
+                .batch_execute(
+                    &[before, include_str!("schema.sql"), include_str!("operations.sql"), after].join("\n"),
+                )
+                .await?)
         });
         // Another node may have created it first. This commit need not be durable yet, because taking a lease
         // waits for it.

@@ -255,7 +255,9 @@ impl Servers {
         let (Self { config, tls, tcp, connect_timeout, .. }, value) = (self, parameter.value.as_str());
         let path = || Some(PathBuf::from(value)).filter(|_| !value.is_empty());
         match parameter.key.as_str() {
-            "port" => lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?),
+            "port" => {
+                lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?)
+            }
             "sslrootcert" => {
                 tls.uses_system_cas = value == SYSTEM_CAS;
                 tls.files.ca = path().filter(|_| !tls.uses_system_cas);
@@ -267,7 +269,11 @@ impl Servers {
             _ if value.is_empty() => {}
             "host" => lists.hosts.extend(value.split(',').map(str::to_owned)),
             "hostaddr" => {
-                lists.addresses.extend(parameter.list(None, |text| text.parse().ok().map(Some), "IP addresses")?);
+                lists.addresses.extend(parameter.list(
+                    None,
+                    |text| text.parse().ok().map(Some),
+                    "IP addresses",
+                )?);
             }
             "user" => _ = config.user(value),
             "dbname" => _ = config.dbname(value),
@@ -304,9 +310,13 @@ impl Servers {
             "keepalives_idle" => tcp.keepalive_idle_s = parameter.number(32_767)?,
             "keepalives_interval" => tcp.keepalive_interval_s = parameter.number(32_767)?,
             "keepalives_count" => tcp.keepalive_count = parameter.number(127)?,
-            "tcp_user_timeout" if cfg!(target_os = "linux") => tcp.user_timeout_ms = parameter.number(i32::MAX)?,
+            "tcp_user_timeout" if cfg!(target_os = "linux") => {
+                tcp.user_timeout_ms = parameter.number(i32::MAX)?
+            }
             "passfile" => {
-                return Err(ConnectionStringError::Unsupported("passfile is not supported; use password_file"));
+                return Err(ConnectionStringError::Unsupported(
+                    "passfile is not supported; use password_file",
+                ));
             }
             key => {
                 let fixed = FIXED_KEYS.iter().find(|(known, _)| *known == key);
@@ -322,7 +332,8 @@ impl Servers {
 
 /// Names a key only if it looks like one, because other text may be part of a mistyped URL with a password.
 fn unsupported_key(key: &str) -> ConnectionStringError {
-    let is_word = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    let is_word =
+        !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     if is_word { ConnectionStringError::Key(key.to_owned()) } else { ConnectionStringError::Syntax }
 }
 
@@ -377,7 +388,11 @@ impl ServerLists {
                 host if host.starts_with('/') => Host::Unix(host.into()),
                 host => Host::Tcp(host),
             };
-            Some(Server { host, address, port: ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT) })
+            Some(Server {
+                host,
+                address,
+                port: ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT),
+            })
         };
         let servers: Vec<_> = self.hosts.into_iter().enumerate().filter_map(server).collect();
         if servers.is_empty() { Err(ConnectionStringError::Missing("host")) } else { Ok(servers) }

@@ -26,7 +26,11 @@ pub(crate) async fn log_in_to(
     tokio::time::timeout(limit, attempt).await.map_err(|_| "no response within connect_timeout")?
 }
 
-async fn connect(options: &Options, connector: Option<Connector>, server: &Server) -> Result<Session, Failure> {
+async fn connect(
+    options: &Options,
+    connector: Option<Connector>,
+    server: &Server,
+) -> Result<Session, Failure> {
     let servers = &options.servers;
     let mut config = servers.config.clone();
     if let Some(password) = &options.password {
@@ -107,8 +111,10 @@ mod tests {
             let servers: Servers = format!("host=db user=u {keys}").parse().unwrap();
             let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
             configure(&SockRef::from(&socket), servers.tcp).unwrap();
-            let times = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()].map(|time| time.unwrap().as_secs());
-            let probes = socket.keepalive().unwrap().then(|| (times, socket.tcp_keepalive_retries().unwrap()));
+            let times = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()]
+                .map(|time| time.unwrap().as_secs());
+            let probes =
+                socket.keepalive().unwrap().then(|| (times, socket.tcp_keepalive_retries().unwrap()));
             (probes, socket.tcp_user_timeout().unwrap())
         };
         assert_eq!(applied(""), (Some(([30, 10], 3)), None));

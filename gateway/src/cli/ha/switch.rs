@@ -25,7 +25,10 @@ pub(super) fn run(config: &Config, database: &Database, to: Option<&str>) -> any
         let name = to.map(|to| format!(" named {to:?}")).unwrap_or_default();
         format!("no standby{name} is available; see `{PROGRAM} ha status`")
     })?;
-    anyhow::ensure!(database.request_switch(&head, &successor)?, "the active node has just changed; try again");
+    anyhow::ensure!(
+        database.request_switch(&head, &successor)?,
+        "the active node has just changed; try again"
+    );
     let taken = wait_for(config, database, 3, |current| current.epoch > head.epoch)?;
     let taken = taken.with_context(|| format!("no node has taken over yet; see `{PROGRAM} ha status`"))?;
     // A higher epoch means that the successor may have taken the lease and given it up again between two polls.
@@ -40,7 +43,12 @@ pub(super) fn run(config: &Config, database: &Database, to: Option<&str>) -> any
 }
 
 /// Waits for as long as `successor` renews the lease of `taken`, because opening a large store takes minutes.
-fn wait_until_serving(config: &Config, database: &Database, successor: &str, taken: &Head) -> anyhow::Result<NodeReport> {
+fn wait_until_serving(
+    config: &Config,
+    database: &Database,
+    successor: &str,
+    taken: &Head,
+) -> anyhow::Result<NodeReport> {
     let (mut seq, mut renewed_at) = (taken.seq, clock::now().instant);
     loop {
         let (head, now) = (database.head()?, clock::now().instant);
@@ -48,7 +56,8 @@ fn wait_until_serving(config: &Config, database: &Database, successor: &str, tak
         if has_lease && head.seq != seq {
             (seq, renewed_at) = (head.seq, now);
         }
-        let report = reports(config, database, &head)?.find(|node| node.node == successor).unwrap_or_default();
+        let report =
+            reports(config, database, &head)?.find(|node| node.node == successor).unwrap_or_default();
         if has_lease && report.role == NodeRole::Active && report.epoch == head.epoch && !report.is_starting {
             return Ok(report);
         }
@@ -64,8 +73,15 @@ fn wait_until_serving(config: &Config, database: &Database, successor: &str, tak
 }
 
 /// Returns the reports of the nodes that are running.
-fn reports(config: &Config, database: &Database, head: &Head) -> anyhow::Result<impl Iterator<Item = NodeReport> + use<>> {
-    Ok(status::nodes(config, database, head)?.into_iter().filter(|node| !node.is_silent).map(|node| node.report))
+fn reports(
+    config: &Config,
+    database: &Database,
+    head: &Head,
+) -> anyhow::Result<impl Iterator<Item = NodeReport> + use<>> {
+    Ok(status::nodes(config, database, head)?
+        .into_iter()
+        .filter(|node| !node.is_silent)
+        .map(|node| node.report))
 }
 
 fn describe_problems(node: &NodeReport) -> String {

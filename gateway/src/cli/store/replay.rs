@@ -6,7 +6,6 @@ use store::tools;
 
 use super::show::abbreviated_list;
 use crate::audit::replay::{self, Plan};
-use crate::audit::{Actor, Audit, Entry};
 use crate::cli::http::{OperationError, ServiceArgs, percent_encode};
 use crate::cli::location::LocationArgs;
 use crate::schema::Operation;
@@ -88,11 +87,9 @@ fn change_users(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    let audit = Audit::new(&location.directory()?, u64::MAX);
     for (user, groups) in &plan.users {
         let action = if groups.is_some() { "set-groups" } else { "remove-user" };
-        let details = json!({ "user": user, "groups": groups });
-        audit.record_blocking(&Entry::new(Actor::current_process(), action, details))?;
+        location.record_account_change(action, json!({ "user": user, "groups": groups }))?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use store::tools;
 
 use super::progress::with_progress;
+use super::trails::{SchemaArgs, Trails};
 use super::{CopyReport, DataArgs, replay, show, stale};
 use crate::admin::last_backup;
 use crate::audit::replay::{History, RESTORE};
@@ -23,9 +24,11 @@ pub(super) struct RestoreArgs {
     #[arg(value_name = "FROM")]
     from: PathBuf,
     /// Also replay the revocations and pauses made after the backup, from the audit trail in this old data
-    /// directory or file
+    /// directory or file; can be repeated. With [ha], those in the database are always replayed
     #[arg(long, value_name = "OLD")]
-    replay: Option<PathBuf>,
+    replay: Vec<PathBuf>,
+    #[command(flatten)]
+    schemas: SchemaArgs,
     /// Verify the backup and report the outcome, without writing anything
     #[arg(long)]
     dry_run: bool,
@@ -33,12 +36,16 @@ pub(super) struct RestoreArgs {
     data: DataArgs,
 }
 
-pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs) -> anyhow::Result<()> {
-    let (old, location) = (old.as_deref(), &data.location);
+pub(super) fn run(
+    RestoreArgs { from, replay: old, schemas, dry_run, data }: &RestoreArgs,
+) -> anyhow::Result<()> {
+    let location = &data.location;
     // Read the trail first, so that an invalid path does not leave a partial restore.
-    let history = old.map(History::read).transpose()?;
+    let trails = Trails::read(old, schemas, location)?;
+    let history = (!trails.is_empty()).then_some(&trails.history);
     let directory = location.directory()?;
-    let related: Vec<_> = old.into_iter().filter(|old| old.is_dir()).chain([from.as_path()]).collect();
+    let related: Vec<_> =
+        old.iter().map(PathBuf::as_path).filter(|old| old.is_dir()).chain([from.as_path()]).collect();
     let owner = owner::adopt_file_owner(&directory, &related);
     let restore = if *dry_run { tools::predict_restore } else { tools::restore };
     let mut report = with_progress("restore", || restore(from, &directory))?;
@@ -54,9 +61,9 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
     let unfinished = || format!("the backup was restored, but `{command}` is still needed");
     if !dry_run {
         owner.map_or(Ok(()), |owner| owner.take_ownership(&directory)).with_context(unfinished)?;
-        record(&directory, from, report.time_ms, history.as_ref()).with_context(unfinished)?;
+        record(&directory, from, report.time_ms, history).with_context(unfinished)?;
     }
-    if let Some(history) = &history {
+    if let Some(history) = history {
         let mut plan = history.plan_since(since);
         let mut lines = match dry_run {
             true => replay::predict(&plan),
@@ -68,11 +75,9 @@ pub(super) fn run(RestoreArgs { from, replay: old, dry_run, data }: &RestoreArgs
         lines.insert(0, history.describe(since));
         show::append_list(&mut text, "From the audit trail:", &lines);
         json["replay"] = json!(plan);
-        json["trail"] = json!({ "from": history.span.0.to_string(), "to": history.span.1.to_string() });
+        json["trail"] = json!({ "from": history.span.0.to_string(), "to": history.span.1.to_string(), "schemas": trails.schemas });
     }
-    let warnings = with_progress("restore", || {
-        stale::restore_warnings(from, since, old.zip(history.as_ref()), location)
-    });
+    let warnings = with_progress("restore", || stale::restore_warnings(from, since, &trails, location));
     let mut copy = CopyReport::new(from, json, text);
     copy.mark_dry_run(*dry_run);
     copy.text.extend(warnings.iter().map(|warning| format!("\nWARNING: {warning}\n")));

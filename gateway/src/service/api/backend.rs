@@ -154,6 +154,13 @@ impl Backend {
         // Read the time before taking the snapshot, so that every action with an earlier audit timestamp is
         // in the backup.
         let (directory, time_ms) = (self.directory.clone(), clock::now().wall_ms);
+        if let Some(node) = self.node.clone() {
+            // Another node may have just changed the users or operators.
+            let updated = crate::system::blocking(move || node.update_accounts()).await;
+            updated
+                .map_err(|_| BackupError::Stopped)?
+                .map_err(|error| BackupError::Accounts(format!("{error:#}")))?;
+        }
         let ticket =
             self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Snapshot { responder })).await;
         let ticket = ticket.map_err(|_| BackupError::Stopped)?;

@@ -1,10 +1,10 @@
-//! A node's background maintenance. It exchanges reports with the other nodes and, on the active node,
-//! updates the accounts and deletes the content of removed files.
+//! A node's background maintenance. It exchanges reports and the shared audit trail with the other nodes and,
+//! on the active node, updates the accounts and deletes the content of removed files.
 //!
 //! It has its own database connection, so that it never delays a write to the mirror.
 
-use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 
 use anyhow::Context;
@@ -12,6 +12,7 @@ use pg_mirror::Database;
 
 use super::NodeState;
 use crate::admin::last_backup;
+use crate::audit::shared::SharedCopy;
 use crate::ha::{self, accounts};
 use crate::schema::NodeReport;
 use crate::{admin, clock};
@@ -24,6 +25,11 @@ const DIGEST_INTERVAL_TICKS: u64 = 60;
 pub(super) struct MaintenanceHandle(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> {
+    // This thread is not joined, because it may be waiting for a replica, and can be interrupted at any point.
+    let weak = Arc::downgrade(&state);
+    let copier =
+        std::thread::Builder::new().name("ha-audit".to_owned()).spawn(move || copy_shared_trail(&weak));
+    copier.context("cannot start a thread")?;
     let (database, (stop, stopped)) = (state.database()?, mpsc::channel());
     let run = move || {
         state.reporter.get_or_init(std::thread::current);
@@ -60,6 +66,26 @@ impl Drop for MaintenanceHandle {
             thread.thread().unpark();
             let _ = thread.join();
         }
+    }
+}
+
+/// Keeps the node's copy of the shared audit trail up to date, for as long as the node exists.
+fn copy_shared_trail(state: &Weak<NodeState>) {
+    let Some(config) = state.upgrade().map(|state| state.config()) else { return };
+    let mut copy = SharedCopy::new(&config.store.directory, config.admin.audit_file_bytes_max);
+    let mut is_failing = false;
+    while let Some(state) = state.upgrade() {
+        // A node knows an epoch only once it has checked that the schema belongs to its store.
+        if state.report().own.epoch > 0 {
+            let outcome = copy.update(&state.audit_database);
+            if let (Err(error), false) = (&outcome, is_failing) {
+                tracing::warn!("cannot update the shared audit trail; retrying: {error:#}");
+            }
+            is_failing = outcome.is_err();
+        }
+        drop(state);
+        // A retry reads the whole trail, so it waits longer.
+        std::thread::sleep(config.ha.lease() / if is_failing { 1 } else { 10 });
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
+use anyhow::Context;
 use store::mirror::Lease;
 
 use super::ConfigCheck;
@@ -19,6 +20,8 @@ pub(in crate::service) struct NodeState {
     lease_time: Duration,
     /// The TLS connector for the database, which is kept across role changes.
     connector: Option<mqe_tls::Connector>,
+    /// The connection for the shared audit trail. Its commits wait for a replica, which must not delay the reports.
+    pub(in crate::service) audit_database: Arc<pg_mirror::Database>,
     /// The thread that publishes the report. It is woken when the role changes.
     pub(super) reporter: OnceLock<Thread>,
     current: Mutex<NodeStateInner>,
@@ -42,6 +45,7 @@ struct NodeStateInner {
 impl NodeState {
     pub(super) fn new(config: Config, invocation: Invocation, check: ConfigCheck) -> anyhow::Result<Self> {
         let connector = ha::connector(&config)?;
+        let audit_database = Arc::new(ha::database_with_connector(&config, connector.clone())?);
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
@@ -55,7 +59,15 @@ impl NodeState {
             term_failure: None,
             tolerated: Vec::new(),
         };
-        Ok(Self { invocation, check, lease_time, connector, reporter: OnceLock::new(), current: current.into() })
+        Ok(Self {
+            invocation,
+            check,
+            lease_time,
+            connector,
+            audit_database,
+            reporter: OnceLock::new(),
+            current: current.into(),
+        })
     }
 
     /// Prepares a connection to the database.
@@ -78,6 +90,15 @@ impl NodeState {
         };
         self.connector.iter().for_each(|connector| certificates.watch("[ha]", connector.clone()));
         Ok(certificates)
+    }
+
+    /// Updates the active node's copies of the users and operators.
+    pub(in crate::service) fn update_accounts(&self) -> anyhow::Result<()> {
+        let lease = self.lease().context("this node is not active")?;
+        let is_current = OnceLock::new();
+        let confirm = || is_current.get_or_init(|| lease.confirm()).is_ok();
+        ha::accounts::download(&self.audit_database, &self.config().store.directory, &confirm)?;
+        Ok(is_current.into_inner().unwrap_or(Ok(()))?)
     }
 
     pub(super) fn config(&self) -> Arc<Config> {
@@ -213,15 +234,23 @@ impl NodeState {
 
     pub(in crate::service) fn report(&self) -> HaReport {
         let current = self.lock();
-        let (mut report, lease, is_starting) = (current.report.clone(), current.lease.clone(), !current.is_serving);
+        let (mut report, lease, is_starting) =
+            (current.report.clone(), current.lease.clone(), !current.is_serving);
         let problems = current.term_failure.iter().chain(&current.config_problem).chain(&current.tolerated);
         report.own.role_problems = problems.cloned().collect();
         drop(current);
         if let Some(lease) = lease.filter(|lease| lease.end().is_none()) {
             let (epoch, seq, problem) =
                 (lease.epoch(), lease.seq(), lease.error().map(|error| error.to_string()));
-            report.own =
-                NodeReport { role: NodeRole::Active, epoch, seq, lag_bytes: 0, problem, is_starting, ..report.own };
+            report.own = NodeReport {
+                role: NodeRole::Active,
+                epoch,
+                seq,
+                lag_bytes: 0,
+                problem,
+                is_starting,
+                ..report.own
+            };
         }
         // Drop reports from the active nodes of older epochs. A node that lost the lease may have been unable
         // to update its report.

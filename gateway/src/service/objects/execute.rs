@@ -159,7 +159,13 @@ pub(crate) async fn execute(
     match outcome {
         Outcome::Failed(_) if user.is_some() => core.audit().record_access(&entry.mark_refused(reason())),
         Outcome::Failed(_) => core.audit().record_unsynced(entry.mark_refused(reason())).await,
-        _ => core.audit().record_unsynced(entry).await,
+        _ => {
+            if let Err(error) = core.audit().record_shared(entry, false).await {
+                let name = mq_wire::QName(mq_wire::Chars::truncated("SECURITY")).into();
+                let why = format!("it was done, but the database cannot record that; repeat it: {error}");
+                return Ok(Outcome::Failed(Refusal::State { name, message: mqsc::Amq::UNEXPECTED, why }));
+            }
+        }
     }
     Ok(outcome)
 }

@@ -45,7 +45,9 @@ pub(in crate::service) async fn apply_at_takeover(
         let Failures { first, count } = run(core, script, true).await?;
         let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
         problems.extend(first.filter(|_| !config.mqsc_continue).map(|first| {
-            format!("a command of a startup script failed, and the others were applied: {first}{more}; {REMEDY}")
+            format!(
+                "a command of a startup script failed, and the others were applied: {first}{more}; {REMEDY}"
+            )
         }));
     }
     Ok(problems)

@@ -21,7 +21,11 @@ fn resolves_port_and_tls_per_host() {
         ("postgresql://u@a:1,b/mqe?port=7&", false, "a:7 true, b:7 true"),
         ("postgresql://u@/mqe?host=a,b&port=1,2", false, "a:1 true, b:2 true"),
         ("postgresql://u@:7?host=%2Frun", false, "/run/.s.PGSQL.7 false"),
-        ("postgresql://u@[::1]:7,[::1],%2Frun", false, "::1:7 false, ::1:5432 false, /run/.s.PGSQL.5432 false"),
+        (
+            "postgresql://u@[::1]:7,[::1],%2Frun",
+            false,
+            "::1:7 false, ::1:5432 false, /run/.s.PGSQL.5432 false",
+        ),
         ("postgresql://localhost/mqe?user=u@tenant&ssl=true", false, "localhost:5432 true"),
         // Unlike in libpq, a repeated host adds a server.
         ("host=a port=1 host=b port=2 user=u", false, "a:1 true, b:2 true"),
@@ -41,7 +45,8 @@ fn login_settings_match_client_library() {
         "postgres://a%40b@db/c%2Fd?options=-c%20x%3D1&application_name=a+b&channel_binding=disable",
     ] {
         let settings = |config: &Config| {
-            let texts = [config.get_user(), config.get_dbname(), config.get_options(), config.get_application_name()];
+            let texts =
+                [config.get_user(), config.get_dbname(), config.get_options(), config.get_application_name()];
             format!("{texts:?} {:?} {:?}", config.get_channel_binding(), config.get_ssl_negotiation())
         };
         assert_eq!(settings(&parse(text).config), settings(&text.parse().unwrap()), "{text}");

@@ -21,6 +21,11 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 /// The file that records the last successful backup.
 #[doc(hidden)]
 pub const LAST_BACKUP_FILE: &str = "last-backup.json";
+/// A node's copy of the audit lines that all nodes of a mirrored gateway share.
+#[doc(hidden)]
+pub const SHARED_TRAIL_FILE: &str = "audit-shared.jsonl";
+/// The empty file that marks a copy of a mirrored store.
+const FROM_MIRROR: &str = "from-mirror";
 /// The directory that a newly created file system already contains.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
@@ -53,6 +58,8 @@ const INVENTORY: &[(&str, Role)] = &[
     (REPLAY_FILE, Role::Copied),
     (LOCK, Role::Derived),
     (crate::mirror::MARKER, Role::Derived),
+    (FROM_MIRROR, Role::Derived),
+    (SHARED_TRAIL_FILE, Role::Derived),
     ("index", Role::Derived),
     ("history", Role::Excluded("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),
@@ -94,14 +101,23 @@ fn state_file_names() -> impl Iterator<Item = &'static str> {
 pub(super) fn is_backup_file_name(name: &str) -> bool {
     let numbered = name.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
     let name = numbered.map_or(name, |(name, _)| name);
-    name == CHECKPOINT || role(name) == Some(Role::Copied)
+    name == CHECKPOINT || name == FROM_MIRROR || role(name) == Some(Role::Copied)
 }
 
-/// Reads each existing file that has the role `Copied`.
+/// Reads each existing file that has the role `Copied`, and adds the mark for a mirrored store.
 pub(super) fn read_state_files(
     source: &Source,
 ) -> impl Iterator<Item = (&'static str, Result<Vec<u8>, StoreError>)> {
-    state_file_names().filter_map(|name| Some((name, source.read(name).transpose()?)))
+    let mark =
+        matches!(source.read(crate::mirror::MARKER), Ok(Some(_))).then(|| (FROM_MIRROR, Ok(Vec::new())));
+    state_file_names().filter_map(|name| Some((name, source.read(name).transpose()?))).chain(mark)
+}
+
+/// Returns `true` if `backup` is a backup of a mirrored store. Older backups do not record this.
+#[doc(hidden)]
+pub fn is_backup_of_mirror(backup: &Path) -> bool {
+    Source::new(backup)
+        .is_ok_and(|source| source.manifest().is_some_and(|all| all.find(FROM_MIRROR).is_some()))
 }
 
 /// Lists the entries of `directory` that a backup or salvage does not copy, each as `NAME: reason`. If the
