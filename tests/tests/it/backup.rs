@@ -30,12 +30,12 @@ fn restore(service: &mut Service, args: &[&str]) -> String {
     run_tool(service, &[&["store", "restore", "backup"], args].concat())
 }
 
-fn hello(name: &str, token: &str) -> Hello {
+pub(crate) fn hello(name: &str, token: &str) -> Hello {
     Hello { token: format!("{token}-token-of-device-{name}").into(), ..Hello::new(name.parse().unwrap()) }
 }
 
 /// Runs `devices enrol` or `devices rotate` with the tokens of [`hello`].
-fn set_tokens(service: &Service, verb: &[&str], names: &[&str], token: &str) {
+pub(crate) fn set_tokens(service: &Service, verb: &[&str], names: &[&str], token: &str) {
     let lines: Vec<_> = names.iter().map(|name| format!("{name} {token}-token-of-device-{name}")).collect();
     fs::write(service.folder().join("tokens.txt"), lines.join("\n")).unwrap();
     run_tool(service, &[&["devices"], verb, &["--file", "tokens.txt"]].concat());
@@ -50,7 +50,7 @@ fn connect_new_device(service: &Service, name: &str) -> Hello {
     }
 }
 
-fn login_error(service: &Service, hello: Hello) -> Option<ErrorCode> {
+pub(crate) fn login_error(service: &Service, hello: Hello) -> Option<ErrorCode> {
     let mut client = FrameClient::open(service.devices());
     client.send(&Frame::Hello(hello));
     if let Frame::Error { code, .. } = client.receive() { Some(code) } else { None }

@@ -2,8 +2,11 @@
 //! failures.
 
 mod commands;
+mod connection_strings;
+mod credentials;
 mod database;
 mod nodes;
+mod scripts;
 
 use std::thread::JoinHandle;
 use std::time::Duration;
