@@ -2,6 +2,7 @@
 //! atomic across several state machines, each of which also has its own tests.
 
 pub(crate) mod faulty;
+mod merge;
 mod offload;
 mod outbox;
 pub(crate) mod read_first;

@@ -1,6 +1,7 @@
 //! Opens the queue manager of a data directory whose service is not running, for commands that need no
 //! listeners.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use mqe::area::OWNERS;
 use mqe_exits::Registry;
 use mqsc::{Kinds, Pattern};
 use store::mirror::ActiveReplica;
-use store::{Journal, OpenOptions, Recovered, StoreError};
+use store::{Journal, Location, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -16,7 +17,7 @@ use super::api::dry_run::RouteContext;
 use super::objects::execute;
 use super::{CoreParts, close_store, start_chain, start_core};
 use crate::audit::Actor;
-use crate::core::{Command, Core, Lane, Stopped};
+use crate::core::{Command, Core, Lane, MergeProgress, MergeReport, Merger, Stopped};
 use crate::schema::{MqscAnswer, MqscRequest, Problem, RouteReport};
 use crate::settings::Config;
 
@@ -41,12 +42,19 @@ pub(crate) struct Offline {
     runtime: Runtime,
     parts: CoreParts,
     task: JoinHandle<anyhow::Result<Core>>,
+    merge_progress: MergeProgress,
 }
 
 impl Offline {
     /// Opens the data directory exclusively. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
         let open = open_indexed(&config, None);
+        Self::open_with(config, open)
+    }
+
+    /// Like `open`, for a mirrored store whose lease this process holds.
+    pub(crate) fn open_mirrored(config: Config, active: ActiveReplica) -> anyhow::Result<Self> {
+        let open = open_indexed(&config, Some(active));
         Self::open_with(config, open)
     }
 
@@ -62,9 +70,12 @@ impl Offline {
     ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
+        let merge_progress = MergeProgress::default();
+        let progress = merge_progress.clone();
+        let open = move |options| open(options).inspect(|(_, recovered)| progress.recover(recovered));
         let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, None))?;
         let task = runtime.spawn(core.serve());
-        Ok(Self { config, runtime, parts, task })
+        Ok(Self { config, runtime, parts, task, merge_progress })
     }
 
     /// Executes an MQSC command. Blocks.
@@ -89,6 +100,21 @@ impl Offline {
             let routing = RouteContext::new(&self.config, self.parts.core.connection(), chain);
             routing.explain(queue, q_mgr).await.map_err(anyhow::Error::msg)
         })
+    }
+
+    /// Adds the messages that are live in the store directory `copy` and were committed at or after `from`,
+    /// where its history and this store's forked. Does not modify `copy`. Blocks until everything is durable.
+    pub(crate) fn merge(&self, copy: &Path, from: Location) -> anyhow::Result<MergeReport> {
+        self.merger().merge(copy, from)
+    }
+
+    /// Describes the most that [`Self::merge`] would add. Reads only `copy`. Blocks.
+    pub(crate) fn predict_merge(copy: &Path, from: Location) -> anyhow::Result<String> {
+        crate::core::predict_merge(copy, from)
+    }
+
+    pub(crate) fn merger(&self) -> Merger<'_> {
+        Merger { runtime: &self.runtime, core: &self.parts.core, progress: &self.merge_progress }
     }
 
     /// Stops the core and closes the store cleanly. Blocks.

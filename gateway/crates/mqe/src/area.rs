@@ -29,6 +29,7 @@ mod intake;
 mod keys;
 mod limits;
 mod login;
+mod merge;
 mod moving;
 mod notices;
 mod offload;

@@ -42,6 +42,7 @@
 //! | `channels` | Message channels: states, batches and in-doubt resolution |
 //! | `trigger` | Trigger conditions, trigger messages and channel initiators |
 //! | `monitoring` | Events and statistics |
+//! | `merge` | Messages from another history of the store |
 //! | `local` | The gateway's direct access to queues |
 //!
 //! This crate is internal to mqe-gateway. Its documented items keep working in every 0.1 release, but hidden
@@ -55,6 +56,7 @@ mod drain;
 mod error;
 mod local;
 mod manager;
+mod merge;
 mod message;
 mod monitoring;
 mod mqi;
@@ -88,6 +90,8 @@ pub use local::{
     ChannelView, LockOwner, LockedMessage, PutContext, PutIdentity, PutOutcome, QueueView, TransactionalPut,
 };
 pub use manager::QueueManager;
+#[doc(hidden)]
+pub use merge::{QueueOrigin, StoredQueues};
 pub use message::report::{DroppedReport, ReportKind, ReportMessage, UndeliveredAction, report_message};
 pub use monitoring::events::{Event, Qualifier};
 pub use mqi::mismatch::IdMismatch;

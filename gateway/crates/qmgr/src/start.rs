@@ -290,9 +290,9 @@ fn initial_definition(settings: &Settings, now: Now) -> Definition {
 
 /// The queue manager's keyed state, decoded from the store.
 #[derive(Default)]
-struct StoredState {
+pub(crate) struct StoredState {
     q_mgr: Option<Definition>,
-    directory: Directory,
+    pub(crate) directory: Directory,
     other_definitions: Vec<Definition>,
     hash_key: Option<[u64; 2]>,
     numbers_reserved: u64,
@@ -306,14 +306,14 @@ struct StoredState {
     /// The backout counts, by message id.
     backouts: BTreeMap<u64, u16>,
     /// The extra attributes, by message id.
-    extra_attributes: BTreeMap<u64, ExtraAttributes>,
+    pub(crate) extra_attributes: BTreeMap<u64, ExtraAttributes>,
     /// For each queue number, the message id up to which the queue was cleared.
-    clearing: BTreeMap<u64, Id>,
+    pub(crate) clearing: BTreeMap<u64, Id>,
     channels: Channels,
 }
 
 impl StoredState {
-    fn decode(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
+    pub(crate) fn decode(recovered: &Recovered, now: Now) -> Result<Self, RecordError> {
         let mut stored = Self { numbers_reserved: 1, ..Self::default() };
         let (mut expired, mut last) = (BTreeMap::new(), AttributeDecodeCache::default());
         for (key, value) in &recovered.keyed {

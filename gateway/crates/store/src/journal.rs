@@ -22,6 +22,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod uncommitted;
 mod upkeep;
 mod writer;
 
@@ -535,7 +536,7 @@ impl Store for Journal {
         let entries = self.ledger.entries(0).into_iter();
         let (open, prepared) = self.ledger.units();
         EntriesTicket {
-            owner: owner.0,
+            owner: Some(owner),
             segments: entries.filter_map(|e| self.segments.slot(e.number).map(|slot| (e, slot))).collect(),
             undecided: open.into_iter().chain(prepared).collect(),
             batches: self

@@ -261,7 +261,7 @@ impl Store for MemStore {
 
     fn entries(&mut self, owner: OwnerId) -> EntriesTicket {
         let known = self.messages.values().filter(|message| message.owner == owner).copied().collect();
-        EntriesTicket { owner: owner.0, known, ..EntriesTicket::default() }
+        EntriesTicket { owner: Some(owner), known, ..EntriesTicket::default() }
     }
 
     fn cold_index(&self) -> Option<ScratchIndex> {

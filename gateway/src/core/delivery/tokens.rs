@@ -83,6 +83,14 @@ impl ReplyTokens {
         Ok(true)
     }
 
+    /// Adds the tokens of another history of the store, as far as the limit allows.
+    pub(in crate::core) fn add_all(&mut self, other: Self, commit: &mut Commit) {
+        for (token, (device, queue)) in other.0 {
+            // A reply to a token that is missing becomes a dead letter, so a refusal loses no message.
+            let _ = self.add(token, device, queue, commit);
+        }
+    }
+
     pub(in crate::core) fn remove(&mut self, token: &QName) {
         self.0.remove(token);
     }

@@ -185,7 +185,12 @@ impl Area {
             .is_some_and(|device| u64::from(device.sweep_due_s) <= now.wall_ms.div_ceil(1_000))
     }
 
-    fn device_limit_error(&self, number: u32, bytes: u64, policy: &Policy) -> Option<EnqueueError> {
+    pub(super) fn device_limit_error(
+        &self,
+        number: u32,
+        bytes: u64,
+        policy: &Policy,
+    ) -> Option<EnqueueError> {
         let device = self.devices.get(number)?;
         let messages = device.message_count() + self.offloaded.waiting_count(number);
         let full = messages >= policy.messages_max as usize || device.bytes + bytes > policy.bytes_max;

@@ -200,6 +200,12 @@ impl Area {
         self.pending_reports.all.len()
     }
 
+    /// Returns the action that is pending for a completed message.
+    #[doc(hidden)]
+    pub fn pending_report(&self, id: Id) -> Option<PendingReport> {
+        self.pending_reports.all.get(&id).map(|entry| entry.report)
+    }
+
     /// Completes a pending report, and deletes its message in `commit`. Returns `false` if none is pending,
     /// in which case the caller must not perform the action.
     pub fn report_sent(&mut self, id: Id, commit: &mut Commit) -> bool {

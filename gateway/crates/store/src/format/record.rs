@@ -125,9 +125,9 @@ impl RecordHeader {
         self.kind == Kind::Message && self.flags & IN_FILE != 0
     }
 
-    /// Returns whether this is a message of `owner`.
-    pub(crate) fn is_owned_by(&self, owner: OwnerId) -> bool {
-        self.message.is_some_and(|message| message.owner == owner)
+    /// Returns the owner of a message, or `None` for other records.
+    pub(crate) fn owner(&self) -> Option<OwnerId> {
+        self.message.map(|message| message.owner)
     }
 
     /// Returns the index entry of a message, or `None` for other records and inconsistent lengths. The body

@@ -16,7 +16,8 @@ use crate::{Id, Location, Op, OwnerId, RecoveredMessage, StoreError, UnitId};
 /// [`crate::Store::entries`].
 #[derive(Debug, Default)]
 pub struct EntriesTicket {
-    pub(crate) owner: u64,
+    /// The owner whose messages are read, or `None` for every owner.
+    pub(crate) owner: Option<OwnerId>,
     /// The segments to scan, each with its bitmap of dead records.
     pub(crate) segments: Vec<(SegmentEntry, Arc<Slot>)>,
     /// The open and prepared units, whose messages are not committed yet.
@@ -28,6 +29,12 @@ pub struct EntriesTicket {
 }
 
 impl EntriesTicket {
+    /// Extends a journal's ticket to the messages of every owner, which takes the same single scan.
+    #[doc(hidden)]
+    pub fn for_all_owners(self) -> Self {
+        Self { owner: None, ..self }
+    }
+
     /// Reads the entries, sorted by id. This blocks, so the core must not call it.
     pub fn read(self) -> Result<Vec<RecoveredMessage>, StoreError> {
         let mut found: BTreeMap<Id, RecoveredMessage> = self.known.iter().map(|m| (m.id, *m)).collect();
@@ -35,7 +42,7 @@ impl EntriesTicket {
             // A segment that has not been created yet has no records on disk.
             let Some(segment) = slot.get() else { continue };
             visit_records(segment, None, |location, head| {
-                if !head.is_owned_by(OwnerId(self.owner)) || entry.is_dead(location.record) {
+                if !head.owner().is_some_and(|owner| self.includes(owner)) || entry.is_dead(location.record) {
                     return Ok(());
                 }
                 let entry = if head.has_file() {
@@ -60,13 +67,13 @@ impl EntriesTicket {
 
     fn collect_op(&self, op: &Op, location: Location, found: &mut BTreeMap<Id, RecoveredMessage>) {
         match op {
-            Op::Message(stored, message) if message.owner.0 == self.owner && self.is_live(location) => {
+            Op::Message(stored, message) if self.includes(message.owner) && self.is_live(location) => {
                 self.collect(Some(message.recovered(stored)), message.unit, found);
             }
             Op::Moved(copies) => {
                 for (copy, to) in copies.iter().zip(record::moved_locations(copies, location)) {
                     if let Some(ParsedRecord::Message(entry, unit, _)) = record::parse(&copy.bytes, to)
-                        && entry.owner.0 == self.owner
+                        && self.includes(entry.owner)
                         && self.is_live(to)
                     {
                         self.collect(Some(entry), unit, found);
@@ -75,6 +82,10 @@ impl EntriesTicket {
             }
             _ => {}
         }
+    }
+
+    fn includes(&self, owner: OwnerId) -> bool {
+        self.owner.is_none_or(|only| only == owner)
     }
 
     fn is_live(&self, location: Location) -> bool {

@@ -6,6 +6,7 @@ mod directory;
 mod index;
 mod rules;
 mod space;
+mod uncommitted;
 
 use std::sync::Arc;
 

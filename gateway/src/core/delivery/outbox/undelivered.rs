@@ -8,7 +8,7 @@
 //!            ──> embedded dead-letter queue ──refused──> parked under the gateway's name ──full──> waits
 //! ```
 
-use mq_wire::{Feedback, Mqmd, QMgrName, Reason, ReportOptions};
+use mq_wire::{Feedback, Mqmd, QMgrName, QName, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, report_message};
@@ -92,13 +92,8 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
-        let OutboxEntry { kind, q_mgr, message, device } = entry;
-        // Use the values that a dead-letter header at the remote queue manager would have had.
-        let (reason, queue, q_mgr) = match kind {
-            EntryKind::DeadLetter(reason) => (reason, message.via_queue, message.via_qmgr),
-            _ if q_mgr.is_blank() => (reason, message.queue, self.targets.queue_manager_name(source)),
-            _ => (reason, message.queue, q_mgr),
-        };
+        let (reason, (queue, q_mgr)) = self.targets.dead_letter_header(source, &entry, reason);
+        let OutboxEntry { message, device, .. } = entry;
         let unexpired = message.to_mq(turn.now.wall_ms);
         let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
         let (md, body) = message.to_mq_with_descriptor(md);
@@ -168,8 +163,20 @@ impl Core {
 }
 
 impl super::OutboxTargets {
-    /// Returns the name of a source's queue manager.
-    fn queue_manager_name(&self, source: &str) -> QMgrName {
-        self.0.get(source).copied().unwrap_or_default()
+    /// Returns the reason and destination that a dead-letter header at the remote queue manager would have
+    /// had, for an entry that is refused with `reason`.
+    pub(in crate::core) fn dead_letter_header(
+        &self,
+        source: &str,
+        OutboxEntry { kind, q_mgr, message, .. }: &OutboxEntry,
+        reason: Reason,
+    ) -> (Reason, (QName, QMgrName)) {
+        match kind {
+            EntryKind::DeadLetter(reason) => (*reason, (message.via_queue, message.via_qmgr)),
+            _ if q_mgr.is_blank() => {
+                (reason, (message.queue, self.0.get(source).copied().unwrap_or_default()))
+            }
+            _ => (reason, (message.queue, *q_mgr)),
+        }
     }
 }

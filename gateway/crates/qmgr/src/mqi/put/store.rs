@@ -259,7 +259,7 @@ impl QueueManager {
     }
 
     #[expect(clippy::too_many_arguments, reason = "each argument is a part of the record")]
-    fn write_one(
+    pub(crate) fn write_one(
         &mut self,
         now: Now,
         route: &Route,
