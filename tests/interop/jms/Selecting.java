@@ -26,6 +26,7 @@ final class Selecting {
             Session session = connection.createSession(Session.SESSION_TRANSACTED);
             Rig.same(List.of(1997, 1999), browse(session, queue, "n > 1995 AND JMSDeliveryMode = 'NON_PERSISTENT'"));
             Rig.same(null, session.createConsumer(queue, "1 = 0").receiveNoWait());
+            Rig.same(null, session.createConsumer(queue, "n NOT IN ('a') OR n NOT LIKE 'a%'").receiveNoWait());
             MessageConsumer consumer = session.createConsumer(queue, "n BETWEEN 1990 AND 1991");
             Rig.same(1990, Rig.number(consumer.receiveNoWait()));
             session.rollback();
@@ -71,7 +72,7 @@ final class Selecting {
         Rig.fill(queue, 1, 1);
         try (Connection connection = Rig.connect()) {
             Session session = connection.createSession();
-            for (String selector : List.of("n = = 1", "n + 1",
+            for (String selector : List.of("n = = 1", "n + 1", "TRUE = 0",
                     "(".repeat(1000) + "n = 0" + ")".repeat(1000), "s LIKE '%" + "_".repeat(5000) + "%'")) {
                 Exception failure = Rig.failure(() -> session.createConsumer(queue, selector));
                 Rig.same(true, failure instanceof InvalidSelectorException);

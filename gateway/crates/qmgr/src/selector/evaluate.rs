@@ -13,7 +13,8 @@ pub(super) enum Value {
     Integer(i64),
     Float(f64),
     Text(String),
-    /// A byte string, which never compares equal to any value.
+    /// A byte string, or the result of arithmetic on a value that is not a number. Every comparison with it is
+    /// false.
     Opaque,
 }
 
@@ -56,9 +57,11 @@ impl Expr {
                     tests.map(|(comparison, bound)| Some(comparison.is_satisfied(value.as_ref()?, &bound?)));
                 combine_terms(*negated, results.into_iter())?
             }
-            Self::In(field, list) => matches!(lookup(field)?, Value::Text(text) if list.contains(&text)),
-            Self::Like(field, pattern) => {
-                matches!(lookup(field)?, Value::Text(text) if pattern.matches(&text))
+            Self::In { negated, field, list } => {
+                matches!(lookup(field)?, Value::Text(text) if list.contains(&text) != *negated)
+            }
+            Self::Like { negated, field, pattern } => {
+                matches!(lookup(field)?, Value::Text(text) if pattern.matches(&text) != *negated)
             }
             Self::IsNull(field) => lookup(field).is_none(),
         };
@@ -115,7 +118,7 @@ impl Operator {
                 Self::Divide => (*right != 0).then(|| left.wrapping_div(*right))?,
             }));
         }
-        let (left, right) = (left.float()?, right.float()?);
+        let Some((left, right)) = left.float().zip(right.float()) else { return Some(Value::Opaque) };
         Some(Value::Float(match self {
             Self::Add => left + right,
             Self::Subtract => left - right,

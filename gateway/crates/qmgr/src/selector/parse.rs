@@ -23,8 +23,17 @@ pub(super) enum Expr {
         negated: bool,
         operands: Box<[Expr; 3]>,
     },
-    In(Field, BTreeSet<String>),
-    Like(Field, Pattern),
+    /// IN and LIKE are false for a value that is not a string, whether or not they are negated.
+    In {
+        negated: bool,
+        field: Field,
+        list: BTreeSet<String>,
+    },
+    Like {
+        negated: bool,
+        field: Field,
+        pattern: Pattern,
+    },
     IsNull(Field),
     /// The first operand, then each operator with its right operand.
     Arithmetic(Box<Expr>, Vec<(Operator, Expr)>),
@@ -56,6 +65,14 @@ const COMPARISONS: [(&str, Comparison); 6] = [
     (">", Comparison::Greater),
     (">=", Comparison::GreaterOrEqual),
 ];
+
+/// The type of an expression.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Type {
+    Boolean,
+    Number,
+    Text,
+}
 
 type ParseResult = Result<Expr, SelectorError>;
 
@@ -120,7 +137,7 @@ impl<'a> Parser<'a> {
         if let Some(comparison) = self.take_one_of(&COMPARISONS) {
             let sides = match comparison {
                 Comparison::Equal | Comparison::NotEqual => {
-                    let right = self.sum()?;
+                    let right = self.comparable(&left)?;
                     [left.normalized_for(&right), right.normalized_for(&left)]
                 }
                 _ => [self.numeric(start, left)?, self.operand(Self::sum)?],
@@ -129,25 +146,25 @@ impl<'a> Parser<'a> {
         }
         let is = self.take("IS");
         let negated = self.take("NOT");
-        let predicate = if is {
+        Ok(if is {
             self.require("NULL")?;
-            Expr::IsNull(self.field(start, left)?)
+            let is_null = Expr::IsNull(self.field(start, left)?);
+            if negated { Expr::Not(Box::new(is_null)) } else { is_null }
         } else if self.take("BETWEEN") {
             let (value, low) = (self.numeric(start, left)?, self.operand(Self::sum)?);
             self.require("AND")?;
-            return Ok(Expr::Between { negated, operands: Box::new([value, low, self.operand(Self::sum)?]) });
+            Expr::Between { negated, operands: Box::new([value, low, self.operand(Self::sum)?]) }
         } else if self.take("IN") {
             let field = self.field(start, left)?;
             let list = self.list()?.into_iter().map(|text| field.canonical(text)).collect();
-            Expr::In(field, list)
+            Expr::In { negated, field, list }
         } else if self.take("LIKE") {
-            Expr::Like(self.field(start, left)?, self.pattern()?)
+            Expr::Like { negated, field: self.field(start, left)?, pattern: self.pattern()? }
         } else if negated {
             return Err(self.syntax_error("BETWEEN, IN or LIKE"));
         } else {
             left
-        };
-        Ok(if negated { Expr::Not(Box::new(predicate)) } else { predicate })
+        })
     }
 
     fn list(&mut self) -> Result<Vec<String>, SelectorError> {
@@ -249,14 +266,33 @@ impl<'a> Parser<'a> {
         self.numeric(start, operand)
     }
 
+    /// Parses the right side of an equality, which must be comparable with its left side.
+    fn comparable(&mut self, left: &Expr) -> ParseResult {
+        let (start, right) = (self.at, self.sum()?);
+        match left.static_type() {
+            Some(expected) => self.check_type(start, right, expected),
+            None => Ok(right),
+        }
+    }
+
     fn numeric(&self, start: usize, expr: Expr) -> ParseResult {
-        let is_valid = expr.is_number() || matches!(expr, Expr::Field(_));
-        if is_valid { Ok(expr) } else { Err(self.syntax_error_at(start, "a number")) }
+        self.check_type(start, expr, Type::Number)
     }
 
     fn boolean(&self, start: usize, expr: Expr) -> ParseResult {
-        let is_valid = !expr.is_number() && !matches!(expr, Expr::Literal(Value::Text(_)));
-        if is_valid { Ok(expr) } else { Err(self.syntax_error_at(start, "a condition")) }
+        self.check_type(start, expr, Type::Boolean)
+    }
+
+    fn check_type(&self, start: usize, expr: Expr, expected: Type) -> ParseResult {
+        if expr.static_type().is_none_or(|found| found == expected) {
+            return Ok(expr);
+        }
+        let expected = match expected {
+            Type::Boolean => "a condition",
+            Type::Number => "a number",
+            Type::Text => "a string",
+        };
+        Err(self.syntax_error_at(start, expected))
     }
 
     fn field(&self, start: usize, expr: Expr) -> Result<Field, SelectorError> {
@@ -301,8 +337,14 @@ impl<'a> Parser<'a> {
 }
 
 impl Expr {
-    fn is_number(&self) -> bool {
-        matches!(self, Self::Arithmetic(..) | Self::Literal(Value::Integer(_) | Value::Float(_)))
+    /// Returns the type, or `None` if it depends on the message.
+    fn static_type(&self) -> Option<Type> {
+        match self {
+            Self::Field(_) => None,
+            Self::Arithmetic(..) | Self::Literal(Value::Integer(_) | Value::Float(_)) => Some(Type::Number),
+            Self::Literal(Value::Text(_)) => Some(Type::Text),
+            _ => Some(Type::Boolean),
+        }
     }
 
     /// Returns this side of an equality, normalized to the format of the field on the other side.

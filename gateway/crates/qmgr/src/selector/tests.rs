@@ -77,21 +77,42 @@ fn example_selectors_evaluate_correctly() {
     ];
     let false_ones =
         ["s = 8", "s <> 8", "b = 'true'", "x = 1 AND FALSE", "n LIKE '8'", "s NOT BETWEEN 1 AND 2", "s > s"];
-    let unknown_ones = [
-        "x",
-        "x = x",
-        "NOT x > 1",
-        "x + 1 = 1",
-        "x NOT IN ('a')",
-        "x NOT LIKE 'a'",
-        "n / 0 = 1",
-        "s + 1 = 1",
-        "n",
-    ];
+    let unknown_ones =
+        ["x", "x = x", "NOT x > 1", "x + 1 = 1", "x NOT IN ('a')", "x NOT LIKE 'a'", "n / 0 = 1", "n"];
     for (texts, expected) in [(&true_ones[..], Some(true)), (&false_ones, Some(false)), (&unknown_ones, None)]
     {
         for text in texts {
             assert_eq!(eval_selector(text, &message), expected, "{text}");
+        }
+    }
+}
+
+/// The specification makes a comparison of unlike types false, and not unknown, so only a separate NOT
+/// selects such a message.
+#[test]
+fn comparing_unlike_types_is_false() {
+    let strings = ["v = 'a'", "v <> 'a'", "v IN ('a')", "v NOT IN ('a')", "v LIKE '%'", "v NOT LIKE 'a%'"];
+    let numbers = [
+        "v = 1",
+        "v <> 1",
+        "v < 1",
+        "v BETWEEN 0 AND 1",
+        "v NOT BETWEEN 2 AND 3",
+        "-v < 0",
+        "v + 1 - 1 <> 0",
+    ];
+    let booleans = ["v = TRUE", "v <> FALSE"];
+    for (value, selectors) in [
+        (PropertyValue::Int32(1), [&strings[..], &booleans]),
+        (PropertyValue::Float64(1.0), [&strings[..], &booleans]),
+        (PropertyValue::Boolean(true), [&strings[..], &numbers]),
+        (string("1"), [&numbers[..], &booleans]),
+    ] {
+        let message = fields(Mqmd::default(), &[("v", value.clone())]);
+        for text in selectors.concat() {
+            assert_eq!(eval_selector(text, &message), Some(false), "{text} for {value:?}");
+            assert_eq!(eval_selector(&format!("NOT ({text})"), &message), Some(true), "{text} for {value:?}");
+            assert_eq!(eval_selector(text, &fields(Mqmd::default(), &[])), None, "{text} for NULL");
         }
     }
 }
@@ -109,6 +130,12 @@ fn syntax_errors_report_their_offset() {
         ("a = NULL", 4),
         ("a > 'b'", 4),
         ("TRUE > 0", 0),
+        ("TRUE = 0", 7),
+        ("FALSE <> 'false'", 9),
+        ("'1' = 1", 6),
+        ("a + 1 = 'b'", 8),
+        ("1.5 <> TRUE", 7),
+        ("(a > 1) = 1", 10),
         ("'a' + 1 = 2", 0),
         ("a AND 1", 6),
         ("1a = 1", 0),
