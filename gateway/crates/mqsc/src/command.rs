@@ -13,7 +13,7 @@ use crate::outcome::DisplayedObject;
 use crate::table::{Effect, Row, is_always_shown, row, rows};
 use crate::value::Value;
 use crate::verb::Verb;
-use crate::words::Attribute;
+use crate::words::{Attribute, Keyword};
 
 /// A validated MQSC command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -525,6 +525,11 @@ impl Command {
     pub fn effect(&self) -> Effect {
         let kind = match self {
             Self::NoEffect { .. } => return Effect::Never,
+            Self::Define(Define { attributes, .. }) | Self::Alter(Alter { attributes, .. })
+                if attributes.is(Attribute::TARGTYPE, Keyword::TOPIC) =>
+            {
+                return Effect::Never;
+            }
             Self::Start(Start { what: ComponentKind::Service, .. })
             | Self::Stop(Stop::Other { what: ComponentKind::Service, .. }) => return Effect::IfAllowed,
             Self::Define(define) => define.kind,

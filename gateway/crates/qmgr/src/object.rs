@@ -88,6 +88,8 @@ pub(crate) struct CachedAttributes {
     /// NPMCLASS(HIGH): non-persistent messages survive a restart if they reached the store.
     pub(crate) npm_class_high: bool,
     pub(crate) target: QName,
+    /// TARGTYPE(TOPIC): the target of the alias is a topic.
+    pub(crate) targets_topic: bool,
     pub(crate) rname: QName,
     pub(crate) rqmname: QName,
     pub(crate) xmitq: QName,
@@ -118,6 +120,7 @@ impl CachedAttributes {
             npm_class_high: attributes.is(Attribute::NPMCLASS, Keyword::HIGH),
             harden_backout: attributes.flag(Attribute::HARDENBO).unwrap_or(true),
             target: name(Attribute::TARGET),
+            targets_topic: attributes.is(Attribute::TARGTYPE, Keyword::TOPIC),
             rname: name(Attribute::RNAME),
             rqmname: name(Attribute::RQMNAME),
             xmitq: name(Attribute::XMITQ),
@@ -131,8 +134,15 @@ impl CachedAttributes {
     /// Returns `true` if the attributes that determine where messages go, or who may get them, are equal. A
     /// change to any of them invalidates open handles.
     pub(crate) fn same_route(&self, other: &Self) -> bool {
-        (self.target, self.rname, self.rqmname, self.xmitq, self.transmission)
-            == (other.target, other.rname, other.rqmname, other.xmitq, other.transmission)
+        (self.target, self.targets_topic, self.rname, self.rqmname, self.xmitq, self.transmission)
+            == (
+                other.target,
+                other.targets_topic,
+                other.rname,
+                other.rqmname,
+                other.xmitq,
+                other.transmission,
+            )
     }
 }
 

@@ -156,6 +156,10 @@ impl Resolver<'_> {
         if object.definition.kind == ObjectKind::AliasQueue {
             let target = object.attrs.target;
             trace.record_step(|| format!("{queue} is an alias queue: its TARGET is '{target}'."));
+            if object.attrs.targets_topic {
+                trace.record_step(|| format!("{target} is a topic, and topics are not supported."));
+                return Err(Reason::FUNCTION_NOT_SUPPORTED);
+            }
             let Some(base) = self.find(target) else {
                 trace.record_step(|| format!("There is no queue '{target}'."));
                 return Err(Reason::UNKNOWN_ALIAS_BASE_Q);

@@ -208,3 +208,25 @@ fn rejects_unparsed_or_inapplicable_selection_string() {
     let queue_manager = Mqod { object_type: ObjectType::Q_MGR, ..Mqod::default() };
     assert_eq!(open(queue_manager, 3, OpenOptions::INQUIRE), 2516);
 }
+
+#[test]
+fn alias_of_topic_is_not_supported() {
+    let (mut qm, conn) = start();
+    // The topic has the name of a queue, which must not receive its messages.
+    qm.script("DEFINE TOPIC(Q) TOPICSTR('news')");
+    for (command, effect, opened) in [
+        (
+            "DEFINE QALIAS(A) TARGET(Q) TARGTYPE(TOPIC)",
+            mqsc::Effect::Never,
+            Err(Reason::FUNCTION_NOT_SUPPORTED),
+        ),
+        ("ALTER QALIAS(A) TARGTYPE(QUEUE)", mqsc::Effect::Now, Ok(())),
+        ("ALTER QALIAS(A) TARGTYPE(TOPIC) FORCE", mqsc::Effect::Never, Err(Reason::FUNCTION_NOT_SUPPORTED)),
+    ] {
+        assert_eq!(mqsc::read_command(command).unwrap().effect(), effect, "{command}");
+        qm.script(command);
+        assert_eq!(qm.try_open(conn, "", "A", OpenOptions::OUTPUT).map(drop), opened, "{command}");
+    }
+    assert_eq!(qm.put(conn, 1, "opened before the last change"), Reason::OBJECT_CHANGED);
+    qm.open(conn, "A", OpenOptions::INQUIRE);
+}
