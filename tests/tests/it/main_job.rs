@@ -64,8 +64,6 @@ fn large_fleet_pulls_and_replies_exactly_once() {
     let config = gateway.folder().join("under-test.toml");
     let init = Command::new(GATEWAY).args(["init", "--ibm-mq", "--config"]).arg(config).output().unwrap();
     mqsc(&hq, &String::from_utf8(init.stdout).unwrap());
-    // The application keeps one handle per device.
-    mqsc(&hq, "ALTER QMGR MAXHANDS(2000)");
     gateway.restart();
 
     let fleet = |args: String| {

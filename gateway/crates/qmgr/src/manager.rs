@@ -49,6 +49,8 @@ pub struct QueueManager {
     /// The definitions of all objects other than queues.
     pub(crate) other_definitions: BTreeMap<(Namespace, Name), Definition>,
     pub(crate) connections: BTreeMap<ConnId, Connection>,
+    /// The number of handles that all connections have open.
+    pub(crate) open_handles: usize,
     /// The connections that an operator has stopped, kept until their sockets close.
     pub(crate) stopped_connections: BTreeSet<ConnId>,
     /// The TLS sessions of client connections.
@@ -199,6 +201,9 @@ impl QueueManager {
         if let Err(reason) = &result {
             self.add_appl_name_to_refusals(conn);
             self.raise_failed_call_event(conn, target, *reason);
+            if *reason == Reason::HANDLE_NOT_AVAILABLE {
+                self.warn_of_handle_limit(now, conn, out);
+            }
         }
         let response = result.unwrap_or_else(|reason| Response::immediate(failure_reply(reason)));
         out.push(Effect::Answer { conn, call, needs: response.after_durable, reply: response.reply });

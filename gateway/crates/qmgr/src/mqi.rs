@@ -4,6 +4,7 @@ pub(super) mod browse;
 pub(super) mod connection;
 pub(super) mod delivery;
 pub(super) mod get;
+pub(super) mod handle_limits;
 pub(super) mod inquire;
 pub(super) mod marks;
 pub(super) mod mismatch;

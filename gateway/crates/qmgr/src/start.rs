@@ -78,6 +78,7 @@ impl QueueManager {
             directory: stored.directory,
             other_definitions: BTreeMap::new(),
             connections: BTreeMap::new(),
+            open_handles: 0,
             stopped_connections: BTreeSet::new(),
             tls_sessions: BTreeMap::new(),
             client_sockets: BTreeMap::new(),

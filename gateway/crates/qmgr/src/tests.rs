@@ -14,6 +14,7 @@ mod dynamic;
 mod events;
 mod files;
 mod groups;
+mod handles;
 mod harness;
 mod initiators;
 mod jms;

@@ -8,7 +8,8 @@ use mq_wire::QName;
 use mqsc::{Display, DisplayedObject, Name, Namespace, ObjectKind, Pattern};
 
 use crate::manager::QueueManager;
-use crate::mqi::verb::Now;
+use crate::mqi::marks::HandleId;
+use crate::mqi::verb::{ConnId, Now};
 use crate::object::Definition;
 use crate::queue::LocalQueue;
 
@@ -25,6 +26,7 @@ pub struct DisplayCursor(CursorPosition);
 /// The last object that was examined. It remains a valid position if the object is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CursorPosition {
+    Handle(HandleId),
     Queue(QName),
     Other(Namespace, Name),
 }
@@ -33,6 +35,7 @@ enum CursorPosition {
 impl fmt::Display for DisplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
+            CursorPosition::Handle((conn, number)) => write!(f, "Handle {}.{number}", conn.0),
             CursorPosition::Queue(name) => write!(f, "{:?} {name}", Namespace::Queue),
             CursorPosition::Other(namespace, name) => write!(f, "{namespace:?} {name}"),
         }
@@ -45,6 +48,12 @@ impl FromStr for DisplayCursor {
     fn from_str(text: &str) -> Result<Self, String> {
         let invalid = || format!("{text:?} is not a valid DISPLAY cursor");
         let (prefix, name) = text.split_once(' ').ok_or_else(invalid)?;
+        if prefix == "Handle" {
+            let handle = name
+                .split_once('.')
+                .and_then(|(conn, number)| Some((ConnId(conn.parse().ok()?), number.parse().ok()?)));
+            return Ok(Self(CursorPosition::Handle(handle.ok_or_else(invalid)?)));
+        }
         let name = QName::new(name).map_err(|_| invalid())?;
         let namespaces = ObjectKind::ALL.iter().map(|kind| kind.namespace());
         let namespace = namespaces
@@ -81,6 +90,19 @@ impl QueueManager {
             objects.extend(self.display_definition(display, &self.qmgr_definition, None));
         }
         let mut last_examined = from.map(|cursor| cursor.0);
+        let shows_handles =
+            kinds.contains(ObjectKind::QueueHandle) || kinds.contains(ObjectKind::ConnectionHandle);
+        if shows_handles && matches!(last_examined, None | Some(CursorPosition::Handle(_))) {
+            let after = if let Some(CursorPosition::Handle(id)) = last_examined { Some(id) } else { None };
+            for (id, connection, handle) in self.handles_after(after) {
+                if is_step_full(examined, &objects) {
+                    return (objects, last_examined.map(DisplayCursor));
+                }
+                examined += 1;
+                last_examined = Some(CursorPosition::Handle(id));
+                objects.extend(self.display_handle(display, id, connection, handle));
+            }
+        }
         let matches_pattern = |name: Name| display.pattern.matches(name);
         // Matching names are contiguous in name order, and `first` is their lower bound.
         let (Pattern::Specific(first) | Pattern::Generic(first)) = display.pattern;
@@ -95,7 +117,7 @@ impl QueueManager {
             for object in
                 self.directory.iter_from(start).take_while(|object| matches_pattern(object.definition.name))
             {
-                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_RESULTS_MAX) {
+                if is_step_full(examined, &objects) {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
@@ -134,7 +156,7 @@ impl QueueManager {
                     *object_namespace == namespace && matches_pattern(*name)
                 })
             {
-                if examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_RESULTS_MAX) {
+                if is_step_full(examined, &objects) {
                     return (objects, last_examined.map(DisplayCursor));
                 }
                 examined += 1;
@@ -182,4 +204,8 @@ impl QueueManager {
             self.attribute_value(definition, local, attribute)
         })
     }
+}
+
+fn is_step_full(examined: usize, objects: &[DisplayedObject]) -> bool {
+    examined == STEP_OBJECTS_MAX || (examined > 0 && objects.len() >= STEP_RESULTS_MAX)
 }

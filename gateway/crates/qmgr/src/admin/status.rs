@@ -1,11 +1,14 @@
 //! DISPLAY QSTATUS, CONN and QMSTATUS. As in MQ, values that only MONQ measures are blank while it is off.
 
+use std::ops::Bound;
+
 use mq_wire::{ApplType, ObjectName, OpenOptions};
 use mqsc::{Attribute, Display, DisplayedObject, Keyword, Name, ObjectKind, Value};
 
 use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
 use crate::mqi::connection::{Connection, Handle, Target};
+use crate::mqi::marks::HandleId;
 use crate::mqi::verb::{ConnId, Now};
 use crate::queue::{LocalQueue, QueueObject};
 
@@ -28,29 +31,10 @@ fn is_file_size(kind: ObjectKind, attribute: Attribute) -> bool {
 }
 
 impl QueueManager {
-    /// Returns the requested status objects, except for queue status, which `display` returns in steps.
+    /// Returns the requested status objects, except for queues and handles, which `display` returns in steps.
     pub(crate) fn display_status(&self, now: Now, display: &Display) -> Vec<DisplayedObject> {
         let mut objects = Vec::new();
         let matches_pattern = |name: Name| display.pattern.matches(name);
-        let all_handles = || {
-            self.connections.iter().flat_map(|(id, connection)| {
-                connection.handles.iter().map(move |(number, handle)| (*id, connection, (*number, handle)))
-            })
-        };
-        if display.kinds.contains(ObjectKind::QueueHandle) {
-            for (_, connection, (number, handle)) in all_handles() {
-                let Target::Queue(route) = &handle.target else { continue };
-                let Some(object) = self
-                    .directory
-                    .get(route.local_queue)
-                    .filter(|object| matches_pattern(object.definition.name))
-                else {
-                    continue;
-                };
-                let value = |attribute| self.handle_status(connection, number, handle, attribute);
-                objects.extend(display.object(ObjectKind::QueueHandle, object.definition.name, value));
-            }
-        }
         if display.kinds.contains(ObjectKind::Connection) {
             objects.extend(
                 self.connections.iter().filter(|(id, _)| matches_pattern(conn_name(**id))).filter_map(
@@ -62,20 +46,50 @@ impl QueueManager {
                 ),
             );
         }
-        if display.kinds.contains(ObjectKind::ConnectionHandle) {
-            objects.extend(all_handles().filter(|(id, ..)| matches_pattern(conn_name(*id))).filter_map(
-                |(id, connection, (number, handle))| {
-                    let value = |attribute| self.object_status(connection, number, handle, attribute);
-                    display.object(ObjectKind::ConnectionHandle, conn_name(id), value)
-                },
-            ));
-        }
         if display.kinds.contains(ObjectKind::QueueManagerStatus) {
             let name = Name::from(self.settings.name);
             let value = |attribute| self.queue_manager_status(now, attribute);
             objects.extend(display.object(ObjectKind::QueueManagerStatus, name, value));
         }
         objects
+    }
+
+    /// Returns the open handles of all connections, from the start or after the handle `after`.
+    pub(super) fn handles_after(
+        &self,
+        after: Option<HandleId>,
+    ) -> impl Iterator<Item = (HandleId, &Connection, &Handle)> {
+        // Handle numbers start at 1.
+        let (first_conn, last_number) = after.unwrap_or((ConnId(0), 0));
+        self.connections.range(first_conn..).flat_map(move |(conn, connection)| {
+            let start = Bound::Excluded(if *conn == first_conn { last_number } else { 0 });
+            let handles = connection.handles.range((start, Bound::Unbounded));
+            handles.map(move |(number, handle)| ((*conn, *number), connection, handle))
+        })
+    }
+
+    /// Returns what a DISPLAY shows of a handle, as a handle of its queue and of its connection.
+    pub(super) fn display_handle(
+        &self,
+        display: &Display,
+        (conn, number): HandleId,
+        connection: &Connection,
+        handle: &Handle,
+    ) -> impl Iterator<Item = DisplayedObject> {
+        let (mut of_queue, mut of_connection) = (None, None);
+        if display.kinds.contains(ObjectKind::QueueHandle)
+            && let Target::Queue(route) = &handle.target
+            && let Some(queue) = self.directory.get(route.local_queue)
+            && display.pattern.matches(queue.definition.name)
+        {
+            let value = |attribute| self.handle_status(connection, number, handle, attribute);
+            of_queue = display.object(ObjectKind::QueueHandle, queue.definition.name, value);
+        }
+        if display.kinds.contains(ObjectKind::ConnectionHandle) && display.pattern.matches(conn_name(conn)) {
+            let value = |attribute| self.object_status(connection, number, handle, attribute);
+            of_connection = display.object(ObjectKind::ConnectionHandle, conn_name(conn), value);
+        }
+        of_queue.into_iter().chain(of_connection)
     }
 
     pub(crate) fn queue_status(

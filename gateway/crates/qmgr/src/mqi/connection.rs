@@ -4,6 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use mq_wire::{ApplName, ApplType, ChannelName, OpenOptions, QMgrName, QName, Reason, UserId};
 use mqsc::{Name, Namespace};
@@ -30,6 +31,8 @@ pub(crate) struct Connection {
     pub(crate) origin: Option<(ChannelName, IpAddr)>,
     pub(crate) handles: BTreeMap<i32, Handle>,
     next_handle: i32,
+    /// When a refusal with 2017 was last logged.
+    pub(crate) handle_warning_at: Option<Instant>,
     pub(crate) unit: Unit,
     /// The connection's waiting gets, by queue and waiter sequence number.
     pub(crate) waiting_gets: BTreeSet<(u64, Turn)>,
@@ -54,7 +57,7 @@ pub(crate) struct Unit {
     /// The number of trigger messages that the unit's puts caused.
     pub(crate) triggers: usize,
     /// The group state from before the unit, for each handle that advanced within it.
-    pub(crate) group_snapshots: Vec<GroupSnapshot>,
+    pub(crate) group_snapshots: BTreeMap<i32, GroupSnapshot>,
     /// The start time of the unit, in wall clock milliseconds.
     pub(crate) since_ms: Option<u64>,
 }
@@ -62,7 +65,6 @@ pub(crate) struct Unit {
 /// A snapshot of a handle's position in its groups, for gets and for puts.
 #[derive(Debug)]
 pub(crate) struct GroupSnapshot {
-    handle: i32,
     get_progress: Option<Box<GroupProgress>>,
     put_group_state: Option<Box<PutGroupState>>,
 }
@@ -192,6 +194,7 @@ impl Connection {
             },
             handles: BTreeMap::new(),
             next_handle: 1,
+            handle_warning_at: None,
             unit: Unit::default(),
             waiting_gets: BTreeSet::new(),
             listener_round: 0,
@@ -215,19 +218,17 @@ impl Connection {
 
     /// Saves a handle's group state, once for each unit of work, so that a back-out can restore it.
     pub(crate) fn save_group_state(&mut self, number: i32) {
-        if self.unit.group_snapshots.iter().any(|saved| saved.handle == number) {
-            return;
-        }
         if let Some(handle) = self.handles.get(&number) {
-            let (get_progress, put_group_state) =
-                (handle.get_progress.clone(), handle.put_group_state.clone());
-            self.unit.group_snapshots.push(GroupSnapshot { handle: number, get_progress, put_group_state });
+            self.unit.group_snapshots.entry(number).or_insert_with(|| GroupSnapshot {
+                get_progress: handle.get_progress.clone(),
+                put_group_state: handle.put_group_state.clone(),
+            });
         }
     }
 
     /// Restores the saved group state of handles after a back-out.
-    pub(crate) fn restore_group_state(&mut self, saved: Vec<GroupSnapshot>) {
-        for GroupSnapshot { handle, get_progress, put_group_state } in saved {
+    pub(crate) fn restore_group_state(&mut self, saved: BTreeMap<i32, GroupSnapshot>) {
+        for (handle, GroupSnapshot { get_progress, put_group_state }) in saved {
             if let Some(handle) = self.handles.get_mut(&handle) {
                 (handle.get_progress, handle.put_group_state) = (get_progress, put_group_state);
             }

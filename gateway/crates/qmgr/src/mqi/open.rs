@@ -59,9 +59,7 @@ impl QueueManager {
         check_options(options)?;
         self.check_quiescing(conn, options.contains(OpenOptions::FAIL_IF_QUIESCING))?;
         let connection = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?;
-        if connection.handles.len() as i64 >= i64::from(self.int_attribute(Attribute::MAXHANDS)) {
-            return Err(Reason::HANDLE_NOT_AVAILABLE);
-        }
+        self.check_handle_limits(connection)?;
         let rights = connection.rights;
         if od.version >= 2 && od.recs_present < 0 {
             return Err(Reason::RECS_PRESENT_ERROR);
@@ -115,8 +113,8 @@ impl QueueManager {
             SelectorCache::new(selector, MatchCriteria { msg_id, correl_id, ..MatchCriteria::default() })
         });
         let (queue, target) = (route.local_queue, Target::Queue(Arc::new(route)));
-        let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let handle = connection.add_handle(Handle { input, created_queue, ..Handle::new(options, target) });
+        let handle =
+            self.add_handle(conn, Handle { input, created_queue, ..Handle::new(options, target) })?;
         if let Some((local, selection)) = self.directory.local_mut(queue).zip(selection) {
             local.selector_caches.insert((conn, handle), selection);
         }
@@ -229,8 +227,16 @@ impl QueueManager {
         Ok(input)
     }
 
-    /// Reverses [`Self::register_open`] when a handle is closed.
+    /// Gives a handle to a connection, and returns its number.
+    fn add_handle(&mut self, conn: ConnId, handle: Handle) -> Result<i32, Reason> {
+        let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
+        self.open_handles += 1;
+        Ok(connection.add_handle(handle))
+    }
+
+    /// Removes a closed handle from the open counts.
     fn unregister_open(&mut self, handle_id: HandleId, handle: &Handle) {
+        self.open_handles = self.open_handles.saturating_sub(1);
         let Target::Queue(route) = &handle.target else { return };
         let Some(local) = self.directory.local_mut(route.local_queue) else { return };
         local.selector_caches.remove(&handle_id);
@@ -271,8 +277,7 @@ impl QueueManager {
         }
         let handle = Handle::new(options, Target::QueueManager);
         let after_durable = crate::queue::position_to_await(self.qmgr_definition_position);
-        let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let handle = connection.add_handle(handle);
+        let handle = self.add_handle(conn, handle)?;
         Ok(Response::deferred(
             after_durable,
             Reply::Opened(Box::new(OpenResponse { handle, od, options, defaults: None })),
@@ -307,8 +312,7 @@ impl QueueManager {
         if od.version >= 3 {
             (od.resolved_q_name, od.resolved_q_mgr_name) = (ObjectName::BLANK, QMgrName::BLANK);
         }
-        let connection = self.connections.get_mut(&conn).ok_or(Reason::HCONN_ERROR)?;
-        let handle = connection.add_handle(Handle::new(options, Target::Other(namespace, name)));
+        let handle = self.add_handle(conn, Handle::new(options, Target::Other(namespace, name)))?;
         Ok(Response::immediate(Reply::Opened(Box::new(OpenResponse { handle, od, options, defaults: None }))))
     }
 

@@ -12,6 +12,10 @@ use crate::settings::Settings;
 const DEPTH_MAX: i32 = 999_999_999;
 const LENGTH_MAX: i32 = 104_857_600;
 
+/// MAXHANDS of a new queue manager. Every device is a destination, and Spring keeps a handle open for each
+/// destination, so IBM MQ's 256 would limit an application to as many devices.
+const HANDLES_MAX: i32 = 100_000;
+
 /// The user id of applications on a queue manager with developer objects.
 pub(crate) const APP_USER: &str = "app";
 /// The user id under which devices put messages.
@@ -219,6 +223,7 @@ pub(crate) fn queue_manager_attributes(settings: &Settings) -> Attributes {
     let name = if settings.dev_objects { DEV_DEAD_LETTER_QUEUE } else { SYSTEM_DEAD_LETTER_QUEUE };
     let mut attributes = Attributes::new();
     attributes.set(Attribute::DEADQ, Value::Name(QName(Chars::truncated(name)).into()));
+    attributes.set(Attribute::MAXHANDS, Value::Int(HANDLES_MAX));
     if settings.dev_objects {
         attributes.set(Attribute::CONNAUTH, dev_conn_auth());
     }
