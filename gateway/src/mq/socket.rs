@@ -144,6 +144,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
             next_call: 1,
             idle_since: clock::now().instant,
             ended: false,
+            is_stopped: false,
         };
         let outcome = tokio::select! {
             biased;
@@ -248,6 +249,8 @@ struct Socket<'a> {
     idle_since: Instant,
     /// Whether the client has ended the connection.
     ended: bool,
+    /// Whether the grace period of STOP CHANNEL has ended for all conversations.
+    is_stopped: bool,
 }
 
 /// The accepted channel.
@@ -295,6 +298,9 @@ impl Socket<'_> {
             self.flush().await?;
             if self.ended || self.state_machine.is_finished() {
                 return Ok(());
+            }
+            if self.is_stopped && self.pending.is_empty() {
+                return Err(CloseReason::ByOperator);
             }
             let reads = self.may_read();
             let timeout = self.state_machine.poll_timeout();
@@ -553,6 +559,7 @@ impl Socket<'_> {
 
     /// Handles a response from the core.
     fn on_response(&mut self, mut response: MqResponse) -> Result<(), CloseReason> {
+        self.is_stopped |= response.call == CallId::HANG_UP;
         // The conversation may have ended in the meantime.
         let Some(pending) = self.pending.remove(&response.call) else { return Ok(()) };
         let Some(state) = self.conversations.get_mut(&pending.conversation) else { return Ok(()) };

@@ -100,6 +100,16 @@ fn message_listener_does_not_delay_shutdown() {
 }
 
 #[test]
+fn quiesced_channel_lets_clients_finish_and_retry() {
+    let Some(java) = client(Api::Javax) else { return };
+    let service = jms::service(GATEWAY, "");
+    let mut idle = integration_tests::mq::Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    run(java, &service, Vec::new(), "Checks", &["Stopping"]);
+    service.wait_until_logged("an operator stopped the channel");
+    assert!(idle.commit().is_err());
+}
+
+#[test]
 fn monitors_receive_requested_status() {
     let Some(java) = client(Api::Javax) else { return };
     run(java, &jms::service(GATEWAY, ""), Vec::new(), "Checks", &["Monitor"]);

@@ -28,6 +28,7 @@ mod run;
 mod sending;
 mod statistics;
 mod stop;
+mod stop_clients;
 mod undelivered;
 
 use std::collections::{BTreeMap, BTreeSet};

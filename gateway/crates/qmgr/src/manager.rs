@@ -51,6 +51,8 @@ pub struct QueueManager {
     pub(crate) connections: BTreeMap<ConnId, Connection>,
     /// The number of handles that all connections have open.
     pub(crate) open_handles: usize,
+    /// The times at which the connections of stopped channels will be broken.
+    pub(crate) grace_periods: BTreeSet<(Instant, ConnId)>,
     /// The connections that an operator has stopped, kept until their sockets close.
     pub(crate) stopped_connections: BTreeSet<ConnId>,
     /// The TLS sessions of client connections.
@@ -155,7 +157,7 @@ impl QueueManager {
         out: &mut Vec<Effect>,
     ) {
         self.update_dirty_positions(batch);
-        let delay_ms = extras.delay_ms;
+        let (delay_ms, is_listener) = (extras.delay_ms, extras.listener_round.is_some());
         let (target, call_kind) = (CallTarget::from_verb(&verb), self.classify_call(conn, &verb));
         let result = match verb {
             Verb::Connect(connect) => self.connect(now, conn, &connect),
@@ -193,6 +195,7 @@ impl QueueManager {
             Verb::Commit => Ok(self.commit(now, conn, batch, out)),
             Verb::Back => Ok(self.handle_mqback(now, conn, batch, out)),
         };
+        let result = result.map_err(|reason| self.reason_for_client(conn, is_listener, reason));
         self.count_call(
             conn,
             call_kind,
@@ -234,7 +237,8 @@ impl QueueManager {
         // Pending trigger checks are due immediately, so use a time in the past.
         let triggers = (!self.triggers.is_idle()).then_some(self.triggers.started);
         let Statistics { due, accounting_due, .. } = self.statistics;
-        let others = [events, triggers, due, accounting_due, channel];
+        let grace = self.grace_periods.first().map(|(at, _)| *at);
+        let others = [events, triggers, due, accounting_due, channel, grace];
         [wait, marks, self.sweep.next_step, self.clear_at, self.delayed.next_check]
             .into_iter()
             .chain(others)
@@ -243,7 +247,7 @@ impl QueueManager {
     }
 
     /// Runs everything that is due: wait and mark timeouts, delayed messages, statistics, the expiry sweep,
-    /// queue clearing and channel retries.
+    /// queue clearing, channel retries and the grace periods of stopped clients.
     pub fn handle_timeout(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while let Some((_, number, turn)) =
             self.deadlines.first().copied().filter(|(at, ..)| *at <= now.instant)
@@ -254,6 +258,7 @@ impl QueueManager {
         if self.delayed.next_check.is_some_and(|at| at <= now.instant) {
             self.release_due(now, batch, out);
         }
+        self.end_grace_periods(now, batch, out);
         self.expire_marks(now, batch, out);
         self.publish_due_statistics(now);
         if self.sweep.next_step.is_some_and(|at| at <= now.instant) {

@@ -79,6 +79,7 @@ impl QueueManager {
             other_definitions: BTreeMap::new(),
             connections: BTreeMap::new(),
             open_handles: 0,
+            grace_periods: BTreeSet::new(),
             stopped_connections: BTreeSet::new(),
             tls_sessions: BTreeMap::new(),
             client_sockets: BTreeMap::new(),

@@ -31,6 +31,7 @@ mod reports;
 mod resolution;
 mod restart;
 mod selectors;
+mod stopped_clients;
 mod triggering;
 mod units;
 mod waits;

@@ -1,6 +1,6 @@
 //! Runs MQSC commands.
 
-use mq_wire::{ObjectName, QName, Reason};
+use mq_wire::{ObjectName, QName};
 use mqsc::{
     Alter, Amq, Attribute, Attributes, Command, ComponentKind, Define, Delete, Kinds, Name, Namespace,
     ObjectKind, Outcome, Refusal, SetAuthority, SetChannelAuth, Start, Stop, UnmatchableValue, Value,
@@ -302,21 +302,8 @@ impl QueueManager {
             let why = format!("there is no connection {connection}; DISPLAY CONN(*) lists the connections");
             return Err(Refusal::State { name, message: Amq::NOT_FOUND, why });
         };
-        self.fail_waiting_gets_if(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
-        self.break_connection(now, conn, batch, out);
+        self.break_connections(now, &[conn].into(), batch, out);
         Ok(())
-    }
-
-    /// Closes a connection whose socket is still open.
-    pub(crate) fn break_connection(
-        &mut self,
-        now: Now,
-        conn: ConnId,
-        batch: &mut Batch,
-        out: &mut Vec<Effect>,
-    ) {
-        self.closed(now, conn, batch, out);
-        self.stopped_connections.insert(conn);
     }
 
     fn run_stop(

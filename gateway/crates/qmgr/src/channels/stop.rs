@@ -1,7 +1,5 @@
 //! Stops channels, and decides their state after they end.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use mq_wire::{ChannelName, Reason};
@@ -78,48 +76,6 @@ impl QueueManager {
             return Err(Refusal::State { name, message: Amq::CHANNEL_NOT_ACTIVE, why });
         }
         Ok(())
-    }
-
-    /// Quiesces (2202) or disconnects the clients of a server-connection channel. Returns whether there were
-    /// any.
-    fn stop_clients(
-        &mut self,
-        now: Now,
-        stop: &StopChannel,
-        batch: &mut Batch,
-        out: &mut Vec<Effect>,
-    ) -> bool {
-        let channel = stop.name.channel();
-        let is_selected = |(client_channel, address): &(ChannelName, IpAddr)| {
-            *client_channel == channel
-                && stop.queue_manager.is_none()
-                && stop.connection.as_ref().is_none_or(|wanted| matches_conname(&address.to_string(), wanted))
-        };
-        let clients: Vec<_> = self
-            .connections
-            .iter()
-            .filter_map(|(conn, client)| Some((*conn, client.origin.filter(is_selected)?.1)))
-            .collect();
-        let mut addresses = BTreeSet::new();
-        for &(conn, address) in &clients {
-            if stop.mode == StopMode::Quiesce {
-                self.quiesce_connection(conn, out);
-            } else {
-                // Fail the waiting gets of all clients before backing out any of them. Otherwise a backed-out
-                // message could be delivered to the next client's get, and be lost with that client.
-                self.fail_waiting_gets_if(|waiter, _| waiter.conn == conn, Reason::CONNECTION_BROKEN, out);
-                addresses.insert(address);
-            }
-        }
-        if stop.mode != StopMode::Quiesce {
-            clients.iter().for_each(|(conn, _)| self.break_connection(now, *conn, batch, out));
-        }
-        out.extend(
-            addresses
-                .into_iter()
-                .map(|address| Effect::Channel(Box::new(ChannelRequest::HangUp { channel, address }))),
-        );
-        !clients.is_empty()
     }
 
     /// Returns whether the channel was stopped by an operator or has run out of retries.
@@ -264,6 +220,6 @@ impl QueueManager {
 }
 
 /// Returns whether a command's CONNAME, which may omit the port, matches this connection.
-fn matches_conname(connection: &str, wanted: &str) -> bool {
+pub(super) fn matches_conname(connection: &str, wanted: &str) -> bool {
     connection.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with(['(', ',']))
 }

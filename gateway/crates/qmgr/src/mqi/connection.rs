@@ -39,8 +39,10 @@ pub(crate) struct Connection {
     /// The lowest `CallExtras::listener_round` that is still served. A message listener's gets with a lower
     /// number are cancelled.
     pub(crate) listener_round: u64,
-    /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail (2202).
+    /// Whether the connection is quiescing, so that calls with FAIL_IF_QUIESCING fail.
     pub(crate) quiescing: bool,
+    /// When the connection will be broken, if its channel was stopped with MODE(QUIESCE).
+    pub(crate) grace_ends_at: Option<Instant>,
     pub(crate) accounting: Accounting,
 }
 
@@ -199,6 +201,7 @@ impl Connection {
             waiting_gets: BTreeSet::new(),
             listener_round: 0,
             quiescing: false,
+            grace_ends_at: None,
             accounting: Accounting::new(connected_ms),
         }
     }

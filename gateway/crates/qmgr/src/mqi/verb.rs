@@ -34,6 +34,14 @@ pub struct ConnId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
+impl CallId {
+    /// Marks an [`Effect::Answer`] that belongs to no call. It asks the caller to close the socket that was
+    /// attached to the connection, after sending the outstanding replies. `ChannelRequest::HangUp` cannot
+    /// serve, because it also closes newer sockets from the same address.
+    #[doc(hidden)]
+    pub const HANG_UP: Self = Self(u64::MAX);
+}
+
 /// An MQI call from an application.
 #[derive(Debug, Clone)]
 pub enum Verb {

@@ -91,7 +91,7 @@ fn stop_quiesces_or_disconnects_clients() {
     qm.put(holder, held, "comes back");
     qm.get(holder, held, GetOptions::SYNCPOINT).unwrap();
     for (options, mode, reported) in [
-        (GetOptions::FAIL_IF_QUIESCING, "QUIESCE", Reason::CONNECTION_QUIESCING),
+        (GetOptions::FAIL_IF_QUIESCING, "QUIESCE", Reason::Q_MGR_QUIESCING),
         (GetOptions::NO_SYNCPOINT, "FORCE", Reason::CONNECTION_BROKEN),
     ] {
         let wait = qm.send(waiter, Verb::Get(Box::new(request(handle, GetOptions::WAIT | options, -1))));
