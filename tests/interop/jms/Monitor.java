@@ -1,13 +1,37 @@
 // The PCF status inquiries of monitors such as OpenTelemetry's.
 
+import com.ibm.mq.MQMessage;
+import com.ibm.mq.MQQueueManager;
 import com.ibm.mq.constants.CMQC;
 import com.ibm.mq.constants.CMQCFC;
 import com.ibm.mq.headers.pcf.PCFMessage;
 import com.ibm.mq.headers.pcf.PCFMessageAgent;
+import java.util.Hashtable;
+import java.util.Map;
 import javax.jms.Connection;
 
 final class Monitor {
     private Monitor() { }
+
+    public static void refreshReportsTheConfiguration() throws Exception {
+        MQQueueManager manager = new MQQueueManager("", new Hashtable<>(Map.of(CMQC.HOST_NAME_PROPERTY, "127.0.0.1",
+                CMQC.PORT_PROPERTY, Rig.PORT, CMQC.CHANNEL_PROPERTY, "DEV.ADMIN.SVRCONN")));
+        PCFMessageAgent agent = new PCFMessageAgent(manager);
+        PCFMessage enable = new PCFMessage(CMQCFC.MQCMD_CHANGE_Q_MGR);
+        enable.addParameter(CMQC.MQIA_CONFIGURATION_EVENT, CMQCFC.MQEVR_ENABLED);
+        agent.send(enable);
+        PCFMessage refresh = new PCFMessage(CMQCFC.MQCMD_REFRESH_Q_MGR);
+        refresh.addParameter(CMQCFC.MQIACF_REFRESH_TYPE, CMQCFC.MQRT_CONFIGURATION);
+        refresh.addParameter(CMQCFC.MQIACF_OBJECT_TYPE, CMQC.MQOT_Q_MGR);
+        agent.send(refresh);
+        MQMessage message = new MQMessage();
+        manager.accessQueue("SYSTEM.ADMIN.CONFIG.EVENT", CMQC.MQOO_INPUT_SHARED).get(message);
+        PCFMessage event = new PCFMessage(message);
+        Rig.same(CMQC.MQRC_CONFIG_REFRESH_OBJECT, event.getReason());
+        Rig.same(100_000, event.getIntParameterValue(CMQC.MQIA_MAX_HANDLES));
+        agent.disconnect();
+        manager.disconnect();
+    }
 
     public static void statusHasWhatMonitorsAskFor() throws Exception {
         PCFMessageAgent agent = new PCFMessageAgent("127.0.0.1", Rig.PORT, "DEV.ADMIN.SVRCONN");

@@ -122,6 +122,7 @@ messages! {
     DISPLAY_QUEUE_MANAGER_STATUS = 8705 Information "Display Queue Manager Status Details.";
     LISTENER_STOP = 8706 Information "Request to stop IBM MQ Listener accepted.";
     QUEUE_MANAGER_RESET = 8719 Information "IBM MQ queue manager reset.";
+    QUEUE_MANAGER_REFRESHED = 8724 Information "Refresh IBM MQ Queue Manager accepted.";
     LISTENER_ACTIVE = 8730 Error "Listener already active.";
     LISTENER_NOT_ACTIVE = 8731 Error "Listener not active.";
     SERVICE_START = 8733 Information "Request to start Service accepted.";

@@ -10,6 +10,7 @@ use crate::attributes::Attributes;
 use crate::filter::Filter;
 use crate::kind::{Kinds, ObjectKind};
 use crate::outcome::DisplayedObject;
+use crate::refresh::RefreshConfiguration;
 use crate::table::{Effect, Row, is_always_shown, row, rows};
 use crate::value::Value;
 use crate::verb::Verb;
@@ -466,6 +467,9 @@ impl Command {
     pub fn success_message(&self) -> Option<Amq> {
         Some(match self {
             Self::Define(define) => Amq::created(define.kind),
+            Self::Alter(_) if RefreshConfiguration::from_command(self).is_some() => {
+                Amq::QUEUE_MANAGER_REFRESHED
+            }
             Self::Alter(alter) => Amq::changed(alter.kind),
             Self::Delete(delete) => Amq::deleted(delete.kinds.iter().next()?),
             Self::Clear { .. } => Amq::QUEUE_CLEARED,

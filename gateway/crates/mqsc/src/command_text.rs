@@ -7,9 +7,13 @@ use crate::attributes::Attributes;
 use crate::command::{Command, ComponentKind, RecordAction, Start, Stop};
 use crate::kind::ObjectKind;
 use crate::print::{format_settings, quoted};
+use crate::refresh::RefreshConfiguration;
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(refresh) = RefreshConfiguration::from_command(self) {
+            return refresh.fmt(f);
+        }
         let name_argument = |name: &dyn fmt::Display| match name.to_string() {
             name if name.is_empty() => String::new(),
             name => format!("({})", quoted(&name)),
@@ -133,6 +137,10 @@ mod tests {
             ("start listener(l)", "START LISTENER('L')"),
             ("stop channel(c) mode(force)", "STOP CHANNEL('C') MODE(FORCE)"),
             ("ping qmgr", "PING QMGR"),
+            (
+                "refresh qmgr type(configev) name(a*)",
+                "REFRESH QMGR TYPE(CONFIGEV) OBJECT(ALL) NAME('A*') INCLINT(0)",
+            ),
             ("reset channel(c) seqnum(5)", "RESET CHANNEL('C') SEQNUM(5)"),
             ("resolve channel(c) action(backout)", "RESOLVE CHANNEL('C') ACTION(BACKOUT)"),
         ] {

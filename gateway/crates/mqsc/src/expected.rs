@@ -29,6 +29,7 @@ pub(crate) fn parameters(verb: Verb, noun: &str, kinds: Kinds) -> Vec<&'static s
         (Verb::Move, _) => &["TOQLOCAL", "TYPE"],
         (Verb::Ping, "CHANNEL") => &["DATALEN"],
         (Verb::Reset, "CHANNEL") => &["SEQNUM"],
+        (Verb::Refresh, "QMGR") => &["INCLINT", "NAME", "OBJECT", "TYPE"],
         (Verb::Reset, "QMGR") | (Verb::Refresh, _) => &["TYPE"],
         (Verb::Resolve, _) => &["ACTION"],
         (Verb::Set, _) => &["ACTION", "TYPE"],

@@ -24,6 +24,7 @@ mod outcome;
 mod parse;
 pub mod pcf;
 mod print;
+mod refresh;
 mod released;
 mod resolve;
 mod rule;
@@ -48,6 +49,8 @@ pub use filter::{Filter, Operand, Operator, Subject};
 pub use kind::{Kinds, Namespace, ObjectKind};
 pub use outcome::{DisplayedObject, Outcome, Refusal};
 pub use print::{definition, displayed_items, print_object, print_outcome};
+#[doc(hidden)]
+pub use refresh::RefreshConfiguration;
 #[doc(hidden)]
 pub use released::*;
 pub use rule::UnmatchableValue;

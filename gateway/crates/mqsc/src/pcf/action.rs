@@ -12,6 +12,7 @@ use crate::command::{
     SetChannelAuth, Start, Stop, StopChannel, StopMode,
 };
 use crate::kind::{Kinds, ObjectKind};
+use crate::refresh::{MINUTES_MAX, ObjectType, RefreshConfiguration};
 use crate::resolve::{DEFAULT_LISTENER, INITIATION_QUEUE, PING_BYTES, SEQUENCE_MAX};
 use crate::verb::Verb;
 use crate::words::Attribute;
@@ -22,6 +23,8 @@ const CHANNEL_NAME_LENGTH: usize = 20;
 
 /// MQACT_COLLECT_STATISTICS, the action of RESET QMGR.
 const COLLECT_STATISTICS: i32 = 3;
+/// MQRT_CONFIGURATION, the only type of REFRESH QMGR that has an effect.
+const REFRESH_CONFIGURATION: i32 = 1;
 
 pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
     let channel = ParameterId::CACH_CHANNEL_NAME;
@@ -123,7 +126,7 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
         }
         CommandId::REFRESH_CLUSTER => no_effect(Verb::Refresh, "CLUSTER", arguments),
         CommandId::RESET_CLUSTER => no_effect(Verb::Reset, "CLUSTER", arguments),
-        CommandId::REFRESH_Q_MGR => no_effect(Verb::Refresh, "QMGR", arguments),
+        CommandId::REFRESH_Q_MGR => refresh_queue_manager(arguments)?,
         CommandId::RESUME_Q_MGR_CLUSTER => no_effect(Verb::Resume, "QMGR", arguments),
         CommandId::SUSPEND_Q_MGR_CLUSTER => no_effect(Verb::Suspend, "QMGR", arguments),
         CommandId::SET_AUTH_REC => authority(false, arguments)?,
@@ -136,6 +139,29 @@ pub(super) fn parse_command(id: CommandId, arguments: &mut Arguments<'_>) -> Res
 fn no_effect(verb: Verb, noun: &'static str, arguments: &mut Arguments<'_>) -> Command {
     arguments.skip_rest();
     Command::NoEffect { verb, noun }
+}
+
+fn refresh_queue_manager(arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {
+    if arguments.int(ParameterId::IACF_REFRESH_TYPE)? != Some(REFRESH_CONFIGURATION) {
+        return Ok(no_effect(Verb::Refresh, "QMGR", arguments));
+    }
+    let invalid = |id| CommandError::parameter(Reason::CCF_PARM_VALUE_ERROR, id);
+    let mut refresh = RefreshConfiguration::ALL;
+    let id = ParameterId::IACF_OBJECT_TYPE;
+    if let Some(number) = arguments.int(id)? {
+        refresh.object_type = ObjectType::from_number(number).ok_or_else(|| invalid(id))?;
+    }
+    let id = ParameterId::CACF_OBJECT_NAME;
+    if let Some(name) = arguments.text(id)?.filter(|name| !name.is_empty()) {
+        refresh.pattern =
+            Pattern::new(name, NAME_LENGTH).map_err(|error| name_error(id, NAME_LENGTH, &error))?;
+    }
+    let id = ParameterId::IACF_REFRESH_INTERVAL;
+    refresh.minutes = arguments.int(id)?.unwrap_or_default();
+    if !(0..=MINUTES_MAX).contains(&refresh.minutes) {
+        return Err(invalid(id));
+    }
+    Ok(refresh.into_command())
 }
 
 fn start(target: ComponentKind, name: Name, arguments: &mut Arguments<'_>) -> Result<Command, CommandError> {

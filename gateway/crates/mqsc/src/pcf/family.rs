@@ -8,6 +8,7 @@ use super::CommandError;
 use super::arguments::Arguments;
 use crate::command::{Command, ComponentKind, Stop};
 use crate::kind::{Kinds, Namespace, ObjectKind as O};
+use crate::refresh::RefreshConfiguration;
 use crate::verb::Verb;
 
 /// The PCF commands and parameter ids for one namespace. Missing entries are [`C::NONE`] or [`NO_ID`].
@@ -368,6 +369,7 @@ pub fn command_id(command: &Command) -> C {
     match command {
         Command::Define(define) if define.like.is_some() => id_for(define.kind, |family| family.copy),
         Command::Define(define) => id_for(define.kind, |family| family.create),
+        Command::Alter(_) if RefreshConfiguration::from_command(command).is_some() => C::REFRESH_Q_MGR,
         Command::Alter(alter) => id_for(alter.kind, |family| family.change),
         Command::Delete(delete) => {
             delete.kinds.iter().next().map_or(C::NONE, |kind| id_for(kind, |f| f.delete))

@@ -205,7 +205,12 @@ impl Resolver {
         if !text.ends_with('*') {
             return Ok(Pattern::Specific(self.parse_name(noun, object)));
         }
-        match Pattern::new(&text, noun.name_length_max) {
+        self.parse_pattern(word, noun.name_length_max)
+    }
+
+    /// Parses a name, or a prefix followed by `*`.
+    pub(super) fn parse_pattern(&mut self, word: &Word, length_max: usize) -> Result<Pattern, ErrorReported> {
+        match Pattern::new(&word.value(), length_max) {
             Ok(pattern) => Ok(pattern),
             Err(NameError::Character { found: '*' | '?' | ':', .. }) => {
                 self.fail(word, SyntaxErrorKind::Generic { name: word.text.clone() })

@@ -7,8 +7,11 @@ use super::{ErrorReported, Resolver};
 use crate::command::{Command, ComponentKind, Name, Start, Stop, StopChannel, StopMode};
 use crate::error::SyntaxErrorKind;
 use crate::parse::Parameter;
+use crate::refresh::{MINUTES_MAX, OBJECT_TYPES, RefreshConfiguration};
 use crate::verb::{Noun, Verb};
 
+/// The maximum length of an object name.
+const NAME_LENGTH: usize = 48;
 /// The maximum channel sequence number.
 pub(crate) const SEQUENCE_MAX: i32 = 999_999_999;
 /// The minimum, maximum and default data length of PING CHANNEL, in bytes.
@@ -68,6 +71,9 @@ impl Resolver {
             (Verb::Reset, "QMGR") => self.reset_queue_manager(object, rest),
             (Verb::Resolve, _) => self.resolve_channel(noun, object, rest),
             (Verb::Refresh, "SECURITY") => self.refresh_security(object, rest),
+            (Verb::Refresh, "QMGR") if rest.iter().any(is_configuration_type) => {
+                self.refresh_configuration(object, rest)
+            }
             (Verb::Start, _) => self.start(noun, object, rest),
             (Verb::Stop, _) => self.stop(noun, object, rest),
             // Commands for clusters and other unsupported features do nothing, so their parameters are not
@@ -154,6 +160,35 @@ impl Resolver {
             Some(commit) => Ok(Command::ResolveChannel { channel, commit }),
             None => self.fail_missing(object, "ACTION"),
         }
+    }
+
+    /// Parses REFRESH QMGR TYPE(CONFIGEV).
+    fn refresh_configuration(
+        &mut self,
+        object: &Parameter,
+        rest: &[Parameter],
+    ) -> Result<Command, ErrorReported> {
+        self.expect_no_value(object);
+        let mut refresh = RefreshConfiguration::ALL;
+        for parameter in rest {
+            let word = parameter.keyword.value();
+            match word.as_str() {
+                "TYPE" => self.check_duplicate(&parameter.keyword, &word),
+                "OBJECT" => {
+                    self.check_duplicate(&parameter.keyword, &word);
+                    let words: Vec<_> = OBJECT_TYPES.iter().map(|object_type| object_type.word).collect();
+                    refresh.object_type = OBJECT_TYPES[self.choice(parameter, &words)?];
+                }
+                "NAME" => {
+                    self.check_duplicate(&parameter.keyword, &word);
+                    let name = self.single_value(parameter).ok_or(ErrorReported)?;
+                    refresh.pattern = self.parse_pattern(name, NAME_LENGTH)?;
+                }
+                "INCLINT" => refresh.minutes = self.number(parameter, 0, MINUTES_MAX)?,
+                _ => self.report_unknown(Verb::Refresh, parameter),
+            }
+        }
+        Ok(refresh.into_command())
     }
 
     /// Parses REFRESH SECURITY, optionally followed by `(*)`.
@@ -330,4 +365,10 @@ impl Resolver {
     ) -> Result<T, ErrorReported> {
         self.fail(&object.keyword, SyntaxErrorKind::Missing { word: word.to_owned() })
     }
+}
+
+/// Returns `true` for the parameter TYPE(CONFIGEV).
+fn is_configuration_type(parameter: &Parameter) -> bool {
+    parameter.keyword.value() == "TYPE"
+        && matches!(parameter.values.as_deref(), Some([value]) if value.value() == "CONFIGEV")
 }

@@ -207,6 +207,17 @@ fn operational_commands_match_mqsc() {
         CommandId::SET_CHLAUTH_REC,
         vec![text(channel, "SHOP.*"), int(P::IACF_CHLAUTH_TYPE, 1), Parameter::texts(P(3568), ["nobody"])],
     );
+    check("REFRESH QMGR TYPE(PROXYSUB)", CommandId::REFRESH_Q_MGR, vec![int(P::IACF_REFRESH_TYPE, 4)]);
+    check(
+        "REFRESH QMGR TYPE(CONFIGEV) OBJECT(QLOCAL) NAME(A*) INCLINT(5)",
+        CommandId::REFRESH_Q_MGR,
+        vec![
+            int(P::IACF_REFRESH_TYPE, 1),
+            int(P::IACF_OBJECT_TYPE, 1004),
+            text(P::CACF_OBJECT_NAME, "A*"),
+            int(P::IACF_REFRESH_INTERVAL, 5),
+        ],
+    );
     check("REFRESH CLUSTER(C)", CommandId::REFRESH_CLUSTER, vec![text(P(2029), "C")]);
     let escape =
         vec![int(P::IACF_ESCAPE_TYPE, 1), text(P::CACF_ESCAPE_TEXT, "dis ql(*) where(curdepth gt 1)")];

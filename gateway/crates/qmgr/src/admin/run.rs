@@ -3,7 +3,8 @@
 use mq_wire::{ObjectName, QName};
 use mqsc::{
     Alter, Amq, Attribute, Attributes, Command, ComponentKind, Define, Delete, Kinds, Name, Namespace,
-    ObjectKind, Outcome, Refusal, SetAuthority, SetChannelAuth, Start, Stop, UnmatchableValue, Value,
+    ObjectKind, Outcome, RefreshConfiguration, Refusal, SetAuthority, SetChannelAuth, Start, Stop,
+    UnmatchableValue, Value,
 };
 use store::{Batch, Commit};
 
@@ -36,6 +37,10 @@ impl QueueManager {
         }
         let result = match command {
             Command::Define(define) => self.run_define(now, define, batch, out),
+            Command::Alter(_) if let Some(refresh) = RefreshConfiguration::from_command(command) => {
+                self.refresh_configuration(now, &refresh, batch, out);
+                Ok(())
+            }
             Command::Alter(alter) => self.run_alter(now, alter, batch, out),
             Command::Delete(delete) => self.run_delete(now, delete, batch, out),
             Command::Display(display) => {

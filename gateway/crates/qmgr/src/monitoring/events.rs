@@ -135,13 +135,17 @@ impl QueueManager {
             Some(_) => true,
         };
         if is_enabled {
-            let (queue, command) = event.destination();
-            let q_mgr =
-                Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string()));
-            let parameters = std::iter::once(q_mgr).chain(event.parameters).collect();
-            let message = Message { header: Header::event(command, event.reason), parameters };
-            self.pending_events.push(PendingEvent { queue, format: FormatName::EVENT, message });
+            self.pending_events.push(self.event_message(event));
         }
+    }
+
+    fn event_message(&self, event: Event) -> PendingEvent {
+        let (queue, command) = event.destination();
+        let q_mgr =
+            Parameter::text(ParameterId::CA_Q_MGR_NAME, format!("{:48}", self.settings.name.to_string()));
+        let parameters = std::iter::once(q_mgr).chain(event.parameters).collect();
+        let message = Message { header: Header::event(command, event.reason), parameters };
+        PendingEvent { queue, format: FormatName::EVENT, message }
     }
 
     /// Returns whether `switch` enables any events. Check this before building an expensive one.
@@ -154,7 +158,7 @@ impl QueueManager {
     pub(crate) fn put_pending_events(&mut self, now: Now, batch: &mut Batch, out: &mut Vec<Effect>) {
         while !self.pending_events.is_empty() {
             for pending in std::mem::take(&mut self.pending_events) {
-                self.put_pending_event(now, &pending, batch, out);
+                let _ = self.put_pending_event(now, &pending, batch, out);
             }
         }
     }
@@ -165,7 +169,7 @@ impl QueueManager {
         pending: &PendingEvent,
         batch: &mut Batch,
         out: &mut Vec<Effect>,
-    ) {
+    ) -> Result<(), Reason> {
         let (q_mgr, ccsid) = (self.settings.name, self.ccsid());
         let body = pending.message.encode(Coding::new(Encoding::NATIVE, ccsid));
         let (put_date, put_time) = put_date_time(now.wall_ms);
@@ -182,10 +186,10 @@ impl QueueManager {
         };
         let queue = QName(Chars::truncated(pending.queue));
         let (event, mut held) = (GeneratedMessage { queue, q_mgr: QMgrName::BLANK, md, body }, Vec::new());
-        if self.put_generated(now, event, Rights::Admin, None, batch, &mut held).is_ok() {
-            let persistent = held.iter().any(|held| held.entry.persistent());
-            let position = persistent.then(|| batch.position());
-            self.make_visible(now, held, position, batch, out);
-        }
+        self.put_generated(now, event, Rights::Admin, None, batch, &mut held)?;
+        let persistent = held.iter().any(|held| held.entry.persistent());
+        let position = persistent.then(|| batch.position());
+        self.make_visible(now, held, position, batch, out);
+        Ok(())
     }
 }

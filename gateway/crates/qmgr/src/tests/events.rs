@@ -192,3 +192,48 @@ fn configev_enables_configuration_events() {
     assert_eq!(brief, ["2367 2009=one", "2368 2009=one", "2368 2009=two", "2369 2009=two"]);
     assert!(all[0].starts_with("2367 3045= 1011=1 3047=QM1 1016=2 2010=N"), "{}", all[0]);
 }
+
+#[test]
+fn refresh_reports_selected_objects() {
+    let mut qm = Qm::new();
+    qm.script("DEFINE QLOCAL(APP.OLD)\nDEFINE NAMELIST(APP.LIST)");
+    qm.script("DEFINE CHANNEL(APP.OUT) CHLTYPE(SDR) CONNAME(H) XMITQ(X) PASSWORD('hush')");
+    qm.script("SET CHLAUTH('APP.*') TYPE(BLOCKUSER) USERLIST('eve')");
+    qm.advance(120_000);
+    qm.script("DEFINE QALIAS(APP.NEW)\nALTER QMGR CONFIGEV(ENABLED)");
+    // Each event begins with the object's type and name.
+    let mut check = |selection: &str, expected: &[&str]| {
+        qm.script(&format!("REFRESH QMGR TYPE(CONFIGEV) {selection}"));
+        let events = drain_events(&mut qm, "CONFIG");
+        assert_eq!(events.len(), expected.len(), "{selection}: {events:?}");
+        for (event, object) in events.iter().zip(expected) {
+            assert!(event.starts_with(&format!("2370 3045= 1011=1 3047=QM1 1016={object} ")), "{event}");
+            assert!(!event.contains("hush"), "{event}");
+        }
+    };
+    check("OBJECT(QMGR) NAME(*)", &["5 2015=QM1"]);
+    check("OBJECT(QLOCAL) NAME(APP.*)", &["1 2016=APP.OLD"]);
+    check("OBJECT(QUEUE) INCLINT(1)", &["1 2016=APP.NEW"]);
+    check("NAME(APP.LIST)", &["2 2010=APP.LIST"]);
+    check("NAME(NONE)", &[]);
+    check(
+        "NAME(APP*)",
+        &["1016 3501=APP.*", "1 2016=APP.NEW", "1 2016=APP.OLD", "6 3501=APP.OUT", "2 2010=APP.LIST"],
+    );
+}
+
+#[test]
+fn incomplete_refresh_is_logged() {
+    let mut qm = Qm::new();
+    for (setup, events, warning) in [
+        ("ALTER QLOCAL(SYSTEM.ADMIN.CONFIG.EVENT) MAXDEPTH(3)", 0, "CONFIGEV(ENABLED)"),
+        ("ALTER QMGR CONFIGEV(ENABLED) CMDEV(ENABLED)", 3, "2053"),
+    ] {
+        qm.script(&format!("{setup}\nREFRESH QMGR TYPE(CONFIGEV)"));
+        assert_eq!(drain_events(&mut qm, "CONFIG").len(), events);
+        let warnings = std::mem::take(&mut qm.warnings);
+        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{warnings:?}");
+    }
+    let command = drain_events(&mut qm, "COMMAND").pop().unwrap();
+    assert!(command.contains("1021=16] 8002=[3075=REFRESH QMGR TYPE(CONFIGEV)"), "{command}");
+}

@@ -4,11 +4,15 @@
 use mq_wire::pcf::{Parameter, ParameterId};
 use mq_wire::{Reason, UserId};
 use mqsc::{
-    Attribute, Command, Display, DisplayedObject, Keyword, Name, Namespace, ObjectKind, Outcome, pcf,
+    Attribute, AttributeSelection, Attributes, Command, Display, DisplayedObject, Keyword, Kinds, Name,
+    Namespace, ObjectKind, Outcome, RefreshConfiguration, pcf,
 };
+use store::Batch;
 
 use super::Event;
+use crate::clock::definition_date_time;
 use crate::manager::QueueManager;
+use crate::mqi::verb::{Effect, Now};
 
 /// The object that a command targets, and its state before the command.
 #[derive(Debug)]
@@ -27,7 +31,9 @@ impl QueueManager {
     pub(crate) fn snapshot_before_command(&self, command: &Command) -> Option<ObjectSnapshot> {
         let (kind, name) = match command {
             Command::Define(define) => (define.kind, define.name),
-            Command::Alter(alter) => (alter.kind, alter.name),
+            Command::Alter(alter) if RefreshConfiguration::from_command(command).is_none() => {
+                (alter.kind, alter.name)
+            }
             Command::Delete(delete) => {
                 let found = delete.kinds.iter().find(|kind| self.definition(*kind, delete.name).is_some());
                 (found?, delete.name)
@@ -62,10 +68,7 @@ impl QueueManager {
                 (None, None) => return,
             };
             for object in objects {
-                let event =
-                    Event::new(Attribute::CONFIGEV, reason).with_parameters(self.command_context(user));
-                let event = event.int(ParameterId::IACF_OBJECT_TYPE, object_type(kind));
-                self.raise_event(event.with_parameters(pcf::parameters(&object)));
+                self.raise_event(self.configuration_event(reason, user, &object));
             }
         }
         let omits_display = self.qmgr_definition.attributes.is(Attribute::CMDEV, Keyword::NODISPLAY);
@@ -82,6 +85,48 @@ impl QueueManager {
         }
     }
 
+    /// Runs REFRESH QMGR TYPE(CONFIGEV). It stops at the first event that the queue refuses, so the queue's
+    /// MAXDEPTH bounds the work. As in IBM MQ, the command succeeds even then.
+    pub(crate) fn refresh_configuration(
+        &mut self,
+        now: Now,
+        refresh: &RefreshConfiguration,
+        batch: &mut Batch,
+        out: &mut Vec<Effect>,
+    ) {
+        if !self.is_event_enabled(Attribute::CONFIGEV) {
+            let warning = "REFRESH QMGR wrote no events; enable them with ALTER QMGR CONFIGEV(ENABLED)";
+            return out.push(Effect::Warn(warning.to_owned()));
+        }
+        let display = Display::new(refresh.kinds(), refresh.pattern, AttributeSelection::All);
+        let mut next = Some(None);
+        while let Some(from) = next {
+            let (objects, cursor) = self.display(now, &display, from);
+            next = cursor.map(Some);
+            for DisplayedObject { kind, name, attributes } in objects {
+                let attributes: Attributes = attributes.into_iter().collect();
+                // A name does not restrict OBJECT(QMGR).
+                let is_named = refresh.pattern.matches(name) || refresh.kinds() == Kinds::QUEUE_MANAGER;
+                let is_temporary =
+                    kind == ObjectKind::LocalQueue && attributes.is(Attribute::DEFTYPE, Keyword::TEMPDYN);
+                if !is_named || is_temporary || !changed_within(now, refresh.minutes, &attributes) {
+                    continue;
+                }
+                let object = masked(kind, name, &attributes);
+                let event =
+                    self.configuration_event(Reason::CONFIG_REFRESH_OBJECT, self.command_user, &object);
+                let event = self.event_message(event);
+                if let Err(reason) = self.put_pending_event(now, &event, batch, out) {
+                    return out.push(Effect::Warn(format!(
+                        "REFRESH QMGR stopped at the {kind} {name}, because {} refused its event with reason \
+                         {reason}; make space on that queue, or select fewer objects",
+                        event.queue
+                    )));
+                }
+            }
+        }
+    }
+
     /// Raises the command event for a DISPLAY that the caller runs in steps. `user` is set if the command
     /// arrived in a message.
     pub fn raise_display_event(&mut self, user: Option<UserId>, display: &Display) {
@@ -90,6 +135,13 @@ impl QueueManager {
             let outcome = Outcome::Displayed(Vec::new());
             self.raise_command_events(&Command::Display(display.clone()), None, &outcome);
         }
+    }
+
+    fn configuration_event(&self, reason: Reason, user: Option<UserId>, object: &DisplayedObject) -> Event {
+        Event::new(Attribute::CONFIGEV, reason)
+            .with_parameters(self.command_context(user))
+            .int(ParameterId::IACF_OBJECT_TYPE, object_type(object.kind))
+            .with_parameters(pcf::parameters(object))
     }
 
     /// Returns the parameters that identify the issuer of a command. Without a user, the origin is the local
@@ -105,11 +157,22 @@ impl QueueManager {
 
     /// Returns an object with all its stored attributes, with secrets masked.
     fn masked_object(&self, kind: ObjectKind, name: Name) -> Option<DisplayedObject> {
-        let definition = self.definition(kind, name)?;
-        let masked = definition.attributes.masked();
-        let attributes = masked.iter().map(|(attribute, value)| (attribute, value.clone()));
-        Some(DisplayedObject { kind, name, attributes: attributes.collect() })
+        Some(masked(kind, name, &self.definition(kind, name)?.attributes))
     }
+}
+
+fn masked(kind: ObjectKind, name: Name, attributes: &Attributes) -> DisplayedObject {
+    let attributes =
+        attributes.masked().iter().map(|(attribute, value)| (attribute, value.clone())).collect();
+    DisplayedObject { kind, name, attributes }
+}
+
+/// Returns whether an object satisfies INCLINT. One that has no alteration time always does.
+fn changed_within(now: Now, minutes: i32, attributes: &Attributes) -> bool {
+    let (date, time) =
+        definition_date_time(now.wall_ms.saturating_sub(u64::from(minutes.unsigned_abs()) * 60_000));
+    let altered = attributes.text(Attribute::ALTDATE).zip(attributes.text(Attribute::ALTTIME));
+    minutes == 0 || altered.is_none_or(|altered| altered >= (date.as_str(), time.as_str()))
 }
 
 /// Returns the MQOT value for a kind of object.
@@ -125,6 +188,8 @@ fn object_type(kind: ObjectKind) -> i32 {
         Namespace::CommInfo => 9,
         Namespace::Listener => 11,
         Namespace::Service => 12,
+        Namespace::ChannelAuth => 1016,
+        Namespace::Authority => 1022,
         _ => 0,
     }
 }
