@@ -182,6 +182,8 @@ fn previous_release_index_and_operators_load_intact() {
     gateway.restart();
     let trace: serde_json::Value = serde_json::from_str(&gateway.get("/trace/SHOP1").1).unwrap();
     assert_eq!(trace["totals"]["delivered"], 40, "{trace}");
+    // The queue manager keeps the default with which it was created.
+    assert!(gateway.mqsc("DISPLAY QMGR MAXHANDS").contains("MAXHANDS(256)"));
     assert_indexed_state_intact(&gateway, &["ann", "cy"]);
 }
 

@@ -1,5 +1,4 @@
-//! Runs the Spring Boot example with a device that replies. The gateway is killed once during the orders and
-//! once during the replies.
+//! Runs the Spring Boot example.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -20,36 +19,70 @@ fn read_until(application: &mut Process, prefix: &str, seen: &mut BTreeSet<Strin
     }
 }
 
-#[test]
-fn example_survives_crashes_and_shuts_down() {
-    let mut service = Service::start(GATEWAY);
+/// Builds and starts the example. Reports a skip and returns `None` if Java or Maven is missing.
+fn start_example(service: &Service, args: &[&str]) -> Option<Process> {
+    static BUILT: OnceLock<Option<()>> = OnceLock::new();
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/examples/spring-boot");
-    let (Some(java), Some(())) =
-        (tools::program("java"), jms::maven(&example, &["package"], service.folder()))
-    else {
-        return;
-    };
-    set_user(&service, "add", "app", PASSWORD);
-    let mut command = Command::new(java);
+    let mut command = Command::new(tools::program("java")?);
+    (*BUILT.get_or_init(|| jms::maven(&example, &["package"], service.folder())))?;
     command
         .current_dir(service.folder())
         .args(QUICK_START)
         .arg("-jar")
         .arg(example.join("target/orders-1.jar"));
-    command.args([
-        format!("--ibm.mq.connName=127.0.0.1({})", service.mq().port()),
-        format!("--ibm.mq.password={PASSWORD}"),
-        format!("--orders.count={ORDERS}"),
-    ]);
+    command.arg(format!("--ibm.mq.connName=127.0.0.1({})", service.mq().port())).args(args);
+    Some(Process::start("spring", command, service.folder()))
+}
+
+/// Checks that the example sends an order to each of `devices` devices without a failure.
+fn check_reaches(service: &Service, devices: usize, args: &[&str]) {
+    let count = format!("--orders.devices={devices}");
+    let Some(mut application) = start_example(service, &[&["--orders.count=1", &count], args].concat())
+    else {
+        return;
+    };
+    let mut sent = 0;
+    while sent < devices {
+        let line = application.line(TIMEOUT).expect("the application exited");
+        assert!(!line.contains("retrying"), "{line}");
+        sent += usize::from(line.contains(": sent to "));
+    }
+    service.wait_until_transferred();
+    let area = &service.status()["area"];
+    assert_eq!([&area["devices"], &area["messages"]], [devices; 2], "{area}");
+}
+
+#[test]
+fn example_reaches_fleet_with_ibm_handle_limit() {
+    let service = Service::start(GATEWAY);
+    service.mqsc("ALTER QMGR MAXHANDS(256)");
+    check_reaches(&service, tools::count(2_000, 300), &[]);
+}
+
+#[test]
+fn cached_producers_reach_fleet() {
+    check_reaches(
+        &Service::start(GATEWAY),
+        tools::count(16_000, 300),
+        &["--spring.jms.cache.producers=true"],
+    );
+}
+
+/// A device replies to the orders. The gateway is killed once during the orders and once during the replies.
+#[test]
+fn example_survives_crashes_and_shuts_down() {
+    let mut service = Service::start(GATEWAY);
+    set_user(&service, "add", "app", PASSWORD);
+    let (password, count) = (format!("--ibm.mq.password={PASSWORD}"), format!("--orders.count={ORDERS}"));
     // Set a long shutdown timeout, so that the test fails if a listener cannot be stopped.
-    command.args(["--ibm.mq.user=app", "--spring.lifecycle.timeout-per-shutdown-phase=1h"]);
-    let mut application = Process::start("spring", command, service.folder());
+    let args = ["--ibm.mq.user=app", &password, &count, "--spring.lifecycle.timeout-per-shutdown-phase=1h"];
+    let Some(mut application) = start_example(&service, &args) else { return };
 
     let mut sent = BTreeSet::new();
-    read_until(&mut application, ": sent: ", &mut sent, 20);
+    read_until(&mut application, ": sent to DEV00042: ", &mut sent, 20);
     service.kill();
     service.restart();
-    read_until(&mut application, ": sent: ", &mut sent, ORDERS);
+    read_until(&mut application, ": sent to DEV00042: ", &mut sent, ORDERS);
 
     service.wait_until_transferred();
     let device = Device::new(DEVICE_SIM, service.devices(), "DEV00042", service.folder());
