@@ -38,7 +38,6 @@ final class Stopping {
         Rig.same(CMQC.MQRC_Q_MGR_QUIESCING, Rig.reason(Rig.failure(() -> producer.send(session.createMessage()))));
         session.commit();
         connection.close();
-        Rig.same(CMQC.MQRC_CONNECTION_QUIESCING, Rig.next(reasons));
 
         // A connection that is made after the restart outlasts the old ones, whose work is backed out.
         agent.send(command(CMQCFC.MQCMD_START_CHANNEL));
@@ -46,6 +45,7 @@ final class Stopping {
             MessageConsumer redelivered = later.createSession().createConsumer(queue, "n = 1");
             Rig.same(true, redelivered.receive(Rig.WAIT_MS).getJMSRedelivered());
             Rig.same(CMQC.MQRC_CONNECTION_BROKEN, Rig.reason(Rig.failure(abandoned::commit)));
+            Rig.same(CMQC.MQRC_CONNECTION_BROKEN, Rig.next(reasons));
         }
         Rig.same(List.of(2), Rig.drain(queue));
         agent.disconnect();

@@ -69,6 +69,7 @@ fn get_that_is_being_read_is_answered() {
     qm.put_md(conn, handle, md, PutOptions::NO_SYNCPOINT, "stays");
     qm.defer_reads = true;
     let get = qm.send(conn, Verb::Get(Box::new(request(handle, GetOptions::NO_SYNCPOINT, 0))));
+    assert!(matches!(qm.take_response(get).reply, Reply::ReadFirst(_)));
     qm.script(STOP);
     qm.advance(5_000);
     assert_eq!(reason(&qm.take_response(get).reply), Reason::CONNECTION_BROKEN);
