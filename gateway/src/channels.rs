@@ -53,10 +53,6 @@ pub(crate) use starter::ChannelStarter;
 use error::{ChannelError, NotEncrypted};
 use link::Link;
 
-/// The product id and version that channel partners display: a queue manager on this platform, at the MQ
-/// level whose protocol is implemented here.
-const PRODUCT: &str = "MQMM09040000";
-
 /// State shared by all message channels.
 #[derive(Debug)]
 pub(crate) struct ChannelServer {
@@ -141,7 +137,7 @@ impl ChannelServer {
             channel,
             qmgr_name: self.q_mgr,
             qmgr_id: self.q_mgr_id,
-            product_id: Chars::truncated(PRODUCT),
+            product_id: Chars::truncated(mq_channel::ServerConfig::PRODUCT_ID),
             // The CCSID of the headers (mq_wire::Coding::NATIVE), regardless of the CCSID of the queue
             // manager's messages.
             ccsid: Ccsid::LATIN_1,

@@ -21,6 +21,8 @@ pub(crate) struct DisplayPage {
     pub(crate) next_cursor: Option<DisplayCursor>,
     /// The position that must be durable before the result is sent.
     pub(crate) after_durable: Option<Position>,
+    /// Set if the user may not run the command at all.
+    pub(crate) refusal: Option<mqsc::Refusal>,
 }
 
 /// A set of locked messages to delete and new messages to put, atomically.
@@ -116,6 +118,16 @@ impl Core {
         responder: oneshot::Sender<DisplayPage>,
         turn: &Turn,
     ) {
+        if let (Some(user), None) = (user, &after)
+            && let Err(refusal) =
+                self.queue_manager.may_run(user, &mqsc::Command::Display((**display).clone()))
+        {
+            let refusal = Some(refusal);
+            return reply(
+                responder,
+                DisplayPage { objects: Vec::new(), next_cursor: None, after_durable: None, refusal },
+            );
+        }
         if after.is_none() {
             self.queue_manager.raise_display_event(user, display);
         }
@@ -124,7 +136,7 @@ impl Core {
             objects = self.queue_manager.filter_visible(user, objects);
         }
         let after_durable = Some(self.position(turn));
-        reply(responder, DisplayPage { objects, next_cursor: after, after_durable });
+        reply(responder, DisplayPage { objects, next_cursor: after, after_durable, refusal: None });
     }
 
     /// Deletes and puts messages in one unit. On failure, returns the reason for the first refused put and

@@ -195,21 +195,21 @@ fn empty_get_reply(request: &qmgr::GetRequest, cc: CompCode, reason: Reason) -> 
     channel::Reply::Get { cc, reason, md, gmo, total_length: 0, data: Bytes::new() }
 }
 
-/// Returns a queue's defaults for puts and gets. Other objects use the standard defaults.
+/// Returns a queue's defaults for puts and gets. Other objects have none.
 fn open_defaults(queue: Option<qmgr::QueueDefaults>, options: OpenOptions) -> channel::OpenDefaults {
-    let defaults = queue.map(|queue| channel::OpenDefaults {
-        persistence: if queue.persistent { Persistence::PERSISTENT } else { Persistence::NOT_PERSISTENT },
-        put_response: queue.put_response,
-        property_control: queue.property_control,
-        ..channel::OpenDefaults::default()
-    });
+    let Some(queue) = queue else { return channel::OpenDefaults::NONE };
     // The values are MQREADA_DISABLED (2), MQREADA_YES (1) and MQREADA_NO (0).
     let read_ahead = if options.contains(OpenOptions::NO_READ_AHEAD) {
         2
     } else {
         options.contains(OpenOptions::READ_AHEAD).into()
     };
-    channel::OpenDefaults { read_ahead, ..defaults.unwrap_or_default() }
+    channel::OpenDefaults {
+        persistence: if queue.persistent { Persistence::PERSISTENT } else { Persistence::NOT_PERSISTENT },
+        put_response: queue.put_response,
+        read_ahead,
+        property_control: queue.property_control,
+    }
 }
 
 /// Inspects the properties at the start of a put's data. Returns their length, and whether PROPCTL(COMPAT)

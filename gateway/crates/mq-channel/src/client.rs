@@ -165,6 +165,8 @@ struct ConnectionCore {
     outbound: Outbound,
     events: VecDeque<ClientEvent>,
     call_count: u64,
+    /// The name in the initial data with which the queue manager accepted the channel.
+    qmgr_name: QMgrName,
     /// The gets that were sent after the call in progress, in order.
     pipelined: VecDeque<(CallId, PendingCall)>,
     /// The deadline for the handshake or the pending reply.
@@ -190,6 +192,7 @@ impl ClientConnection {
             outbound,
             events: VecDeque::new(),
             call_count: 0,
+            qmgr_name: QMgrName::BLANK,
             pipelined: VecDeque::new(),
             deadline: Some(now + config.handshake_timeout),
             heartbeat_s: 0,
@@ -205,13 +208,16 @@ impl ClientConnection {
     pub fn call(&mut self, now: Instant, request: Request) -> Result<CallId, UsageError> {
         let negotiated = self.require_idle()?;
         let (pending, message) = self.encode_request(request, negotiated, PutReplyMode::Awaited)?;
-        self.shared.outbound.send_call(Address::UNSHARED, &message);
-        self.shared.call_count += 1;
-        let call = CallId { conversation: 0, number: self.shared.call_count };
-        self.shared.last_activity = now;
-        self.shared.deadline = pending.timeout(self.shared.config.reply_timeout).map(|timeout| now + timeout);
-        self.state = State::Calling { negotiated, call, pending };
-        Ok(call)
+        Ok(self.start_call(now, negotiated, pending, &message))
+    }
+
+    /// Starts an SPI QUERY, which IBM's clients send before any other SPI verb. The reply is [`Reply::DONE`]
+    /// if the queue manager supports [`Request::Reserve`], and a failure otherwise.
+    #[doc(hidden)]
+    pub fn query_reserve(&mut self, now: Instant) -> Result<CallId, UsageError> {
+        let negotiated = self.require_idle()?;
+        let (pending, message) = codec::encode_query(self.shared.outbound.coding());
+        Ok(self.start_call(now, negotiated, pending, &message))
     }
 
     /// Sends a non-waiting MQGET without awaiting the replies to earlier ones. Replies arrive in call order.
@@ -355,6 +361,22 @@ impl ClientConnection {
             State::Closed => Err(UsageError::CallNotPossible("after the connection closed")),
             _ => Err(UsageError::CallNotPossible("before the connection is established")),
         }
+    }
+
+    fn start_call(
+        &mut self,
+        now: Instant,
+        negotiated: NegotiatedMqiParams,
+        pending: PendingCall,
+        message: &Message,
+    ) -> CallId {
+        self.shared.outbound.send_call(Address::UNSHARED, message);
+        self.shared.call_count += 1;
+        let call = CallId { conversation: 0, number: self.shared.call_count };
+        self.shared.last_activity = now;
+        self.shared.deadline = pending.timeout(self.shared.config.reply_timeout).map(|timeout| now + timeout);
+        self.state = State::Calling { negotiated, call, pending };
+        call
     }
 
     fn encode_request(

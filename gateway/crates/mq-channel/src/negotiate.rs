@@ -19,6 +19,8 @@ const UNSHARED_FAP_LEVEL: u8 = 12;
 const SYNC_GET_FAP_LEVEL_MIN: u8 = 13;
 /// The lowest FAP level that supports shared sockets.
 const SHARED_FAP_LEVEL_MIN: u8 = 9;
+/// The prefix of the product ids of all IBM clients that are written in Java.
+const JAVA_PRODUCTS: &[u8] = b"MQJ";
 /// The product ids of IBM's JMS and Jakarta Messaging clients in normal mode.
 const JMS_PRODUCTS: [&[u8]; 2] = [b"MQJM", b"MQJJ"];
 /// The lowest FAP level whose initial data includes the queue manager name and heartbeat interval. IBM's
@@ -76,14 +78,19 @@ impl SharingMode {
         if terms.exit_space.is_some() || conversations == 0 {
             return unshared;
         }
+        let is_product = |prefix: &[u8]| proposal.product_id.trimmed().starts_with(prefix);
+        let is_jms = jms && JMS_PRODUCTS.into_iter().any(is_product);
         let sync_get = proposal.cap_flags_3.contains(CapFlags3::MULTIPLEX_SYNCGET);
         if sync_get && fap_level >= SYNC_GET_FAP_LEVEL_MIN && !terms.passwords_in_clear {
-            return Self::Shared { sync_get, fap_level, conversations };
+            // IBM MQ refuses MQGET on a socket with several conversations, so a client may never have run
+            // that way. JMS gets the same refusal and uses REQUEST_MSGS. The classes for Java are tested
+            // with both together, and any other client gets a socket for each conversation.
+            let conversations = if is_product(JAVA_PRODUCTS) { conversations } else { 1 };
+            return Self::Shared { sync_get: !is_jms || conversations == 1, fap_level, conversations };
         }
         // JMS clients lose most features without conversation sharing. Other clients lose little, so they get
         // an unshared socket and use MQGET.
-        let is_jms = JMS_PRODUCTS.iter().any(|product| proposal.product_id.trimmed().starts_with(product));
-        if jms && is_jms && unshared.fap_level() >= SHARED_FAP_LEVEL_MIN {
+        if is_jms && unshared.fap_level() >= SHARED_FAP_LEVEL_MIN {
             return Self::Shared { sync_get: false, fap_level: unshared.fap_level(), conversations };
         }
         unshared
@@ -406,6 +413,7 @@ mod tests {
             cap_flags_1: CAP_1,
             cap_flags_3: SHARED_CAP_3,
             conv_per_socket: 10,
+            product_id: mq_wire::Chars::truncated("MQJB09040100"),
             ..InitialData::default()
         }
     }
@@ -440,6 +448,22 @@ mod tests {
         );
         let compressed_response = InitialData { conv_per_socket: 0, ..compressed_proposal };
         assert_eq!(merge_response(&offer, &compressed_response), Err(negotiation_error("compression", 0, 2)));
+    }
+
+    #[test]
+    fn only_base_java_gets_on_socket_with_several_conversations() {
+        let check = |product, channel_max, sync_get, conversations| {
+            let proposal = InitialData { product_id: mq_wire::Chars::truncated(product), ..java_proposal() };
+            let terms = ServerChannelConfig { conversations: channel_max, ..ServerChannelConfig::default() };
+            let expected = SharingMode::Shared { sync_get, fap_level: 14, conversations };
+            assert_eq!(SharingMode::offer(&proposal, 14, &terms, true), expected, "{product}");
+        };
+        check("MQJB09040100", 10, true, 10);
+        check("MQJM09040100", 10, false, 10);
+        check("MQJJ09040100", 5, false, 5);
+        check("MQJM09040100", 1, true, 1);
+        check("MQCC09040100", 10, true, 1);
+        check("MQNM09040100", 10, true, 1);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use mq_wire::{
 ///
 /// Each request takes the variant of the same name. Close, Set, Commit, Back, Disconnect, Stat and a get that
 /// unlocks take [`Reply::Plain`]. Any failure may also be a [`Reply::Plain`], to which the connection adds
-/// the fields that the client requires. For example, a failed MQOPEN echoes the whole request body.
+/// the structures of the request.
 /// Structures are sent in the version that the request used, regardless of their `version` field here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
@@ -19,7 +19,7 @@ pub enum Reply {
         cc: CompCode,
         /// Reason.
         reason: Reason,
-        /// The queue manager's actual name.
+        /// The queue manager's actual name. It is sent if the client requested a blank one.
         qmgr_name: QMgrName,
         /// The connection id: `AMQC`, 12 characters of the queue manager's name and 8 unique bytes.
         connection_id: [u8; 24],
@@ -148,6 +148,13 @@ pub struct OpenDefaults {
     pub read_ahead: i32,
     /// PROPCTL, where 0 means compatibility mode.
     pub property_control: i32,
+}
+
+impl OpenDefaults {
+    /// The values for an object that is not a queue, and for a failed open.
+    #[doc(hidden)]
+    pub const NONE: Self =
+        Self { persistence: Persistence(-1), put_response: -1, read_ahead: -1, property_control: -1 };
 }
 
 impl Default for OpenDefaults {

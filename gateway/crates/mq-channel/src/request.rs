@@ -69,7 +69,7 @@ pub enum Request {
         selectors: Vec<Selector>,
         /// The number of integers that the reply must hold, regardless of the selectors.
         int_count: u32,
-        /// The number of characters that the reply must hold.
+        /// The maximum number of characters in the reply.
         char_length: u32,
     },
     /// MQSET.

@@ -72,12 +72,16 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
+    /// The default product identifier. Its version is that of the queue manager's command level, 930.
+    #[doc(hidden)]
+    pub const PRODUCT_ID: &str = "MQMM09030000";
+
     /// Creates a configuration for a queue manager with default settings.
     pub fn new(qmgr_name: QMgrName, qmgr_id: Chars<48>) -> Self {
         Self {
             qmgr_name,
             qmgr_id,
-            product_id: Chars::truncated("MQMM09040100"),
+            product_id: Chars::truncated(Self::PRODUCT_ID),
             coding: Coding::NATIVE,
             fap_level_max: 14,
             random: [0; 12],

@@ -53,6 +53,8 @@ pub struct Connection {
     reply_timeout: Duration,
     /// The reserved message ids for asynchronous puts.
     ids: IdPool,
+    /// Whether SPI QUERY has shown that the queue manager supports SPI RESERVE.
+    can_reserve: bool,
     /// Encoded calls that have not been written to the socket yet.
     write_buffer: Vec<u8>,
     write_buffer_bytes_max: usize,
@@ -153,6 +155,7 @@ impl Connection {
             terms: UNNEGOTIATED_TERMS,
             reply_timeout: options.reply_timeout,
             ids: IdPool::default(),
+            can_reserve: false,
             write_buffer: Vec::new(),
             write_buffer_bytes_max: 0,
         };

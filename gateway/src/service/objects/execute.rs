@@ -201,12 +201,20 @@ pub(crate) struct IncrementalDisplay<'a> {
     /// The cursor for the next step. The outer `None` means that the DISPLAY is finished.
     next: Option<Option<DisplayCursor>>,
     found: bool,
+    refusal: Option<Refusal>,
 }
 
 impl<'a> IncrementalDisplay<'a> {
     /// Starts a DISPLAY at the beginning, or after the cursor `after`.
     pub(crate) fn new(core: &'a CoreHandle, display: Display, after: Option<DisplayCursor>) -> Self {
-        Self { core, display: Arc::new(display), user: None, found: after.is_some(), next: Some(after) }
+        Self {
+            core,
+            display: Arc::new(display),
+            user: None,
+            found: after.is_some(),
+            next: Some(after),
+            refusal: None,
+        }
     }
 
     /// Limits the result to the objects that `user` may display.
@@ -234,6 +242,7 @@ impl<'a> IncrementalDisplay<'a> {
                 })
                 .await?;
             objects.extend(page.objects);
+            self.refusal = page.refusal;
             (self.next, after_durable) = (page.next_cursor.map(Some), after_durable.max(page.after_durable));
             if self.next.is_some() {
                 yield_thread_and_task().await;
@@ -244,8 +253,11 @@ impl<'a> IncrementalDisplay<'a> {
         Ok(Some(objects))
     }
 
-    /// Returns the command's outcome, which is a failure if no object was found.
+    /// Returns the command's outcome, which is a failure if it was refused or no object was found.
     pub(crate) fn outcome(&self) -> Outcome {
+        if let Some(refusal) = &self.refusal {
+            return Outcome::Failed(refusal.clone());
+        }
         match self.found {
             true => Outcome::Displayed(Vec::new()),
             false => Outcome::displayed(Vec::new(), self.display.kinds, self.display.pattern),

@@ -267,7 +267,11 @@ async fn command_runs_with_sender_authority() {
     assert!(displayed.contains("QUEUE(SHOP.IN)") && !displayed.contains("BANK.IN"), "{displayed}");
     let altered = operator.mqsc("alter qlocal(shop.in) maxdepth(9)").await;
     assert!(altered.starts_with("AMQ8008I"), "{altered}");
-    for command in ["delete qlocal(shop.in)", "alter qlocal(bank.in) maxdepth(9)", "stop cmdserv"] {
+    let inquired = operator.execute(CommandId::INQUIRE_Q_MGR, Vec::new()).await;
+    assert_eq!(inquired[0].header.reason, Reason::NOT_AUTHORIZED);
+    for command in
+        ["delete qlocal(shop.in)", "alter qlocal(bank.in) maxdepth(9)", "stop cmdserv", "display qmstatus"]
+    {
         let refused = operator.mqsc(command).await;
         assert!(refused.starts_with("AMQ8135E"), "{command}: {refused}");
     }

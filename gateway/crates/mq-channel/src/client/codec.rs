@@ -7,12 +7,13 @@ use mq_wire::{
     ApiHeader, AttributesBody, Call, CloseBody, Coding, CompCode, ConnectBody, ConnectOptionsPart, Fcno,
     Field, Fopa, GetBody, GetOptions, InquireBody, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, MsgId, OpenBody,
     Persistence, Put1Body, PutBody, PutOptions, Reason, SegmentKind, SegmentType, SpiBody, SpiCall,
-    SpiHeader, SpiReserve, SpiVerb, StatBody, Writer,
+    SpiHeader, SpiQuery, SpiReserve, SpiVerb, StatBody, Writer,
 };
 
-use super::{ClientConfig, ReservedIds};
+use super::{ClientConfig, ClientEvent, ReservedIds};
 use crate::characters;
 use crate::error::{PeerError, UsageError};
+use crate::event::CallId;
 use crate::link::{Frame, Message};
 use crate::negotiate::NegotiatedMqiParams;
 use crate::reply::{AsyncPuts, OpenDefaults, PutObject, Reply};
@@ -21,6 +22,10 @@ use crate::request::Request;
 /// The values that IBM's client uses: it requests the maximum number of ids, with a reply of 44 bytes.
 const RESERVE_IDS: u32 = 0xFF_FFFF;
 const RESERVE_REPLY_BYTES: u32 = 44;
+
+/// The values that IBM's client uses in SPI QUERY: the size of the table, and what that adds to the request.
+const QUERY_REPLY_BYTES: u32 = 256;
+const QUERY_EXTRA_REPLY_BYTES: u32 = 240;
 
 /// The offset of the FCNO in the body of MQCONN.
 const FCNO_OFFSET: usize = 120;
@@ -34,8 +39,10 @@ pub(crate) struct PendingCall {
     buffer_length: u32,
     /// For a waiting MQGET, the wait interval in milliseconds, or -1 for unlimited.
     wait_interval: Option<i32>,
-    /// For MQINQ, the number of integers and characters that the reply must contain.
+    /// For MQINQ, the number of integers in the reply, and the maximum number of characters.
     attribute_counts: (u32, u32),
+    /// Whether the call is SPI QUERY, which has the same segment type as SPI RESERVE.
+    is_query: bool,
 }
 
 /// Whether a put expects a reply, if asynchronous puts were negotiated.
@@ -141,7 +148,8 @@ pub(crate) fn encode_request(
             (SegmentType::MQSTAT, Call::Stat(Box::new(body)))
         }
     };
-    let pending = PendingCall { segment_type, name, buffer_length, wait_interval, attribute_counts };
+    let pending =
+        PendingCall { segment_type, name, buffer_length, wait_interval, attribute_counts, is_query: false };
     let length = payload.len();
     // The reply to MQINQ is the request plus the values. IBM's client announces one extra byte.
     let extra_reply_bytes = match segment_type {
@@ -159,6 +167,21 @@ pub(crate) fn encode_request(
         return Err(UsageError::MessageLength { length, max });
     }
     Ok((pending, message))
+}
+
+/// Encodes SPI QUERY.
+pub(crate) fn encode_query(out: Coding) -> (PendingCall, Message) {
+    let header = SpiHeader { verb: SpiVerb::QUERY, version: 1, max_reply_size: QUERY_REPLY_BYTES };
+    let call = Call::Spi(Box::new(SpiBody { header, call: SpiCall::Query(SpiQuery::REQUEST) }));
+    let pending = PendingCall {
+        segment_type: SegmentType::SPI,
+        name: "SPI QUERY",
+        buffer_length: 0,
+        wait_interval: None,
+        attribute_counts: (0, 0),
+        is_query: true,
+    };
+    (pending, encode_call(SegmentType::SPI, 0, &call, Bytes::new(), QUERY_EXTRA_REPLY_BYTES, out).0)
 }
 
 /// Encodes MQCONN for the negotiated FAP level.
@@ -225,18 +248,28 @@ impl PendingCall {
         self.segment_type.reply() == Some(segment_type)
     }
 
-    /// Extracts the reserved message ids from an SPI reply.
-    pub(crate) fn reserved_ids(&self, spi: &SpiBody) -> Result<ReservedIds, PeerError> {
-        let SpiCall::Reserve(SpiReserve::Reply { granted, counter_offset, base }) = spi.call else {
-            return Err(PeerError::Answer(SegmentType::SPI_REPLY));
-        };
-        // IBM's client also rejects an empty range and an offset of 0. It accepts an offset of 24 for a small
-        // range, whereas this client does not.
-        let counter_offset = counter_offset as usize;
-        if granted == 0 || !(1..<MsgId as Field>::LENGTH).contains(&counter_offset) {
-            return Err(PeerError::Answer(SegmentType::SPI_REPLY));
+    /// Validates and converts the successful reply to SPI QUERY or SPI RESERVE.
+    pub(crate) fn decode_spi_reply(&self, call: CallId, spi: &SpiBody) -> Result<ClientEvent, PeerError> {
+        match &spi.call {
+            SpiCall::Query(SpiQuery { capabilities: Some(verbs), .. }) if self.is_query => {
+                let can_reserve =
+                    verbs.iter().any(|entry| entry.verb == SpiVerb::RESERVE && entry.flags & 1 != 0);
+                let reply =
+                    if can_reserve { Reply::DONE } else { Reply::failed(Reason::FUNCTION_NOT_SUPPORTED) };
+                Ok(ClientEvent::Reply { call, reply })
+            }
+            // IBM's client also rejects an empty range and an offset of 0. It accepts an offset of 24 for a
+            // small range, whereas this client does not.
+            &SpiCall::Reserve(SpiReserve::Reply {
+                granted: granted @ 1..,
+                counter_offset: offset @ 1..24,
+                base,
+            }) if !self.is_query => {
+                let ids = ReservedIds { base, granted, counter_offset: offset as usize };
+                Ok(ClientEvent::Reserved { call, ids })
+            }
+            _ => Err(PeerError::Answer(SegmentType::SPI_REPLY)),
         }
-        Ok(ReservedIds { base, granted, counter_offset })
     }
 
     /// Validates and converts a received reply. For a failure, only the completion code and reason are used,
@@ -277,13 +310,15 @@ impl PendingCall {
                 Reply::Get { cc, reason, md: body.md, gmo, total_length: body.data_length, data }
             }
             (SegmentType::MQINQ, Call::Attributes(body)) => {
-                let (ints, chars) = self.attribute_counts;
-                if body.int_attrs.len() != ints as usize || body.char_attrs.len() != chars as usize {
+                let (ints, chars_max) = self.attribute_counts;
+                if body.int_attrs.len() != ints as usize || body.char_attrs.len() > chars_max as usize {
                     let state = "with attribute lengths that differ from those requested";
                     return Err(PeerError::Unexpected { segment: SegmentType::MQINQ_REPLY, state });
                 }
-                let chars =
+                let mut chars =
                     characters::decode(&body.char_attrs, &body.selectors, frame.header.coding().ccsid);
+                // IBM MQ sends only the characters that the selectors need.
+                chars.resize(chars_max as usize, b' ');
                 Reply::Inquire { cc, reason, ints: body.int_attrs, chars }
             }
             (SegmentType::MQSTAT, Call::Stat(body)) => Reply::Stat {

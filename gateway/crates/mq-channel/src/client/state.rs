@@ -124,8 +124,7 @@ impl State {
                 };
                 shared.deadline = None;
                 if let (CompCode::OK | CompCode::WARNING, Call::Spi(spi)) = (api.comp_code, &body) {
-                    let ids = pending.reserved_ids(spi)?;
-                    shared.events.push_back(ClientEvent::Reserved { call, ids });
+                    shared.events.push_back(pending.decode_spi_reply(call, spi)?);
                     return Ok(Self::Connected { negotiated });
                 }
                 let is_disconnect = pending.is_disconnect() && api.comp_code != CompCode::FAILED;
@@ -175,6 +174,7 @@ impl State {
             return Ok(Self::Proposing { proposal: Box::new(id), rounds: rounds + 1 });
         }
         let negotiated = NegotiatedMqiParams::from(&id);
+        shared.qmgr_name = response.q_mgr_name;
         shared.heartbeat_s = negotiated.heartbeat_s;
         shared.splits_messages = id.cap_flags_1.contains(CapFlags1::SPLIT_MESSAGE);
         shared.outbound.set_segment_limit(negotiated.segment_bytes_max);
@@ -247,7 +247,8 @@ impl State {
             connection_id.copy_from_slice(fcno.connection_id());
         }
         shared.events.push_back(ClientEvent::Connected {
-            qmgr_name: body.q_mgr_name,
+            // IBM MQ's reply only repeats the requested name.
+            qmgr_name: if shared.qmgr_name.is_blank() { body.q_mgr_name } else { shared.qmgr_name },
             connection_id,
             max_msg_length: negotiated.max_msg_length,
         });

@@ -8,8 +8,8 @@ mod malformed;
 mod options;
 
 use mq_wire::{
-    ConnectBody, InquireBody, Mqgmo, Mqmd, Mqod, OpenBody, OpenOptions, PutOptions, Reason, SegmentType,
-    SpiHeader, SpiOpen, SpiQuery, StatBody,
+    ConnectBody, GetBody, InquireBody, Mqmd, Mqod, Mqpmo, OpenBody, OpenOptions, PutOptions, PutReplyBody,
+    Reason, SegmentType, SpiHeader, SpiOpen, SpiQuery, StatBody,
 };
 
 use crate::event::CallDetails;
@@ -54,6 +54,7 @@ pub(crate) struct AsyncPut {
     pub(crate) in_unit_of_work: bool,
 }
 
+/// The structures of a request, without any message data. The reply to a failed call returns them.
 #[derive(Debug)]
 enum ReplyFormatKind {
     Connect(Box<ConnectBody>),
@@ -64,29 +65,10 @@ enum ReplyFormatKind {
         header: SpiHeader,
         requested: u32,
     },
-    SpiPut {
-        header: SpiHeader,
-        md: i32,
-        pmo: i32,
-    },
-    Put {
-        md: i32,
-        pmo: i32,
-        data_length: u32,
-    },
-    Put1 {
-        od: Box<Mqod>,
-        md: i32,
-        pmo: i32,
-        data_length: u32,
-    },
-    Get {
-        md: i32,
-        gmo: i32,
-        buffer_length: u32,
-        /// For an unlock, which returns no message, the structures to echo in the reply.
-        unlock_structures: Option<Box<(Mqmd, Mqgmo)>>,
-    },
+    SpiPut(SpiHeader, Box<PutReplyBody>),
+    Put(Box<PutReplyBody>),
+    Put1(Box<Mqod>, Box<PutReplyBody>),
+    Get(Box<GetBody>),
     Inquire(InquireBody),
     Stat(Box<StatBody>),
     Close,
@@ -118,7 +100,7 @@ impl ReplyFormat {
     }
 
     pub(crate) fn is_get(&self) -> bool {
-        matches!(self.body, ReplyFormatKind::Get { .. })
+        matches!(self.body, ReplyFormatKind::Get(_))
     }
 
     pub(crate) fn is_stat(&self) -> bool {
@@ -133,7 +115,7 @@ impl ReplyFormat {
     /// Returns the target of a put: `Ok` with the descriptor for MQPUT1, or `Err` with the handle for MQPUT.
     pub(crate) fn put_target(&self) -> Result<&Mqod, i32> {
         match &self.body {
-            ReplyFormatKind::Put1 { od, .. } => Ok(od),
+            ReplyFormatKind::Put1(od, _) => Ok(od),
             _ => Err(self.handle),
         }
     }
@@ -159,4 +141,10 @@ impl AsyncPut {
         let is_async = negotiated.spi && options.contains(PutOptions::ASYNC_RESPONSE);
         is_async.then_some(Self { in_unit_of_work: options.contains(PutOptions::SYNCPOINT) })
     }
+}
+
+/// Returns the structures of a put, in the form of its reply.
+fn put_structures(md: &Mqmd, pmo: &Mqpmo, data_length: usize) -> Box<PutReplyBody> {
+    let pmo = Mqpmo { recs_present: 0, ..pmo.clone() };
+    Box::new(PutReplyBody { md: md.clone(), pmo, data_length: data_length as u32, ..PutReplyBody::default() })
 }

@@ -200,7 +200,8 @@ impl Conversation {
                 _ => Err(unexpected(segment_type, self.name())),
             },
             State::Abandoned(reason) if is_call => {
-                let message = codec::failure_reply(segment_type, 0, *reason, cx.shared.outbound.coding());
+                let reason = *reason;
+                let message = self.encode_refusal(&frame, reason, cx);
                 cx.shared.outbound.send_call(Address::from_header(&frame.header), &message);
                 Ok(())
             }
@@ -508,6 +509,17 @@ impl Conversation {
                 Some(reason) => Ok(DecodedCall::Handled(codec::failure_reply(segment_type, 0, reason, out))),
                 None => Err(PeerError::Decode { segment: segment_type, error }.into()),
             },
+        }
+    }
+
+    /// Encodes the failure of a call that an abandoned conversation has received.
+    fn encode_refusal(&self, frame: &Frame, reason: Reason, cx: &mut ConnectionContext<'_>) -> Message {
+        let out = cx.shared.outbound.coding();
+        match self.decode_call(frame, cx) {
+            Ok(DecodedCall::Dispatch(_, format) | DecodedCall::Refused(format, _)) => {
+                format.encode_failure(reason, out)
+            }
+            _ => codec::failure_reply(frame.header.segment_type, 0, reason, out),
         }
     }
 

@@ -40,7 +40,12 @@ impl Identity {
                 // Acknowledge with a header-only STATUS. The result of the password check is reported in the
                 // reply to MQCONN.
                 let to = Address::from_header(&frame.header);
-                cx.shared.outbound.send_control(to, SegmentType::STATUS, ControlFlags1::empty(), &[]);
+                cx.shared.outbound.send_control(
+                    to,
+                    SegmentType::STATUS,
+                    ControlFlags1::REQUEST_ACCEPTED,
+                    &[],
+                );
                 Ok(false)
             }
             _ if segment == SegmentType::SECURITY => {

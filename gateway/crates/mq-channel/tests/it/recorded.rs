@@ -81,7 +81,10 @@ pub(crate) fn describe_and_reply(request: &Request) -> (String, Reply) {
         Request::Inquire { selectors, int_count, char_length, .. } => {
             let selectors: Vec<i32> = selectors.iter().map(|selector| selector.0).collect();
             let description = format!("inquire {selectors:?} {int_count} {char_length}");
-            (description, Reply::Inquire { cc, reason, ints: vec![], chars: vec![] })
+            (
+                description,
+                Reply::Inquire { cc, reason, ints: vec![], chars: vec![b' '; *char_length as usize] },
+            )
         }
         Request::Set { selectors, ints, .. } => {
             assert_eq!(selectors, &[Selector::IA_INHIBIT_PUT]);
@@ -218,9 +221,10 @@ fn compare_replies(file: &str) {
             (header.kind, header.conversation_id, header.request_id, header.order, header.ccsid)
         };
         assert_eq!(addressing(&actual_header), addressing(&recorded_header), "{file} line {n}");
-        assert_eq!(actual_header.control_flags_1, recorded_header.control_flags_1, "{file} line {n}");
-        // MQGET replies differ in length. Here they are header-only failures, but the recorded server
-        // returned messages or full bodies.
+        // The recorded server acknowledged credentials without the flag that IBM MQ sets.
+        let flags = actual_header.control_flags_1 - ControlFlags1::REQUEST_ACCEPTED;
+        assert_eq!(flags, recorded_header.control_flags_1, "{file} line {n}");
+        // MQGET replies differ in length. Here they are failures, but the recorded server returned messages.
         if recorded_header.segment_type != SegmentType::MQGET_REPLY {
             assert_eq!(actual_length, length, "{file} line {n}: {}", recorded_header.segment_type);
         }

@@ -51,6 +51,7 @@ impl Socket {
             max_msg_size: 104_857_600,
             heartbeat_interval: 1,
             conv_per_socket: 10,
+            product_id: mq_wire::Chars::truncated("MQJB09040100"),
             channel_name: "DEV.APP.SVRCONN".parse().unwrap(),
             ..InitialData::default()
         };

@@ -62,7 +62,10 @@ fn mqconn_reply_reports_password_failure() {
     pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
     pair.drive();
     let (status, length) = pair.to_client.last().unwrap();
-    assert_eq!((status.segment_type, status.control_flags_1.bits(), *length), (SegmentType::STATUS, 0, 28));
+    assert_eq!(
+        (status.segment_type, status.control_flags_1.bits(), *length),
+        (SegmentType::STATUS, 0x40, 28)
+    );
     let (call, request) = pair.expect_call();
     let Request::Connect(connect) = request else { panic!() };
     assert_eq!(connect.user, "app");
@@ -239,6 +242,7 @@ fn java_proposal() -> InitialData {
         max_msg_size: 104_857_600,
         heartbeat_interval: 1,
         conv_per_socket: 10,
+        product_id: mq_wire::Chars::truncated("MQJB09040100"),
         channel_name: "A".parse().unwrap(),
         ..InitialData::default()
     }

@@ -2,20 +2,31 @@
 
 use bytes::Bytes;
 use mq_channel::{
-    AsyncPuts, OpenDefaults, PutObject, Reply, Request, ServerChannelConfig, ServerConfig, UsageError,
+    AsyncPuts, ClientConfig, OpenDefaults, PutObject, Reply, Request, ServerChannelConfig, ServerConfig,
+    UsageError,
 };
 use mq_wire::{
-    ApiHeader, Body, ByteOrder, Call, Ccsid, CloseOptions, Coding, CompCode, GetOptions, Lpoo, Mqgmo, Mqmd,
-    Mqod, Mqpmo, MsgId, OpenBody, OpenOptions, Persistence, PutOptions, Reason, SegmentHeader, SegmentType,
-    Selector, SpiBody, SpiCall, SpiHeader, SpiOpen, SpiVerb,
+    ApiHeader, Body, ByteOrder, Call, Ccsid, Chars, CloseOptions, Coding, CompCode, GetOptions, Lpoo, Mqgmo,
+    Mqmd, Mqod, Mqpmo, MsgId, OpenBody, OpenOptions, Persistence, PutOptions, QMgrName, Reason,
+    SegmentHeader, SegmentType, Selector, SpiBody, SpiCall, SpiHeader, SpiOpen, SpiVerb,
 };
 
-use crate::pair::{Pair, client_config, segment, server_config};
+use crate::pair::{Pair, client_config, connect_reply, segment, server_config};
 
 const OK: (CompCode, Reason) = (CompCode::OK, Reason::NONE);
 
 fn od() -> Mqod {
     Mqod { object_name: "DEV.QUEUE.1".parse().unwrap(), ..Mqod::default() }
+}
+
+/// Decodes the server's next reply, which the client would reduce to its reason if it is a failure.
+fn next_reply(pair: &mut Pair) -> Call {
+    let bytes = pair.server.poll_output().unwrap();
+    let (header, _) = SegmentHeader::peek(&bytes, 40_000).unwrap().unwrap();
+    let Body::Call(_, call) = Body::decode(&header, &bytes.slice(28..), 12).unwrap() else {
+        panic!("not a reply")
+    };
+    call
 }
 
 #[test]
@@ -43,13 +54,63 @@ fn open_and_close_round_trip() {
 }
 
 #[test]
-fn failed_open_reply_has_full_body() {
-    let mut pair = Pair::connected();
-    let request = Request::Open { od: Box::new(od()), options: OpenOptions::BROWSE };
-    let (_, received) = pair.round_trip(request, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
-    assert_eq!(received, Reply::failed(Reason::UNKNOWN_OBJECT_NAME));
-    // The segment header, API header, MQOD version 1, options and FOPA.
-    assert_eq!(pair.to_client.last().unwrap().1, 28 + 16 + 168 + 4 + 28);
+fn failed_call_returns_its_structures() {
+    let md = Mqmd { version: 2, msg_id: MsgId([3; 24]), ..Mqmd::default() };
+    let (pmo, gmo, data) = (Mqpmo::default(), Mqgmo { version: 2, ..Mqgmo::default() }, Bytes::from("data"));
+    let check = |request: Request, is_expected: &dyn Fn(Call) -> bool| {
+        let mut pair = Pair::connected();
+        pair.client.call(pair.time, request.clone()).unwrap();
+        pair.drive();
+        let (call, _) = pair.expect_call();
+        pair.reply(call, Reply::failed(Reason::HOBJ_ERROR));
+        assert!(is_expected(next_reply(&mut pair)), "{}", request.name());
+    };
+    check(
+        Request::Open { od: Box::new(od()), options: OpenOptions::BROWSE },
+        &|call| matches!(call, Call::Open(open) if open.od == od() && open.fopa.as_ref().unwrap().def_put_response == -1),
+    );
+    check(
+        Request::Get { handle: 2, md: md.clone(), gmo: gmo.clone(), buffer_length: 9 },
+        &|call| matches!(call, Call::GetReply(get) if get.md == md && get.gmo == gmo && get.data_length == 0),
+    );
+    check(
+        Request::Put { handle: 2, md: md.clone(), pmo: pmo.clone(), data: data.clone() },
+        &|call| matches!(call, Call::PutReply(put) if put.md == md && put.pmo == pmo && put.data_length == 4),
+    );
+    check(
+        Request::Put1 { od: Box::new(od()), md: md.clone(), pmo, data },
+        &|call| matches!(call, Call::Put1Reply(put1) if put1.od == od() && put1.put.md == md),
+    );
+    let selectors = vec![Selector::CA_Q_NAME];
+    check(
+        Request::Inquire { handle: 2, selectors: selectors.clone(), int_count: 0, char_length: 48 },
+        &|call| matches!(call, Call::Attributes(attributes) if attributes.selectors == selectors),
+    );
+    check(Request::Stat { kind: 0 }, &|call| matches!(call, Call::Stat(_)));
+    check(Request::Reserve, &|call| matches!(call, Call::Spi(_)));
+}
+
+#[test]
+fn connect_reply_repeats_request() {
+    let check = |requested: &str, reply: Reply, expected: &str| {
+        let qmgr_name = QMgrName(Chars::truncated(requested));
+        let mut pair = Pair::with_configs(server_config(), ClientConfig { qmgr_name, ..client_config() });
+        pair.drive();
+        pair.server.poll_event();
+        pair.server.channel_accepted(ServerChannelConfig::default()).unwrap();
+        pair.drive();
+        let (call, _) = pair.expect_call();
+        pair.reply(call, reply);
+        let Call::Connect(body) = next_reply(&mut pair) else { panic!("the reply has no body") };
+        assert_eq!(
+            (body.q_mgr_name.to_string().as_str(), body.appl_name),
+            (expected, client_config().appl_name)
+        );
+        assert!(body.options.unwrap().fcno.is_some());
+    };
+    check("*", connect_reply(), "*");
+    check("*", Reply::failed(Reason::NOT_AUTHORIZED), "*");
+    check("", connect_reply(), "QM1");
 }
 
 /// Covers SPI OPEN as sent by JMS (an 88-byte LPOO) and by base Java (32 bytes).
@@ -105,7 +166,11 @@ fn spi_open_gets_spi_format_reply() {
                 (response.lpoo.length, response.lpoo.version, response.lpoo.lpi_options),
                 (length, 1, 3)
             );
-            assert_eq!((response.lpoo.def_put_response, response.lpoo.policy_length), (1, 0));
+            let Lpoo { def_persistence, def_put_response, def_read_ahead, property_control, .. } =
+                response.lpoo;
+            let defaults = [def_persistence, def_put_response, def_read_ahead, property_control];
+            assert_eq!(defaults, if fails { [-1; 4] } else { [0, 1, 0, 0] });
+            assert_eq!(response.lpoo.policy_length, 0);
             assert_eq!((response.od, response.tail), (resolved, Bytes::new()));
         }
     }
@@ -269,7 +334,7 @@ fn every_verb_returns_failure_reason() {
 }
 
 #[test]
-fn inquire_pads_reply_to_requested_size() {
+fn inquire_sends_only_needed_characters() {
     let mut pair = Pair::connected();
     let selectors = vec![Selector::IA_MAX_Q_DEPTH, Selector::CA_Q_NAME];
     let request = Request::Inquire { handle: 2, selectors, int_count: 3, char_length: 6 };
@@ -278,7 +343,9 @@ fn inquire_pads_reply_to_requested_size() {
     assert_eq!(seen, request);
     let expected =
         Reply::Inquire { cc: OK.0, reason: OK.1, ints: vec![5000, 0, 0], chars: b"NAME  ".to_vec() };
-    assert_eq!(received, expected);
+    assert_eq!(received, expected, "the client pads the characters");
+    // The segment header, API header, counts, selectors, integers and characters.
+    assert_eq!(pair.to_client.last().unwrap().1, 28 + 16 + 12 + 8 + 12 + 4);
 }
 
 #[test]

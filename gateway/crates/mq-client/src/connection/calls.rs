@@ -148,7 +148,8 @@ impl Connection {
         }
     }
 
-    /// Queries attributes (MQINQ). `char_length` is the total length of the character attributes.
+    /// Queries attributes (MQINQ). `char_length` is the total length of the character attributes. Any excess
+    /// is filled with blanks.
     pub async fn inquire(
         &mut self,
         handle: i32,
@@ -175,6 +176,25 @@ impl Connection {
     ) -> Result<Reason, ClientError> {
         let request = Request::Set { handle, selectors, ints, chars };
         self.call(request).await.map(|reply| reply.outcome().1)
+    }
+
+    /// Reserves ids for asynchronous puts, unless `count` of them remain. A put does this itself, but hides a
+    /// refusal by waiting for its reply.
+    #[doc(hidden)]
+    pub async fn reserve_ids(&mut self, count: u32) -> Result<(), ClientError> {
+        if self.ids.has_at_least(count) {
+            return Ok(());
+        }
+        if !self.can_reserve {
+            self.query_reserve().await?;
+            self.can_reserve = true;
+        }
+        let call = Request::Reserve.name();
+        match self.exchange(call, Request::Reserve).await? {
+            ClientEvent::Reserved { ids, .. } => self.ids = ids.into(),
+            refusal => drop(self.reply_to_result(call, refusal)?),
+        }
+        Ok(())
     }
 
     /// Returns the outcome of asynchronous puts since the previous call (MQSTAT).
@@ -292,13 +312,9 @@ impl Connection {
         let new_msg_id = pmo.options.contains(PutOptions::NEW_MSG_ID) || md.msg_id.is_none();
         let new_correl_id = pmo.options.contains(PutOptions::NEW_CORREL_ID);
         let needed = u32::from(new_msg_id) + u32::from(new_correl_id);
-        if !self.ids.has_at_least(needed) {
-            match self.exchange("SPI RESERVE", Request::Reserve).await? {
-                ClientEvent::Reserved { ids, .. } => self.ids = ids.into(),
-                // The queue manager refused the reservation.
-                ClientEvent::Reply { .. } => return Ok(None),
-                _ => return Err(self.unexpected_reply()),
-            }
+        match self.reserve_ids(needed).await {
+            Err(ClientError::Call { .. }) => return Ok(None),
+            reserved => reserved?,
         }
         let (mut md, mut pmo) = (md.clone(), pmo.clone());
         if new_msg_id {

@@ -56,7 +56,11 @@ impl Connection {
         }
     }
 
-    fn reply_to_result(&mut self, name: &'static str, event: ClientEvent) -> Result<Reply, ClientError> {
+    pub(super) fn reply_to_result(
+        &mut self,
+        name: &'static str,
+        event: ClientEvent,
+    ) -> Result<Reply, ClientError> {
         match event {
             ClientEvent::Reply { reply, .. } => match reply.outcome() {
                 (CompCode::FAILED, reason) => Err(ClientError::Call { call: name, reason }),
@@ -72,9 +76,22 @@ impl Connection {
         call: &'static str,
         request: Request,
     ) -> Result<ClientEvent, ClientError> {
-        self.check_open(call).await?;
         let commits = matches!(request, Request::Commit | Request::Disconnect);
+        self.check_open(call).await?;
         self.state_machine.call(now(), request).map_err(|error| rejected_call_error(call, error))?;
+        self.await_reply(call, commits).await
+    }
+
+    /// Asks the queue manager whether it supports SPI RESERVE, and fails if it does not.
+    pub(super) async fn query_reserve(&mut self) -> Result<(), ClientError> {
+        let call = "SPI QUERY";
+        self.check_open(call).await?;
+        self.state_machine.query_reserve(now()).map_err(|error| rejected_call_error(call, error))?;
+        let event = self.await_reply(call, false).await?;
+        self.reply_to_result(call, event).map(drop)
+    }
+
+    async fn await_reply(&mut self, call: &'static str, commits: bool) -> Result<ClientEvent, ClientError> {
         // Mark the connection unusable until the reply arrives, in case this future is dropped.
         self.usable = false;
         match self.next_event().await {

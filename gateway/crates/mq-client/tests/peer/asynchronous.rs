@@ -2,6 +2,7 @@
 //! are reported by MQSTAT. Otherwise they get a normal reply.
 
 use bytes::Bytes;
+use mq_client::ClientError;
 use mq_wire::{CompCode, CorrelId, MessageFlags, Mqmd, Mqpmo, MsgId, PutOptions, Reason};
 
 use crate::config::PeerConfig;
@@ -13,9 +14,21 @@ use crate::structures::STS;
 
 const ASYNC: u32 = 0x1_0000;
 const SYNC: u32 = 0x2_0000;
+const RESERVE: u32 = 6;
 
 fn pmo(options: PutOptions) -> Mqpmo {
     Mqpmo { options, ..Mqpmo::default() }
+}
+
+/// Receives an SPI QUERY and replies that only this verb is supported.
+async fn support_verb(peer: &mut Conversation, verb: u32) {
+    let call = peer.expect_call(0x8C).await;
+    let coding = peer.coding();
+    let numbers = |values: &[u32]| values.iter().flat_map(|value| coding.u32(*value)).collect::<Vec<_>>();
+    let start = [numbers(&[1, 1, 256]), coding.chars("SPQU", 4), numbers(&[1, 12])].concat();
+    assert_eq!(call.body, [start.clone(), coding.chars("SPQI", 4), numbers(&[1, 12])].concat());
+    let body = [start, coding.chars("SPQO", 4), numbers(&[1, 36, 1, verb, 1, 1, 1, 1])].concat();
+    peer.reply(&call, 0, 0, 0, &body).await;
 }
 
 /// Receives an SPI RESERVE and grants the given ids.
@@ -54,6 +67,7 @@ async fn async_puts_use_reserved_ids_without_replies() {
         let mut base = [0x41; 24];
         base[21..].copy_from_slice(&[0xFF, 0x77, 0x00]);
         let script = async {
+            support_verb(&mut peer, RESERVE).await;
             // Grant only two ids, so that the third put needs a new reservation.
             grant_reservation(&mut peer, 2, 22, base).await;
             for number in 0..4_u8 {
@@ -187,9 +201,15 @@ async fn async_put_awaits_reply_without_spirequest() {
 async fn put_needing_generated_ids_awaits_reply() {
     let (mut connection, mut peer) = connected(PeerConfig::default().spi()).await;
     let script = async {
-        for refusal in [2298, 2195] {
-            let call = peer.expect_call(0x8C).await;
-            peer.fail(&call, refusal).await;
+        // QUERY is refused, QUERY does not list RESERVE, and RESERVE is refused.
+        for verb in [None, Some(1), Some(RESERVE)] {
+            if let Some(verb) = verb {
+                support_verb(&mut peer, verb).await;
+            }
+            if verb != Some(1) {
+                let call = peer.expect_call(0x8C).await;
+                peer.fail(&call, 2298).await;
+            }
             let call = peer.expect_call(0x86).await;
             let put = call.body_reader(&peer).put();
             assert_eq!(put.pmo.number("Options"), SYNC);
@@ -204,7 +224,7 @@ async fn put_needing_generated_ids_awaits_reply() {
     };
     let client = async {
         let asynchronous = PutOptions::ASYNC_RESPONSE;
-        for _ in 0..2 {
+        for _ in 0..3 {
             let put = connection.put(2, Mqmd::default(), pmo(asynchronous), Bytes::new()).await.unwrap();
             assert!(put.answered);
         }
@@ -223,6 +243,7 @@ async fn invalid_reservation_breaks_connection() {
     for (granted, counter) in [(0, 22), (5, 0), (5, 24), (5, u32::MAX)] {
         let (mut connection, mut peer) = connected(PeerConfig::default().spi()).await;
         let script = async {
+            support_verb(&mut peer, RESERVE).await;
             grant_reservation(&mut peer, granted, counter, [1; 24]).await;
         };
         let put = connection.put(2, Mqmd::default(), pmo(PutOptions::ASYNC_RESPONSE), Bytes::new());
@@ -232,11 +253,22 @@ async fn invalid_reservation_breaks_connection() {
     }
 }
 
+/// The outbox relies on this error to fall back to synchronous puts.
+#[tokio::test]
+async fn unanswered_query_breaks_connection() {
+    let no_patience =
+        |options: &mut mq_client::ConnectOptions| options.reply_timeout = std::time::Duration::ZERO;
+    let (mut connection, _peer) = connected_with(PeerConfig::default().spi(), no_patience).await;
+    let error = connection.reserve_ids(1).await.unwrap_err();
+    assert!(matches!(error, ClientError::Broken { call: "SPI QUERY", .. }), "{error}");
+}
+
 /// Long asynchronous puts are split into segments as usual, and the next call follows them in order.
 #[tokio::test]
 async fn long_async_puts_arrive_in_order() {
     let (mut connection, mut peer) = connected(PeerConfig::default().spi().max_segment_bytes(2048)).await;
     let script = async {
+        support_verb(&mut peer, RESERVE).await;
         grant_reservation(&mut peer, 1000, 23, [3; 24]).await;
         for number in 0..50_u8 {
             let call = peer.expect_call(0x86).await;

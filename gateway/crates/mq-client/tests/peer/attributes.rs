@@ -90,7 +90,7 @@ async fn warnings_return_values_and_errors_do_not() {
 /// Applications access values by position, so a reply with different counts must not reach them.
 #[tokio::test]
 async fn mismatched_attribute_counts_break_connection() {
-    for (integers, chars) in [(0, 48), (2, 48), (1, 47), (1, 0)] {
+    for (integers, chars) in [(0, 48), (2, 48), (1, 49)] {
         let (mut connection, mut peer) = connected(PeerConfig::default()).await;
         let script = async {
             let call = peer.expect_call(0x89).await;

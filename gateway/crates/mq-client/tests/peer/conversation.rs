@@ -314,11 +314,10 @@ impl Conversation {
         }
     }
 
-    /// Replies to MQCONN by echoing the request with the queue manager name and connection id filled in.
+    /// Replies to MQCONN as IBM MQ does, by echoing the request with only the connection id filled in.
     pub(crate) async fn reply_to_connect(&mut self, call: &Call, comp_code: u32, reason: u32) {
         let mut body = call.body.clone();
         body.resize(self.config.connect_body_length.unwrap_or(body.len()), 0);
-        body[..48].copy_from_slice(&self.coding().chars(QUEUE_MANAGER, 48));
         if body.len() >= 120 + 12 + 24 {
             body[132..156].copy_from_slice(&CONNECTION_ID);
         }

@@ -140,7 +140,7 @@ async fn decodes_z_os_mqconn_reply() {
             match Connection::connect(&options).await {
                 Ok(connection) => {
                     assert_ne!(comp_code, 2);
-                    assert_eq!(connection.qmgr_name().to_string(), "CSQ1");
+                    assert_eq!(connection.qmgr_name().to_string(), crate::config::QUEUE_MANAGER);
                     let tagged =
                         if length >= 260 { CONNECTION_TAG[..24].try_into().unwrap() } else { [0; 24] };
                     assert_eq!(connection.connection_id(), tagged);

@@ -12,7 +12,7 @@ const TITLE: &str = "MQINQ";
 pub struct InquireBody {
     /// The number of integers that the reply must contain, even if there are fewer integer selectors.
     pub int_attr_count: u32,
-    /// The length of the character data that the reply must contain.
+    /// The maximum length of the character data in the reply.
     pub char_attr_length: u32,
     /// The requested attributes.
     pub selectors: Vec<Selector>,

@@ -1,5 +1,5 @@
 //! The body of MQCONN and MQCONNX. Higher protocol levels append fields, so the length determines which are
-//! present. The reply echoes the request with the queue manager name and the connection id filled in.
+//! present. The reply echoes the request with the connection id filled in.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ const TITLE: &str = "MQCONN";
 /// An MQCONN request or reply.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConnectBody {
-    /// The requested queue manager, or blank for any. The reply has the queue manager's actual name.
+    /// The requested queue manager, or blank for any. IBM MQ's reply repeats it.
     pub q_mgr_name: QMgrName,
     /// The name of the connecting application.
     pub appl_name: ApplName,
@@ -88,8 +88,7 @@ impl ConnectBody {
         }
     }
 
-    /// Builds the reply by filling in this request with the queue manager's actual name and the connection
-    /// id.
+    /// Builds the reply by filling in this request with a queue manager name and the connection id.
     pub fn reply(mut self, q_mgr_name: QMgrName, connection_id: [u8; 24]) -> Self {
         self.q_mgr_name = q_mgr_name;
         if let Some(ConnectOptionsPart { fcno: Some(fcno), .. }) = &mut self.options {

@@ -140,6 +140,12 @@ fn required_authority(
         Command::ResetChannel { channel, .. } | Command::ResolveChannel { channel, .. } => {
             object(ObjectKind::Sender, *channel, AuthoritySet::CTRLX)
         }
+        // The queue manager itself, and what only its authority protects, such as CHLAUTH records.
+        Command::Display(display)
+            if display.kinds.iter().all(|kind| ObjectType::for_kind(kind) == ObjectType::QMGR) =>
+        {
+            queue_manager(AuthoritySet::DSP)
+        }
         // Each object that the command finds is checked separately.
         Command::Display(_) | Command::ResetQueueStatistics { .. } | Command::End => {
             queue_manager(AuthoritySet::NONE)

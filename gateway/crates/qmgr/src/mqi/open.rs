@@ -272,6 +272,9 @@ impl QueueManager {
         let rights = self.connections.get(&conn).ok_or(Reason::HCONN_ERROR)?.rights;
         let (object_type, name, alternate) = (Protected::QMGR, queue_manager_profile(), od.alternate_user_id);
         self.authorise(rights, AccessRequest { object_type, name, options, alternate })?;
+        if od.version >= 2 {
+            (od.known_dest_count, od.unknown_dest_count, od.invalid_dest_count) = (1, 0, 0);
+        }
         if od.version >= 3 {
             (od.resolved_q_name, od.resolved_q_mgr_name) = (ObjectName::BLANK, QMgrName::BLANK);
         }

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use mq_wire::{
-    ApiHeader, AttributesBody, Call, Ccsid, ConnectBody, GetBody, GetOptions, InquireBody, Mqod, Mqpmo,
-    OpenBody, Put1Body, PutBody, Reader, Reason, SegmentType, SpiBody, SpiCall, SpiHeader, SpiNotify, SpiPut,
+    ApiHeader, AttributesBody, Call, Ccsid, ConnectBody, GetBody, InquireBody, Mqod, Mqpmo, OpenBody,
+    Put1Body, PutBody, Reader, Reason, SegmentType, SpiBody, SpiCall, SpiHeader, SpiNotify, SpiPut,
     SpiReserve, SpiVerb, StatBody, decode_text,
 };
 
-use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, encode, failure_reply, options};
+use super::{
+    AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, encode, failure_reply, options, put_structures,
+};
 use crate::characters;
 use crate::error::PeerError;
 use crate::event::CallDetails;
@@ -148,11 +150,7 @@ fn parse_open(body: Box<OpenBody>) -> ParsedCall {
 fn parse_put(frame: &Frame, handle: i32, body: PutBody, negotiated: &NegotiatedMqiParams) -> ParsedCall {
     let async_put = AsyncPut::from_options(negotiated, body.pmo.options);
     let refusal = check_pmo_records(&body.pmo).or_else(|| check_message_length(body.data.len(), negotiated));
-    let format = ReplyFormatKind::Put {
-        md: body.md.version,
-        pmo: body.pmo.version,
-        data_length: body.data.len() as u32,
-    };
+    let format = ReplyFormatKind::Put(put_structures(&body.md, &body.pmo, body.data.len()));
     let data = frame.detach(body.data);
     let request = Request::Put { handle, md: body.md, pmo: body.pmo, data };
     ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
@@ -164,25 +162,15 @@ fn parse_put1(frame: &Frame, body: Put1Body, negotiated: &NegotiatedMqiParams) -
     let refusal = check_od_records(&body.od)
         .or_else(|| check_pmo_records(&put.pmo))
         .or_else(|| check_message_length(put.data.len(), negotiated));
-    let format = ReplyFormatKind::Put1 {
-        od: Box::new(body.od.clone()),
-        md: put.md.version,
-        pmo: put.pmo.version,
-        data_length: put.data.len() as u32,
-    };
+    let structures = put_structures(&put.md, &put.pmo, put.data.len());
+    let format = ReplyFormatKind::Put1(Box::new(body.od.clone()), structures);
     let data = frame.detach(put.data);
     let request = Request::Put1 { od: Box::new(body.od), md: put.md, pmo: put.pmo, data };
     ParsedCall::new(request, format).async_put(async_put).with_refusal(refusal)
 }
 
 fn parse_get(handle: i32, body: GetBody, negotiated: &NegotiatedMqiParams) -> ParsedCall {
-    let unlocks = body.gmo.options.contains(GetOptions::UNLOCK);
-    let format = ReplyFormatKind::Get {
-        md: body.md.version,
-        gmo: body.gmo.version,
-        buffer_length: body.buffer_length,
-        unlock_structures: unlocks.then(|| Box::new((body.md.clone(), body.gmo.clone()))),
-    };
+    let format = ReplyFormatKind::Get(Box::new(body.clone()));
     let refusal = i32::try_from(body.buffer_length).is_err().then_some(Reason::BUFFER_LENGTH_ERROR);
     // No reply can exceed the channel limit, so longer messages are truncated.
     let buffer_length = body.buffer_length.min(negotiated.max_msg_length);
@@ -259,7 +247,7 @@ fn parse_spi(
             let Ok(SpiPut { md, pmo, options: 0, delay_ms, data }) = SpiPut::decode(&bytes, coding) else {
                 return SpiAction::Unsupported;
             };
-            let format = ReplyFormatKind::SpiPut { header: body.header, md: md.version, pmo: pmo.version };
+            let format = ReplyFormatKind::SpiPut(body.header, put_structures(&md, &pmo, 0));
             let mut parsed =
                 parse_put(frame, handle, PutBody { md, pmo, records: Bytes::new(), data }, negotiated);
             // The client waits for the reply even with MQPMO_ASYNC_RESPONSE.

@@ -2,9 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    ApiHeader, AttributesBody, Call, Coding, CompCode, Fopa, GetReplyBody, InquireBody, Mqgmo, Mqmd, Mqod,
-    Mqpmo, Mqsts, MsgId, OpenBody, Put1ReplyBody, PutReplyBody, Reason, SegmentType, SpiBody, SpiCall,
-    SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery, SpiReserve, SpiVerb, StatBody, Writer,
+    ApiHeader, AttributesBody, Call, Chars, Coding, CompCode, Fopa, GetBody, GetOptions, GetReplyBody,
+    InquireBody, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, MsgId, OpenBody, Put1ReplyBody, PutReplyBody, Reason,
+    SegmentType, SpiBody, SpiCall, SpiCapability, SpiHeader, SpiNotify, SpiOpen, SpiPut, SpiQuery,
+    SpiReserve, SpiVerb, StatBody, Writer,
 };
 
 use super::{ReplyFormat, ReplyFormatKind};
@@ -25,7 +26,10 @@ impl ReplyFormat {
                 reserve_reply(header, requested, base)
             }
             (ReplyFormatKind::Connect(body), Reply::Connect { qmgr_name, connection_id, .. }) => {
-                Call::Connect(Box::new(body.reply(qmgr_name, connection_id)))
+                // IBM MQ repeats the requested name, such as `*`. A blank one is filled in, because the first
+                // release of `mq-client` learns the name from this reply.
+                let name = if body.q_mgr_name.is_blank() { qmgr_name } else { body.q_mgr_name };
+                Call::Connect(Box::new(body.reply(name, connection_id)))
             }
             (ReplyFormatKind::Open(body), Reply::Open { handle: opened, od, defaults, .. }) => {
                 handle = opened;
@@ -33,48 +37,34 @@ impl ReplyFormat {
             }
             (ReplyFormatKind::SpiOpen(header, open), Reply::Open { handle: opened, od, defaults, .. }) => {
                 handle = opened;
-                spi_open_reply(header, *open, *od, defaults)
+                spi_open_reply(header, *open, *od, defaults, Chars::BLANK)
             }
-            (
-                ReplyFormatKind::SpiPut { header, md: md_version, pmo: pmo_version },
-                Reply::Put { md, pmo, .. },
-            ) => {
-                let PutReplyBody { md, pmo, .. } = put_reply(md, md_version, pmo, pmo_version, 0);
-                spi_reply(header, out, |writer| SpiPut::encode_reply(&md, &pmo, writer))
+            (ReplyFormatKind::SpiPut(header, original), Reply::Put { md, pmo, .. }) => {
+                spi_put_reply(header, &put_reply(*original, md, pmo), out)
             }
-            (
-                ReplyFormatKind::Put { md: md_version, pmo: pmo_version, data_length },
-                Reply::Put { md, pmo, .. },
-            ) => Call::PutReply(Box::new(put_reply(md, md_version, pmo, pmo_version, data_length))),
-            (
-                ReplyFormatKind::Put1 { od: original, md: md_version, pmo: pmo_version, data_length },
-                Reply::Put1 { od, md, pmo, .. },
-            ) => Call::Put1Reply(Box::new(Put1ReplyBody {
-                od: reply_od(*od, &original),
-                od_records: Bytes::new(),
-                put: put_reply(md, md_version, pmo, pmo_version, data_length),
-            })),
-            (
-                ReplyFormatKind::Get { md: md_version, gmo: gmo_version, buffer_length, .. },
-                Reply::Get { md, gmo, total_length, data, .. },
-            ) => {
+            (ReplyFormatKind::Put(original), Reply::Put { md, pmo, .. }) => {
+                Call::PutReply(Box::new(put_reply(*original, md, pmo)))
+            }
+            (ReplyFormatKind::Put1(original_od, original), Reply::Put1 { od, md, pmo, .. }) => {
+                put1_reply(reply_od(*od, &original_od), put_reply(*original, md, pmo))
+            }
+            (ReplyFormatKind::Get(original), Reply::Get { md, gmo, total_length, data, .. }) => {
+                let buffer_length = original.buffer_length;
                 if data.len() > buffer_length as usize {
                     return Err(UsageError::TooMuchData { length: data.len(), buffer_length });
                 }
                 payload = data;
                 Call::GetReply(Box::new(GetReplyBody {
-                    md: Mqmd { version: md_version, ..md },
-                    gmo: reply_gmo(gmo, gmo_version, out),
+                    md: Mqmd { version: original.md.version, ..md },
+                    gmo: reply_gmo(gmo, original.gmo.version, out),
                     data_length: total_length,
                     data: Bytes::new(),
                 }))
             }
-            (
-                ReplyFormatKind::Get { unlock_structures: Some(original), .. },
-                Reply::Plain { cc: CompCode::OK | CompCode::WARNING, .. },
-            ) => {
-                let (md, gmo) = *original;
-                Call::GetReply(Box::new(GetReplyBody { md, gmo, data_length: 0, data: Bytes::new() }))
+            (ReplyFormatKind::Get(original), Reply::Plain { cc: CompCode::OK | CompCode::WARNING, .. })
+                if original.gmo.options.contains(GetOptions::UNLOCK) =>
+            {
+                empty_get_reply(*original)
             }
             (ReplyFormatKind::Inquire(original), Reply::Inquire { ints, chars, .. }) => {
                 inquire_reply(original, ints, chars, out)
@@ -96,21 +86,37 @@ impl ReplyFormat {
         Ok(reply_message(self.segment_type, cc, reason, handle, &body, payload, out))
     }
 
-    /// Encodes a failure as an API header alone. A failed MQOPEN includes its whole body, because the client
-    /// otherwise reports reason 2195.
+    /// Encodes a failure. Like IBM MQ, it returns the request's structures, because a client may read them
+    /// regardless of the outcome: without them, IBM's Java client reports a failed MQOPEN as reason 2195.
     pub(crate) fn encode_failure(self, reason: Reason, out: Coding) -> Message {
         let call = match self.body {
+            ReplyFormatKind::Connect(body) => Call::Connect(body),
             ReplyFormatKind::Open(body) => {
                 let od = body.od.clone();
-                open_reply(*body, od, OpenDefaults::default())
+                open_reply(*body, od, OpenDefaults::NONE)
             }
             ReplyFormatKind::SpiOpen(header, open) => {
                 let od = open.od.clone();
-                spi_open_reply(header, *open, od, OpenDefaults::default())
+                spi_open_reply(header, *open, od, OpenDefaults::NONE, Chars::from_bytes([0; 48]))
             }
-            _ => Call::Empty,
+            ReplyFormatKind::SpiQuery(header, query) => spi_query_reply(header, &query),
+            ReplyFormatKind::SpiReserve { header, .. } => {
+                let none = SpiReserve::Reply { granted: 0, counter_offset: 0, base: MsgId::NONE };
+                Call::Spi(Box::new(SpiBody { header, call: SpiCall::Reserve(none) }))
+            }
+            ReplyFormatKind::SpiPut(header, put) => spi_put_reply(header, &put, out),
+            ReplyFormatKind::Put(put) => Call::PutReply(put),
+            ReplyFormatKind::Put1(od, put) => put1_reply(reply_od((*od).clone(), &od), *put),
+            ReplyFormatKind::Get(get) => empty_get_reply(*get),
+            ReplyFormatKind::Inquire(InquireBody { selectors, .. }) => {
+                Call::Attributes(AttributesBody { selectors, ..AttributesBody::default() })
+            }
+            ReplyFormatKind::Stat(body) => stat_reply(*body, &AsyncPuts::default()),
+            ReplyFormatKind::Close | ReplyFormatKind::Disconnect | ReplyFormatKind::Plain => Call::Empty,
         };
-        failure_with_body(self.segment_type, reason, self.handle, &encode_body(&call, out), out)
+        let mut body = BytesMut::new();
+        call.encode(&mut Writer::as_read(&mut body, out));
+        failure_with_body(self.segment_type, reason, self.handle, &body, out)
     }
 
     /// Encodes the reply to SPI QUERY.
@@ -145,7 +151,7 @@ fn spi_reply(header: SpiHeader, out: Coding, write: impl FnOnce(&mut Writer<'_>)
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Opaque(bytes.freeze()) }))
 }
 
-/// Encodes a failure that consists of an API header only.
+/// Encodes a failure that consists of an API header only, for a call whose structures were not decoded.
 pub(crate) fn failure_reply(segment_type: SegmentType, handle: i32, reason: Reason, out: Coding) -> Message {
     failure_with_body(segment_type, reason, handle, &[], out)
 }
@@ -193,6 +199,7 @@ fn without_string_data(string: mq_wire::Mqcharv) -> mq_wire::Mqcharv {
 fn reply_od(od: Mqod, original: &Mqod) -> Mqod {
     Mqod {
         version: original.version,
+        recs_present: 0,
         object_string: without_string_data(original.object_string),
         selection_string: without_string_data(original.selection_string),
         res_object_string: without_string_data(original.res_object_string),
@@ -223,7 +230,13 @@ fn open_reply(body: OpenBody, od: Mqod, defaults: OpenDefaults) -> Call {
     }))
 }
 
-fn spi_open_reply(header: SpiHeader, original: SpiOpen, od: Mqod, defaults: OpenDefaults) -> Call {
+fn spi_open_reply(
+    header: SpiHeader,
+    original: SpiOpen,
+    od: Mqod,
+    defaults: OpenDefaults,
+    protection_error_queue: Chars<48>,
+) -> Call {
     let lpoo = mq_wire::Lpoo {
         def_persistence: defaults.persistence.0,
         def_put_response: defaults.put_response,
@@ -232,7 +245,7 @@ fn spi_open_reply(header: SpiHeader, original: SpiOpen, od: Mqod, defaults: Open
         // No policy block follows.
         policy_offset: 0,
         policy_length: 0,
-        protection_error_queue: Default::default(),
+        protection_error_queue,
         ..original.lpoo
     };
     let open = SpiOpen { reply: true, lpoo, od: reply_od(od, &original.od), tail: Bytes::new(), ..original };
@@ -273,13 +286,26 @@ fn spi_query_reply(header: SpiHeader, original: &SpiQuery) -> Call {
     Call::Spi(Box::new(SpiBody { header, call: SpiCall::Query(query) }))
 }
 
-fn put_reply(md: Mqmd, md_version: i32, pmo: Mqpmo, pmo_version: i32, data_length: u32) -> PutReplyBody {
+/// Converts the caller's structures to the versions that the request used.
+fn put_reply(original: PutReplyBody, md: Mqmd, pmo: Mqpmo) -> PutReplyBody {
     PutReplyBody {
-        md: Mqmd { version: md_version, ..md },
-        pmo: Mqpmo { version: pmo_version, recs_present: 0, ..pmo },
-        records: Bytes::new(),
-        data_length,
+        md: Mqmd { version: original.md.version, ..md },
+        pmo: Mqpmo { version: original.pmo.version, recs_present: 0, ..pmo },
+        ..original
     }
+}
+
+fn put1_reply(od: Mqod, put: PutReplyBody) -> Call {
+    Call::Put1Reply(Box::new(Put1ReplyBody { od, od_records: Bytes::new(), put }))
+}
+
+fn spi_put_reply(header: SpiHeader, put: &PutReplyBody, out: Coding) -> Call {
+    spi_reply(header, out, |writer| SpiPut::encode_reply(&put.md, &put.pmo, writer))
+}
+
+/// Builds the reply to a get that returns no message.
+fn empty_get_reply(GetBody { md, gmo, .. }: GetBody) -> Call {
+    Call::GetReply(Box::new(GetReplyBody { md, gmo, data_length: 0, data: Bytes::new() }))
 }
 
 /// Converts the get options to the version that the request used. The group and segment status fields are
@@ -292,11 +318,11 @@ fn reply_gmo(mut gmo: Mqgmo, version: i32, out: Coding) -> Mqgmo {
     gmo
 }
 
-/// Builds an MQINQ reply with exactly as many integers and characters as the request specifies, even if its
-/// selectors need fewer.
+/// Builds an MQINQ reply with as many integers as the request specifies. Like IBM MQ's, it has only the
+/// characters that the selectors need, so the rest of the application's buffer stays unchanged.
 fn inquire_reply(original: InquireBody, mut ints: Vec<i32>, mut chars: Vec<u8>, out: Coding) -> Call {
     ints.resize(original.int_attr_count as usize, 0);
-    chars.resize(original.char_attr_length as usize, b' ');
+    chars.truncate(original.char_attr_length as usize);
     let char_attrs = characters::encode(&chars, &original.selectors, out.ccsid).into();
     Call::Attributes(AttributesBody { selectors: original.selectors, int_attrs: ints, char_attrs })
 }

@@ -2,7 +2,7 @@
 
 use mq_wire::{ApiHeader, Coding, DecodeError, Mqgmo, Mqmd, Mqod, Mqpmo, Mqsts, Reader, Reason, SegmentType};
 
-use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, failure_reply};
+use super::{AsyncPut, DecodedCall, ReplyFormat, ReplyFormatKind, failure_reply, put_structures};
 use crate::event::CallDetails;
 use crate::link::{Frame, Message};
 use crate::negotiate::NegotiatedMqiParams;
@@ -63,10 +63,10 @@ pub(crate) fn reject_truncated(
     let (od, Ok(md), Ok(pmo)) = (od.transpose(), Mqmd::decode(reader), Mqpmo::decode(reader)) else {
         return Some(DecodedCall::Handled(failure_reply(segment_type, handle, reason, out)));
     };
-    let (md, pmo, options) = (md.version, pmo.version, pmo.options);
+    let (structures, options) = (put_structures(&md, &pmo, 0), pmo.options);
     let body = match od {
-        Ok(Some(od)) => ReplyFormatKind::Put1 { od: Box::new(od), md, pmo, data_length: 0 },
-        _ => ReplyFormatKind::Put { md, pmo, data_length: 0 },
+        Ok(Some(od)) => ReplyFormatKind::Put1(Box::new(od), structures),
+        _ => ReplyFormatKind::Put(structures),
     };
     let async_put = AsyncPut::from_options(negotiated, options);
     Some(DecodedCall::Refused(
