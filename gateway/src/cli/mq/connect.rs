@@ -133,10 +133,11 @@ impl ConnectArgs {
             None => user.map(|user| read_password(user, file, false)).transpose()?,
         };
         let q_mgr = self.ccdt_qmgr.and_then(expected_qmgr).filter(|_| q_mgr.is_blank()).unwrap_or(q_mgr);
+        let user = user.map_or_else(system_user, str::to_owned);
         let mut routes = Vec::new();
         for (mut options, cipher, peer_name) in addresses {
             (options.appl_name, options.qmgr_name) = (Chars::truncated(appl_name), q_mgr);
-            (options.user, options.password) = (user.unwrap_or_default().to_owned(), password.clone());
+            (options.user, options.password) = (user.clone(), password.clone());
             let cipher = self.cipher.or(cipher);
             let mut tls_options = None;
             if tls.is_given() || cipher.is_some() || self.peer_name.is_some() || self.sni.is_some() {
@@ -273,7 +274,11 @@ impl AdminConnectArgs {
             self.service.has_explicit_address() || self.service.location.is_on_command_line();
         if !self.channel.has_explicit_options() && (is_service_specified || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
-                Ok(stream) => return Ok(Connection::from_transport(stream, &destination.first.0).await?),
+                Ok(stream) => {
+                    // The admin listener has identified the caller already.
+                    let options = ConnectOptions { user: String::new(), ..destination.first.0 };
+                    return Ok(Connection::from_transport(stream, &options).await?);
+                }
                 Err(error) if is_service_specified || error.is::<AccessDenied>() => return Err(error),
                 Err(_) => {}
             }
@@ -289,8 +294,13 @@ pub(in crate::cli) async fn open_queue(
     q_mgr: Option<QMgrName>,
     options: OpenOptions,
 ) -> anyhow::Result<i32> {
-    let od =
-        Mqod { object_name: queue, object_q_mgr_name: q_mgr.unwrap_or(QMgrName::BLANK), ..Mqod::default() };
+    let od = Mqod {
+        object_name: queue,
+        object_q_mgr_name: q_mgr.unwrap_or(QMgrName::BLANK),
+        // The default of IBM's clients, which applies if the queue is a model queue.
+        dynamic_q_name: ObjectName(Chars::truncated("AMQ.*")),
+        ..Mqod::default()
+    };
     let opened = connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await;
     Ok(opened
         .map_err(|error| match error.reason() {
@@ -301,6 +311,17 @@ pub(in crate::cli) async fn open_queue(
             _ => error.into(),
         })?
         .handle)
+}
+
+/// Returns the name of the operating system's user, or an empty string. IBM's clients assert it when they have
+/// no credentials, and CHLAUTH records can match it.
+fn system_user() -> String {
+    let id = rustix::process::geteuid().as_raw().to_string();
+    let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let account = accounts.lines().find(|line| line.split(':').nth(2) == Some(&id));
+    let name = account.and_then(|line| line.split(':').next()).map(str::to_owned);
+    // An account from a directory service is not in the file.
+    name.or_else(|| std::env::var("USER").ok()).unwrap_or_default()
 }
 
 /// Suggests the upper-case name, because MQ names are case-sensitive and MQSC converts unquoted names to
@@ -329,7 +350,7 @@ mod tests {
         };
         let options = first(ConnectArgs::default()).unwrap();
         assert_eq!((options.channel.to_string().as_str(), options.port), ("DEV.APP.SVRCONN", 1414));
-        assert_eq!((options.user.as_str(), options.password), ("", None));
+        assert_eq!((options.user, options.password), (system_user(), None));
 
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("password");
