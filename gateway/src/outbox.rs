@@ -33,8 +33,11 @@ use crate::remote::{
     SyncQueue, UnitLimit,
 };
 use crate::settings::PutsWhenStopped;
-use crate::source::{DesiredState, SourceControl, State, stop_or_pause_requested, wait_to_resume};
+use crate::source::{
+    DesiredState, Fallback, Optimisation, SourceControl, State, stop_or_pause_requested, wait_to_resume,
+};
 
+use asynchronous::Attempt;
 use put::{Counts, EntryOutcome, PutResult};
 
 /// Forwards the entries of an outbox to its queue manager.
@@ -50,6 +53,7 @@ pub(crate) struct OutboxTask {
     stop: CancellationToken,
     backoff: Backoff,
     unit_limit: UnitLimit,
+    asynchronous_puts: Fallback,
     open: Option<OpenConnection>,
     /// The reason why one device's puts are held back while others continue.
     deferral_reason: Option<String>,
@@ -60,6 +64,8 @@ pub(crate) struct OutboxTask {
 /// The state of an open connection.
 struct OpenConnection {
     link: Link,
+    /// Whether asynchronous puts were requested when the channel started.
+    is_asynchronous: bool,
     sync: SyncQueue,
     dead_letters: DeadLetterWriter,
     /// Cancelled when the core restarts. The outbox must then be reconciled with the sync message again.
@@ -92,6 +98,8 @@ impl OutboxTask {
         stop: CancellationToken,
     ) -> Self {
         let backoff = Backoff::new(&settings.name, &store);
+        let asynchronous_puts =
+            Fallback::new(Optimisation::AsynchronousPuts, settings.asynchronous_puts, Arc::clone(&control));
         Self {
             core,
             settings,
@@ -102,6 +110,7 @@ impl OutboxTask {
             stop,
             backoff,
             unit_limit: UnitLimit::default(),
+            asynchronous_puts,
             open: None,
             deferral_reason: None,
             in_doubt: None,
@@ -209,6 +218,7 @@ impl OutboxTask {
             let messages = batch.entries.len();
             if let Err(failure) = self.put_batch(core, batch).await? {
                 self.unit_limit.record_failure(&self.settings.name, &failure, messages);
+                self.asynchronous_puts.record_failure(failure.description());
                 return Err(Interruption::Retry(failure.description().to_owned()));
             }
         }
@@ -247,13 +257,15 @@ impl OutboxTask {
         // key wait.
         let (mut completed, mut held, mut counts) = (Vec::new(), BTreeSet::new(), Counts::default());
         let mut entries = batch.entries;
-        match open.put_asynchronously(&self.settings, &self.control, &entries).await {
-            Ok(true) => {
-                completed.extend(entries.drain(..).map(|entry| entry.id));
-                completed.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
-            }
-            Ok(false) => {}
+        let messages = entries.len() as u64;
+        let fallback = &mut self.asynchronous_puts;
+        let attempt = match open.put_asynchronously(&self.settings, &self.control, fallback, &entries).await {
+            Ok(attempt) => attempt,
             Err(failure) => return Ok(Err(failure)),
+        };
+        if attempt == Attempt::Put {
+            completed.extend(entries.drain(..).map(|entry| entry.id));
+            completed.iter().for_each(|_| counts.add(EntryOutcome::Forwarded));
         }
         for NextEntry { id, body, ordering_key, is_device_waiting } in entries {
             self.control.record_progress(Duration::ZERO);
@@ -325,6 +337,13 @@ impl OutboxTask {
         }
         self.backoff.reset();
         self.unit_limit.record_commit();
+        self.asynchronous_puts.record_commit();
+        if let Attempt::Refused(reason) = attempt
+            && counts.put == messages
+        {
+            self.asynchronous_puts
+                .suspend(&format!("only the asynchronous put was refused, with reason {reason}"));
+        }
         let number = batch.number;
         self.control.add_remote_dead_letters(counts.dead_lettered);
         complete_batch(core, source, number, completed).await?;
@@ -342,6 +361,11 @@ impl OutboxTask {
 
     /// Connects and resolves the last batch, unless already connected.
     async fn ensure_connected(&mut self, core: &CoreHandle) -> Result<(), Interruption> {
+        let is_asynchronous = self.asynchronous_puts.allows_optimisation();
+        if is_asynchronous && self.open.as_ref().is_some_and(|open| !open.is_asynchronous) {
+            // A suspension has ended, and only a new channel can negotiate asynchronous puts.
+            self.close().await;
+        }
         // A recovery during a pause may have lost the record of the last batch.
         if self
             .open
@@ -351,6 +375,7 @@ impl OutboxTask {
             return Ok(());
         }
         self.open = None;
+        self.asynchronous_puts.record_backout();
         let source = self.settings.name.clone();
         let restored =
             |responder| Command::Outbox { command: OutboxCommand::RestoreNotice { source, responder } };
@@ -358,7 +383,7 @@ impl OutboxTask {
             return Err(Interruption::Stop(detail));
         }
         self.control.set(State::Starting, None, None);
-        let mut link = Link::connect(&self.settings, self.settings.asynchronous_puts)
+        let mut link = Link::connect(&self.settings, is_asynchronous)
             .await
             .map_err(|error| Interruption::Retry(error.to_string()))?;
         self.control.edit(|report| {
@@ -377,8 +402,13 @@ impl OutboxTask {
         let mut sync = sync.map_err(|failure| Interruption::Retry(failure.description().to_owned()))?;
         self.recover(core, &mut link, &mut sync).await?;
         let dead_letters = DeadLetterWriter::new(self.settings.dead_letter_queue.or(link.dead_letter_queue));
-        self.open =
-            Some(OpenConnection { link, sync, dead_letters, core_restarted: core.journal_failure_token() });
+        self.open = Some(OpenConnection {
+            link,
+            is_asynchronous,
+            sync,
+            dead_letters,
+            core_restarted: core.journal_failure_token(),
+        });
         Ok(())
     }
 

@@ -165,6 +165,9 @@ pub(crate) struct SourceReport {
     pub(crate) since_ms: u64,
     /// Why the source is not running.
     pub(crate) reason: Option<String>,
+    /// Why the source uses plain synchronous calls for now, although `pipelined_gets` or `asynchronous_puts`
+    /// is on.
+    pub(crate) fallback: Option<String>,
     /// Time of the next retry, in Unix milliseconds.
     pub(crate) next_try_ms: Option<u64>,
     /// Messages transferred to devices or to the queue manager since startup.
@@ -183,6 +186,13 @@ pub(crate) struct SourceReport {
     pub(crate) waiting: u64,
     /// Bytes waiting in the outbox.
     pub(crate) waiting_bytes: u64,
+}
+
+impl SourceReport {
+    /// Returns the text for the REASON column of a table.
+    pub(crate) fn remark(&self) -> String {
+        self.reason.as_ref().or(self.fallback.as_ref()).cloned().unwrap_or_default()
+    }
 }
 
 /// Totals for the device message store.

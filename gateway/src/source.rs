@@ -2,11 +2,12 @@
 //!
 //! `listener` is the shared loop, supported by `exits` and `undelivered`. `local` and `remote` implement the
 //! trait. `address` converts a transmission queue message to a device message, and `control` is the interface
-//! for administration.
+//! for administration. `fallback` suspends an optimisation of a remote source or its outbox that has failed.
 
 mod address;
 mod control;
 mod exits;
+mod fallback;
 mod listener;
 mod local;
 mod remote;
@@ -21,6 +22,7 @@ pub(crate) use control::{
     DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,
 };
 pub(crate) use exits::{Exits, exit_reports};
+pub(crate) use fallback::{Fallback, Optimisation};
 pub(crate) use listener::Listener;
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;

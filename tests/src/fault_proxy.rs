@@ -2,9 +2,11 @@
 //!
 //! Once armed, it injects one fault. It can disconnect before the n-th request, drop that request's reply and
 //! disconnect, turn a commit into a backout, report a successful commit as failed, or hold a request or reply
-//! until the test releases it ([`HeldSegment`]).
+//! until the test releases it ([`HeldSegment`]). For a lasting difference in behaviour, see
+//! [`start_rewriting_proxy`].
 
 mod held;
+mod rewriting;
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,6 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 pub use held::HeldSegment;
+pub use rewriting::{Segment, start_rewriting_proxy};
 
 use crate::wait;
 

@@ -1,8 +1,10 @@
 //! `sources test`: checks a source against its queue manager, without the service.
 //!
-//! `connect` checks connectivity and login, `objects` checks queues, permissions and limits, and `trace`
-//! records the protocol segments. No application message is read, and nothing is committed.
+//! `connect` checks connectivity and login, `objects` checks queues, permissions and limits, `calls` makes each
+//! kind of call that the service makes, and `trace` records the protocol segments. No application message is
+//! read, and nothing is left behind.
 
+mod calls;
 mod connect;
 mod objects;
 mod trace;
@@ -24,7 +26,7 @@ use crate::settings::{Config, SourceSection};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  mqe-gateway sources test hq --config mqe-gateway.toml --trace hq.trace\n\n\
-                        The service need not run. No application message is read, and nothing is committed."
+                        The service need not run. No application message is read, and nothing is left behind."
 )]
 pub(super) struct TestArgs {
     /// Source name

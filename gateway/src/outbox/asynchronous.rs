@@ -1,70 +1,69 @@
-//! Puts a whole batch in one round trip, with asynchronous puts and MQSTAT.
-//!
-//! MQSTAT reports counts, not which put failed. Unless every put is accounted for, the unit of work is backed
-//! out and the caller repeats the batch with synchronous puts, which handle each refusal.
+//! Decides whether a batch is put asynchronously, and what a failure of that attempt means. The caller repeats
+//! a batch that was not put with synchronous puts, which handle each refusal.
 
 use std::time::Duration;
 
-use mq_wire::PutOptions;
+use mq_wire::Reason;
 use mqe::outbox::EntryKind;
 
+use super::put::to_put;
 use super::{OpenConnection, read_entry};
 use crate::clock;
 use crate::core::NextEntry;
-use crate::remote::{LinkError, RemoteSettings};
-use crate::source::SourceControl;
+use crate::remote::{AsyncPutError, LinkError, RemoteSettings};
+use crate::source::{Fallback, SourceControl};
 
-/// The maximum number of bytes of puts sent in one write.
-const WRITE_BYTES_MAX: usize = 64 * 1024;
+/// The result of an attempt to put a batch asynchronously. Unless it is `Put`, the unit of work is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    Put,
+    /// Asynchronous puts are off or suspended, or the batch needs synchronous ones.
+    Skipped,
+    /// A put was refused with this reason, and a synchronous put should be refused too.
+    Refused(Reason),
+}
 
 impl OpenConnection {
-    /// Returns whether all entries are now in the unit of work. If not, the unit of work is empty.
     pub(super) async fn put_asynchronously(
         &mut self,
         settings: &RemoteSettings,
         control: &SourceControl,
+        fallback: &mut Fallback,
         batch: &[NextEntry],
-    ) -> Result<bool, LinkError> {
+    ) -> Result<Attempt, LinkError> {
         // MQSTAT costs as much as one synchronous put.
-        if batch.len() < 2 || !self.link.connection.terms().unanswered_puts {
-            return Ok(false);
+        if batch.len() < 2 || !fallback.allows_optimisation() {
+            return Ok(Attempt::Skipped);
         }
-        let mut messages = Vec::with_capacity(batch.len());
+        let (mut puts, mut has_report) = (Vec::with_capacity(batch.len()), false);
         for next in batch {
-            let Ok(entry) = read_entry(next.body.clone()).await else { return Ok(false) };
+            let Ok(entry) = read_entry(next.body.clone()).await else { return Ok(Attempt::Skipped) };
+            has_report |= entry.kind == EntryKind::Report;
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
-                (EntryKind::Put | EntryKind::Report, Some(message)) => messages.push((entry, message)),
-                // Dead letters and expired messages need more than a plain put.
-                _ => return Ok(false),
-            }
-        }
-        self.link.connection.gather_puts(WRITE_BYTES_MAX);
-        let (mut async_count, mut refused) = (0, false);
-        for (entry, (md, body)) in messages {
-            control.record_progress(Duration::ZERO);
-            match self.put1(settings, &entry, md, body, PutOptions::ASYNC_RESPONSE).await {
-                Ok(put) => async_count += i64::from(!put.answered),
-                Err(LinkError::Refused(..) | LinkError::UnitOfWork(..)) => {
-                    refused = true;
-                    break;
+                (EntryKind::Put | EntryKind::Report, Some((md, body))) => {
+                    puts.push(to_put(settings, &entry, md, body))
                 }
-                Err(failure) => return Err(failure),
+                // Dead letters and expired messages need more than a plain put.
+                _ => return Ok(Attempt::Skipped),
             }
         }
-        // Call MQSTAT even after a refusal, because it resets the counts for the next batch.
-        let is_complete = match self.link.connection.stat().await.map_err(LinkError::from) {
-            Ok(puts) => {
-                !refused
-                    && puts.failures == 0
-                    && i64::from(puts.successes) + i64::from(puts.warnings) == async_count
+        fallback.record_use();
+        Ok(match self.link.put_asynchronously(puts, || control.record_progress(Duration::ZERO)).await? {
+            Ok(()) => Attempt::Put,
+            Err(AsyncPutError::PutRefused(reason)) => {
+                tracing::debug!(source = settings.name, %reason, "repeating a batch with synchronous puts");
+                fallback.record_backout();
+                // A full queue may drain before the repetition, which also redirects a refused report.
+                if reason == Reason::Q_FULL || has_report {
+                    Attempt::Skipped
+                } else {
+                    Attempt::Refused(reason)
+                }
             }
-            Err(LinkError::Refused(..)) => false,
-            Err(failure) => return Err(failure),
-        };
-        if !is_complete {
-            tracing::debug!(source = settings.name, "repeating a batch with synchronous puts");
-            self.link.connection.back().await?;
-        }
-        Ok(is_complete)
+            Err(error) => {
+                fallback.suspend(&error.to_string());
+                Attempt::Skipped
+            }
+        })
     }
 }

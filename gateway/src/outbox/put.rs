@@ -2,14 +2,14 @@
 //! or skips it if it has expired.
 
 use bytes::Bytes;
-use mq_wire::{Chars, Feedback, Mqmd, Mqod, Mqpmo, ObjectName, PutOptions, Reason, ReportOptions};
+use mq_wire::{Chars, Feedback, Mqmd, Mqod, ObjectName, PutOptions, Reason, ReportOptions};
 use mqe::outbox::{EntryKind, OutboxEntry};
 use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::OpenConnection;
 use crate::clock;
 use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome};
-use crate::remote::{LinkError, Refusal, RemoteSettings, is_temporary, qmgr_now};
+use crate::remote::{LinkError, Put, Refusal, RemoteSettings, is_temporary, qmgr_now};
 use crate::schema::SourceReport;
 use crate::settings::MessageContext;
 
@@ -37,7 +37,7 @@ pub(super) enum EntryOutcome {
 /// The number of each outcome in a batch.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    put: u64,
+    pub(super) put: u64,
     pub(super) dead_lettered: u64,
     discarded: u64,
     expired: u64,
@@ -87,13 +87,11 @@ impl OpenConnection {
             return self.put_expiry_report(entry).await;
         };
         let refused = match entry.kind {
-            EntryKind::Put => {
-                match self.put1(settings, entry, md.clone(), body.clone(), PutOptions::empty()).await {
-                    Ok(_) => None,
-                    Err(LinkError::Refused(reason, detail)) => Some((reason, detail)),
-                    Err(failure) => return Err(failure),
-                }
-            }
+            EntryKind::Put => match self.link.put1(to_put(settings, entry, md.clone(), body.clone())).await {
+                Ok(_) => None,
+                Err(LinkError::Refused(reason, detail)) => Some((reason, detail)),
+                Err(failure) => return Err(failure),
+            },
             EntryKind::Report => {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
                 let report = ReportMessage { queue, q_mgr, md, body };
@@ -165,28 +163,21 @@ impl OpenConnection {
             outcome => outcome.map(|()| PutResult::Done(entry_outcome)),
         }
     }
+}
 
-    /// Puts an entry's message to its destination under syncpoint, with additional options.
-    pub(super) async fn put1(
-        &mut self,
-        settings: &RemoteSettings,
-        entry: &OutboxEntry,
-        mut md: Mqmd,
-        body: Bytes,
-        mut options: PutOptions,
-    ) -> Result<mq_client::PutResult, LinkError> {
-        let object_name = ObjectName::from(entry.message.queue);
-        let od = Mqod { object_name, object_q_mgr_name: entry.q_mgr, ..Mqod::default() };
-        options |= PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
-        if let (MessageContext::SetIdentity, EntryKind::Put, Some(device)) =
-            (settings.context, entry.kind, &entry.device)
-        {
-            options |= PutOptions::SET_IDENTITY_CONTEXT;
-            // Use the authenticated name, never one that the device supplied.
-            md.user_identifier = Chars::truncated(&device.to_string());
-        }
-        Ok(self.link.connection.put1(od, md, Mqpmo { options, ..Mqpmo::default() }, body).await?)
+/// Returns the put of an entry's message to its destination.
+pub(super) fn to_put(settings: &RemoteSettings, entry: &OutboxEntry, mut md: Mqmd, body: Bytes) -> Put {
+    let object_name = ObjectName::from(entry.message.queue);
+    let od = Mqod { object_name, object_q_mgr_name: entry.q_mgr, ..Mqod::default() };
+    let mut options = PutOptions::empty();
+    if let (MessageContext::SetIdentity, EntryKind::Put, Some(device)) =
+        (settings.context, entry.kind, &entry.device)
+    {
+        options |= PutOptions::SET_IDENTITY_CONTEXT;
+        // Use the authenticated name, never one that the device supplied.
+        md.user_identifier = Chars::truncated(&device.to_string());
     }
+    Put { od, md, options, body }
 }
 
 /// Returns whether a refusal by the dead-letter queue is permanent: the queue does not exist, the put is not

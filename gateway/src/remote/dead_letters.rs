@@ -8,6 +8,7 @@ use mq_wire::{
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
 use super::link::{Link, LinkError};
+use super::puts::Put;
 use super::reasons::is_temporary;
 use crate::clock;
 use crate::core::{
@@ -113,14 +114,12 @@ impl DeadLetterWriter {
     ) -> Result<Option<Refusal>, LinkError> {
         let ReportMessage { queue, q_mgr, md, body } = report.clone();
         let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
-        let pmo =
-            Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING, ..Mqpmo::default() };
-        let (reason, detail) =
-            match link.connection.put1(od, md.clone(), pmo, body.clone()).await.map_err(LinkError::from) {
-                Ok(_) => return Ok(None),
-                Err(LinkError::Refused(reason, detail)) => (reason, detail),
-                Err(link_error) => return Err(link_error),
-            };
+        let put = Put { od, md: md.clone(), options: PutOptions::empty(), body: body.clone() };
+        let (reason, detail) = match link.put1(put).await {
+            Ok(_) => return Ok(None),
+            Err(LinkError::Refused(reason, detail)) => (reason, detail),
+            Err(link_error) => return Err(link_error),
+        };
         let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
         let (md, body) = dead_letter_message(&dead_letter, clock::now().wall_ms);
         let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, md, body).await?

@@ -1,7 +1,12 @@
 //! Connects to a source's queue manager, checks its identity, and classifies errors on the connection.
 
+use std::time::Duration;
+
 use mq_client::{ClientError, ConnectOptions, Connection};
-use mq_wire::{CloseOptions, Mqod, ObjectName, ObjectType, OpenOptions, QMgrName, QName, Reason, Selector};
+use mq_wire::{
+    CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, MsgId, ObjectName, ObjectType, OpenOptions,
+    QMgrName, QName, Reason, Selector,
+};
 
 use super::settings::RemoteSettings;
 use crate::net;
@@ -142,8 +147,6 @@ impl Link {
         let dead_letter_queue = text(0..48).filter(|name| !name.is_empty());
         let dead_letter_queue = dead_letter_queue.and_then(|name| QName::new(&name).ok());
         let q_mgr_id = text(48..96).filter(|id| !id.is_empty()).ok_or(ConnectError::NoIdentifier)?;
-        // Use the inquired name, because the MQCONN reply may only echo the requested one, which can be
-        // blank.
         let q_mgr = text(96..144).and_then(|name| QMgrName::new(&name).ok()).ok_or(ConnectError::NoName)?;
         Ok(Self { connection, q_mgr, q_mgr_id, dead_letter_queue, address })
     }
@@ -156,6 +159,31 @@ impl Link {
             LinkError::Refused(reason, detail) => LinkError::Refused(reason, format!("{queue}: {detail}")),
             other => other,
         })
+    }
+
+    /// Returns the descriptor and options with which a source gets the next message under syncpoint.
+    pub(crate) fn next_message_options(&self, wait: Option<Duration>) -> (Mqmd, Mqgmo) {
+        let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
+        options.set(GetOptions::WAIT, wait.is_some());
+        // Force MQRFH2 properties, because the queue's default PROPCTL drops the properties of many messages.
+        options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&self.connection));
+        let gmo = Mqgmo {
+            version: 2,
+            options,
+            wait_interval: wait.map_or(0, |wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
+            match_options: MatchOptions::empty(),
+            ..Mqgmo::default()
+        };
+        (Mqmd { version: 2, ..Mqmd::default() }, gmo)
+    }
+
+    /// Returns whether a message with this id can be browsed on a queue.
+    pub(crate) async fn has_message(&mut self, queue: i32, id: MsgId) -> Result<bool, ClientError> {
+        let options =
+            GetOptions::BROWSE_FIRST | GetOptions::ACCEPT_TRUNCATED_MSG | GetOptions::FAIL_IF_QUIESCING;
+        let gmo = Mqgmo { version: 2, options, match_options: MatchOptions::MSG_ID, ..Mqgmo::default() };
+        let md = Mqmd { msg_id: id, ..Mqmd::default() };
+        Ok(self.connection.get(queue, md, gmo, 0).await?.is_some())
     }
 }
 

@@ -206,17 +206,23 @@ impl SyncQueue {
     async fn has_no_uncommitted_changes(&self, link: &mut Link) -> Result<bool, LinkError> {
         let before = self.depth(link).await?;
         let mut found = 0;
-        let mut options = GetOptions::BROWSE_FIRST;
-        loop {
-            let mut gmo = Self::correl_id_gmo(options | GetOptions::ACCEPT_TRUNCATED_MSG);
-            gmo.match_options = MatchOptions::empty();
-            if link.connection.get(self.handle, Mqmd::default(), gmo, 0).await?.is_none() {
-                break;
-            }
+        let mut position = GetOptions::BROWSE_FIRST;
+        while self.browse_any(link, position).await? {
             found += 1;
-            options = GetOptions::BROWSE_NEXT;
+            position = GetOptions::BROWSE_NEXT;
         }
         Ok(before == found && self.depth(link).await? == found)
+    }
+
+    /// Moves the browse cursor to the first or next message of any key, and returns whether there is one.
+    pub(crate) async fn browse_any(&self, link: &mut Link, position: GetOptions) -> Result<bool, LinkError> {
+        let mut gmo = Self::correl_id_gmo(position | GetOptions::ACCEPT_TRUNCATED_MSG);
+        gmo.match_options = MatchOptions::empty();
+        Ok(link.connection.get(self.handle, Mqmd::default(), gmo, 0).await?.is_some())
+    }
+
+    pub(crate) fn handle(&self) -> i32 {
+        self.handle
     }
 
     /// Returns the queue's depth, including the sync messages of other keys.

@@ -21,12 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mq_client::{ClientError, GetResult};
-use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, OpenOptions, QMgrName, Reason};
+use mq_wire::{MsgId, OpenOptions, QMgrName, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use qmgr::ReportMessage;
 
 use self::gets::GetSizer;
 use super::control::{SourceControl, State};
+use super::fallback::{Fallback, Optimisation};
 use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
 use crate::clock;
 use crate::core::BatchLimits;
@@ -36,7 +37,6 @@ use crate::core::{
 };
 use crate::remote::{
     Backoff, DeadLetterWriter, Link, LinkError, Refusal, RemoteSettings, SyncQueue, UnitLimit, is_temporary,
-    supports_properties,
 };
 
 /// The maximum number of messages fetched before the exits run. Each chunk wakes the exit threads, which
@@ -54,6 +54,7 @@ pub(crate) struct RemoteQueue {
     backoff: Backoff,
     unit_limit: UnitLimit,
     sizes: GetSizer,
+    pipelining: Fallback,
     /// Whether the last chunk ended at an empty queue, so that the batch is complete.
     drained: bool,
     core: Option<Arc<CoreHandle>>,
@@ -81,7 +82,12 @@ impl RemoteQueue {
         let origin = Origin::new(&settings.name, Direction::FromMq);
         let backoff = Backoff::new(&settings.name, &store);
         Self {
-            sizes: GetSizer::new(settings.pipelined_gets),
+            sizes: GetSizer::new(),
+            pipelining: Fallback::new(
+                Optimisation::PipelinedGets,
+                settings.pipelined_gets,
+                Arc::clone(&control),
+            ),
             drained: false,
             settings,
             store,
@@ -100,6 +106,7 @@ impl RemoteQueue {
     fn disconnect_and_retry(&mut self, failure: LinkError) -> Interruption {
         if let Some(open) = self.open.take() {
             self.unit_limit.record_failure(&self.settings.name, &failure, open.fetched.len());
+            self.pipelining.record_failure(failure.description());
         }
         Interruption::Retry { detail: failure.description().to_owned(), after: self.backoff.next() }
     }
@@ -117,7 +124,7 @@ impl RemoteQueue {
         if open.fetched.len() >= self.unit_limit.apply(usize::MAX) {
             return Ok(None);
         }
-        let (md, gmo) = get_options(&open.link, wait);
+        let (md, gmo) = open.link.next_message_options(wait);
         let got = match open.link.connection.get_growing(open.queue, md, gmo, self.sizes.buffer_bytes()).await
         {
             Ok(got) => got,
@@ -154,7 +161,8 @@ impl RemoteQueue {
             return Err(Interruption::Retry { detail: CONNECTION_LOST.to_owned(), after: Duration::ZERO });
         };
         self.control.record_progress(Duration::ZERO);
-        let (md, gmo) = get_options(&open.link, None);
+        self.pipelining.record_use();
+        let (md, gmo) = open.link.next_message_options(None);
         let buffer_bytes = self.sizes.buffer_bytes();
         let outcomes = open.link.connection.get_pipelined(open.queue, md, gmo, buffer_bytes, count).await;
         let (mut result, mut empty) = (PipelineResult::Full, 0);
@@ -165,11 +173,7 @@ impl RemoteQueue {
                 // The message stays at the front of the queue, so later gets cannot overtake it.
                 Err(ClientError::TooLongForBuffer { .. }) => result = PipelineResult::Blocked,
                 Err(error) if is_too_long(&error) => result = PipelineResult::Blocked,
-                Err(error) => {
-                    tracing::warn!(source = self.settings.name, %error, "a pipelined get failed: using single gets");
-                    self.sizes.fall_back();
-                    return Err(self.disconnect_and_retry(error.into()));
-                }
+                Err(error) => return Err(self.disconnect_and_retry(error.into())),
             }
         }
         self.sizes.record_pipeline(count, count - empty);
@@ -201,22 +205,6 @@ enum PipelineResult {
     /// The next message needs a single get, which can enlarge its buffer or explain why the message is too
     /// long.
     Blocked,
-}
-
-/// Returns the descriptor and options that get the next message under syncpoint.
-fn get_options(link: &Link, wait: Option<Duration>) -> (Mqmd, Mqgmo) {
-    let mut options = GetOptions::SYNCPOINT | GetOptions::FAIL_IF_QUIESCING;
-    options.set(GetOptions::WAIT, wait.is_some());
-    // Force MQRFH2 properties, because the queue's default PROPCTL drops the properties of many messages.
-    options.set(GetOptions::PROPERTIES_FORCE_MQRFH2, supports_properties(&link.connection));
-    let gmo = Mqgmo {
-        version: 2,
-        options,
-        wait_interval: wait.map_or(0, |wait| i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)),
-        match_options: MatchOptions::empty(),
-        ..Mqgmo::default()
-    };
-    (Mqmd { version: 2, ..Mqmd::default() }, gmo)
 }
 
 /// Returns whether the error means that a message exceeds the connection's length limit (2010 or 2218).
@@ -290,14 +278,15 @@ impl TransmissionQueue for RemoteQueue {
             let messages_left =
                 self.unit_limit.apply(usize::MAX).saturating_sub(in_unit).min(limits.messages_max - before);
             let window = self.sizes.window(wait.is_some(), messages_left, limits.bytes_max - bytes);
-            let found_nothing = if window > 1 && last != PipelineResult::Blocked {
-                last = self.get_pipelined(window, &mut chunk).await?;
-                last == PipelineResult::Drained
-            } else {
-                last = PipelineResult::Full;
-                chunk.extend(self.get(wait).await?);
-                chunk.len() == before
-            };
+            let found_nothing =
+                if window > 1 && last != PipelineResult::Blocked && self.pipelining.allows_optimisation() {
+                    last = self.get_pipelined(window, &mut chunk).await?;
+                    last == PipelineResult::Drained
+                } else {
+                    last = PipelineResult::Full;
+                    chunk.extend(self.get(wait).await?);
+                    chunk.len() == before
+                };
             bytes += chunk[before..].iter().map(|fetched| fetched.message.bytes().len()).sum::<usize>();
             if found_nothing && (kind != ChunkKind::First || !chunk.is_empty()) {
                 self.drained = true;
@@ -360,7 +349,7 @@ impl TransmissionQueue for RemoteQueue {
                 open.handled.clear();
                 self.backoff.reset();
                 self.unit_limit.record_commit();
-                self.sizes.record_commit();
+                self.pipelining.record_commit();
                 self.resolve_batch(&core, number, true).await?;
                 self.control.edit(|report| report.batch = number);
                 Ok(prepared.result)
@@ -368,6 +357,7 @@ impl TransmissionQueue for RemoteQueue {
             // The queue manager reports a back-out, so the messages will be fetched again.
             Err(failure @ LinkError::UnitOfWork(Reason::BACKED_OUT, _)) => {
                 self.unit_limit.record_failure(&self.settings.name, &failure, open.fetched.len());
+                self.pipelining.record_failure(failure.description());
                 open.sync.iter_mut().for_each(SyncQueue::record_backout);
                 open.fetched.clear();
                 open.handled.clear();
@@ -393,6 +383,7 @@ impl TransmissionQueue for RemoteQueue {
     }
 
     async fn release(&mut self) {
+        self.pipelining.record_backout();
         let Some(open) = &mut self.open else { return };
         if !open.link.connection.is_usable() {
             // A call was cancelled. Closing the socket backs out the unit of work, and ends any waiting get.

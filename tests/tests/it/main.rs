@@ -34,6 +34,7 @@ mod differential;
 mod dry_run;
 mod escalation;
 mod failover;
+mod first_contact;
 mod graceful_stop;
 mod ha;
 mod http;

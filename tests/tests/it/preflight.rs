@@ -36,7 +36,7 @@ fn gateway(hq: &Service, keys: &str) -> Service {
 }
 
 /// Runs `sources test`, and returns the checks that did not pass.
-fn failed_checks(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
+pub(crate) fn failed_checks(gateway: &Service, extra_args: &[&str]) -> Vec<Value> {
     let output = command(
         gateway,
         &[&["sources", "test", "hq", "--json", "--config", "under-test.toml"], extra_args].concat(),

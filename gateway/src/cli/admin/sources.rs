@@ -115,7 +115,7 @@ fn list(sources: &[SourceReport]) -> String {
         let numbers =
             [s.moved, s.parked, s.dead_lettered, s.discarded, s.expired].map(|number| number.to_string());
         let head = [&s.name, &s.kind, &s.queue, &s.queue_manager, &s.state].map(Clone::clone);
-        let tail = [waiting, next, s.reason.clone().unwrap_or_default()];
+        let tail = [waiting, next, s.remark()];
         head.into_iter().chain(numbers).chain(tail).collect()
     };
     let head = [

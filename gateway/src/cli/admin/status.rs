@@ -174,7 +174,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
         tables.push(table_from_items(&heading, &r.sources, |s| {
             let mut row = vec![s.name.clone(), s.kind.clone(), s.queue.clone(), s.state.clone()];
             row.extend(numbers(&[s.moved, s.parked, s.dead_lettered, s.waiting]));
-            row.push(s.reason.clone().unwrap_or_default());
+            row.push(s.remark());
             row
         }));
     }

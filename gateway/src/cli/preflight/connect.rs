@@ -16,14 +16,11 @@ impl Preflight<'_> {
         endpoint: &Endpoint,
         if_unreachable: Outcome,
     ) -> Option<TcpStream> {
-        let (ConnectOptions { host, port, connect_timeout, .. }, _) = self.settings.connect_options(endpoint);
-        let connected =
-            tokio::time::timeout(connect_timeout, TcpStream::connect((host.as_str(), port))).await;
-        match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        let (options, _) = self.settings.connect_options(endpoint);
+        let port = options.port;
+        match open_socket(&options).await {
             Ok(socket) => {
                 self.report_ok("TCP", format!("connected to {endpoint}"));
-                // Ignore a failure, because it only makes the checks slower.
-                let _ = socket.set_nodelay(true);
                 Some(socket)
             }
             Err(error) => {
@@ -40,16 +37,10 @@ impl Preflight<'_> {
 
     pub(super) async fn log_in(&mut self, endpoint: &Endpoint, socket: TcpStream) -> Option<Link> {
         let (options, tls) = self.settings.connect_options(endpoint);
-        let mut stream = self.negotiate_tls(socket, &options, tls.as_ref()).await?;
-        if let Some(trace) = &self.trace {
-            stream = Box::new(trace.record(stream));
-        }
-        let mut connected = Connection::from_transport(stream, &options).await;
-        let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
-        if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
-            // A source retries a non-ASCII password in a second encoding, so this check does too.
-            connected = Connection::connect_with(&options, tls.as_ref()).await;
-        }
+        let stream = self.negotiate_tls(socket, &options, tls.as_ref()).await?;
+        // A source does not request asynchronous puts. Only its outbox does.
+        let options = ConnectOptions { asynchronous_puts: false, ..options };
+        let connected = self.start_channel(stream, &options, tls.as_ref()).await;
         let connection = connected.inspect_err(|error| self.report_refusal(endpoint, error)).ok()?;
         let terms = connection.terms();
         let user = if options.user.is_empty() {
@@ -81,6 +72,43 @@ impl Preflight<'_> {
             }
         }
         None
+    }
+
+    /// Connects again, without repeating the reports of [`Self::log_in`].
+    pub(super) async fn connect_again(
+        &self,
+        endpoint: &Endpoint,
+        asynchronous_puts: bool,
+    ) -> anyhow::Result<Link> {
+        let (options, tls) = self.settings.connect_options(endpoint);
+        let options = ConnectOptions { asynchronous_puts, ..options };
+        let socket = open_socket(&options).await?;
+        let stream: Box<dyn Transport> = match &tls {
+            Some(tls) => Box::new(
+                tls.handshake(socket, &options.host, options.channel, options.connect_timeout).await?,
+            ),
+            None => Box::new(socket),
+        };
+        let connection = self.start_channel(stream, &options, tls.as_ref()).await?;
+        Ok(Link::from_connection(connection, endpoint.to_string()).await?)
+    }
+
+    async fn start_channel(
+        &self,
+        mut stream: Box<dyn Transport>,
+        options: &ConnectOptions,
+        tls: Option<&TlsOptions>,
+    ) -> Result<Connection, ClientError> {
+        if let Some(trace) = &self.trace {
+            stream = Box::new(trace.record(stream));
+        }
+        let connected = Connection::from_transport(stream, options).await;
+        let is_ascii = options.password.as_ref().is_none_or(|password| password.as_bytes().is_ascii());
+        if !is_ascii && connected.as_ref().is_err_and(|error| error.reason() == Reason::NOT_AUTHORIZED) {
+            // A source retries a non-ASCII password in a second encoding, so this check does too.
+            return Connection::connect_with(options, tls).await;
+        }
+        connected
     }
 
     async fn negotiate_tls(
@@ -177,4 +205,12 @@ impl Preflight<'_> {
         };
         self.report(Outcome::Failed, check, error, &fix);
     }
+}
+
+async fn open_socket(options: &ConnectOptions) -> std::io::Result<TcpStream> {
+    let connecting = TcpStream::connect((options.host.as_str(), options.port));
+    let socket = tokio::time::timeout(options.connect_timeout, connecting).await??;
+    // Ignore a failure, because it only makes the checks slower.
+    let _ = socket.set_nodelay(true);
+    Ok(socket)
 }

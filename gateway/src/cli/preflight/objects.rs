@@ -1,13 +1,13 @@
 //! Checks the queues, permissions and limits that a source and its outbox need.
 //!
-//! Queues are only opened and inquired on. Test messages are put only to the sync queue, and are backed out.
+//! No message is put or retrieved here. `calls` makes the checks that need test messages.
 
 use mq_client::ClientError;
 use mq_wire::{
-    Chars, CloseOptions, CorrelId, GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, Mqpmo, ObjectName,
-    ObjectType, OpenOptions, Persistence, PutOptions, QName, Reason, Selector,
+    Chars, CloseOptions, Mqod, MsgId, ObjectName, ObjectType, OpenOptions, QName, Reason, Selector,
 };
 
+use super::calls::{BROKEN_ADVICE, PROBE, Probe};
 use super::{Outcome, Preflight};
 use crate::cli::init::ibm_mq::{application_queues, define_sync_queue};
 use crate::remote::{Endpoint, Link};
@@ -19,8 +19,6 @@ const USAGE_TRANSMISSION: i32 = 1;
 const SYNC_MESSAGES: u32 = 2;
 /// IBM's default MAXDEPTH, which an outage of the gateway soon exceeds.
 const DEFAULT_MAX_DEPTH: i32 = 5000;
-/// The CorrelId of test messages, which no sync message has.
-const PROBE: CorrelId = CorrelId(*b"MQE.PREFLIGHT.PROBE.....");
 
 /// The result of a check or an MQ call. If a check returns an error, such as a broken connection, the
 /// remaining checks are skipped.
@@ -36,11 +34,10 @@ impl Preflight<'_> {
             self.sync_queue(&mut link).await
         };
         match checks.await {
+            Ok(Some(probe)) => self.check_calls(endpoint, link, probe).await,
             // No unit of work is open, so MQDISC commits nothing, and its outcome does not matter.
-            Ok(()) => drop(link.connection.disconnect().await),
-            Err(error) => {
-                self.report(Outcome::Failed, "connection", error, "* See the queue manager's error log.");
-            }
+            Ok(None) => drop(link.connection.disconnect().await),
+            Err(error) => self.report(Outcome::Failed, "connection", error, BROKEN_ADVICE),
         }
     }
 
@@ -77,7 +74,9 @@ impl Preflight<'_> {
         if !self.can_open(link, check, queue_descriptor(queue), options, &define, &grant).await? {
             return Ok(());
         }
-        match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await? {
+        match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE)
+            .await?
+        {
             Ok(()) => self.report_ok(check, "can be opened for exclusive input"),
             Err(error) if error.reason() == Reason::OBJECT_IN_USE => {
                 let detail = "in use, which is expected only if this gateway is running";
@@ -104,6 +103,12 @@ impl Preflight<'_> {
         let attributes = "USAGE(XMITQ) GET(ENABLED) PUT(ENABLED)";
         let detail = format!("{} {attributes}", if is_usable { "has" } else { "must be a local queue with" });
         self.report_check(is_usable, Outcome::Failed, check, detail, &alter(attributes));
+        if is_usable {
+            // Recovery without a sync message searches by id. No message has this one.
+            let handle = link.connection.open(queue_descriptor(queue), OpenOptions::BROWSE).await?.handle;
+            link.has_message(handle, MsgId(PROBE.0)).await?;
+            link.connection.close(handle, CloseOptions::empty()).await?;
+        }
         let detail = format!("holds {depth_max} messages while the gateway is down");
         self.report_check(
             depth_max > DEFAULT_MAX_DEPTH,
@@ -189,11 +194,12 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    async fn sync_queue(&mut self, link: &mut Link) -> CheckResult {
+    /// Checks the sync queue, and returns the probe for it if it can be opened.
+    async fn sync_queue(&mut self, link: &mut Link) -> Result<Option<Probe>, ClientError> {
         let Some(queue) = self.settings.sync_queue else {
             let detail = "none is configured, so devices cannot put to this queue manager";
             self.report(Outcome::Warning, "sync queue", detail, "* Set sync_queue in the source.");
-            return Ok(());
+            return Ok(None);
         };
         let check = &format!("sync queue {queue}");
         let grant = self.script.grant(&queue.to_string(), "PUT,GET,BROWSE,INQ");
@@ -210,68 +216,15 @@ impl Preflight<'_> {
             )
             .await?
         {
-            return Ok(());
+            return Ok(None);
         }
-        let [is_shared] = inquire(link, queue_descriptor(queue), [Selector::IA_SHAREABILITY]).await?;
-        let handle = link.connection.open(queue_descriptor(queue), options).await?.handle;
-        let probed = split_call_error(self.probe(link, handle).await)?;
-        if !link.connection.is_usable() {
-            // The pipelined gets broke the channel. That was already reported, and it backs out the test
-            // messages.
-            return Ok(());
+        let selectors = [Selector::IA_SHAREABILITY, Selector::IA_MAX_MSG_LENGTH];
+        let [is_shared, length_max] = inquire(link, queue_descriptor(queue), selectors).await?;
+        if is_shared == 0 {
+            let detail = "is NOSHARE, but the source and its outbox both open it";
+            self.report(Outcome::Failed, check, detail, &format!("ALTER QLOCAL('{queue}') SHARE"));
         }
-        link.connection.back().await?;
-        let fix = format!("ALTER QLOCAL('{queue}') SHARE PUT(ENABLED) GET(ENABLED) MAXDEPTH(5000)");
-        match probed {
-            Ok(()) if is_shared == 0 => {
-                self.report(
-                    Outcome::Failed,
-                    check,
-                    "is NOSHARE, but the source and its outbox both open it",
-                    &fix,
-                );
-            }
-            Ok(()) => self.report_ok(check, "a persistent test message was put and backed out"),
-            Err(error) => self.report(Outcome::Failed, check, error, &fix),
-        }
-        Ok(())
-    }
-
-    /// Puts and gets test messages under syncpoint with each kind of call that the source is configured to
-    /// use. The caller must back them out.
-    async fn probe(&mut self, link: &mut Link, handle: i32) -> CheckResult {
-        let connection = &mut link.connection;
-        let md = Mqmd { persistence: Persistence::PERSISTENT, correl_id: PROBE, ..Mqmd::default() };
-        let pmo = |extra_options| Mqpmo {
-            options: PutOptions::SYNCPOINT | PutOptions::NEW_MSG_ID | extra_options,
-            ..Mqpmo::default()
-        };
-        let gmo = Mqgmo {
-            version: 2,
-            options: GetOptions::SYNCPOINT,
-            match_options: MatchOptions::CORREL_ID,
-            ..Mqgmo::default()
-        };
-        connection.put(handle, md.clone(), pmo(PutOptions::empty()), "test".into()).await?;
-        connection.get_whole(handle, md.clone(), gmo.clone()).await?;
-        if self.settings.asynchronous_puts {
-            let put =
-                connection.put(handle, md.clone(), pmo(PutOptions::ASYNC_RESPONSE), "test".into()).await?;
-            let works = !put.answered
-                && split_call_error(connection.stat().await)?.is_ok_and(|puts| puts.successes == 1);
-            let detail = if works { "MQSTAT counted the test put" } else { "not confirmed by MQSTAT" };
-            let fix = "* Set asynchronous_puts = false in the source.";
-            self.report_check(works, Outcome::Warning, "asynchronous puts", detail, fix);
-        }
-        if self.settings.pipelined_gets {
-            let outcomes = connection.get_pipelined(handle, md, gmo, 16, 3).await;
-            let error = outcomes.and_then(|all| all.into_iter().collect::<Result<Vec<_>, _>>()).err();
-            let detail =
-                error.as_ref().map_or_else(|| "three gets were answered".to_owned(), ToString::to_string);
-            let fix = "* Set pipelined_gets = false in the source.";
-            self.report_check(error.is_none(), Outcome::Failed, "pipelined gets", detail, fix);
-        }
-        Ok(())
+        Ok(Some(Probe::new(queue, length_max)))
     }
 
     /// Reports whether an object can be opened, with `define` as the fix if it is missing and `grant` if it
@@ -316,22 +269,15 @@ impl Preflight<'_> {
     }
 }
 
-fn queue_descriptor(queue: QName) -> Mqod {
+pub(super) fn queue_descriptor(queue: QName) -> Mqod {
     Mqod { object_name: ObjectName::from(queue), ..Mqod::default() }
-}
-
-/// Splits an error into a refused call (the inner error) and a broken connection (the outer error).
-fn split_call_error<T>(outcome: Result<T, ClientError>) -> Result<Result<T, ClientError>, ClientError> {
-    match outcome {
-        Err(error) if error.is_broken() => Err(error),
-        outcome => Ok(outcome),
-    }
 }
 
 /// Opens an object and closes it again. The inner error means that the queue manager refused the open.
 async fn try_open(link: &mut Link, od: Mqod, options: OpenOptions) -> Result<CheckResult, ClientError> {
-    match split_call_error(link.connection.open(od, options).await)? {
+    match link.connection.open(od, options | OpenOptions::FAIL_IF_QUIESCING).await {
         Ok(opened) => link.connection.close(opened.handle, CloseOptions::empty()).await.map(|_| Ok(())),
+        Err(error) if error.is_broken() => Err(error),
         Err(error) => Ok(Err(error)),
     }
 }

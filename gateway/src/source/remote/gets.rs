@@ -8,8 +8,6 @@ const MESSAGES_BEFORE_SHRINKING: u32 = 200;
 /// The maximum number of pipelined gets. The requests must fit the socket buffers, because no reply is read
 /// until all are written.
 const WINDOW_MAX: usize = 64;
-/// The number of commits after which pipelining is tried again, in case the error had another cause.
-const COMMITS_BEFORE_PIPELINING: u32 = 1000;
 
 /// The buffer length and the pipeline window of one source. Survives reconnects.
 #[derive(Debug)]
@@ -17,24 +15,14 @@ pub(super) struct GetSizer {
     buffer_bytes: u32,
     /// The greatest length and the number of the messages seen since the buffer last shrank.
     recent: (u32, u32),
-    pipelines: bool,
-    /// The number of commits until the fallback to single gets ends.
-    fallback_commits: u32,
     window: usize,
     /// Whether every get of the last pipeline returned a message.
     has_backlog: bool,
 }
 
 impl GetSizer {
-    pub(super) fn new(pipelines: bool) -> Self {
-        Self {
-            buffer_bytes: BUFFER_BYTES_MIN,
-            recent: (0, 0),
-            pipelines,
-            fallback_commits: 0,
-            window: WINDOW_MAX,
-            has_backlog: false,
-        }
+    pub(super) fn new() -> Self {
+        Self { buffer_bytes: BUFFER_BYTES_MIN, recent: (0, 0), window: WINDOW_MAX, has_backlog: false }
     }
 
     pub(super) fn buffer_bytes(&self) -> u32 {
@@ -44,7 +32,7 @@ impl GetSizer {
     /// Returns how many gets to send at once, so that their messages fit both limits. Below two, use a single
     /// get. At the start of a batch (`is_first`), a pipeline helps only if messages are likely to be waiting.
     pub(super) fn window(&self, is_first: bool, messages_max: usize, bytes_max: usize) -> usize {
-        if !self.pipelines || self.fallback_commits > 0 || is_first && !self.has_backlog {
+        if is_first && !self.has_backlog {
             return 1;
         }
         self.window.min(messages_max).min(bytes_max / self.buffer_bytes as usize)
@@ -65,15 +53,6 @@ impl GetSizer {
         self.has_backlog = found == sent;
         self.window = (if self.has_backlog { self.window * 4 } else { found * 2 }).clamp(2, WINDOW_MAX);
     }
-
-    /// Uses single gets for a while, after an error in a pipeline.
-    pub(super) fn fall_back(&mut self) {
-        (self.fallback_commits, self.has_backlog) = (COMMITS_BEFORE_PIPELINING, false);
-    }
-
-    pub(super) fn record_commit(&mut self) {
-        self.fallback_commits = self.fallback_commits.saturating_sub(1);
-    }
 }
 
 #[cfg(test)]
@@ -82,7 +61,7 @@ mod tests {
 
     #[test]
     fn buffer_tracks_longest_recent_message() {
-        let mut sizes = GetSizer::new(false);
+        let mut sizes = GetSizer::new();
         sizes.record_length(100_000);
         (1..MESSAGES_BEFORE_SHRINKING).for_each(|_| sizes.record_length(5000));
         assert_eq!(sizes.buffer_bytes(), 100_000);
@@ -91,18 +70,13 @@ mod tests {
     }
 
     #[test]
-    fn window_adapts_to_backlog_limits_and_errors() {
-        assert_eq!(GetSizer::new(false).window(false, 50, usize::MAX), 1);
-        let mut sizes = GetSizer::new(true);
+    fn window_adapts_to_backlog_and_limits() {
+        let mut sizes = GetSizer::new();
         assert_eq!([true, false].map(|is_first| sizes.window(is_first, 50, usize::MAX)), [1, 50]);
         assert_eq!(sizes.window(false, 50, 3 * 4096), 3);
         sizes.record_pipeline(50, 0);
         assert_eq!(sizes.window(false, 50, usize::MAX), 2);
         sizes.record_pipeline(2, 2);
         assert_eq!(sizes.window(true, 50, usize::MAX), 8);
-        sizes.fall_back();
-        assert_eq!(sizes.window(false, 50, usize::MAX), 1);
-        (0..COMMITS_BEFORE_PIPELINING).for_each(|_| sizes.record_commit());
-        assert_eq!(sizes.window(false, 50, usize::MAX), 8);
     }
 }

@@ -11,8 +11,6 @@
 
 use std::sync::Arc;
 
-use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId};
-
 use super::super::listener::Interruption;
 use super::RemoteQueue;
 use crate::core::{Command, CoreHandle, Lane, RemoteState, SourceCommand};
@@ -148,14 +146,15 @@ impl RemoteQueue {
         state: &RemoteState,
     ) -> Result<u64, Interruption> {
         let Some(batch) = &state.prepared else { return Ok(state.committed) };
+        // The exclusive open ensures that no other unit of work holds these messages.
         for id in &batch.msg_ids {
-            match is_on_queue(link, queue, *id).await {
+            match link.has_message(queue, *id).await {
                 Ok(false) => {}
                 Ok(true) => {
                     self.resolve_batch(core, batch.number, false).await?;
                     return Ok(state.committed);
                 }
-                Err(failure) => return Err(self.disconnect_and_retry(failure)),
+                Err(error) => return Err(self.disconnect_and_retry(error.into())),
             }
         }
         self.resolve_batch(core, batch.number, true).await?;
@@ -178,13 +177,4 @@ async fn write_sync_message(sync: &mut SyncQueue, link: &mut Link, number: u64) 
     link.connection.commit().await?;
     sync.record_commit();
     Ok(())
-}
-
-/// Returns whether a message is on the transmission queue. The exclusive open ensures that no other unit of
-/// work holds it.
-async fn is_on_queue(link: &mut Link, queue: i32, id: MsgId) -> Result<bool, LinkError> {
-    let options = GetOptions::BROWSE_FIRST | GetOptions::ACCEPT_TRUNCATED_MSG | GetOptions::FAIL_IF_QUIESCING;
-    let gmo = Mqgmo { version: 2, options, match_options: MatchOptions::MSG_ID, ..Mqgmo::default() };
-    let md = Mqmd { msg_id: id, ..Mqmd::default() };
-    Ok(link.connection.get(queue, md, gmo, 0).await?.is_some())
 }
