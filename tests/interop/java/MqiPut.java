@@ -445,7 +445,8 @@ final class MqiPut extends MqiArea {
         at("PUT-336", t -> {
             MqiRaw raw = t.raw();
             Hobj handle = raw.open(raw.od(MQOT_Q_MGR, ""), MQOO_INQUIRE).getHobj();
-            t.mark(() -> raw.put(handle, raw.md(1), raw.pmo(1, OUT), new byte[1]));
+            // This handle has no default response type, and the client then would not wait for the reply.
+            t.mark(() -> raw.put(handle, raw.md(1), raw.pmo(1, OUT | MQPMO_SYNC_RESPONSE), new byte[1]));
         });
     }
 }
