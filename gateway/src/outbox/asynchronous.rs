@@ -41,7 +41,7 @@ impl OpenConnection {
             has_report |= entry.kind == EntryKind::Report;
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
                 (EntryKind::Put | EntryKind::Report, Some((md, body))) => {
-                    puts.push(to_put(settings, &entry, md, body))
+                    puts.push(to_put(settings, &entry, md, body));
                 }
                 // Dead letters and expired messages need more than a plain put.
                 _ => return Ok(Attempt::Skipped),
