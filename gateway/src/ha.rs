@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 mod digests;
+pub(crate) mod losses;
 
 use std::sync::Arc;
 

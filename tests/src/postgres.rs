@@ -25,6 +25,9 @@ pub const PASSWORD: &str = "database-password";
 /// The database for gateways.
 pub const DATABASE: &str = "mqe";
 
+/// The value of `synchronous_standby_names`. Server N replicates under the name `dbN`.
+pub const STANDBY_NAMES: &str = "ANY 1 (db0, db1, db2, db3)";
+
 /// PostgreSQL refuses to run as root, so root runs it as `nobody`.
 const NOBODY: u32 = 65_534;
 const TMPFS: &str = "/dev/shm";
@@ -182,7 +185,7 @@ impl Cluster {
         for server in 0..=replicas {
             cluster.restore(server, Backup::initial(&cluster.bin_dir));
             if replicas > 0 {
-                cluster.append_setting(server, "synchronous_standby_names = 'ANY 1 (*)'");
+                cluster.append_setting(server, &format!("synchronous_standby_names = '{STANDBY_NAMES}'"));
             }
             if server > 0 {
                 cluster.make_replica(server);
@@ -251,6 +254,13 @@ impl Cluster {
         let mut psql = self.client("psql", server);
         psql.args(["-X", "-U", USER, "-c", statements, DATABASE]);
         Process::start("psql", psql, self.folder.path())
+    }
+
+    /// Starts one of PostgreSQL's client programs as the superuser, without waiting for it.
+    pub fn spawn_client(&self, server: usize, name: &str, args: &[&str]) -> Process {
+        let mut client = self.client(name, server);
+        client.args(args);
+        Process::start(name, client, self.folder.path())
     }
 
     /// Waits until `query` returns `expected`.
@@ -323,7 +333,7 @@ impl Cluster {
         self.primary = replica;
         for server in 0..self.servers.len() {
             if self.try_sql(server, "SELECT pg_is_in_recovery()").is_ok_and(|rows| rows == "t") {
-                self.set(server, "primary_conninfo", &self.upstream());
+                self.set(server, "primary_conninfo", &self.upstream(server));
             }
         }
     }
@@ -389,13 +399,17 @@ impl Cluster {
         command
     }
 
-    fn upstream(&self) -> String {
-        format!("host={} port={} user=postgres", self.folder.path().display(), self.port(self.primary))
+    fn upstream(&self, replica: usize) -> String {
+        format!(
+            "host={} port={} user=postgres application_name=db{replica}",
+            self.folder.path().display(),
+            self.port(self.primary)
+        )
     }
 
     fn make_replica(&self, server: usize) {
         run(unprivileged_command("touch", &self.directory(server)).arg("standby.signal"), b"");
-        self.append_setting(server, &format!("primary_conninfo = '{}'", self.upstream()));
+        self.append_setting(server, &format!("primary_conninfo = '{}'", self.upstream(server)));
     }
 
     fn append_setting(&self, server: usize, line: &str) {

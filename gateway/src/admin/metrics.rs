@@ -226,8 +226,13 @@ const HA: &[Metric<HaReport>] = &[
     (
         "mqe_ha_problem",
         Gauge,
-        "1 if this node cannot follow, take over or write, or its last takeover had a problem.",
-        |ha| (ha.own.problem.is_some() || !ha.own.role_problems.is_empty()).into(),
+        "1 if this node cannot follow, take over or write, or has found a problem in its takeover or in the database.",
+        |ha| {
+            (ha.own.problem.is_some()
+                || !ha.own.role_problems.is_empty()
+                || !ha.own.database_problems.is_empty())
+            .into()
+        },
     ),
 ];
 

@@ -1,6 +1,7 @@
-//! `ha status|switch|import|export|restored`: manages a mirrored gateway. These commands connect directly to
-//! the database, so they work on any node, even a stopped one.
+//! The `ha` commands, which manage a mirrored gateway. They connect directly to the database,
+//! so they work on any node, even a stopped one.
 
+mod recover;
 mod status;
 mod switch;
 
@@ -57,6 +58,9 @@ enum HaCommand {
         location: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
+        /// Import a node's directory even if it lacks writes that the node has seen
+        #[arg(long)]
+        outdated: bool,
     },
     /// Move the store out of the database into a standalone data directory
     #[command(after_help = "Example:\n  mqe-gateway ha export /var/lib/mqe-standalone")]
@@ -68,6 +72,32 @@ enum HaCommand {
         location: LocationArgs,
         #[command(flatten)]
         dry_run: DryRun,
+    },
+    /// Give the database this node's copy of the writes that it has lost; all nodes must be stopped
+    #[command(after_help = "Example:\n  mqe-gateway ha recover --config mqe-gateway.toml")]
+    Recover {
+        #[command(flatten)]
+        location: LocationArgs,
+        #[command(flatten)]
+        dry_run: DryRun,
+        /// Use this node's copy even if another node has a newer one
+        #[arg(long)]
+        outdated: bool,
+    },
+    /// Delete a copy of lost writes that this node has set aside
+    #[command(after_help = "Example:\n  mqe-gateway ha discard step-1367-5f3a09c2")]
+    Discard {
+        /// The copy, as `ha status` names it
+        copy: String,
+        /// Only remove the record of a copy on this node, which no longer exists
+        #[arg(long, value_name = "NODE")]
+        lost_node: Option<String>,
+        #[command(flatten)]
+        location: LocationArgs,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Accept a database that was restored or has lost writes; the store takes a new identity
     #[command(after_help = "Example:\n  mqe-gateway ha restored --config mqe-gateway.toml")]
@@ -86,6 +116,8 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     | HaCommand::Switch { location, .. }
     | HaCommand::Import { location, .. }
     | HaCommand::Export { location, .. }
+    | HaCommand::Recover { location, .. }
+    | HaCommand::Discard { location, .. }
     | HaCommand::Restored { location, .. }) = &args.command;
     let config = location.config()?;
     let data = config.store.directory.as_path();
@@ -102,10 +134,30 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let (action, summary) = match &args.command {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
         HaCommand::Switch { to, .. } => ("ha-switch", switch::run(&config, &database, to.as_deref())?),
-        HaCommand::Import { dry_run, .. } if dry_run.is_on => {
-            return destructive::print_effects(&[predict_import(&config, &database)?]);
+        HaCommand::Import { dry_run, outdated, .. } => {
+            ensure_newest(&config, &database, *outdated)?;
+            if dry_run.is_on {
+                return destructive::print_effects(&[predict_import(&config, &database)?]);
+            }
+            ("ha-import", import(&config, database)?)
         }
-        HaCommand::Import { .. } => ("ha-import", import(&config, database)?),
+        HaCommand::Recover { dry_run, outdated, .. } => {
+            let plan = recover::plan(&config, &database, *outdated)?;
+            if dry_run.is_on {
+                return destructive::print_effects(&plan.predict(&config, &database)?);
+            }
+            ("ha-recover", plan.run(&config, database)?)
+        }
+        HaCommand::Discard { copy, lost_node, dry_run, confirm, .. } => {
+            let discard = recover::Discard::find(&config, &database, copy, lost_node.as_deref())?;
+            if dry_run.is_on {
+                return destructive::print_effects(&[discard.predict()]);
+            }
+            if confirm.needs_confirmation() {
+                destructive::prompt_to_continue(&[discard.predict()])?;
+            }
+            ("ha-discard", discard.run(&config, &database)?)
+        }
         HaCommand::Export { to, dry_run, .. } if dry_run.is_on => {
             return destructive::print_effects(&[predict_export(&config, &database, to)?]);
         }
@@ -171,6 +223,29 @@ fn ensure_importable(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Fails if an import of this node's directory could replace newer data with older.
+fn ensure_newest(config: &Config, database: &Database, allows_outdated: bool) -> anyhow::Result<()> {
+    let directory = &config.store.directory;
+    let Some(progress) = mirror::progress_of(directory)?.filter(|_| !allows_outdated) else { return Ok(()) };
+    let head = database.exists()?.then(|| database.head()).transpose()?;
+    match head.filter(|head| head.store == progress.store) {
+        Some(head) => anyhow::ensure!(
+            head.state != State::Importing || head.node == ha::node_name(config),
+            "node {} has begun to fill the schema; run the command there. If that node is lost, add --outdated",
+            head.node
+        ),
+        None => anyhow::ensure!(
+            progress.copied >= progress.seen,
+            "{} has a copy of step {}, but the node has seen step {}; import the directory of a newer node, or keep the \
+             old schema. If neither is left, add --outdated",
+            directory.display(),
+            progress.copied,
+            progress.seen
+        ),
+    }
+    Ok(())
+}
+
 fn predict_import(config: &Config, database: &Database) -> anyhow::Result<String> {
     let directory = &config.store.directory;
     ensure_importable(directory)?;
@@ -215,11 +290,16 @@ fn predict_accept_restore(config: &Config, database: &Database) -> anyhow::Resul
     }
     let mut effects = vec![
         format!("schema {} would be accepted as it is, at step {}", config.ha_schema(), head.seq),
-        "the nodes would discard what else they have, and the store would take a new identity".to_owned(),
+        "the nodes would set aside what else they have, and the store would take a new identity".to_owned(),
     ];
     let directory = &config.store.directory;
-    effects.extend(mirror::step_seen_in(directory, &head)?.filter(|seen| *seen > head.seq).map(|seen| {
-        format!("{} has seen step {seen}, so acknowledged changes would be lost", directory.display())
+    let progress = mirror::progress_of(directory)?.filter(|progress| progress.store == head.store);
+    effects.extend(progress.filter(|progress| progress.seen > head.seq).map(|progress| {
+        format!(
+            "{} has seen step {}, so acknowledged changes would be lost",
+            directory.display(),
+            progress.seen
+        )
     }));
     Ok(effects)
 }
@@ -227,9 +307,11 @@ fn predict_accept_restore(config: &Config, database: &Database) -> anyhow::Resul
 fn accept_restore(config: &Config, database: &Database) -> anyhow::Result<String> {
     ensure_no_active_node(config, database)?;
     database.accept_restore()?;
-    Ok("the database is accepted as it is; the nodes discard what else they have, and the store takes a new identity \
-        at its next start"
-        .to_owned())
+    Ok(format!(
+        "the database is accepted as it is; the nodes set aside what else they have, and the store takes a new identity \
+         at its next start\n{}",
+        recover::replay_advice(database.time_before(None)?)
+    ))
 }
 
 /// Fails if a node is active. Fencing a working gateway would be safe, but the operator is unlikely to intend

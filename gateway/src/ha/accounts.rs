@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use pg_mirror::Database;
-use store::mirror::is_replica;
+use store::mirror::{Lease, Mirror, is_replica};
 use store::tools::{OPERATORS_FILE, USERS_FILE, is_data_directory};
 
 use crate::audit::Audit;
@@ -61,6 +61,12 @@ pub(crate) fn download(
         }
     }
     Ok(())
+}
+
+/// Returns whether `database` has the last step of `lease`, which a stale primary would lack.
+pub(crate) fn has_last_step(database: &Database, lease: &Lease) -> bool {
+    let seq = lease.seq();
+    database.head().is_ok_and(|head| head.epoch == lease.epoch() && head.seq >= seq)
 }
 
 /// Runs `work` on the directory that holds the account files. For a mirrored gateway, this is a temporary

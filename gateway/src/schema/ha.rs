@@ -1,6 +1,6 @@
 //! The roles of a gateway's nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -39,6 +39,8 @@ pub struct NodeReport {
     /// What failed when the node took up its role, such as a startup script, or why it gave up the active role.
     /// Unlike `problem`, these do not keep it from serving or from trying to take over.
     pub role_problems: Vec<String>,
+    /// What the node has found wrong with the database, such as lost writes or a stale primary.
+    pub database_problems: Vec<String>,
     /// Whether the node holds the lease, but does not serve clients yet.
     pub is_starting: bool,
     /// The node's program version.
@@ -88,6 +90,9 @@ pub(crate) fn node_problems(nodes: &[&NodeReport]) -> Vec<String> {
         }
         problems.extend(problem.iter().chain(role_problems).map(|problem| format!("node {name}: {problem}")));
     }
+    problems.extend(
+        BTreeSet::from_iter(nodes.iter().flat_map(|node| &node.database_problems)).into_iter().cloned(),
+    );
     problems
 }
 

@@ -220,13 +220,9 @@ async fn refuse_clients(
     };
     let (written, monitoring) =
         (admin::write_endpoints(directory, &endpoints), listeners::listen_for_monitoring(&config));
-    let monitoring = if is_first {
-        written?;
-        monitoring?
-    } else {
-        state.tolerate(written);
-        state.tolerate(monitoring)
-    };
+    // A standby with a full disk must start, because following the database can free space.
+    state.tolerate(written);
+    let monitoring = if is_first { monitoring? } else { state.tolerate(monitoring) };
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(listener) = monitoring {
         tasks.spawn(Arc::clone(&admin).serve_monitoring(listener, stop.clone()));

@@ -5,6 +5,9 @@ mod commands;
 mod connection_strings;
 mod credentials;
 mod database;
+mod failovers;
+mod limits;
+mod migration;
 mod nodes;
 mod scripts;
 
@@ -80,6 +83,19 @@ fn wait_until_caught_up(cluster: &Cluster, standby: &Service) {
 #[track_caller]
 fn assert_failed(finished: &ProcessOutput, expected: &str) {
     assert!(!finished.status.success() && finished.stderr.contains(expected), "{expected:?} in {finished:?}");
+}
+
+/// Waits until `ha status` prints `text`, and returns its output.
+#[track_caller]
+fn wait_for_status(node: &Node, text: &str) -> String {
+    wait::until(&format!("`ha status` prints {text:?}"), TIMEOUT, || {
+        Some(node.ha(&["status"]).stdout).filter(|status| status.contains(text))
+    })
+}
+
+/// Runs a command with the node's configuration.
+fn run_with_config(node: &Node, args: &[&str]) -> String {
+    run_tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
 }
 
 /// Stops the node and checks its store.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use store::mirror::{EMPTY_CHECKSUM, Head, MirrorError};
 
 use crate::Database;
-use crate::database::{Failure, NO_REPLICA};
+use crate::database::Failure;
 
 /// The latest status report of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,13 +54,7 @@ impl Database {
 
     /// Fails if commits would not be durable, because of the database's settings or a missing replica.
     pub fn check_durability(&self) -> Result<(), MirrorError> {
-        self.require_durability()?;
-        if !self.options.is_replicated_externally
-            && self.query("SELECT FROM pg_stat_replication", &[])?.is_empty()
-        {
-            return Err(MirrorError::Unavailable(NO_REPLICA.to_owned()));
-        }
-        Ok(())
+        Ok(self.require_durability()?)
     }
 
     /// Returns the content of a shared file, or `None` if it does not exist.
@@ -108,7 +102,11 @@ impl Database {
         let sql = "WITH accepted AS (UPDATE head SET state = 'live', epoch = epoch + 1, holder = NULL, successor = NULL, \
                  restored_at = greatest(restored_at + 1, (extract(epoch FROM now()) * 1000)::bigint) \
                  WHERE state <> 'importing' RETURNING epoch), \
-             marked AS (INSERT INTO file SELECT epoch << 32, 'restored', 0, $1 FROM accepted ON CONFLICT DO NOTHING) \
+             named AS (INSERT INTO file_name SELECT epoch << 32, 'restored' FROM accepted ON CONFLICT DO NOTHING \
+                 RETURNING id), \
+             ended AS (INSERT INTO file_end SELECT id, 0, $1 FROM named), \
+             decided AS (UPDATE loss SET is_decided = true WHERE is_set_aside AND EXISTS (SELECT FROM accepted)), \
+             dropped AS (DELETE FROM loss WHERE NOT is_set_aside AND EXISTS (SELECT FROM accepted)) \
              SELECT FROM accepted";
         if self.force_commit(sql, &[&EMPTY_CHECKSUM.cast_signed()])?.is_empty() {
             return Err(MirrorError::Unusable(

@@ -2,17 +2,17 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use store::mirror::MirrorError;
+use store::mirror::{MirrorError, TransferLimit};
 use tokio::runtime::Runtime;
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
 use crate::Servers;
-use crate::connect::{self, Session};
+use crate::connect::{self, Choice, Patience, Session};
 
 /// The minimum connect timeout. A TLS handshake and a SCRAM login take several round trips and some CPU time.
 const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
@@ -53,6 +53,7 @@ pub struct Database {
     pub(crate) options: Arc<Options>,
     connector: Option<mqe_tls::Connector>,
     session: Mutex<Option<Session>>,
+    read_limit: Mutex<TransferLimit>,
     /// The runtime that drives the connection. `None` only during drop.
     runtime: Option<Runtime>,
 }
@@ -65,6 +66,10 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    pub(crate) fn unavailable(reason: impl ToString) -> Self {
+        Self::Other(MirrorError::Unavailable(reason.to_string()))
+    }
+
     pub(crate) fn has_sql_state(&self, state: &SqlState) -> bool {
         matches!(self, Self::Postgres(error) if error.code() == Some(state))
     }
@@ -82,8 +87,13 @@ impl From<Failure> for MirrorError {
             (SqlState::DISK_FULL, "; the database is full, so free some space"),
             (
                 SqlState::LOCK_NOT_AVAILABLE,
-                "; an earlier commit is probably waiting for a synchronous replica",
+                "; another session holds a lock: see pg_locks. It may be a commit that is waiting for a \
+                 synchronous replica",
             ),
+            (SqlState::READ_ONLY_SQL_TRANSACTION, "; see default_transaction_read_only"),
+            (SqlState::DUPLICATE_PSTATEMENT, POOLER_HINT),
+            (SqlState::INVALID_SQL_STATEMENT_NAME, POOLER_HINT),
+            (SqlState::PROTOCOL_VIOLATION, POOLER_HINT),
             (
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "; the role must own the schema, or have CREATE on the database",
@@ -105,6 +115,7 @@ impl Database {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).thread_name("postgres").enable_io().enable_time().build()?;
         Ok(Self {
+            read_limit: TransferLimit::new(options.timeout).into(),
             options: Arc::new(options),
             connector: None,
             session: Mutex::default(),
@@ -162,64 +173,92 @@ impl Database {
         self.query(DURABILITY, &[&self.options.is_replicated_externally]).map(drop)
     }
 
+    /// Returns the speed of the link in bytes per second, if reading files has recently been slow.
+    #[doc(hidden)]
+    pub fn slow_link_rate(&self) -> Option<u64> {
+        self.read_limit().slow_rate(Instant::now())
+    }
+
+    pub(crate) fn read_limit(&self) -> MutexGuard<'_, TransferLimit> {
+        self.read_limit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves to another server if that one is now the current primary. Returns `true` if it has moved.
+    #[doc(hidden)]
+    pub fn move_to_current_primary(&self) -> Result<bool, MirrorError> {
+        let before = self.server_name();
+        Ok(self.choose_server(Patience::Brief)?.server != before)
+    }
+
+    /// Asks all servers for their roles. The session is kept if it is on the current primary.
+    pub(crate) fn choose_server(&self, patience: Patience) -> Result<Choice, Failure> {
+        if self.options.servers.list.len() == 1 {
+            let server = self.run(async |session| Ok(session.server.clone()))?;
+            return Ok(Choice { server, stale: Vec::new(), unreachable: Vec::new() });
+        }
+        let (session, choice) = self.runtime()?.block_on(self.connect(patience))?;
+        let mut cached = self.cached_session();
+        let same =
+            cached.take().filter(|old| old.started_at == session.started_at && !old.client.is_closed());
+        Ok(Choice { server: cached.insert(same.unwrap_or(session)).server.clone(), ..choice })
+    }
+
+    /// Returns the address of the server in use, for messages.
+    pub(crate) fn server_name(&self) -> String {
+        self.cached_session().as_ref().map_or("the database", |session| &session.server).to_owned()
+    }
+
     pub(crate) fn run<T>(
         &self,
         work: impl AsyncFnOnce(&mut Session) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let unavailable = |reason: String| Failure::Other(MirrorError::Unavailable(reason));
-        let runtime =
-            self.runtime.as_ref().ok_or_else(|| unavailable("the connection is closed".to_owned()))?;
-        let mut cached = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        let (session, timeout) =
-            (cached.take().filter(|session| !session.client.is_closed()), self.options.timeout);
-        let (session, outcome) = runtime.block_on(async {
-            let mut session = match session {
+        let (mut cached, timeout) = (self.cached_session(), self.options.timeout);
+        self.runtime()?.block_on(async {
+            let mut session = match cached.take().filter(|session| !session.client.is_closed()) {
                 Some(session) => session,
-                None => match connect::connect_to_primary(
-                    &self.options,
-                    self.connector.as_ref(),
-                    timeout.max(CONNECT_TIME_MIN),
-                )
-                .await
-                {
-                    Ok(session) => session,
-                    Err(reason) => return (None, Err(unavailable(reason.to_string()))),
-                },
+                None => self.connect(Patience::Brief).await?.0,
             };
-            match tokio::time::timeout(timeout, work(&mut session)).await {
-                // Drop the session after any error except a lock timeout, because the server may have stopped
-                // being the primary.
-                Ok(Err(failure)) if !failure.has_sql_state(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    (None, Err(failure))
-                }
-                Ok(outcome) => (Some(session), outcome),
-                Err(_) => {
-                    drop(session);
-                    let no_response = || "PostgreSQL does not respond in time".to_owned();
-                    let diagnosis = tokio::time::timeout(timeout / 2, self.diagnose()).await;
-                    (None, Err(unavailable(diagnosis.ok().flatten().unwrap_or_else(no_response))))
-                }
-            }
-        });
-        *cached = session;
-        outcome
+            let Ok(outcome) = tokio::time::timeout(timeout, work(&mut session)).await else {
+                let no_response = format!("PostgreSQL does not respond in time ({})", session.server);
+                drop(session);
+                let diagnosis = tokio::time::timeout(timeout / 2, self.diagnose(&mut cached)).await;
+                return Err(Failure::unavailable(diagnosis.ok().flatten().unwrap_or(no_response)));
+            };
+            // Drop the session after any error, because the server may have stopped being the current primary.
+            *cached = outcome.is_ok().then_some(session);
+            outcome
+        })
     }
 
-    /// Returns an explanation for a statement that timed out, if the cause is a missing replica.
-    async fn diagnose(&self) -> Option<String> {
-        let session =
-            connect::connect_to_primary(&self.options, self.connector.as_ref(), self.options.timeout)
-                .await
-                .ok()?;
+    /// Opens the next session after a timeout, and returns an explanation if the cause is a missing replica.
+    async fn diagnose(&self, next: &mut Option<Session>) -> Option<String> {
+        let session = self.connect(Patience::Brief).await.ok()?.0;
         let waiting = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = current_user";
         let is_waiting = !session.client.query(waiting, &[]).await.ok()?.is_empty();
-        is_waiting.then(|| NO_REPLICA.to_owned())
+        let server = &next.insert(session).server;
+        is_waiting.then(|| {
+            format!("PostgreSQL is waiting for a synchronous replica; start one, and see pg_stat_replication on {server}")
+        })
+    }
+
+    async fn connect(&self, patience: Patience) -> Result<(Session, Choice), Failure> {
+        let timeout = self.options.timeout.max(CONNECT_TIME_MIN);
+        let connecting =
+            connect::connect_to_primary(&self.options, self.connector.as_ref(), timeout, patience);
+        connecting.await.map_err(Failure::unavailable)
+    }
+
+    fn cached_session(&self) -> MutexGuard<'_, Option<Session>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn runtime(&self) -> Result<&Runtime, Failure> {
+        self.runtime.as_ref().ok_or_else(|| Failure::unavailable("the connection is closed"))
     }
 }
 
 const DURABILITY: &str = "SELECT require_durability($1)";
-pub(crate) const NO_REPLICA: &str =
-    "PostgreSQL is waiting for a synchronous replica; start one, and see pg_stat_replication on the primary";
+const POOLER_HINT: &str = "; connect directly, or through a pooler in session mode, not in transaction mode";
 
 impl Drop for Database {
     /// Shuts the runtime down in the background, because a plain drop would panic inside an async task.

@@ -10,14 +10,19 @@
 mod cluster;
 mod connect;
 mod database;
+mod health;
+mod losses;
 mod mirror;
 mod operations;
 mod released;
+mod schema;
 mod servers;
 mod transport;
 
 pub use cluster::NodeRow;
 pub use database::{Database, Options};
+pub use health::Health;
+pub use losses::LossRow;
 #[doc(hidden)]
 pub use operations::{OperationCursor, OperationLine};
 pub use servers::{ConnectionStringError, Servers};

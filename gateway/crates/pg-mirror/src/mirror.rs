@@ -1,16 +1,20 @@
-//! Schema creation, and the SQL statements that implement [`Mirror`].
+//! The SQL statements that implement [`Mirror`].
 
 use std::borrow::Cow;
+use std::time::Instant;
 
-use store::mirror::{Change, EMPTY_CHECKSUM, FileEntry, Head, Mirror, MirrorError, Receipt, State, Step};
+use store::Location;
+use store::mirror::{
+    Change, EMPTY_CHECKSUM, Epoch, FileEntry, Head, History, Mirror, MirrorError, Proof, Receipt, State,
+    Step, StepId, Withdrawal,
+};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 
 use crate::Database;
+use crate::connect::Patience;
 use crate::database::{Failure, Parameters};
-
-/// The version of `schema.sql`.
-const VERSION: i32 = 1;
+use crate::schema::VERSION;
 
 const STATES: [(State, &str); 4] = [
     (State::Importing, "importing"),
@@ -27,47 +31,6 @@ const TERMINATE_BLOCKERS: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT 
      AND pid <> pg_backend_pid()) AS blockers";
 
 impl Database {
-    /// Returns `true` if the schema has been created.
-    pub fn exists(&self) -> Result<bool, MirrorError> {
-        // Use a qualified name, which raises an error if the role may not use the schema. The search path
-        // would silently skip it.
-        let sql = "SELECT WHERE to_regclass(quote_ident($1) || '.head') IS NOT NULL";
-        Ok(!self.query(sql, &[&self.options.schema])?.is_empty())
-    }
-
-    /// Creates the schema with an empty store, unless it already exists.
-    pub fn create(&self, state: State) -> Result<(), MirrorError> {
-        if self.exists()? {
-            return Ok(());
-        }
-        // An administrator may have created an empty schema for a role that cannot create one.
-        let template = "SELECT CASE WHEN to_regnamespace(quote_ident($1)) IS NULL \
-             THEN format('CREATE SCHEMA %I;', $1::text) ELSE '' END, \
-             format('INSERT INTO head (version, gateway, state) VALUES (%s, %L, %L); SELECT require_durability(%L)', \
-             $2::integer, $3::text, $4::text, $5::boolean)";
-        let options = &self.options;
-        let parameters: Parameters<'_> = &[
-            &options.schema,
-            &VERSION,
-            &options.gateway,
-            &state_name(state),
-            &options.is_replicated_externally,
-        ];
-        let created = self.run(async |session| {
-            let row = session.client.query_one(template, parameters).await?;
-            let (before, after): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
-            Ok(session
-                .client
-                .batch_execute(
-                    &[before, include_str!("schema.sql"), include_str!("operations.sql"), after].join("\n"),
-                )
-                .await?)
-        });
-        // Another node may have created it first. This commit need not be durable yet, because taking a lease
-        // waits for it.
-        created.or_else(|failure| if self.exists()? { Ok(()) } else { Err(failure.into()) })
-    }
-
     fn parse_head(&self, row: &Row) -> Result<Head, Failure> {
         let unusable = |reason: String| Failure::Other(MirrorError::Unusable(reason));
         let (schema, version, gateway): (_, i32, &str) =
@@ -96,9 +59,76 @@ impl Database {
         })
     }
 
-    fn parse_first_head(&self, rows: &[Row]) -> Result<Head, Failure> {
+    pub(crate) fn parse_first_head(&self, rows: &[Row]) -> Result<Head, Failure> {
         let empty = || MirrorError::Unusable(format!("the table {}.head is empty", self.options.schema));
         self.parse_head(rows.first().ok_or_else(|| Failure::Other(empty()))?)
+    }
+
+    /// Applies a step, without its file content if `is_withdrawing`.
+    fn apply(
+        &self,
+        step: &Step,
+        is_withdrawing: bool,
+        meanwhile: &mut dyn FnMut(),
+    ) -> Result<Withdrawal, MirrorError> {
+        let (mut kinds, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut starts, mut lengths, mut checksums) = (Vec::new(), Vec::new(), Vec::new());
+        let mut content = Cow::Borrowed(&[][..]);
+        let (mut withdrawn_file, mut withdrawn_start) = (None, None);
+        for (file, change) in &step.changes {
+            let (kind, path, start, bytes, checksum): (_, &str, _, &[u8], _) = match change {
+                Change::Create { path } => ("create", path, 0, &[], EMPTY_CHECKSUM),
+                Change::Append { offset, .. } if is_withdrawing => {
+                    (withdrawn_file, withdrawn_start) =
+                        (Some(file.cast_signed()), Some(offset.cast_signed()));
+                    continue;
+                }
+                Change::Append { offset, bytes, checksum } => ("append", "", *offset, bytes, *checksum),
+                Change::Rename { path } => ("rename", path, 0, &[], 0),
+                Change::Remove => ("remove", "", 0, &[], 0),
+            };
+            kinds.push(kind);
+            files.push(file.cast_signed());
+            paths.push(path);
+            starts.push(start.cast_signed());
+            lengths.push(bytes.len() as i32);
+            checksums.push(checksum.cast_signed());
+            if content.is_empty() {
+                content = Cow::Borrowed(bytes);
+            } else if !bytes.is_empty() {
+                content.to_mut().extend_from_slice(bytes);
+            }
+        }
+        let [epoch, holder, seq] = [step.epoch, step.holder, step.seq].map(u64::cast_signed);
+        let (external, content) = (self.options.is_replicated_externally, content.as_ref());
+        self.migrate()?;
+        let rows = self.commit(
+            "SELECT outcome, $12::bigint IS NOT NULL AND NOT has_extent($12, $13) \
+             FROM append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) AS outcome",
+            &[
+                &external,
+                &epoch,
+                &holder,
+                &seq,
+                &kinds,
+                &files,
+                &paths,
+                &starts,
+                &lengths,
+                &checksums,
+                &content,
+                &withdrawn_file,
+                &withdrawn_start,
+            ],
+            meanwhile,
+        )?;
+        let receipt = match rows.first().and_then(|row| row.try_get(0).ok()) {
+            Some("applied") => Receipt::Applied { hand_over: false },
+            Some("hand-over") => Receipt::Applied { hand_over: true },
+            _ => Receipt::Fenced,
+        };
+        let is_withdrawn = rows.first().is_some_and(|row| row.try_get(1).unwrap_or(false));
+        Ok(if is_withdrawn { Withdrawal::Withdrawn(receipt) } else { Withdrawal::TooLate(receipt) })
     }
 
     /// Commits a change to `head` that takes precedence over the lease holder's steps.
@@ -107,6 +137,7 @@ impl Database {
         sql: &'static str,
         parameters: Parameters<'_>,
     ) -> Result<Vec<Row>, Failure> {
+        self.migrate()?;
         self.require_durability()?;
         self.retry_after_terminating_blockers(|| self.commit(sql, parameters, &mut || {}))
     }
@@ -118,7 +149,12 @@ impl Database {
     ) -> Result<Vec<Row>, Failure> {
         match change() {
             Err(failure) if failure.has_sql_state(&SqlState::LOCK_NOT_AVAILABLE) => {
-                self.query(TERMINATE_BLOCKERS, &[])?;
+                self.query(TERMINATE_BLOCKERS, &[]).map_err(|failure| {
+                    let locked = "PostgreSQL: a session of a more privileged role has locked the schema's lease; \
+                         find it in pg_locks, and end it";
+                    let is_privileged = failure.has_sql_state(&SqlState::INSUFFICIENT_PRIVILEGE);
+                    if is_privileged { Failure::unavailable(locked) } else { failure }
+                })?;
                 change()
             }
             outcome => outcome,
@@ -154,9 +190,14 @@ impl Mirror for Database {
              substr(bytes, (greatest($2 - start, 0) + 1)::integer, ($3 - greatest(start, $2))::integer) FROM extent \
              WHERE file = $1 AND start < $3 \
              AND start >= (SELECT max(start) FROM extent WHERE file = $1 AND start <= $2) ORDER BY start";
+        let started = Instant::now();
+        let length = length.min(self.read_limit().bytes(started));
         let [file, offset, end] = [file, offset, offset + length].map(u64::cast_signed);
+        let rows =
+            self.query(sql, &[&file, &offset, &end]).inspect_err(|_| self.read_limit().on_failure(length))?;
+        self.read_limit().on_success(length, started, Instant::now());
         let mut content = Vec::new();
-        for row in self.query(sql, &[&file, &offset, &end])? {
+        for row in rows {
             // Stop at a gap. The extents of a removed file are deleted incrementally.
             if row.try_get::<_, i64>(0).map_err(Failure::from)? != offset + content.len() as i64 {
                 break;
@@ -167,8 +208,7 @@ impl Mirror for Database {
     }
 
     fn take(&self, seen: &Head, holder: u64) -> Result<Option<Head>, MirrorError> {
-        let sql = "UPDATE head SET epoch = epoch + (holder IS DISTINCT FROM $1)::integer, holder = $1, node = $2, \
-             successor = NULL WHERE store = $3 AND state = $4 AND (holder = $1 OR epoch = $5 AND seq = $6) RETURNING *";
+        let sql = "SELECT * FROM take($1, $2, $3, $4, $5, $6)";
         let [holder, store, epoch, seq] = [holder, seen.store, seen.epoch, seen.seq].map(u64::cast_signed);
         let rows = self.force_commit(
             sql,
@@ -178,43 +218,59 @@ impl Mirror for Database {
     }
 
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
-        let (mut kinds, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut starts, mut lengths, mut checksums) = (Vec::new(), Vec::new(), Vec::new());
-        let mut content = Cow::Borrowed(&[][..]);
-        for (file, change) in &step.changes {
-            let (kind, path, start, bytes, checksum): (_, &str, _, &[u8], _) = match change {
-                Change::Create { path } => ("create", path, 0, &[], EMPTY_CHECKSUM),
-                Change::Append { offset, bytes, checksum } => ("append", "", *offset, bytes, *checksum),
-                Change::Rename { path } => ("rename", path, 0, &[], 0),
-                Change::Remove => ("remove", "", 0, &[], 0),
+        self.apply(step, false, meanwhile).map(Withdrawal::receipt)
+    }
+
+    fn withdraw(&self, step: &Step) -> Result<Withdrawal, MirrorError> {
+        self.apply(step, true, &mut || {})
+    }
+
+    fn history(&self, since: u64, proof: Proof) -> Result<History, MirrorError> {
+        macro_rules! select {
+            () => {
+                "SELECT head.*, last_seq, history.epoch AS step_epoch, history.holder AS step_holder, start_segment, \
+                 start_offset FROM head LEFT JOIN history ON last_seq >= $1 ORDER BY last_seq"
             };
-            kinds.push(kind);
-            files.push(file.cast_signed());
-            paths.push(path);
-            starts.push(start.cast_signed());
-            lengths.push(bytes.len() as i32);
-            checksums.push(checksum.cast_signed());
-            if content.is_empty() {
-                content = Cow::Borrowed(bytes);
-            } else if !bytes.is_empty() {
-                content.to_mut().extend_from_slice(bytes);
+        }
+        // A commit that a replica confirms makes all earlier commits durable too.
+        let with_commit = concat!(
+            "WITH probed AS (INSERT INTO probe VALUES ($2) ON CONFLICT (node) DO UPDATE SET node = $2) ",
+            select!()
+        );
+        if proof == Proof::Current {
+            let choice = self.choose_server(Patience::Full)?;
+            // Without replicas a former primary confirms commits too, so only the other servers can expose it.
+            if let Some(silent) = choice.unreachable.first().filter(|_| self.options.is_replicated_externally)
+            {
+                let reason = format!(
+                    "{silent}, so it may be the current primary; if it is gone, remove it from [ha] postgres"
+                );
+                return Err(MirrorError::Unavailable(reason));
             }
         }
-        let [epoch, holder, seq] = [step.epoch, step.holder, step.seq].map(u64::cast_signed);
-        let (external, content) = (self.options.is_replicated_externally, content.as_ref());
-        let rows = self.commit(
-            "SELECT append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)",
-            &[
-                &external, &epoch, &holder, &seq, &kinds, &files, &paths, &starts, &lengths, &checksums,
-                &content,
-            ],
-            meanwhile,
+        self.migrate()?;
+        let since = since.cast_signed();
+        let rows = if proof == Proof::Visible {
+            self.query(select!(), &[&since])?
+        } else {
+            self.require_durability()?;
+            self.commit(with_commit, &[&since, &self.options.node], &mut || {})?
+        };
+        let epochs = rows.iter().filter_map(|row| parse_epoch(row).transpose()).collect::<Result<_, _>>()?;
+        Ok(History::new(self.parse_first_head(&rows)?, epochs, self.server_name()))
+    }
+
+    fn extend_history(&self, seen: &Head, steps: &[StepId]) -> Result<bool, MirrorError> {
+        let column =
+            |field: fn(&StepId) -> u64| Vec::from_iter(steps.iter().map(|step| field(step).cast_signed()));
+        let [seqs, epochs, holders] =
+            [column(|step| step.seq), column(|step| step.epoch), column(|step| step.holder)];
+        let [store, epoch, seq] = [seen.store, seen.epoch, seen.seq].map(u64::cast_signed);
+        let rows = self.force_commit(
+            "SELECT WHERE extend_history($1, $2, $3, $4, $5, $6, $7)",
+            &[&self.options.node, &store, &epoch, &seq, &seqs, &epochs, &holders],
         )?;
-        Ok(match rows.first().and_then(|row| row.try_get(0).ok()) {
-            Some("applied") => Receipt::Applied { hand_over: false },
-            Some("hand-over") => Receipt::Applied { hand_over: true },
-            _ => Receipt::Fenced,
-        })
+        Ok(!rows.is_empty())
     }
 
     fn release(&self, holder: u64) -> Result<(), MirrorError> {
@@ -223,10 +279,12 @@ impl Mirror for Database {
     }
 
     fn set_state(&self, seen: &Head, state: State) -> Result<bool, MirrorError> {
-        let sql =
-            "UPDATE head SET state = $1 WHERE store = $2 AND restored_at = $3 AND epoch = $4 RETURNING true";
-        let [store, restored_at, epoch] = [seen.store, seen.restored_at, seen.epoch].map(u64::cast_signed);
-        let parameters: Parameters<'_> = &[&state_name(state), &store, &restored_at, &epoch];
+        let sql = "UPDATE head SET state = $1 WHERE store = $2 AND restored_at = $3 AND epoch = $4 \
+             AND ($1 <> 'rolled-back' OR seq = $5) \
+             RETURNING CASE WHEN $1 = 'rolled-back' THEN set_config('synchronous_commit', 'local', true) END";
+        let [store, restored_at, epoch, seq] =
+            [seen.store, seen.restored_at, seen.epoch, seen.seq].map(u64::cast_signed);
+        let parameters: Parameters<'_> = &[&state_name(state), &store, &restored_at, &epoch, &seq];
         // Mark a rolled-back database even without replication, because the mark only stops nodes from
         // serving.
         let rows = match state {
@@ -237,6 +295,14 @@ impl Mirror for Database {
     }
 }
 
-fn state_name(state: State) -> &'static str {
+fn parse_epoch(row: &Row) -> Result<Option<Epoch>, Failure> {
+    let Some(seq) = row.try_get::<_, Option<i64>>("last_seq")? else { return Ok(None) };
+    let number = |name| row.try_get(name).map(i64::cast_unsigned);
+    let last = StepId::new(seq.cast_unsigned(), number("step_epoch")?, number("step_holder")?);
+    let [segment, offset] = [number("start_segment")?, number("start_offset")?].map(|number| number as u32);
+    Ok(Some(Epoch::new(last, Location { segment, offset, record: 0 })))
+}
+
+pub(crate) fn state_name(state: State) -> &'static str {
     STATES.iter().find(|(known, _)| *known == state).map_or("", |(_, name)| name)
 }

@@ -41,7 +41,7 @@ use upkeep::MaintenanceState;
 
 pub(crate) use compaction::visit_records;
 pub use entries::EntriesTicket;
-pub(crate) use reader::{SegmentFile, Segments};
+pub(crate) use reader::{SegmentFile, Segments, parse_segment_number};
 pub(crate) use recover::RESTORED;
 pub use snapshot::SnapshotTicket;
 

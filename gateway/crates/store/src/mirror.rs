@@ -5,15 +5,19 @@
 
 mod files;
 mod follower;
+mod history;
 mod lease;
 mod marker;
 #[cfg(test)]
 pub(crate) mod mem;
 mod migrate;
 mod pending;
+pub(crate) mod recovery;
 mod replica;
+pub(crate) mod set_aside;
 #[cfg(test)]
 pub(crate) mod tests;
+mod transfer;
 
 use std::fmt::Debug;
 
@@ -21,20 +25,18 @@ use bytes::Bytes;
 
 #[doc(hidden)]
 pub use crate::released::mirror::*;
-pub(crate) use files::MirroredFiles;
-#[cfg(test)]
-pub(crate) use follower::Follower;
+use files::MirroredFiles;
+pub use history::{Epoch, History, Proof, StepId};
 pub use lease::{Lease, LeaseEndReason, LeaseOptions};
 pub(crate) use marker::NAME as MARKER;
-pub use marker::{is_replica, step_seen_in};
+pub use marker::{Progress, is_replica, progress_of};
 pub use migrate::{CopySummary, export, import, predict_export, predict_import};
+pub use recovery::{Recovery, plan_recovery, recover};
 pub use replica::{ActiveReplica, Replica};
+pub use set_aside::{LossCause, LostWrites, set_aside_in};
+pub use transfer::TransferLimit;
 
 use crate::StoreError;
-
-/// The maximum amount of file content in one step. A large body therefore delays the journal by at most one
-/// such step.
-const STEP_BYTES_MAX: usize = 4 << 20;
 
 /// The checksum of an empty file.
 pub const EMPTY_CHECKSUM: u64 = 0xef46_db37_51d8_e999;
@@ -67,8 +69,29 @@ pub trait Mirror: Send + Sync + Debug {
     fn release(&self, holder: u64) -> Result<(), MirrorError>;
 
     /// Sets the state, if the store id, restore time and epoch still match `seen`. Returns whether they
-    /// matched.
+    /// matched. For [`State::RolledBack`] the sequence number must match too, because `seen` may have come from a
+    /// former primary.
     fn set_state(&self, seen: &Head, state: State) -> Result<bool, MirrorError>;
+
+    /// Reads the head and the epochs that end at or after step `since`. Fails if it cannot give the `proof`.
+    #[doc(hidden)]
+    fn history(&self, _since: u64, _proof: Proof) -> Result<History, MirrorError> {
+        self.head().map(History::without_epochs)
+    }
+
+    /// Settles a step whose outcome is unknown, without sending its file content again. Unless the step has
+    /// been applied already, it is applied without that content.
+    #[doc(hidden)]
+    fn withdraw(&self, step: &Step) -> Result<Withdrawal, MirrorError> {
+        self.append(step, &mut || {}).map(Withdrawal::TooLate)
+    }
+
+    /// Adds the lost `steps`, each the last of its epoch, to the history, and sets the state to
+    /// [`State::Importing`]. Returns `false` if the epoch or the sequence number no longer match `seen`.
+    #[doc(hidden)]
+    fn extend_history(&self, _seen: &Head, _steps: &[StepId]) -> Result<bool, MirrorError> {
+        Err(MirrorError::Unusable("this mirror cannot be recovered in place".to_owned()))
+    }
 }
 
 /// A mirror's metadata: the store's id, the last step and the lease holder.
@@ -127,7 +150,8 @@ pub struct FileEntry {
 pub struct Step {
     /// The epoch of the lease.
     pub epoch: u64,
-    /// The token of the lease's holder. A holder never sends two different steps with one sequence number.
+    /// The token of the lease's holder. A holder never sends two different steps with one sequence number,
+    /// except to withdraw a step's file content.
     pub holder: u64,
     /// The step's sequence number.
     pub seq: u64,
@@ -173,6 +197,25 @@ pub enum Receipt {
     Fenced,
 }
 
+/// The outcome of [`Mirror::withdraw`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Withdrawal {
+    /// The mirror does not have the step's file content.
+    Withdrawn(Receipt),
+    /// The step was applied in full.
+    TooLate(Receipt),
+}
+
+impl Withdrawal {
+    /// Returns the mirror's response to the step.
+    pub fn receipt(self) -> Receipt {
+        let (Self::Withdrawn(receipt) | Self::TooLate(receipt)) = self;
+        receipt
+    }
+}
+
 /// An error from a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -204,8 +247,8 @@ pub enum ReplicaError {
     /// The database has lost acknowledged steps.
     #[error(
         "the database has lost acknowledged writes, because a lagging replica was promoted or a backup was restored \
-         ({0}). The local files are kept. Either run `mqe-gateway ha import` into an empty schema on the node that has \
-         seen the highest step, or accept the loss with `mqe-gateway ha restored`"
+         ({0}). The nodes keep their files. Run `mqe-gateway ha recover` on the node with the newest copy, which \
+         `mqe-gateway ha status` shows, or accept the loss with `mqe-gateway ha restored`"
     )]
     RolledBack(String),
     /// The directory is a replica of a different store from the one in the database.
@@ -228,7 +271,7 @@ pub enum ReplicaError {
         directory: String,
     },
     /// An import is not complete.
-    #[error("an import is not complete; wait for `mqe-gateway ha import`, or run it again")]
+    #[error("an import is not complete; wait for `mqe-gateway ha import` or `ha recover`, or run it again")]
     Importing,
     /// The store has been exported.
     #[error(

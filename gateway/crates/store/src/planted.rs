@@ -58,12 +58,24 @@ pub(crate) enum Bug {
     OutcomeResolvedByRead,
     /// A commit whose wait for a replica was cancelled counts as durable.
     WarningIgnored,
+    /// Histories are compared by their step numbers alone.
+    StepNumbersCompared,
+    /// A step is acknowledged before the marker file durably records that it was sent.
+    SentStepNotSynced,
+    /// A node concludes that writes are lost from a server that may be a former primary.
+    StalePrimaryTrusted,
 }
 
 #[cfg(test)]
 impl Bug {
-    pub(crate) const MIRROR_BUGS: [Self; 3] =
-        [Self::LocalFilesTrusted, Self::OutcomeResolvedByRead, Self::WarningIgnored];
+    pub(crate) const MIRROR_BUGS: [Self; 6] = [
+        Self::LocalFilesTrusted,
+        Self::OutcomeResolvedByRead,
+        Self::WarningIgnored,
+        Self::StepNumbersCompared,
+        Self::SentStepNotSynced,
+        Self::StalePrimaryTrusted,
+    ];
 
     pub(crate) const ALL: [Self; 24] = [
         Self::AckBeforeSync,

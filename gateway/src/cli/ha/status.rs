@@ -9,6 +9,7 @@ use store::mirror::{Head, Mirror, ReplicaError, State};
 
 use crate::cli::AlreadyReported;
 use crate::cli::table::{bytes, table_from_items};
+use crate::ha::losses;
 use crate::schema::{NodeReport, NodeRole, node_problems};
 use crate::settings::Config;
 
@@ -27,6 +28,8 @@ pub(super) fn nodes(config: &Config, database: &Database, head: &Head) -> anyhow
     let node = |row: pg_mirror::NodeRow| {
         let mut report =
             NodeReport { node: row.name, ..serde_json::from_str(&row.report).unwrap_or_default() };
+        // The command inspects the database itself, and a node's findings may be out of date.
+        report.database_problems.clear();
         // Correct the role from the mirror's head, which is newer than the nodes' reports just after a
         // takeover.
         if report.epoch < head.epoch || head.holder.is_none() {
@@ -39,16 +42,24 @@ pub(super) fn nodes(config: &Config, database: &Database, head: &Head) -> anyhow
 }
 
 pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow::Result<()> {
+    let health = database.health()?;
     let (head, files) = database.list()?;
     let nodes = nodes(config, database, &head)?;
     let size: u64 = files.iter().map(|file| file.length).sum();
     let mut problems = problems(&head, &nodes);
-    problems.extend(database.check_durability().err().map(|error| error.to_string()));
+    let mut notes = notes(&nodes);
+    for loss in database.losses()? {
+        if loss.is_decided { &mut notes } else { &mut problems }.push(losses::describe(&loss));
+    }
+    problems.extend(health.problems);
+    problems.extend(database.try_commit().err().map(|error| error.to_string()));
+    notes.extend(health.notes);
+    let server = health.server;
     let (schema, active) = (config.ha_schema(), head.holder.map(|_| &head.node));
     let text = if json {
         let status = json!({
             "schema": schema, "active": active, "epoch": head.epoch, "seq": head.seq, "files": files.len(),
-            "bytes": size, "nodes": nodes, "problems": problems, "notes": notes(&nodes),
+            "bytes": size, "nodes": nodes, "problems": problems, "notes": notes, "server": server,
         });
         format!("{status}\n")
     } else {
@@ -61,12 +72,12 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
                 vec![name.clone(), role, seq.to_string(), bytes(*lag_bytes), version.clone(), age]
             });
         let line = |label: &str, text: &String| format!("{label}: {}\n", user_input::escape(text));
-        let mut verdict: String = notes(&nodes).iter().map(|note| line("note", note)).collect();
+        let mut verdict: String = notes.iter().map(|note| line("note", note)).collect();
         verdict.extend(problems.iter().map(|problem| line("PROBLEM", problem)));
         verdict.push_str(if problems.is_empty() { "no problems found\n" } else { "" });
         let (files, size, Head { epoch, seq, .. }) = (files.len(), bytes(size), head);
         format!(
-            "schema  {schema}: {files} files, {size}\nlease   {lease}, epoch {epoch}, step {seq}\n\n{table}\n{verdict}"
+            "server  {server}\nschema  {schema}: {files} files, {size}\nlease   {lease}, epoch {epoch}, step {seq}\n\n{table}\n{verdict}"
         )
     };
     io::stdout().write_all(text.as_bytes())?;
@@ -78,7 +89,7 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
         State::Live => None,
         State::Importing => Some(ReplicaError::Importing),
         State::Retired => Some(ReplicaError::Retired),
-        State::RolledBack => Some(ReplicaError::RolledBack("see the nodes' logs".to_owned())),
+        State::RolledBack => Some(ReplicaError::RolledBack("a node has recorded this".to_owned())),
     };
     if let Some(state) = state {
         return vec![state.to_string()];

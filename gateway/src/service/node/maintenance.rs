@@ -21,6 +21,9 @@ use crate::{admin, clock};
 /// files.
 const DIGEST_INTERVAL_TICKS: u64 = 60;
 
+/// The number of maintenance runs between inspections of the database, which log in to every server.
+const HEALTH_INTERVAL_TICKS: u64 = 10;
+
 /// A handle that stops the maintenance thread when it is dropped.
 pub(super) struct MaintenanceHandle(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
@@ -43,6 +46,9 @@ pub(super) fn start(state: Arc<NodeState>) -> anyhow::Result<MaintenanceHandle> 
             let outcome =
                 run_maintenance(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
             is_connected = outcome.is_ok();
+            if is_connected && number.is_multiple_of(HEALTH_INTERVAL_TICKS) {
+                let _ = inspect_database(&state, &database).inspect_err(|error| tracing::debug!("{error:#}"));
+            }
             if !is_stopped() {
                 std::thread::park_timeout(state.lease_time() / 10);
             }
@@ -96,6 +102,19 @@ fn update_digests(state: &NodeState) {
     state.edit_report(|report| report.own.digests = digests);
 }
 
+/// Updates the problems that the node reports about the database, and logs the new ones.
+fn inspect_database(state: &NodeState, database: &Database) -> anyhow::Result<()> {
+    let mut problems = database.health()?.problems;
+    problems.extend(database.losses()?.iter().filter(|loss| !loss.is_decided).map(ha::losses::describe));
+    let before =
+        state.edit_report(|report| std::mem::replace(&mut report.own.database_problems, problems.clone()));
+    problems
+        .iter()
+        .filter(|problem| !before.contains(problem))
+        .for_each(|problem| tracing::warn!("{problem}"));
+    Ok(())
+}
+
 fn run_maintenance(state: &NodeState, database: &Database) -> anyhow::Result<()> {
     let directory = &state.config().store.directory;
     let last = last_backup::read(directory);
@@ -118,7 +137,9 @@ fn run_maintenance(state: &NodeState, database: &Database) -> anyhow::Result<()>
         tracing::debug!("cannot record another node's backup: {error:#}");
     }
     let Some(lease) = state.lease() else { return Ok(()) };
-    let updated = accounts::download(database, directory, &|| lease.confirm().is_ok());
+    let updated = accounts::download(database, directory, &|| {
+        lease.confirm().is_ok() && accounts::has_last_step(database, &lease)
+    });
     if let Err(error) = updated {
         tracing::warn!("cannot update the users and operators: {error:#}");
     }

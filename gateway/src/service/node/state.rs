@@ -40,6 +40,8 @@ struct NodeStateInner {
     term_failure: Option<String>,
     /// The failures that the node has tolerated in its current role.
     tolerated: Vec<String>,
+    /// The speed at which the standby fetches files, in bytes per second, if it is slow.
+    slow_fetch_rate: Option<u64>,
 }
 
 impl NodeState {
@@ -58,6 +60,7 @@ impl NodeState {
             config_problem: None,
             term_failure: None,
             tolerated: Vec::new(),
+            slow_fetch_rate: None,
         };
         Ok(Self {
             invocation,
@@ -96,7 +99,10 @@ impl NodeState {
     pub(in crate::service) fn update_accounts(&self) -> anyhow::Result<()> {
         let lease = self.lease().context("this node is not active")?;
         let is_current = OnceLock::new();
-        let confirm = || is_current.get_or_init(|| lease.confirm()).is_ok();
+        let confirm = || {
+            is_current.get_or_init(|| lease.confirm()).is_ok()
+                && ha::accounts::has_last_step(&self.audit_database, &lease)
+        };
         ha::accounts::download(&self.audit_database, &self.config().store.directory, &confirm)?;
         Ok(is_current.into_inner().unwrap_or(Ok(()))?)
     }
@@ -187,6 +193,10 @@ impl NodeState {
         self.wake_reporter();
     }
 
+    pub(super) fn set_slow_fetch_rate(&self, rate: Option<u64>) {
+        self.lock().slow_fetch_rate = rate;
+    }
+
     pub(super) fn lease_time(&self) -> Duration {
         self.lease_time
     }
@@ -238,7 +248,15 @@ impl NodeState {
             (current.report.clone(), current.lease.clone(), !current.is_serving);
         let problems = current.term_failure.iter().chain(&current.config_problem).chain(&current.tolerated);
         report.own.role_problems = problems.cloned().collect();
+        let slow_fetch_rate = current.slow_fetch_rate;
         drop(current);
+        let slow_rate = lease.as_ref().map_or(slow_fetch_rate, |lease| lease.slow_link_rate());
+        report.own.role_problems.extend(slow_rate.map(|rate| {
+            format!(
+                "large transfers to or from the database are slow, at {}/s",
+                crate::schema::human::bytes(rate)
+            )
+        }));
         if let Some(lease) = lease.filter(|lease| lease.end().is_none()) {
             let (epoch, seq, problem) =
                 (lease.epoch(), lease.seq(), lease.error().map(|error| error.to_string()));

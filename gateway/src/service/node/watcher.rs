@@ -8,6 +8,7 @@ use std::time::Instant;
 use pg_mirror::Database;
 use store::mirror::{
     ActiveReplica, Head, LeaseEndReason, LeaseOptions, Mirror, Replica, ReplicaError, State, is_replica,
+    set_aside_in,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -91,7 +92,14 @@ impl Watcher {
                     self.state.set_problem(self.takeover_blocker.clone());
                     self.state.poll_period()
                 }
-                Err(error) if is_permanent(&error) => return Err(error),
+                Err(error) if is_permanent(&error) => {
+                    if matches!(error.downcast_ref(), Some(ReplicaError::RolledBack(_)))
+                        && let Err(error) = self.record_own_copy()
+                    {
+                        tracing::warn!("cannot record this node's copy for `ha status`: {error:#}");
+                    }
+                    return Err(error);
+                }
                 Err(error) => {
                     self.state.set_problem(Some(format!("{error:#}")));
                     self.state.lease_time() / 20
@@ -117,8 +125,13 @@ impl Watcher {
         let has_expired = started - since >= self.state.lease_time();
         let should_take_over =
             is_complete && now >= self.not_before && (is_free && may_be_successor || has_expired);
+        // A former primary looks like a silent holder, and without replicas it would grant the lease.
+        if should_take_over && self.database.move_to_current_primary()? {
+            return Ok(None);
+        }
         if should_take_over || self.accounts_read_at.is_none_or(|at| now - at >= self.state.lease_time() / 10)
         {
+            self.database.record_losses(&set_aside_in(&config.store.directory)?)?;
             self.read_accounts(&head)?;
             self.takeover_blocker = self.database.check_durability().err().map(|error| error.to_string());
         }
@@ -146,8 +159,10 @@ impl Watcher {
         let followed = replica.follow(&mut |lag_bytes| {
             lag_at_start.get_or_insert(lag_bytes);
             state.edit_report(|report| report.own.lag_bytes = lag_bytes);
+            state.set_slow_fetch_rate(database.slow_link_rate());
             if stop.is_cancelled() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
+        state.set_slow_fetch_rate(database.slow_link_rate());
         if matches!(followed, Err(ReplicaError::Mirror(_))) && database.exists() == Ok(false) {
             return Err(ReplicaError::OtherStore { directory: directory.display().to_string() }.into());
         }
@@ -159,9 +174,17 @@ impl Watcher {
         Ok((head, is_complete))
     }
 
+    /// Records how new this node's files are, so that an operator can choose the node to recover from.
+    fn record_own_copy(&mut self) -> anyhow::Result<()> {
+        let mut copies = set_aside_in(&self.state.config().store.directory)?;
+        copies.extend(self.open_directory()?.lost_writes()?);
+        Ok(self.database.record_losses(&copies)?)
+    }
+
     fn read_accounts(&mut self, seen: &Head) -> anyhow::Result<()> {
         let (config, database) = (self.state.config(), self.database.as_ref());
-        let is_current = || database.head().is_ok_and(|head| head.seq >= seen.seq);
+        let is_current =
+            || database.head().is_ok_and(|head| head.epoch == seen.epoch && head.seq >= seen.seq);
         accounts::download(database, &config.store.directory, &is_current)?;
         // Check the configuration again. Whether the MQ listener may be exposed depends on the users, which a
         // new node has only just downloaded.

@@ -10,11 +10,6 @@ use mq_wire::Reason;
 use super::*;
 use crate::{command, expect_refusal};
 
-/// Runs a command with the node's configuration.
-fn run_with_config(node: &Node, args: &[&str]) -> String {
-    run_tool(node, &[args, &["--config", node.config_file().to_str().unwrap()]].concat())
-}
-
 /// Sends an HTTP GET with a bearer token to the admin API, and returns the raw response.
 fn fetch(node: &Service, path: &str, token: &str) -> String {
     let (mut socket, mut response) = (std::net::TcpStream::connect(node.admin()).unwrap(), String::new());
@@ -177,21 +172,14 @@ fn refuses_unreplicated_database_and_foreign_schema() {
     assert_failed(&other.wait_for_exit(), "belongs to gateway GATE1");
 }
 
-#[test]
-fn opens_schema_version_1() {
-    let Some(cluster) = Cluster::start(0) else { return };
-    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/mirror-1/dump.sql.gz");
-    let dump = std::process::Command::new("gzip").args(["-dc", fixture]).output().unwrap().stdout;
-    cluster.sql(0, &format!("SET ROLE gate; {}", String::from_utf8(dump).unwrap()));
-    let nodes = start(&cluster, 1, "");
-    assert_eq!(drain(&nodes[0]), ["written by schema version 1"]);
-    assert!(run_with_config(&nodes[0], &["operators", "list"]).contains("ann"));
-}
-
-/// Runs a command and kills it at its `step`th update of the `head` row. That update commits if `step` is
+/// Runs a command and kills it at its `step`th update of the lease or the history. That update commits if `step` is
 /// even, and is rolled back otherwise. Returns `false` if the command finished before that update.
 fn kill_at_step(cluster: &Cluster, node: &Node, args: &[&str], step: usize) -> bool {
-    let breakpoint = Breakpoint::install(cluster, "UPDATE ON head", &format!("nextval('counter') = {step}"));
+    let condition = format!("nextval('counter') = {step}");
+    let breakpoint = Breakpoint::install(cluster, "UPDATE ON lease", &condition);
+    let on_steps =
+        format!("AFTER INSERT OR UPDATE ON history FOR EACH ROW WHEN ({condition}) EXECUTE FUNCTION hold()");
+    cluster.sql(0, &format!("SET search_path = mqe_gate1; CREATE TRIGGER hold {on_steps}"));
     let folder = process::folder();
     let mut running = Process::start("ha", node.ha_command(args), folder.path());
     let is_blocked = wait::until("the command is blocked or has finished", TIMEOUT, || {

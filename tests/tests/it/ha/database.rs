@@ -58,14 +58,15 @@ fn in_doubt_write_applies_once_after_replication() {
 #[test]
 fn unsafe_database_settings_block_acknowledgements() {
     let Some(mut cluster) = Cluster::start(1) else { return };
+    // The gateway overrides this setting, so its commits still wait for the replica.
+    cluster.set(0, "synchronous_commit", "local");
     let nodes = start(&cluster, 1, "[ha]\nlease_ms = 600000");
     cluster.stop_server(1);
     let pending = begin_put(&nodes[0], "released");
     cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "1");
     let acknowledged = ha_report(&nodes[0])["seq"].clone();
     let faults = [
-        ("synchronous_standby_names", "", "*"),
-        ("synchronous_commit", "local", "on"),
+        ("synchronous_standby_names", "", integration_tests::postgres::STANDBY_NAMES),
         ("fsync", "off", "on"),
     ];
     for (setting, unsafe_value, _) in faults {
@@ -126,7 +127,7 @@ fn recovers_from_replica_outage_and_double_failure() {
 }
 
 #[test]
-fn promoting_lagging_replica_requires_import() {
+fn node_of_rolled_back_database_can_be_imported() {
     let Some(mut cluster) = Cluster::start(2) else { return };
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "on all");
@@ -141,9 +142,9 @@ fn promoting_lagging_replica_requires_import() {
     // A node with an empty data directory cannot detect the loss itself, but must still refuse to start.
     let mut empty = node(&cluster, "b", "");
     empty.start();
-    assert_failed(&empty.wait_for_exit(), "ha import");
-    assert_failed(&nodes[0].ha(&["import"]), "already holds a store");
-    cluster.sql(2, "DROP SCHEMA mqe_gate1 CASCADE");
+    assert_failed(&empty.wait_for_exit(), "ha recover");
+    assert_failed(&nodes[0].ha(&["import"]), "already holds this store");
+    cluster.sql(2, "ALTER SCHEMA mqe_gate1 RENAME TO old");
     nodes[0].start();
     assert_failed(&nodes[0].wait_for_exit(), "belongs to a different store");
     assert!(nodes[0].ha(&["import"]).assert_success().stdout.contains("it takes a new identity"));
@@ -158,9 +159,9 @@ fn data_loss_is_recorded_despite_row_lock() {
     let mut nodes = start(&cluster, 1, "");
     put(&nodes[0], "lost by the database");
     nodes[0].stop().assert_success();
-    cluster.sql(0, "UPDATE mqe_gate1.head SET seq = 0");
+    cluster.sql(0, "DELETE FROM mqe_gate1.history WHERE last_seq > 0");
     // Lock the `head` row, as a commit that is waiting for a replica would.
-    let _blocker = cluster.spawn_sql(0, "UPDATE mqe_gate1.head SET seq = seq; SELECT pg_sleep(600)");
+    let _blocker = cluster.spawn_sql(0, "UPDATE mqe_gate1.head SET epoch = epoch; SELECT pg_sleep(600)");
     cluster.wait_until_sql(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
     nodes[0].start();
     assert_failed(&nodes[0].wait_for_exit(), "the database has lost acknowledged writes");
@@ -193,6 +194,7 @@ fn restored_database_is_refused_until_accepted() {
     nodes[0].wait_until(Role::Active);
     assert_eq!(drain(&nodes[0]), ["in the backup"]);
     nodes[0].wait_until_logged("the store has a new identity");
+    wait_for_status(&nodes[0], "note: node a keeps the files that it has set aside");
 }
 
 #[test]

@@ -15,9 +15,9 @@ use super::*;
 fn acknowledged_puts_survive_node_loss() {
     let crash_points = [
         ("INSERT ON extent", "true", 10),
-        ("INSERT ON file", "NEW.path LIKE 'journal/%'", 400_000),
-        ("UPDATE ON file", "NEW.path = 'checkpoint'", 400_000),
-        ("UPDATE ON file", "NEW.path LIKE 'bodies/%' AND NEW.length > 0", 3_000_000),
+        ("INSERT ON file_name", "NEW.path LIKE 'journal/%'", 400_000),
+        ("UPDATE ON file_name", "NEW.path = 'checkpoint'", 400_000),
+        ("UPDATE ON file_end", "NEW.length > 2000000", 3_000_000),
     ];
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 2, SMALL_SEGMENTS);
@@ -60,7 +60,7 @@ fn next_standby_takes_over_after_failed_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = start(&cluster, 4, "");
     put(&nodes[0], "kept");
-    let breakpoint = Breakpoint::install(&cluster, "INSERT ON file", "NEW.id >> 32 > 1");
+    let breakpoint = Breakpoint::install(&cluster, "INSERT ON file_name", "NEW.id >> 32 > 1");
     nodes[0].destroy();
     wait::until("the winner's first step is blocked", TIMEOUT, || breakpoint.is_reached().then_some(()));
     let winner = cluster.sql(0, "SELECT node FROM mqe_gate1.head");
@@ -187,7 +187,7 @@ fn reconnected_source_waits_for_lease_renewal() {
     // The second connection has nothing to record in the store, so only the lease check can delay it.
     nodes[0].wait_until_source("remote", "RUNNING");
     hq.stop().assert_success();
-    let breakpoint = Breakpoint::install(&cluster, "UPDATE ON head", "true");
+    let breakpoint = Breakpoint::install(&cluster, "UPDATE ON history", "true");
     hq.restart();
     let readers = || hq.mqsc("DISPLAY QLOCAL(GATE1) IPPROCS");
     wait::until("a connection that waits for a step", TIMEOUT, || {

@@ -105,6 +105,11 @@ impl Files for RealFiles {
     fn display_path(&self, path: &str) -> String {
         self.path(path).display().to_string()
     }
+
+    fn boot_id(&self) -> Option<u64> {
+        let id = fs::read("/proc/sys/kernel/random/boot_id").ok()?;
+        Some(twox_hash::XxHash64::oneshot(0, &id))
+    }
 }
 
 #[derive(Debug)]

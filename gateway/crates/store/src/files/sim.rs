@@ -67,6 +67,8 @@ struct State {
     /// The free space in bytes, or `None` if unlimited.
     free_space: Option<u64>,
     locked: bool,
+    /// The number of power losses so far.
+    boots: u64,
     sync_fault: Option<SyncFault>,
     /// The mutating operations performed, oldest first.
     log: Vec<String>,
@@ -117,6 +119,12 @@ impl Directory {
         Self::apply_to_map(&mut self.cache, &change);
         self.pending.push(change);
     }
+
+    fn persist(&mut self) {
+        for change in std::mem::take(&mut self.pending) {
+            Self::apply_to_map(&mut self.disk, &change);
+        }
+    }
 }
 
 impl SimFiles {
@@ -130,6 +138,7 @@ impl SimFiles {
             failing_syncs: 0,
             free_space: None,
             locked: false,
+            boots: 1,
             sync_fault: None,
             log: Vec::new(),
         };
@@ -178,6 +187,7 @@ impl SimFiles {
     pub(crate) fn power_loss(&self) {
         self.kill();
         let state = &mut *self.lock();
+        state.boots += 1;
         for inode in &mut state.inodes {
             if inode.length_dirty && state.random.one_in(2) {
                 let (disk, cache) = (inode.disk.len(), inode.cache.len());
@@ -190,6 +200,7 @@ impl SimFiles {
                 match state.random.below(3) {
                     0 => inode.persist(sector, SECTOR),
                     1 => {}
+                    _ if inode.is_updated_in_place() => {}
                     _ => inode.persist(sector, state.random.below(SECTOR as u32) as usize),
                 }
             }
@@ -274,10 +285,22 @@ impl SimFiles {
             failing_syncs: 0,
             free_space: None,
             locked: false,
+            boots: state.boots,
             sync_fault: None,
             log: Vec::new(),
         };
         Self { state: Arc::new(Mutex::new(copy)) }
+    }
+
+    /// Returns a new disk whose root holds a copy of `folder` and its subdirectories.
+    pub(crate) fn copy_of(&self, folder: &str) -> Self {
+        let copy = self.fork(0);
+        let relative = |(path, directory): (String, Directory)| {
+            Some((path.strip_prefix(folder)?.trim_start_matches('/').to_owned(), directory))
+        };
+        let directories = std::mem::take(&mut copy.lock().directories);
+        copy.lock().directories = directories.into_iter().filter_map(relative).collect();
+        copy
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -290,6 +313,11 @@ impl SimFiles {
 }
 
 impl Inode {
+    /// Returns whether this is the mirror's marker, the only file that relies on atomic sector writes.
+    fn is_updated_in_place(&self) -> bool {
+        self.name == crate::mirror::MARKER
+    }
+
     fn persist(&mut self, sector: usize, bytes: usize) {
         let begin = sector * SECTOR;
         let end = (begin + bytes).min(self.cache.len());
@@ -380,7 +408,9 @@ impl Files for SimFiles {
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let state = self.lock();
         let directory = state.directories.get(path).ok_or(io::ErrorKind::NotFound)?;
-        Ok(directory.cache.keys().cloned().collect())
+        let is_child = |(parent, _): &(&str, &str)| *parent == path && !path.is_empty();
+        let children = state.directories.keys().map(|child| split(child)).filter(is_child);
+        Ok(directory.cache.keys().cloned().chain(children.map(|(_, name)| name.to_owned())).collect())
     }
 
     fn create(&self, path: &str, reserve: u64) -> io::Result<Arc<dyn File>> {
@@ -411,8 +441,15 @@ impl Files for SimFiles {
         state.count_atomic_operation("rename", to)?;
         let inode = state.find(from).ok_or(io::ErrorKind::NotFound)?;
         let (directory, from) = split(from);
-        let change = Change::Rename(from.to_owned(), split(to).1.to_owned(), inode);
-        state.directory(directory).apply(change);
+        let (target, name) = split(to);
+        if target == directory {
+            state.directory(directory).apply(Change::Rename(from.to_owned(), name.to_owned(), inode));
+        } else {
+            // A move between directories is atomic, which is simulated by making it durable at once.
+            state.directory(directory).apply(Change::Remove(from.to_owned()));
+            state.directory(target).apply(Change::Set(name.to_owned(), inode));
+            [directory, target].into_iter().for_each(|path| state.directory(path).persist());
+        }
         state.inodes[inode].written.clear();
         to.clone_into(&mut state.inodes[inode].name);
         Ok(())
@@ -441,10 +478,7 @@ impl Files for SimFiles {
         {
             return Ok(());
         }
-        let directory = state.directory(path);
-        for change in std::mem::take(&mut directory.pending) {
-            Directory::apply_to_map(&mut directory.disk, &change);
-        }
+        state.directory(path).persist();
         Ok(())
     }
 
@@ -458,6 +492,10 @@ impl Files for SimFiles {
 
     fn display_path(&self, path: &str) -> String {
         path.to_owned()
+    }
+
+    fn boot_id(&self) -> Option<u64> {
+        Some(self.lock().boots)
     }
 }
 
@@ -503,6 +541,7 @@ impl File for SimFile {
         let crashes = state.count_operation("write", &name)?;
         let count = if crashes { state.random.below(bytes.len() as u32 + 1) as usize } else { bytes.len() };
         let inode = &mut state.inodes[self.inode];
+        let count = if inode.is_updated_in_place() { count - count % SECTOR } else { count };
         let begin = offset as usize;
         if count > 0 {
             if inode.cache.len() < begin + count {
@@ -510,7 +549,10 @@ impl File for SimFile {
                 inode.length_dirty = true;
             }
             let overlaps = inode.written.iter().any(|(from, to)| *from < begin + count && begin < *to);
-            assert!(!overlaps, "{name} is written again at {begin} (store.md#records-units-and-groups)");
+            assert!(
+                !overlaps || inode.is_updated_in_place(),
+                "{name} is written again at {begin} (store.md#records-units-and-groups)"
+            );
             inode.written.push((begin, begin + count));
             inode.cache[begin..begin + count].copy_from_slice(&bytes[..count]);
             inode.dirty.extend(begin / SECTOR..=(begin + count - 1) / SECTOR);

@@ -45,12 +45,12 @@ impl Watch for RecordingWatch {
 }
 
 fn run(seed: u64, fault: Option<SyncFault>) -> (CheckResult, Coverage) {
-    let world = World::new(seed);
+    let mut world = World::new(seed);
     world.files.set_sync_fault(fault);
-    run_in(world, seed)
+    run_in(&mut world, seed)
 }
 
-fn run_in(mut world: World, seed: u64) -> (CheckResult, Coverage) {
+fn run_in(world: &mut World, seed: u64) -> (CheckResult, Coverage) {
     world.index_client = index::IndexClient::new(!seed.is_multiple_of(3));
     // Some seeds run longer, so that there is something to compact.
     let mut steps = if seed.is_multiple_of(4) { 400 } else { 80 };

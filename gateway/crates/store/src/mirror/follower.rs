@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use twox_hash::XxHash64;
 
-use super::{FileEntry, Mirror, MirrorError, ReplicaError, is_mirrored};
+use super::{FileEntry, Mirror, MirrorError, ReplicaError, is_mirrored, marker};
 use crate::files::{File, Files, map_io_error};
 use crate::planted::{Bug, is_injected};
 use crate::{StoreError, bodies};
@@ -18,17 +18,21 @@ use crate::{StoreError, bodies};
 const CHUNK_BYTES: u64 = 4 << 20;
 /// The directories with mirrored files.
 pub(super) const DIRECTORIES: [&str; 3] = [bodies::DIRECTORY, "journal", ""];
-/// The temporary name under which a top-level file is written.
-const TEMPORARY: &str = "mirror.new";
 
 /// A progress callback. It receives the number of bytes left to fetch or verify, and can stop the pass.
 pub(super) type Observer<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
 /// Updates the local files, and remembers how much of each is verified. A new follower verifies all files.
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub(super) struct Follower {
     files: Arc<dyn Files>,
     verified: HashMap<String, VerifiedPrefix>,
+    /// The files that differ from the mirror's. The next pass empties them.
+    differing: Vec<String>,
+    /// Whether a write has failed for lack of space since the last call of [`Follower::can_free_space`].
+    is_disk_full: bool,
+    /// Whether a file was created after the directories were last synced.
+    has_new_entries: bool,
 }
 
 /// The verified prefix of a local file.
@@ -44,25 +48,43 @@ struct VerifiedPrefix {
 
 /// The outcome of one synchronization with the mirror.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum SyncOutcome {
+pub(super) enum SyncOutcome {
     /// The directory matches the mirror's file list.
     Complete,
     /// This file was removed from the mirror during the pass.
     Missing(String),
+    /// Some local files differ from the mirror's. The mirror may have changed its history during the pass, so
+    /// the caller must check that again before the next pass discards them.
+    Differs,
     Stopped,
 }
 
 impl Follower {
-    pub(crate) fn new(files: Arc<dyn Files>) -> Self {
-        Self { files, verified: HashMap::new() }
+    pub(super) fn new(files: Arc<dyn Files>) -> Self {
+        let (verified, differing) = (HashMap::new(), Vec::new());
+        Self { files, verified, differing, is_disk_full: false, has_new_entries: true }
     }
 
-    /// Runs a complete pass. The file list cannot change meanwhile, because the caller holds the lease.
-    pub(crate) fn catch_up(&mut self, mirror: &dyn Mirror, list: &[FileEntry]) -> Result<(), ReplicaError> {
-        match self.run_sync_pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
-            SyncOutcome::Missing(path) => Err(ReplicaError::Damaged { path }),
-            SyncOutcome::Complete | SyncOutcome::Stopped => Ok(()),
+    /// Runs passes until one is complete. The file list cannot change meanwhile, because the caller holds the
+    /// lease, which `confirm_lease` proves.
+    pub(super) fn catch_up(
+        &mut self,
+        mirror: &dyn Mirror,
+        list: &[FileEntry],
+        confirm_lease: &dyn Fn() -> Result<(), ReplicaError>,
+    ) -> Result<(), ReplicaError> {
+        loop {
+            match self.run_sync_pass(mirror, list, &mut |_| ControlFlow::Continue(()))? {
+                SyncOutcome::Missing(path) => return Err(ReplicaError::Damaged { path }),
+                SyncOutcome::Differs => confirm_lease()?,
+                SyncOutcome::Complete | SyncOutcome::Stopped => return Ok(()),
+            }
         }
+    }
+
+    /// Returns whether the last pass ran out of space while the directory holds files that `list` lacks.
+    pub(super) fn can_free_space(&mut self, list: &[FileEntry]) -> Result<bool, StoreError> {
+        Ok(std::mem::take(&mut self.is_disk_full) && !self.unlisted(list)?.is_empty())
     }
 
     /// Fetches missing and changed files, and removes unlisted ones.
@@ -83,6 +105,14 @@ impl Follower {
         let files = Arc::clone(&self.files);
         for directory in DIRECTORIES {
             files.make_directory(directory).map_err(map_io_error(files.as_ref(), "create", directory))?;
+        }
+        for path in std::mem::take(&mut self.differing) {
+            tracing::warn!(
+                path = files.display_path(&path),
+                "a local file differs from the database; fetching it again"
+            );
+            let empty = |file: Option<Arc<dyn File>>| file.map_or(Ok(()), |file| file.set_length(0));
+            files.open(&path).and_then(empty).map_err(map_io_error(files.as_ref(), "shorten", &path))?;
         }
         let mut outdated = Vec::new();
         for entry in list {
@@ -114,20 +144,22 @@ impl Follower {
         for entry in &nested {
             match self.update(mirror, entry, &mut advance)? {
                 SyncOutcome::Complete => {}
+                SyncOutcome::Differs => self.differing.push(entry.path.clone()),
                 SyncOutcome::Missing(path) => missing = Some(path),
                 SyncOutcome::Stopped => return Ok(SyncOutcome::Stopped),
             }
         }
+        if !self.differing.is_empty() {
+            return Ok(SyncOutcome::Differs);
+        }
         if let Some(path) = missing {
             return Ok(SyncOutcome::Missing(path));
         }
-        if !replacements.is_empty() {
-            self.sync_directories()?;
-            for (entry, content) in replacements {
-                self.replace(entry, &content).map_err(map_io_error(files.as_ref(), "write", &entry.path))?;
-            }
-            self.sync_directories()?;
+        self.sync_new_entries()?;
+        for (entry, content) in replacements {
+            self.replace(entry, &content)?;
         }
+        self.sync_new_entries()?;
         self.remove_unlisted(list)?;
         Ok(SyncOutcome::Complete)
     }
@@ -149,7 +181,7 @@ impl Follower {
         Ok(None)
     }
 
-    /// Extends the local file to match `entry`. If the checksum then differs, fetches the whole file again.
+    /// Extends the local file to match `entry`.
     fn update(
         &mut self,
         mirror: &dyn Mirror,
@@ -160,63 +192,55 @@ impl Follower {
         let failure = |action| map_io_error(files.as_ref(), action, path);
         let file = match files.open(path).map_err(failure("open"))? {
             Some(file) => file,
-            None => files.create(path, 0).map_err(failure("create"))?,
+            None => {
+                self.has_new_entries = true;
+                self.note_full_disk(files.create(path, 0)).map_err(failure("create"))?
+            }
         };
         let mut prefix = self
             .verified
             .remove(path)
             .unwrap_or(VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() });
-        let mut local_length = file.length().map_err(failure("read"))?.min(entry.length);
-        loop {
-            let reuses_local = local_length > 0;
-            while prefix.length < entry.length {
-                let chunk = if prefix.length < local_length {
-                    read(file.as_ref(), prefix.length, local_length).map_err(failure("read"))?
-                } else {
-                    let chunk = fetch(mirror, entry, prefix.length)?;
-                    file.write_at(&chunk, prefix.length).map_err(failure("write"))?;
-                    chunk
-                };
-                if chunk.is_empty() {
-                    return Ok(SyncOutcome::Missing(entry.path.clone()));
-                }
-                prefix.hasher.write(&chunk);
-                prefix.length += chunk.len() as u64;
-                if advance(chunk.len() as u64).is_break() {
-                    return Ok(SyncOutcome::Stopped);
-                }
+        let local_length = file.length().map_err(failure("read"))?.min(entry.length);
+        while prefix.length < entry.length {
+            let chunk = if prefix.length < local_length {
+                read(file.as_ref(), prefix.length, local_length).map_err(failure("read"))?
+            } else {
+                let chunk = fetch(mirror, entry, prefix.length)?;
+                // Give the space of a partial write back, so that the node can still write its small files.
+                let written = file.write_at(&chunk, prefix.length);
+                let written = written.inspect_err(|_| drop(file.set_length(prefix.length)));
+                self.note_full_disk(written).map_err(failure("write"))?;
+                chunk
+            };
+            if chunk.is_empty() {
+                return Ok(SyncOutcome::Missing(entry.path.clone()));
             }
-            if prefix.hasher.finish() == entry.checksum {
-                break;
+            prefix.hasher.write(&chunk);
+            prefix.length += chunk.len() as u64;
+            if advance(chunk.len() as u64).is_break() {
+                return Ok(SyncOutcome::Stopped);
             }
-            if !reuses_local {
-                return Err(ReplicaError::Damaged { path: entry.path.clone() });
-            }
-            tracing::warn!(
-                path = files.display_path(path),
-                "a local file differs from the database; fetching it again"
-            );
-            file.set_length(0).map_err(failure("shorten"))?;
-            (prefix, local_length) = (VerifiedPrefix { id: entry.id, ..VerifiedPrefix::default() }, 0);
         }
-        // A former lease holder may have written more locally than the mirror received.
+        if prefix.hasher.finish() != entry.checksum {
+            let damaged = ReplicaError::Damaged { path: entry.path.clone() };
+            return if local_length > 0 { Ok(SyncOutcome::Differs) } else { Err(damaged) };
+        }
+        // A former lease holder may have written more locally than the mirror received. The marker file has
+        // shown that none of it was acknowledged.
         if file.length().map_err(failure("read"))? > entry.length {
             file.set_length(entry.length).map_err(failure("shorten"))?;
         }
-        file.sync().map_err(failure("sync"))?;
+        self.note_full_disk(file.sync()).map_err(failure("sync"))?;
         let prefix = VerifiedPrefix { checksum: entry.checksum, modified: file.modified(), ..prefix };
         self.verified.insert(entry.path.clone(), prefix);
         Ok(SyncOutcome::Complete)
     }
 
-    fn replace(&mut self, entry: &FileEntry, content: &[u8]) -> io::Result<()> {
-        if self.files.open(TEMPORARY)?.is_some() {
-            self.files.remove(TEMPORARY)?;
-        }
-        let file = self.files.create(TEMPORARY, 0)?;
-        file.write_at(content, 0)?;
-        file.sync()?;
-        self.files.rename(TEMPORARY, &entry.path)?;
+    fn replace(&mut self, entry: &FileEntry, content: &[u8]) -> Result<(), StoreError> {
+        self.has_new_entries = true;
+        let file = self.note_full_disk(marker::replace(self.files.as_ref(), &entry.path, content));
+        let file = file.map_err(map_io_error(self.files.as_ref(), "write", &entry.path))?;
         let &FileEntry { id, length, checksum, .. } = entry;
         let prefix =
             VerifiedPrefix { id, length, checksum, modified: file.modified(), ..VerifiedPrefix::default() };
@@ -224,21 +248,35 @@ impl Follower {
         Ok(())
     }
 
-    fn remove_unlisted(&mut self, list: &[FileEntry]) -> Result<(), StoreError> {
-        let listed: HashSet<&str> = list.iter().map(|entry| entry.path.as_str()).collect();
-        self.verified.retain(|path, _| listed.contains(path.as_str()));
-        for path in mirrored_paths(self.files.as_ref())?.iter().filter(|path| !listed.contains(path.as_str()))
-        {
-            self.files.remove(path).map_err(map_io_error(self.files.as_ref(), "remove", path))?;
+    fn note_full_disk<T>(&mut self, outcome: io::Result<T>) -> io::Result<T> {
+        outcome.inspect_err(|error| {
+            self.is_disk_full |=
+                matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        })
+    }
+
+    pub(super) fn remove_unlisted(&mut self, list: &[FileEntry]) -> Result<(), StoreError> {
+        for path in self.unlisted(list)? {
+            self.verified.remove(&path);
+            self.files.remove(&path).map_err(map_io_error(self.files.as_ref(), "remove", &path))?;
         }
         Ok(())
     }
 
-    pub(super) fn sync_directories(&self) -> Result<(), StoreError> {
+    fn unlisted(&self, list: &[FileEntry]) -> Result<Vec<String>, StoreError> {
+        let listed: HashSet<&str> = list.iter().map(|entry| entry.path.as_str()).collect();
+        let mut paths = mirrored_paths(self.files.as_ref())?;
+        paths.retain(|path| !listed.contains(path.as_str()));
+        Ok(paths)
+    }
+
+    fn sync_new_entries(&mut self) -> Result<(), StoreError> {
         let files = self.files.as_ref();
-        DIRECTORIES
-            .iter()
-            .try_for_each(|path| files.sync_directory(path).map_err(map_io_error(files, "sync", path)))
+        for path in DIRECTORIES.iter().filter(|_| self.has_new_entries) {
+            files.sync_directory(path).map_err(map_io_error(files, "sync", path))?;
+        }
+        self.has_new_entries = false;
+        Ok(())
     }
 }
 

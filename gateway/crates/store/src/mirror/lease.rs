@@ -2,12 +2,14 @@
 //! them, and sends heartbeats.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::marker::Marker;
 use super::pending::PendingChanges;
-use super::{Head, Mirror, MirrorError, Receipt, Step};
+use super::transfer::{BYTES_MIN, TransferLimit};
+use super::{Change, Head, Mirror, MirrorError, Receipt, Step, StepId, Withdrawal};
 use crate::StoreError;
 use crate::planted::{Bug, is_injected};
 
@@ -58,14 +60,29 @@ pub struct Lease {
     epoch: u64,
     holder: u64,
     options: LeaseOptions,
-    marker: Option<Marker>,
+    witness: Option<Witness>,
     state: Mutex<LeaseState>,
     step_finished: Condvar,
+}
+
+/// Where a lease records its steps, so that the node can notice if the database loses them.
+#[derive(Debug)]
+pub(super) struct Witness {
+    pub(super) marker: Arc<Marker>,
+    pub(super) boot_id: u64,
+}
+
+/// The result of a durable step.
+struct Applied {
+    handover_requested: bool,
+    /// Whether the step was applied without its file content.
+    is_withdrawn: bool,
 }
 
 #[derive(Debug)]
 struct LeaseState {
     pending: PendingChanges,
+    limit: TransferLimit,
     /// The sequence number of the last durable step.
     seq: u64,
     is_sending: bool,
@@ -80,9 +97,10 @@ struct LeaseState {
 
 impl Lease {
     /// Returns the lease that `head` grants. It has no heartbeat yet.
-    pub(crate) fn new(mirror: Arc<dyn Mirror>, head: &Head, options: LeaseOptions) -> Self {
+    pub(super) fn new(mirror: Arc<dyn Mirror>, head: &Head, options: LeaseOptions) -> Self {
         let progress = LeaseState {
             pending: PendingChanges::new(head.epoch),
+            limit: TransferLimit::new(options.time / 4),
             seq: head.seq,
             is_sending: false,
             succeeded_at: Instant::now(),
@@ -97,16 +115,19 @@ impl Lease {
             epoch,
             holder,
             options,
-            marker: None,
+            witness: None,
             state: progress.into(),
             step_finished: Condvar::new(),
         }
     }
 
-    /// Starts the heartbeat, which runs until the lease ends or is dropped. Each durable step is recorded in
-    /// `marker`.
-    pub(super) fn start(self, marker: Option<Marker>) -> Result<Arc<Self>, StoreError> {
-        let lease = Arc::new(Self { marker, ..self });
+    /// Starts the heartbeat, which runs until the lease ends or is dropped. A lease that never expires has
+    /// none.
+    pub(super) fn start(self, witness: Option<Witness>) -> Result<Arc<Self>, StoreError> {
+        let lease = Arc::new(Self { witness, ..self });
+        if lease.options.time == Duration::MAX {
+            return Ok(lease);
+        }
         let (weak, period) = (Arc::downgrade(&lease), lease.options.time / 10);
         let thread = std::thread::Builder::new().name("store-heartbeat".to_owned());
         thread.spawn(move || send_heartbeats(&weak, period)).map_err(|error| StoreError::Io {
@@ -130,6 +151,12 @@ impl Lease {
     /// Returns the error for which the current step is being retried, if any.
     pub fn error(&self) -> Option<MirrorError> {
         self.lock().error.clone()
+    }
+
+    /// Returns the speed of the link to the database in bytes per second, if it has recently been slow.
+    #[doc(hidden)]
+    pub fn slow_link_rate(&self) -> Option<u64> {
+        self.lock().limit.slow_rate(Instant::now())
     }
 
     /// Returns whether an operator has requested a handover of the lease to another node.
@@ -224,21 +251,20 @@ impl Lease {
                 continue;
             }
             state.is_sending = true;
-            let (seq, changes) = (state.seq + 1, state.pending.next_step());
+            let capacity = state.limit.bytes(Instant::now());
+            let (seq, changes) = (state.seq + 1, state.pending.next_step(capacity as usize));
             drop(state);
-            let outcome = self.send_with_retries(
-                &Step { epoch: self.epoch, holder: self.holder, seq, changes },
-                while_in_flight,
-            );
-            if let (Ok(_), Some(marker)) = (&outcome, &self.marker) {
-                marker.advance(seq);
-            }
+            let step = Step { epoch: self.epoch, holder: self.holder, seq, changes };
+            let outcome = self.send_and_record(&step, while_in_flight);
             state = self.lock();
             state.is_sending = false;
             match outcome {
-                Ok(handover_requested) => {
+                Ok(Applied { handover_requested, is_withdrawn }) => {
                     (state.seq, state.handover_requested) = (seq, handover_requested);
                     (state.succeeded_at, state.error) = (Instant::now(), None);
+                    if is_withdrawn {
+                        state.pending.take_back(&step.changes);
+                    }
                     state.pending.confirm();
                 }
                 Err(end) => drop(state.end.get_or_insert(end)),
@@ -247,29 +273,81 @@ impl Lease {
         }
     }
 
-    /// Retries a step until its outcome is known or the lease ends. Returns whether a handover is requested.
+    /// Sends a step, and records it in the marker file before anything in it can be acknowledged. The file is
+    /// synced while the step is in flight.
+    fn send_and_record(
+        &self,
+        step: &Step,
+        while_in_flight: &mut dyn FnMut(),
+    ) -> Result<Applied, LeaseEndReason> {
+        let Some(Witness { marker, boot_id }) = &self.witness else {
+            return self.send_with_retries(step, while_in_flight);
+        };
+        let write = |operation: &dyn Fn() -> io::Result<()>| {
+            self.run_disk_operation(operation)?.map_err(|error| {
+                LeaseEndReason::LocalDisk(format!("cannot write the file {}: {error}", super::MARKER))
+            })
+        };
+        let record_sent = || {
+            marker.update(|state| (state.sent, state.boot) = (step.seq, *boot_id))?;
+            if is_injected(Bug::SentStepNotSynced) { Ok(()) } else { marker.sync() }
+        };
+        let mut recorded = step.changes.is_empty().then_some(Ok(()));
+        let applied = self.send_with_retries(step, &mut || {
+            while_in_flight();
+            recorded.get_or_insert_with(|| write(&record_sent));
+        })?;
+        recorded.unwrap_or_else(|| write(&record_sent))?;
+        write(&|| marker.confirm(StepId { seq: step.seq, epoch: step.epoch, holder: step.holder }))?;
+        Ok(applied)
+    }
+
+    /// Retries a step until its outcome is known or the lease ends. A large step is sent only once, because
+    /// the link may be too slow for it: after a failure its content is withdrawn, and follows in smaller steps.
     fn send_with_retries(
         &self,
         step: &Step,
         while_in_flight: &mut dyn FnMut(),
-    ) -> Result<bool, LeaseEndReason> {
+    ) -> Result<Applied, LeaseEndReason> {
+        let content = |(_, change): &(u64, Change)| match change {
+            Change::Append { bytes, .. } => bytes.len() as u64,
+            _ => 0,
+        };
+        let (bytes, mut is_withdrawing) = (step.changes.iter().map(content).sum(), false);
+        let assumed = Applied { handover_requested: false, is_withdrawn: false };
         loop {
-            let error = match self.mirror.append(step, while_in_flight) {
-                Ok(Receipt::Applied { hand_over: handover_requested }) => return Ok(handover_requested),
-                Ok(Receipt::Fenced) => return Err(LeaseEndReason::Fenced),
-                Err(MirrorError::Unconfirmed(_)) if is_injected(Bug::WarningIgnored) => return Ok(false),
+            let started = Instant::now();
+            let outcome = if is_withdrawing {
+                self.mirror.withdraw(step)
+            } else {
+                let receipt = self.mirror.append(step, while_in_flight);
+                receipt
+                    .inspect(|_| self.lock().limit.on_success(bytes, started, Instant::now()))
+                    .map(Withdrawal::TooLate)
+            };
+            let error = match outcome {
+                Ok(outcome) => {
+                    let Receipt::Applied { hand_over } = outcome.receipt() else {
+                        return Err(LeaseEndReason::Fenced);
+                    };
+                    let is_withdrawn = matches!(outcome, Withdrawal::Withdrawn(_));
+                    return Ok(Applied { handover_requested: hand_over, is_withdrawn });
+                }
+                Err(MirrorError::Unconfirmed(_)) if is_injected(Bug::WarningIgnored) => return Ok(assumed),
                 Err(error) => error,
             };
             if is_injected(Bug::OutcomeResolvedByRead)
                 && self.mirror.head().is_ok_and(|head| head.seq == step.seq)
             {
-                return Ok(false);
+                return Ok(assumed);
             }
             let mut state = self.lock();
             if state.error.as_ref() != Some(&error) {
                 tracing::warn!(%error, "a write to the database failed; retrying");
             }
             state.error = Some(error);
+            state.limit.on_failure(bytes);
+            is_withdrawing = bytes > BYTES_MIN;
             self.check(&mut state)?;
             drop(state);
             std::thread::sleep(RETRY_DELAY);

@@ -1,12 +1,16 @@
 //! An in-memory mirror for tests, with a primary and one replica. It simulates lost responses and cancelled
-//! replication waits from a seed, and failovers.
+//! replication waits from a seed, failovers, and a former primary that still responds.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use super::{Change, FileEntry, Head, Mirror, MirrorError, Receipt, State, Step};
+use super::history::journal_end;
+use super::{
+    Change, Epoch, FileEntry, Head, History, Mirror, MirrorError, Proof, Receipt, State, Step, StepId,
+    Withdrawal,
+};
 use crate::files::sim::Random;
 
 #[derive(Debug)]
@@ -16,6 +20,9 @@ pub(crate) struct MemMirror(Mutex<Servers>);
 struct Servers {
     primary: Database,
     replica: Database,
+    /// A former primary that responds to some calls, and the number of calls for which it stays reachable. It
+    /// has no replica, so it confirms nothing.
+    stale: Option<(Database, u32)>,
     random: Random,
     has_faults: bool,
     /// The number of calls left before the database becomes unreachable.
@@ -25,15 +32,23 @@ struct Servers {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Database {
     head: Head,
+    epochs: Vec<Epoch>,
     files: BTreeMap<u64, (FileEntry, Vec<Bytes>)>,
 }
 
 impl MemMirror {
     pub(crate) fn new(seed: u64, state: State) -> Self {
-        let primary =
-            Database { head: Head { store: seed, state, ..Head::default() }, ..Database::default() };
+        let head = Head { store: seed, state, ..Head::default() };
+        let primary = Database { head, epochs: vec![Epoch::default()], files: BTreeMap::new() };
         let (replica, random) = (primary.clone(), Random::new(seed));
-        Self(Mutex::new(Servers { primary, replica, random, has_faults: false, remaining_calls: None }))
+        Self(Mutex::new(Servers {
+            primary,
+            replica,
+            stale: None,
+            random,
+            has_faults: false,
+            remaining_calls: None,
+        }))
     }
 
     /// Makes some writes end with an unknown outcome.
@@ -51,6 +66,15 @@ impl MemMirror {
     pub(crate) fn fail_over(&self) {
         let servers = &mut *self.lock();
         servers.primary = servers.replica.clone();
+    }
+
+    /// Lets a former primary respond to about half of the next `calls` calls.
+    pub(crate) fn start_stale_primary(&self, database: Database, calls: u32) {
+        self.lock().stale = Some((database, calls));
+    }
+
+    pub(crate) fn stop_stale_primary(&self) {
+        self.lock().stale = None;
     }
 
     pub(crate) fn backup(&self) -> Database {
@@ -76,8 +100,21 @@ impl MemMirror {
         if servers.remaining_calls == Some(0) { Err(connection_lost()) } else { result }
     }
 
+    fn read_database<T>(&self, read: impl FnOnce(&Database) -> T) -> Result<T, MirrorError> {
+        self.query(|servers| {
+            Ok(match servers.pick_stale() {
+                Some(stale) => read(stale),
+                None => read(&servers.primary),
+            })
+        })
+    }
+
     fn write<T>(&self, write: impl FnOnce(&mut Database) -> T) -> Result<T, MirrorError> {
         self.query(|servers| {
+            if let Some(stale) = servers.pick_stale() {
+                write(stale);
+                return Err(MirrorError::Unavailable("waiting for a replica".to_owned()));
+            }
             let fault = if servers.has_faults { servers.random.below(12) } else { u32::MAX };
             if fault == 0 {
                 return Err(connection_lost());
@@ -93,11 +130,57 @@ impl MemMirror {
     }
 }
 
+impl Servers {
+    /// Returns the former primary if it gets the next call.
+    fn pick_stale(&mut self) -> Option<&mut Database> {
+        let (stale, calls) = self.stale.as_mut().filter(|(_, calls)| *calls > 0)?;
+        *calls -= 1;
+        self.random.one_in(2).then_some(stale)
+    }
+}
+
 fn connection_lost() -> MirrorError {
     MirrorError::Unavailable("the connection was lost".to_owned())
 }
 
 impl Database {
+    pub(crate) fn seq(&self) -> u64 {
+        self.head.seq
+    }
+
+    pub(crate) fn journal_end(&self) -> crate::Location {
+        journal_end(&self.entries())
+    }
+
+    fn entries(&self) -> Vec<FileEntry> {
+        self.files.values().map(|(entry, _)| entry.clone()).collect()
+    }
+
+    fn record(&mut self, last: StepId) {
+        let journal_start = self.journal_end();
+        match self.epochs.last_mut().filter(|epoch| epoch.last.holder == last.holder) {
+            Some(epoch) => epoch.last = last,
+            None => self.epochs.push(Epoch { last, journal_start }),
+        }
+        self.head.seq = last.seq;
+    }
+
+    fn append(&mut self, step: &Step) -> Receipt {
+        let is_next = step.seq == self.head.seq + 1;
+        if (self.head.epoch, self.head.holder) != (step.epoch, Some(step.holder))
+            || self.head.state == State::RolledBack
+            || !(is_next || step.seq == self.head.seq)
+        {
+            return Receipt::Fenced;
+        }
+        self.record(StepId::new(step.seq, step.epoch, step.holder));
+        if is_next && !step.changes.is_empty() {
+            self.head.changed = step.seq;
+            step.changes.iter().for_each(|(id, change)| self.apply(*id, change.clone()));
+        }
+        Receipt::Applied { hand_over: false }
+    }
+
     fn apply(&mut self, id: u64, change: Change) {
         if let Change::Create { path } | Change::Rename { path } = &change {
             assert!(self.files.values().all(|(entry, _)| entry.path != *path), "{path} exists");
@@ -121,19 +204,56 @@ impl Database {
 
 impl Mirror for MemMirror {
     fn head(&self) -> Result<Head, MirrorError> {
-        self.query(|servers| Ok(servers.primary.head.clone()))
+        self.read_database(|database| database.head.clone())
     }
 
     fn list(&self) -> Result<(Head, Vec<FileEntry>), MirrorError> {
-        self.query(|Servers { primary, .. }| {
-            Ok((primary.head.clone(), primary.files.values().map(|(entry, _)| entry.clone()).collect()))
-        })
+        self.read_database(|database| (database.head.clone(), database.entries()))
     }
 
     fn read(&self, file: u64, offset: u64, length: u64) -> Result<Vec<u8>, MirrorError> {
-        self.query(|servers| {
-            let content = servers.primary.files.get(&file).map(|(_, extents)| extents.concat());
-            Ok(content.map_or(Vec::new(), |content| content[offset as usize..][..length as usize].to_vec()))
+        self.read_database(|database| {
+            let content = database.files.get(&file).map_or(Vec::new(), |(_, extents)| extents.concat());
+            let rest = content.get(offset as usize..).unwrap_or_default();
+            rest[..rest.len().min(length as usize)].to_vec()
+        })
+    }
+
+    fn history(&self, since: u64, proof: Proof) -> Result<History, MirrorError> {
+        let read = |database: &Database| {
+            let epochs = database.epochs.iter().filter(|epoch| epoch.last.seq >= since).copied().collect();
+            History::new(database.head.clone(), epochs, "the database".to_owned())
+        };
+        if proof == Proof::Visible { self.read_database(read) } else { self.write(|database| read(database)) }
+    }
+
+    fn extend_history(&self, seen: &Head, steps: &[StepId]) -> Result<bool, MirrorError> {
+        self.write(|database| {
+            if (database.head.epoch, database.head.seq) != (seen.epoch, seen.seq) {
+                return false;
+            }
+            steps.iter().for_each(|step| database.record(*step));
+            let epoch = steps.iter().map(|step| step.epoch).fold(seen.epoch, u64::max) + 1;
+            let head = &mut database.head;
+            (head.state, head.epoch, head.holder, head.changed) = (State::Importing, epoch, None, head.seq);
+            true
+        })
+    }
+
+    fn withdraw(&self, step: &Step) -> Result<Withdrawal, MirrorError> {
+        let (content, changes): (Vec<_>, Vec<_>) =
+            step.changes.iter().cloned().partition(|(_, change)| matches!(change, Change::Append { .. }));
+        self.write(|database| {
+            let receipt = database.append(&Step { changes, ..step.clone() });
+            let is_stored = |(id, change): &(u64, Change)| {
+                let length = database.files.get(id).map_or(0, |(entry, _)| entry.length);
+                matches!(change, Change::Append { offset, .. } if length > *offset)
+            };
+            if content.iter().any(is_stored) {
+                Withdrawal::TooLate(receipt)
+            } else {
+                Withdrawal::Withdrawn(receipt)
+            }
         })
     }
 
@@ -153,21 +273,7 @@ impl Mirror for MemMirror {
         if step.seq.is_multiple_of(2) {
             while_in_flight();
         }
-        self.write(|database| {
-            let head = &mut database.head;
-            let is_next = step.seq == head.seq + 1;
-            if (head.epoch, head.holder) != (step.epoch, Some(step.holder))
-                || !(is_next || step.seq == head.seq)
-            {
-                return Receipt::Fenced;
-            }
-            head.seq = step.seq;
-            if is_next && !step.changes.is_empty() {
-                head.changed = step.seq;
-                step.changes.iter().for_each(|(id, change)| database.apply(*id, change.clone()));
-            }
-            Receipt::Applied { hand_over: false }
-        })
+        self.write(|database| database.append(step))
     }
 
     fn release(&self, holder: u64) -> Result<(), MirrorError> {
@@ -176,7 +282,8 @@ impl Mirror for MemMirror {
 
     fn set_state(&self, seen: &Head, state: State) -> Result<bool, MirrorError> {
         self.write(|Database { head, .. }| {
-            let is_current = (head.store, head.epoch) == (seen.store, seen.epoch);
+            let is_current = (head.store, head.epoch) == (seen.store, seen.epoch)
+                && (state != State::RolledBack || head.seq == seen.seq);
             head.state = if is_current { state } else { head.state };
             is_current
         })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::follower::{self, Follower};
 use super::marker::{self, MarkerState};
-use super::{FileEntry, Head, Lease, LeaseOptions, Mirror, ReplicaError, State, random_token};
+use super::{FileEntry, Head, Lease, LeaseOptions, Mirror, ReplicaError, State, StepId, random_token};
 use crate::files::real::RealFiles;
 use crate::files::{Files, map_io_error};
 use crate::{StoreError, journal};
@@ -41,10 +41,18 @@ pub fn import(
 ) -> Result<Option<CopySummary>, ReplicaError> {
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
-    let (marker_state, seen) = (MarkerState::read(directory)?, mirror.head()?);
-    match plan_import(marker_state, &seen)? {
+    import_locked(&files, mirror, before_live)
+}
+
+pub(super) fn import_locked(
+    files: &dyn Files,
+    mirror: Arc<dyn Mirror>,
+    before_live: &mut dyn FnMut() -> Result<(), ReplicaError>,
+) -> Result<Option<CopySummary>, ReplicaError> {
+    let (marker_state, seen) = (MarkerState::read(files)?, mirror.head()?);
+    match plan_import(marker_state.as_ref(), &seen)? {
         ImportPlan::Complete => return Ok(None),
-        ImportPlan::AsRestore => mark_as_restored(&files)?,
+        ImportPlan::AsRestore => mark_as_restored(files)?,
         ImportPlan::Unchanged => {}
     }
     let head = take(mirror.as_ref(), &seen, random_token()?)?;
@@ -54,17 +62,18 @@ pub fn import(
         pending.register_existing(leftovers.clone());
         leftovers.iter().for_each(|entry| pending.remove(&entry.path));
     });
-    let mut copied =
-        CopySummary { is_restore: directory.join(journal::RESTORED).exists(), ..CopySummary::default() };
-    for path in follower::mirrored_paths(&files)? {
-        copied.bytes += upload(&files, &path, &lease)?;
+    let mut copied = CopySummary::default();
+    for path in follower::mirrored_paths(files)? {
+        copied.is_restore |= path == journal::RESTORED;
+        copied.bytes += upload(files, &path, &lease)?;
         copied.files += 1;
     }
     lease.flush(None, &mut || {})?;
     before_live()?;
     // A former replica may have a stale index. Recording epoch 0 makes the next takeover discard it.
     let epoch = if marker_state.is_some() { 0 } else { head.epoch };
-    MarkerState { seq: lease.seq(), epoch, ..MarkerState::for_store(&head) }.write(directory)?;
+    let last = StepId { seq: lease.seq(), epoch: head.epoch, holder: head.holder.unwrap_or_default() };
+    MarkerState { seen: last, copied: last.seq, epoch, ..MarkerState::for_store(&head) }.write(files)?;
     lease.release()?;
     set_state(mirror.as_ref(), &head, State::Live)?;
     Ok(Some(copied))
@@ -77,7 +86,7 @@ pub fn predict_import(directory: &Path, seen: Option<&Head>) -> Result<Option<Co
     let files = RealFiles::new(directory);
     let _lock = journal::lock_directory(&files)?;
     let new = Head { store: random_token()?, state: State::Importing, ..Head::default() };
-    let is_restore = match plan_import(MarkerState::read(directory)?, seen.unwrap_or(&new))? {
+    let is_restore = match plan_import(MarkerState::read(&files)?.as_ref(), seen.unwrap_or(&new))? {
         ImportPlan::Complete => return Ok(None),
         ImportPlan::AsRestore => true,
         ImportPlan::Unchanged => directory.join(journal::RESTORED).exists(),
@@ -96,19 +105,23 @@ enum ImportPlan {
     AsRestore,
 }
 
-fn plan_import(marker_state: Option<MarkerState>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
+fn plan_import(marker_state: Option<&MarkerState>, seen: &Head) -> Result<ImportPlan, ReplicaError> {
     let is_same_store = marker_state.is_some_and(|marker_state| marker_state.store == seen.store);
     match seen.state {
         // The directory is a replica of another mirror, or is ahead of this one. A directory marked by an
         // interrupted import is still the only copy, so it does not count as a restore.
         State::Importing
-            if marker_state.is_some_and(|marker_state| !is_same_store || marker_state.seq > seen.seq) =>
+            if marker_state
+                .is_some_and(|marker_state| !is_same_store || marker_state.seen.seq > seen.seq) =>
         {
             Ok(ImportPlan::AsRestore)
         }
         State::Importing => Ok(ImportPlan::Unchanged),
         State::Live if is_same_store => Ok(ImportPlan::Complete),
-        _ => Err(refusal_error("the schema already holds a store; drop it, or set another [ha] schema")),
+        State::RolledBack if is_same_store => {
+            Err(refusal_error("the schema already holds this store; use `mqe-gateway ha recover`"))
+        }
+        _ => Err(refusal_error("the schema already holds a store; rename it, or set another [ha] schema")),
     }
 }
 
@@ -124,15 +137,13 @@ pub fn export(
     let files: Arc<dyn Files> = Arc::new(RealFiles::new(directory));
     let _lock = journal::lock_directory(files.as_ref())?;
     let holder = resumed.map_or_else(random_token, |marker_state| Ok(marker_state.holder))?;
-    MarkerState { holder, ..MarkerState::for_store(&seen) }.write(directory)?;
+    MarkerState { holder, ..MarkerState::for_store(&seen) }.write(files.as_ref())?;
     let head = take(mirror, &seen, holder)?;
     set_state(mirror, &head, State::Retired)?;
     let (_, list) = mirror.list()?;
-    let mut follower = Follower::new(files);
-    follower.catch_up(mirror, &list)?;
-    follower.sync_directories()?;
+    Follower::new(Arc::clone(&files)).catch_up(mirror, &list, &|| Ok(()))?;
     before_usable()?;
-    marker::remove(directory)?;
+    marker::remove(files.as_ref())?;
     Ok(export_summary(&list))
 }
 
@@ -151,7 +162,7 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<MarkerState>, Re
             matches!(entry.file_name().to_str(), Some("lock" | "mirror.new" | crate::tools::LOST_AND_FOUND))
         })
     };
-    let marker_state = MarkerState::read(directory)?;
+    let marker_state = MarkerState::read(&RealFiles::new(directory))?;
     // Only an export writes a marker that has a lease token but no epoch.
     let resumed = marker_state.filter(|marker_state| {
         marker_state.store == seen.store && marker_state.epoch == 0 && marker_state.holder != 0
@@ -162,7 +173,8 @@ fn check_export(directory: &Path, seen: &Head) -> Result<Option<MarkerState>, Re
     }
     match seen.state {
         State::Live => {}
-        State::Retired if resumed.is_some_and(|marker_state| Some(marker_state.holder) == seen.holder) => {}
+        State::Retired
+            if resumed.as_ref().is_some_and(|marker_state| Some(marker_state.holder) == seen.holder) => {}
         State::Retired => return Err(ReplicaError::Retired),
         State::Importing => return Err(ReplicaError::Importing),
         State::RolledBack => return Err(ReplicaError::RolledBack("a node has recorded this".to_owned())),
@@ -191,7 +203,7 @@ fn upload(files: &dyn Files, path: &str, lease: &Lease) -> Result<u64, ReplicaEr
     Ok(length)
 }
 
-fn mark_as_restored(files: &dyn Files) -> Result<(), StoreError> {
+pub(super) fn mark_as_restored(files: &dyn Files) -> Result<(), StoreError> {
     let mark = || {
         if files.open(journal::RESTORED)?.is_none() {
             files.create(journal::RESTORED, 0)?.sync()?;
@@ -209,7 +221,7 @@ fn set_state(mirror: &dyn Mirror, head: &Head, state: State) -> Result<(), Repli
     if mirror.set_state(head, state)? { Ok(()) } else { Err(concurrent_change()) }
 }
 
-fn concurrent_change() -> ReplicaError {
+pub(super) fn concurrent_change() -> ReplicaError {
     refusal_error("another node or command is using the schema; stop it and try again")
 }
 

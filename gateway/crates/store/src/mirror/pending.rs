@@ -7,7 +7,7 @@ use std::io;
 use bytes::BytesMut;
 use twox_hash::XxHash64;
 
-use super::{Change, FileEntry, STEP_BYTES_MAX};
+use super::{Change, FileEntry};
 
 /// The lease holder's view of the mirrored files, with their unsent changes.
 #[derive(Debug, Default)]
@@ -29,6 +29,8 @@ struct TrackedFile {
     /// The running checksum of the bytes sent. Files from earlier epochs have none, because they are never
     /// appended to.
     hasher: Option<XxHash64>,
+    /// The checksum before the last step that carried some of this file.
+    previous_hasher: Option<XxHash64>,
 }
 
 impl PendingChanges {
@@ -107,15 +109,16 @@ impl PendingChanges {
         !self.changes.is_empty()
     }
 
-    /// Takes the changes for the next step. Short writes are sent first, so that a large body cannot delay
-    /// the journal.
-    pub(super) fn next_step(&mut self) -> Vec<(u64, Change)> {
+    /// Takes the changes for the next step, with at most `capacity` bytes of content. Short writes are sent
+    /// first, so that a large body cannot delay the journal.
+    pub(super) fn next_step(&mut self, mut capacity: usize) -> Vec<(u64, Change)> {
         let mut changes = std::mem::take(&mut self.changes);
         let mut due = Vec::from_iter(self.syncing_files.iter().copied());
         due.sort_by_key(|id| self.files.get(id).map(|file| file.unsent.len()));
-        let mut capacity = STEP_BYTES_MAX;
         for id in due {
-            let Some(TrackedFile { length, unsent, hasher: Some(hasher) }) = self.files.get_mut(&id) else {
+            let Some(TrackedFile { length, unsent, hasher: Some(hasher), previous_hasher }) =
+                self.files.get_mut(&id)
+            else {
                 continue;
             };
             let (offset, count) = (*length - unsent.len() as u64, unsent.len().min(capacity));
@@ -123,6 +126,7 @@ impl PendingChanges {
                 // Taking the whole buffer frees it; a split would keep it for as long as the file exists.
                 let bytes =
                     if count == unsent.len() { std::mem::take(unsent) } else { unsent.split_to(count) };
+                *previous_hasher = Some(hasher.clone());
                 hasher.write(&bytes);
                 capacity -= count;
                 changes
@@ -130,6 +134,17 @@ impl PendingChanges {
             }
         }
         changes
+    }
+
+    /// Takes back the content of the last step, which the mirror has not applied.
+    pub(super) fn take_back(&mut self, changes: &[(u64, Change)]) {
+        for (id, change) in changes {
+            if let (Some(file), Change::Append { bytes, .. }) = (self.files.get_mut(id), change) {
+                let later = std::mem::replace(&mut file.unsent, bytes[..].into());
+                file.unsent.unsplit(later);
+                file.hasher = file.previous_hasher.take();
+            }
+        }
     }
 
     /// Records that the last step is durable.

@@ -179,6 +179,28 @@ fn rolled_back_database_requires_import_as_restore() {
 }
 
 #[test]
+fn outdated_node_cannot_replace_newer_database() {
+    let ((mirror, first), second) = (populated_mirror(), tempdir().unwrap());
+    follow(&mut replica(second.path(), &mirror).unwrap()).unwrap();
+    let mut active = Node::active(first.path(), &mirror);
+    active.set("i").unwrap();
+    let backup = mirror.backup();
+    active.set("j").and_then(|_| active.set("k")).unwrap();
+    drop(active);
+    // The standby sees the last step, but is stopped before it has fetched the files.
+    replica(second.path(), &mirror).unwrap().follow(&mut |_| ControlFlow::Break(())).unwrap();
+    mirror.restore(backup);
+    assert!(matches!(try_take_over(second.path(), &mirror), Err(ReplicaError::RolledBack(_))));
+    assert_eq!(plan_recovery(second.path(), mirror.as_ref()).unwrap(), Recovery::NothingNewer);
+    let recover =
+        |directory: &TempDir| recover(directory.path(), Arc::<MemMirror>::clone(&mirror), &mut || Ok(()));
+    assert!(recover(&second).is_err());
+    assert!(recover(&first).unwrap().is_restore);
+    assert_eq!(Node::active(second.path(), &mirror).keys(), "abcdefghijk");
+    assert_eq!(set_aside_in(second.path()).unwrap(), []);
+}
+
+#[test]
 fn store_over_quota_reports_low_space() {
     let (mirror, directory) = populated_mirror();
     let mut replica = replica(directory.path(), &mirror).unwrap();
@@ -244,6 +266,10 @@ impl Mirror for InterruptingMirror {
 
     fn take(&self, seen: &Head, holder: u64) -> Result<Option<Head>, MirrorError> {
         self.0.take(seen, holder)
+    }
+
+    fn history(&self, since: u64, proof: Proof) -> Result<History, MirrorError> {
+        self.0.history(since, proof)
     }
 
     fn release(&self, holder: u64) -> Result<(), MirrorError> {

@@ -7,6 +7,7 @@ use super::segment;
 use super::source::{LOCK, Source};
 use super::survey::CHECKPOINT;
 use super::{restore, salvage, unfinished};
+use crate::mirror::set_aside;
 use crate::{StoreError, bodies};
 
 /// The file that holds the queue manager's users.
@@ -60,6 +61,7 @@ const INVENTORY: &[(&str, Role)] = &[
     (crate::mirror::MARKER, Role::Derived),
     (FROM_MIRROR, Role::Derived),
     (SHARED_TRAIL_FILE, Role::Derived),
+    (set_aside::DIRECTORY, Role::Excluded("writes that the database has lost; see `ha status`")),
     ("index", Role::Derived),
     ("history", Role::Excluded("`trace` starts with an empty history")),
     ("endpoints.json", Role::Derived),
@@ -125,6 +127,7 @@ pub fn is_backup_of_mirror(backup: &Path) -> bool {
 pub fn excluded_files(directory: &Path) -> Vec<String> {
     let mut lines: Vec<String> = INVENTORY
         .iter()
+        .filter(|(name, _)| *name != set_aside::DIRECTORY || directory.join(name).exists())
         .filter_map(|(name, role)| match role {
             Role::Excluded(reason) => Some(format!("{name}: {reason}")),
             _ => None,

@@ -142,27 +142,28 @@ impl World {
         self.coverage.crashes += 1;
         self.batch = None;
         self.index_client.reset();
-        self.journal = None;
+        let was_serving = self.journal.take().is_some();
         self.tamper_with_index();
         if self.random.one_in(2) {
             self.files.kill();
         } else {
             self.files.power_loss();
         }
-        self.simulate_failover();
+        self.simulate_failover(was_serving);
+    }
+
+    /// Returns whether a store may have this content after a crash.
+    pub(super) fn may_recover(&self, state: &State) -> bool {
+        *state == self.acknowledged || self.unacknowledged.iter().any(|(_, later)| later == state)
     }
 
     fn compare(&mut self, recovered: &Recovered) -> CheckResult {
         let got = to_state(recovered);
-        let acknowledged = std::mem::take(&mut self.acknowledged);
-        let unacknowledged = std::mem::take(&mut self.unacknowledged);
-        if got != acknowledged && !unacknowledged.iter().any(|l| l.1 == got) {
-            return Err(format!(
-                "recovered {got:?}\nacknowledged {acknowledged:?}\nat most {:?}",
-                unacknowledged.last()
-            )
-            .into());
+        if !self.may_recover(&got) {
+            let (acknowledged, last) = (&self.acknowledged, self.unacknowledged.last());
+            return Err(format!("recovered {got:?}\nacknowledged {acknowledged:?}\nat most {last:?}").into());
         }
+        self.unacknowledged.clear();
         self.open.clear();
         let prepared = recovered.prepared.iter().flat_map(|p| &p.messages);
         let entries = recovered.messages.iter().chain(prepared);
@@ -526,6 +527,7 @@ impl World {
         self.files.set_failing_syncs(self.random.below(3));
         self.start_store()?;
         for _ in 0..steps {
+            self.simulate_replication();
             if self.random.one_in(12 * self.fault_rate_divisor) {
                 self.files.set_crash_after(Some(self.random.below(8)));
             }

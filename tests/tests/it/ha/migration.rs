@@ -1,0 +1,67 @@
+//! Upgrades from version 1 of the PostgreSQL schema, and from the first format of a node's marker file.
+
+use std::process::Command;
+
+use integration_tests::ha::Role;
+
+use super::*;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
+
+fn cluster_with_version_1() -> Option<Cluster> {
+    let cluster = Cluster::start(0)?;
+    let dump = Command::new("gzip")
+        .args(["-dc", &format!("{FIXTURES}/mirror-1/dump.sql.gz")])
+        .output()
+        .unwrap()
+        .stdout;
+    cluster.sql(0, &format!("SET ROLE gate; {}", String::from_utf8(dump).unwrap()));
+    Some(cluster)
+}
+
+#[test]
+fn version_1_is_migrated_beside_an_older_active_node() {
+    let Some(cluster) = cluster_with_version_1() else { return };
+    let sql =
+        |statement: &str| cluster.sql(0, &format!("SET ROLE gate; SET search_path = mqe_gate1; {statement}"));
+    // These are the statements of a program that knows only version 1.
+    let take = "UPDATE head SET epoch = epoch + 1, holder = 7, node = 'old' WHERE state = 'live' AND seq > 0 RETURNING version";
+    let heartbeat =
+        "SELECT append(true, epoch, 7, seq + 1, '{}', '{}', '{}', '{}', '{}', '{}', '') FROM head";
+    let snapshot = "SELECT * FROM head, file ORDER BY id";
+    assert_eq!([sql(take), sql(heartbeat)], ["1", "applied"]);
+    let (before, mut new) = (sql(snapshot), node(&cluster, "new", LONG_LEASE));
+    assert!(new.ha(&["status"]).stdout.contains("held by old"));
+    assert_eq!(sql("SELECT to_regclass('migration')"), "");
+
+    new.start();
+    cluster.wait_until_sql(0, "SELECT max(number) FROM mqe_gate1.migration", "2");
+    assert_eq!(sql(snapshot), before);
+    assert_eq!([sql(heartbeat), sql(take), sql(heartbeat)], ["applied", "1", "applied"]);
+    sql("UPDATE head SET holder = NULL WHERE holder = 7");
+    new.wait_until(Role::Active);
+    assert_eq!(drain(&new), ["written by schema version 1"]);
+    assert!(run_with_config(&new, &["operators", "list"]).contains("ann"));
+}
+
+#[test]
+fn older_node_directory_recovers_a_restored_dump() {
+    let Some(cluster) = cluster_with_version_1() else { return };
+    let mut node = node(&cluster, "a", "");
+    std::fs::create_dir_all(node.data()).unwrap();
+    let archive = format!("{FIXTURES}/mirror-1-node/data.tar.gz");
+    assert!(
+        Command::new("tar")
+            .args(["--no-same-owner", "-xzf", &archive, "-C"])
+            .arg(node.data())
+            .status()
+            .unwrap()
+            .success()
+    );
+    node.start();
+    assert_failed(&node.wait_for_exit(), "the database has lost acknowledged writes");
+    node.ha(&["recover"]).assert_success();
+    node.start();
+    node.wait_until(Role::Active);
+    assert_eq!(drain(&node), ["written by schema version 1", "written after the dump"]);
+}
