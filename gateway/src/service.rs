@@ -592,9 +592,9 @@ impl Service {
     /// Shuts down after a failure. A node steps down, because the gateway continues on another node.
     async fn abort(self) {
         if self.backend.node.is_some() {
-            self.step_down().await
+            self.step_down().await;
         } else {
-            self.shut_down(Duration::ZERO).await
+            self.shut_down(Duration::ZERO).await;
         }
     }
 

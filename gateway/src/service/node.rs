@@ -89,7 +89,7 @@ pub(super) fn run(config: Config, invocation: Invocation, check: ConfigCheck) ->
             (Ok(ExitReason::Stopped), _) => break,
             (Err(error), None) => give_way(&state, &mut watcher, &error),
             (Err(error), Some(LeaseEndReason::LocalDisk(_))) if !has_served => {
-                give_way(&state, &mut watcher, &error)
+                give_way(&state, &mut watcher, &error);
             }
             (Ok(ExitReason::SteppedDown), None) => {
                 tracing::info!("handing over, as an operator has requested");

@@ -256,7 +256,7 @@ impl Servers {
         let path = || Some(PathBuf::from(value)).filter(|_| !value.is_empty());
         match parameter.key.as_str() {
             "port" => {
-                lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?)
+                lists.ports.push(parameter.list(DEFAULT_PORT, |port| port.parse().ok(), "port numbers")?);
             }
             "sslrootcert" => {
                 tls.uses_system_cas = value == SYSTEM_CAS;
@@ -311,7 +311,7 @@ impl Servers {
             "keepalives_interval" => tcp.keepalive_interval_s = parameter.number(32_767)?,
             "keepalives_count" => tcp.keepalive_count = parameter.number(127)?,
             "tcp_user_timeout" if cfg!(target_os = "linux") => {
-                tcp.user_timeout_ms = parameter.number(i32::MAX)?
+                tcp.user_timeout_ms = parameter.number(i32::MAX)?;
             }
             "passfile" => {
                 return Err(ConnectionStringError::Unsupported(

@@ -453,7 +453,7 @@ fn removed_device_is_not_revived() {
     lost.apply(|core, turn| core.area.add_device(device("PUMP"), &mut turn.batch).unwrap());
     let (current, from) = lost.fork(SOURCE);
     current.apply(|core, turn| {
-        core.area.remove_device(&device("PUMP"), &mut turn.batch, &mut Vec::new()).unwrap()
+        core.area.remove_device(&device("PUMP"), &mut turn.batch, &mut Vec::new()).unwrap();
     });
     lost.send("PUMP", "lost");
     current.check_merge(&lost.close(), from, "1 parked", "none");

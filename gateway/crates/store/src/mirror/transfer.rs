@@ -81,9 +81,9 @@ mod tests {
             let needed = Duration::from_secs_f64(bytes as f64 / rate as f64);
             *now += needed.min(TIMEOUT);
             if needed > TIMEOUT {
-                limit.on_failure(bytes)
+                limit.on_failure(bytes);
             } else {
-                limit.on_success(bytes, started, *now)
+                limit.on_success(bytes, started, *now);
             }
             needed > TIMEOUT
         };
