@@ -146,7 +146,7 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
             if dry_run.is_on {
                 return destructive::print_effects(&plan.predict(&config, &database)?);
             }
-            ("ha-recover", plan.run(&config, database)?)
+            ("ha-recover", plan.run(location, &config, database)?)
         }
         HaCommand::Discard { copy, lost_node, dry_run, confirm, .. } => {
             let discard = recover::Discard::find(&config, &database, copy, lost_node.as_deref())?;

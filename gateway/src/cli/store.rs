@@ -3,7 +3,7 @@
 mod backup;
 mod generations;
 mod progress;
-mod replay;
+pub(super) mod replay;
 mod restore;
 mod show;
 mod stale;

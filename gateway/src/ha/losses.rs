@@ -24,7 +24,7 @@ pub(crate) fn describe(loss: &LossRow) -> String {
         )
     };
     format!(
-        "{finding}. Node {node} has set its files aside. To get their messages back, stop all nodes and run \
+        "{finding}. Node {node} has set its files aside. To get their messages back and repeat lost revocations, stop all nodes and run \
          `mqe-gateway ha recover` on that node; to accept the loss, run {discard} there"
     )
 }

@@ -14,11 +14,12 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use super::api::dry_run::RouteContext;
+use super::api::{messages, operations};
 use super::objects::execute;
 use super::{CoreParts, close_store, start_chain, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, MergeProgress, MergeReport, Merger, Stopped};
-use crate::schema::{MqscAnswer, MqscRequest, Problem, RouteReport};
+use crate::schema::{MqscAnswer, MqscRequest, Operation, Problem, RouteReport};
 use crate::settings::Config;
 
 /// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is
@@ -86,6 +87,24 @@ impl Offline {
             request,
             Actor::current_process(),
         ))
+    }
+
+    /// Performs an operation on a device. Blocks until it is durable.
+    pub(crate) fn operate(&self, operation: Operation) -> Result<(), Problem> {
+        self.runtime.block_on(async {
+            operations::apply_to(&self.parts.core, None, operation)
+                .await?
+                .wait_until_durable()
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Returns the HTTP status that a lookup of a device would have. Blocks.
+    pub(crate) fn device_status(&self, device: &str) -> u16 {
+        self.runtime
+            .block_on(messages::device(&self.parts.core, device))
+            .map_or_else(|problem| problem.status, |_| 200)
     }
 
     /// Exports the matching object definitions as MQSC commands. Blocks.

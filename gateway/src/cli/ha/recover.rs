@@ -9,7 +9,10 @@ use store::mirror::{self, ActiveReplica, LeaseOptions, LostWrites, Mirror, Recov
 
 use super::{describe, ensure_importable, ensure_newest, ensure_no_active_node, to_replica_error};
 use crate::cli::PROGRAM;
+use crate::cli::location::LocationArgs;
+use crate::cli::store::replay;
 use crate::ha::{self, accounts};
+use crate::schema::human;
 use crate::service::Offline;
 use crate::settings::Config;
 
@@ -52,6 +55,13 @@ pub(super) fn plan(config: &Config, database: &Database, allows_outdated: bool) 
                     newer.copied
                 );
             }
+            let node = ha::node_name(config);
+            let is_compared = losses.iter().any(|loss| !loss.is_set_aside && loss.node != node);
+            anyhow::ensure!(
+                !progress.was_standby || is_compared || allows_outdated,
+                "this node was a standby, so the active node may have a newer copy; run the command on that node. If \
+                 it is lost, add --outdated"
+            );
             ensure_importable(directory)?;
             Ok(Plan::Replace)
         }
@@ -94,7 +104,12 @@ impl Plan {
         Ok(effects)
     }
 
-    pub(super) fn run(self, config: &Config, database: Arc<Database>) -> anyhow::Result<String> {
+    pub(super) fn run(
+        self,
+        location: &LocationArgs,
+        config: &Config,
+        database: Arc<Database>,
+    ) -> anyhow::Result<String> {
         let (directory, mirror) = (&config.store.directory, Arc::<Database>::clone(&database));
         let mut upload_accounts = || accounts::upload(&database, directory).map_err(to_replica_error);
         let copied = match self {
@@ -102,7 +117,7 @@ impl Plan {
             Self::Resume => {
                 mirror::import(directory, mirror, &mut upload_accounts)?.context("it is complete already")?
             }
-            Self::Merge => return merge(config, &database),
+            Self::Merge => return merge(location, config, &database),
         };
         Ok(format!(
             "recovered schema {} from this node {}. Start the nodes",
@@ -112,17 +127,31 @@ impl Plan {
     }
 }
 
-fn merge(config: &Config, database: &Arc<Database>) -> anyhow::Result<String> {
+fn merge(location: &LocationArgs, config: &Config, database: &Arc<Database>) -> anyhow::Result<String> {
     let active = take_lease(config, database)?;
     let (lease, directory) = (Arc::clone(active.lease()), &config.store.directory);
     let copies = mirror::set_aside_in(directory)?;
     database.record_losses(&copies)?;
-    let first_fork = copies.iter().filter_map(|copy| copy.fork).min();
-    let advice = replay_advice(database.time_before(first_fork)?);
+    let (losses, node) = (database.losses()?, ha::node_name(config));
+    let is_open = |copy: &&LostWrites| {
+        losses.iter().any(|loss| loss.node == node && loss.copy == copy.name && !loss.is_decided)
+    };
+    let first_fork = copies.iter().filter(is_open).filter_map(|copy| copy.fork).min();
     // Devices and queue managers may remember the lost history, as they do after a restore.
     active.mark_as_restored()?;
     let store = Offline::open_mirrored(config.clone(), active)?;
     let (mut lines, mut is_complete) = (Vec::new(), true);
+    // Repeat revocations only once, because devices may have been given new tokens after an earlier run.
+    if first_fork.is_some() {
+        match database.time_before(first_fork)?.and_then(human::time) {
+            Some(since) => {
+                let replayed = replay::apply_to_mirror(&store, location, since)?;
+                (lines, is_complete) = (replayed.lines, replayed.is_complete);
+            }
+            None => lines.push(replay_advice(None)),
+        }
+    }
+    let is_replayed = is_complete;
     for copy in &copies {
         if copy.copied == 0 {
             lines.push(format!("{} is not a complete store, so it has no messages to return", copy.name));
@@ -131,7 +160,7 @@ fn merge(config: &Config, database: &Arc<Database>) -> anyhow::Result<String> {
         let report = store.merge(&copy.path(directory), copy.fork.unwrap_or_default());
         let report = report.with_context(|| format!("cannot recover {}", copy.name))?;
         lines.push(format!("from {}:\n{report}", copy.name));
-        if report.is_complete() {
+        if is_replayed && report.is_complete() {
             database.mark_recovered(&copy.name)?;
         }
         is_complete &= report.is_complete();
@@ -140,7 +169,7 @@ fn merge(config: &Config, database: &Arc<Database>) -> anyhow::Result<String> {
     lease.release()?;
     let summary = lines.join("\n");
     anyhow::ensure!(is_complete, "{summary}\nremove the cause, and run the command again");
-    Ok(format!("{summary}\nthe store has a new identity. Start the nodes\n{advice}"))
+    Ok(format!("{summary}\nthe store has a new identity. Start the nodes"))
 }
 
 /// Takes the lease as a node would, which sets the directory's files aside if they have diverged.
@@ -155,10 +184,15 @@ fn take_lease(config: &Config, database: &Arc<Database>) -> anyhow::Result<Activ
 
 /// Returns the command that repeats the credential changes since `since_ms`, which the database may have lost.
 pub(super) fn replay_advice(since_ms: Option<u64>) -> String {
-    let since =
-        since_ms.and_then(crate::schema::human::time).map_or("TIME".to_owned(), |time| time.to_string());
+    let (since, explanation) = match since_ms.and_then(human::time) {
+        Some(time) => (time.to_string(), ""),
+        None => (
+            "TIME".to_owned(),
+            ", where TIME is that of the database's backup or failover, such as 2030-01-31T14:00:00Z",
+        ),
+    };
     format!(
-        "to repeat the revocations that were lost, run `{PROGRAM} store replay --since {since}` on the active node"
+        "to repeat the revocations that were lost, run `{PROGRAM} store replay --since {since}` on the active node{explanation}"
     )
 }
 

@@ -102,7 +102,8 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
 fn notes(nodes: &[Node]) -> Vec<String> {
     let mut running = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
     let (Some(first), mut notes) = (running.next(), Vec::new()) else { return Vec::new() };
-    for other in running {
+    // Another version may have other configuration keys, and so other digests.
+    for other in running.filter(|other| other.version == first.version) {
         let differing = other
             .digests
             .iter()

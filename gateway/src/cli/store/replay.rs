@@ -1,14 +1,17 @@
 //! `store replay`: reapplies to a restored store the revocations that the old audit trail recorded after the
 //! backup.
 
+use jiff::Timestamp;
 use serde_json::json;
 use store::tools;
 
 use super::show::abbreviated_list;
+use super::trails::{SchemaArgs, Trails};
 use crate::audit::replay::{self, Plan};
 use crate::cli::http::{OperationError, ServiceArgs, percent_encode};
 use crate::cli::location::LocationArgs;
 use crate::schema::Operation;
+use crate::service::Offline;
 
 const AT_STARTUP: &str = "at the next startup, before connections are accepted";
 
@@ -36,16 +39,45 @@ pub(super) fn apply(
     if is_dry_run {
         return Ok([describe_plan(plan, when), vec!["dry run: nothing was changed".to_owned()]].concat());
     }
-    change_users(plan, location)?;
-    for name in &plan.removed_operators {
-        crate::cli::operators::remove(location, name)?;
-    }
+    change_accounts(plan, location)?;
     if is_running {
         send_operations(plan, &ServiceArgs::new(None, location, tls))?;
     } else if !plan.operations.is_empty() {
         replay::defer(&directory, &plan.operations)?;
     }
     Ok(describe_plan(plan, when))
+}
+
+/// The outcome of [`apply_to_mirror`].
+pub(in crate::cli) struct Replayed {
+    pub(in crate::cli) lines: Vec<String>,
+    /// Whether no operation failed.
+    pub(in crate::cli) is_complete: bool,
+}
+
+/// Repeats the changes since `since` in the shared trail and in this node's own, on a mirrored store that this
+/// process has open.
+pub(in crate::cli) fn apply_to_mirror(
+    store: &Offline,
+    location: &LocationArgs,
+    since: Timestamp,
+) -> anyhow::Result<Replayed> {
+    let trails = Trails::read(&[location.directory()?], &SchemaArgs::default(), location)?;
+    trails.schema_error.map_or(Ok(()), Err)?;
+    let mut plan = trails.history.plan_since(since);
+    change_accounts(&plan, location)?;
+    for operation in std::mem::take(&mut plan.operations) {
+        let device = replay::target_device(&operation);
+        match store.operate(operation.clone()) {
+            Ok(()) => plan.operations.push(operation),
+            Err(_) if replay::was_unnecessary(&operation, store.device_status(device)) => {}
+            Err(problem) => {
+                let (action, _) = crate::audit::action_and_details(&operation);
+                plan.not_applied.push(format!("{action} {device}: {}", problem.detail));
+            }
+        }
+    }
+    Ok(Replayed { lines: describe_plan(&plan, "now"), is_complete: plan.not_applied.is_empty() })
 }
 
 /// Returns the report lines that [`apply`] would return for a stopped store.
@@ -74,7 +106,10 @@ fn send_operations(plan: &mut Plan, service: &ServiceArgs) -> anyhow::Result<()>
     Ok(())
 }
 
-fn change_users(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
+fn change_accounts(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
+    for name in &plan.removed_operators {
+        crate::cli::operators::remove(location, name)?;
+    }
     if plan.users.is_empty() {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use crate::cli::location::LocationArgs;
 use crate::ha;
 use crate::settings::Config;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct SchemaArgs {
     /// Also replay the operations in this schema of the [ha] database, such as a renamed one; can be repeated
     #[arg(long, value_name = "SCHEMA")]

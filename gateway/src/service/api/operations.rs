@@ -44,25 +44,35 @@ pub(in crate::service) async fn apply(
     backend: &Backend,
     operation: Operation,
 ) -> Result<AppliedOperation, Problem> {
+    apply_to(&backend.core, Some(backend), operation).await
+}
+
+/// Applies an operation. Without a `backend`, only those that need nothing but the core are available.
+pub(in crate::service) async fn apply_to(
+    core: &CoreHandle,
+    backend: Option<&Backend>,
+    operation: Operation,
+) -> Result<AppliedOperation, Problem> {
+    let backend = || backend.ok_or_else(|| Problem::refused("the service is not running".to_owned()));
     let finished =
         |summary: Effects| Ok(AppliedOperation { report: OperationReport { done: summary? }, pending: None });
     let change = match operation {
         Operation::Source { name, act, new_queue_manager, outbox } => {
             let recovery = RecoveryOptions { new_queue_manager, outbox };
-            return finished(control_source(backend, name.as_deref(), act, recovery, false).await);
+            return finished(control_source(backend()?, name.as_deref(), act, recovery, false).await);
         }
-        Operation::Reload { remove, dry_run } => return finished(reload(backend, remove, dry_run).await),
+        Operation::Reload { remove, dry_run } => return finished(reload(backend()?, remove, dry_run).await),
         Operation::ReloadExits => {
-            let summary = backend.reloader.restart_exits().await;
+            let summary = backend()?.reloader.restart_exits().await;
             return finished(
                 summary.map(|summary| vec![summary]).map_err(|error| Problem::refused(format!("{error:#}"))),
             );
         }
         Operation::ResolveChannel { channel, commit, force, dry_run } => {
-            return finished(resolve_channel(backend, &channel, commit, force, dry_run).await);
+            return finished(resolve_channel(backend()?, &channel, commit, force, dry_run).await);
         }
         Operation::RemoveMessage { device, id, force } => {
-            return finished(remove_message(backend, &device, id, force, false).await);
+            return finished(remove_message(backend()?, &device, id, force, false).await);
         }
         Operation::DropEntry { source, entry } => {
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
@@ -113,7 +123,7 @@ pub(in crate::service) async fn apply(
             StateMutation::new(move |core, turn| core.reset_device(&device, turn))
         }
     };
-    let core = backend.core.live_connection().await?;
+    let core = core.live_connection().await?;
     let (summary, position) = core
         .call(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
         .await?;

@@ -80,8 +80,6 @@ fn lagging_promotions_are_reported_and_recovered() {
         let active = start_again(&mut nodes);
         assert_eq!(drain(&nodes[active]), expected, "round {round}: {report}");
         if is_served {
-            let command = report.split('`').nth(1).unwrap();
-            run_with_config(&nodes[active], &Vec::from_iter(command.split(' ').skip(1)));
             let [copy] = &store::mirror::set_aside_in(&nodes[first].data()).unwrap()[..] else {
                 panic!("{report}")
             };
@@ -90,6 +88,34 @@ fn lagging_promotions_are_reported_and_recovered() {
         }
         assert!(login_error(&nodes[active], hello(&device, "token")).is_some(), "round {round}");
     }
+}
+
+#[test]
+fn newer_node_adds_to_recovery_from_standby() {
+    let Some(mut cluster) = Cluster::start(0) else { return };
+    let mut nodes = start(&cluster, 1, "[ha]\nlease_ms = 6000");
+    set_tokens(&nodes[0], &["enrol"], &["DEV1"], "token");
+    nodes[0].stop().assert_success();
+    cluster.stop_server(0);
+    let backup = cluster.backup(0);
+    cluster.start_server(0);
+    let mut nodes =
+        Nodes::start_all(nodes.0.into_iter().chain([node(&cluster, "b", "[ha]\nlease_ms = 6000")]));
+    put(&nodes[0], "on both nodes");
+    wait_until_caught_up(&cluster, &nodes[1]);
+    nodes[1].stop().assert_success();
+    put(&nodes[0], "on one node");
+    run_tool(&nodes[0], &["devices", "revoke", "DEV1"]);
+    nodes[0].stop().assert_success();
+    cluster.stop_server(0);
+    cluster.restore(0, &backup);
+    cluster.start_server(0);
+    assert_failed(&nodes[1].ha(&["recover"]), "this node was a standby");
+    nodes[1].ha(&["recover", "--outdated"]).assert_success();
+    let report = nodes[0].ha(&["recover"]).assert_success().stdout;
+    assert!(report.contains("Devices revoked now: DEV1"), "{report}");
+    let active = start_again(&mut nodes);
+    assert_eq!(drain(&nodes[active]), ["on both nodes", "on one node"]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ CREATE TABLE history (
     -- The end of the journal before the epoch's first step.
     start_segment bigint NOT NULL DEFAULT 0,
     start_offset  bigint NOT NULL DEFAULT 0,
-    -- The time of the last step, or NULL if it is unknown.
+    -- The time of the last step or an earlier one, or NULL if it is unknown.
     written_at    timestamptz
 ) WITH (vacuum_truncate = false);
 INSERT INTO history SELECT seq, changed, epoch, 0 FROM head;
@@ -185,7 +185,8 @@ CREATE FUNCTION extend_history(
     new_node text, seen_store bigint, seen_epoch bigint, seen_seq bigint, seqs bigint[], epochs bigint[], holders bigint[]
 ) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-    last history;
+    last       history;
+    lost_after timestamptz := (SELECT max(written_at) FROM history);
 BEGIN
     PERFORM FROM head FOR UPDATE;
     UPDATE head SET state = 'importing', holder = NULL, node = new_node, successor = NULL,
@@ -198,7 +199,7 @@ BEGIN
         SELECT * INTO STRICT last FROM history ORDER BY last_seq DESC LIMIT 1;
         PERFORM record_step(last, epochs[step], holders[step], seqs[step], seqs[step]);
     END LOOP;
-    UPDATE history SET written_at = NULL WHERE last_seq > seen_seq;
+    UPDATE history SET written_at = lost_after WHERE last_seq > seen_seq;
     DELETE FROM loss WHERE NOT is_set_aside AND copied <= (SELECT seq FROM head);
     RETURN true;
 END $$;

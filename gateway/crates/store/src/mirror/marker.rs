@@ -39,13 +39,20 @@ pub struct Progress {
     pub seen: u64,
     /// The last step up to which the directory has all acknowledged data.
     pub copied: u64,
+    /// Whether another node is known to have sent the step `seen`.
+    pub was_standby: bool,
 }
 
 /// Returns how far a data directory has followed its mirror, or `None` if it is not a replica.
 #[doc(hidden)]
 pub fn progress_of(directory: &Path) -> Result<Option<Progress>, StoreError> {
     let state = MarkerState::read(&RealFiles::new(directory))?;
-    Ok(state.map(|state| Progress { store: state.store, seen: state.seen.seq, copied: state.copied }))
+    Ok(state.map(|state| Progress {
+        store: state.store,
+        seen: state.seen.seq,
+        copied: state.copied,
+        was_standby: ![0, state.holder].contains(&state.seen.holder),
+    }))
 }
 
 /// The content of the marker file.
