@@ -40,6 +40,11 @@ const SECRET_WORDS: [&str; 4] = ["token", "password", "secret", "credential"];
 #[derive(Debug, Clone, Default)]
 pub struct Audit(Option<Arc<AuditTrail>>);
 
+// The released type has these traits. A panic cannot leave the trail's database handle inconsistent, because a
+// call takes the session out of it.
+impl std::panic::UnwindSafe for Audit {}
+impl std::panic::RefUnwindSafe for Audit {}
+
 /// An audit line, without its timestamp.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Entry {
