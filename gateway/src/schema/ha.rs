@@ -36,10 +36,10 @@ pub struct NodeReport {
     pub lag_bytes: u64,
     /// Why the node cannot follow, take over or write.
     pub problem: Option<String>,
-    /// What failed when the node took up its role, such as a startup script, or why it gave up the active role.
+    /// Failures in the current role, such as a startup script, and the reason why the last term ended.
     /// Unlike `problem`, these do not keep it from serving or from trying to take over.
     pub role_problems: Vec<String>,
-    /// What the node has found wrong with the database, such as lost writes or a stale primary.
+    /// Problems that the node has found in the database, such as lost writes or a stale primary.
     pub database_problems: Vec<String>,
     /// Whether the node holds the lease, but does not serve clients yet.
     pub is_starting: bool,

@@ -16,9 +16,9 @@ const SNAPSHOT_AGE_NOTED: i32 = 100_000;
 pub struct Health {
     /// The address of the primary in use.
     pub server: String,
-    /// What needs an operator.
+    /// Conditions that an operator must fix.
     pub problems: Vec<String>,
-    /// What an operator may want to know.
+    /// Conditions that need no action yet.
     pub notes: Vec<String>,
 }
 

@@ -127,7 +127,8 @@ impl Database {
             Some("hand-over") => Receipt::Applied { hand_over: true },
             _ => Receipt::Fenced,
         };
-        let is_withdrawn = rows.first().is_some_and(|row| row.try_get(1).unwrap_or(false));
+        let is_withdrawn =
+            rows.first().map(|row| row.try_get(1)).transpose().map_err(Failure::from)? == Some(true);
         Ok(if is_withdrawn { Withdrawal::Withdrawn(receipt) } else { Withdrawal::TooLate(receipt) })
     }
 

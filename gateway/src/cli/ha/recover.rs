@@ -16,7 +16,7 @@ use crate::schema::human;
 use crate::service::Offline;
 use crate::settings::Config;
 
-/// What `ha recover` does.
+/// The action that `ha recover` takes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Plan {
     /// Replaces the database's store with the node's files, which extend it.

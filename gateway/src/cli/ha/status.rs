@@ -102,11 +102,12 @@ fn problems(head: &Head, nodes: &[Node]) -> Vec<String> {
 fn notes(nodes: &[Node]) -> Vec<String> {
     let mut running = nodes.iter().filter(|node| !node.is_silent).map(|node| &node.report);
     let (Some(first), mut notes) = (running.next(), Vec::new()) else { return Vec::new() };
-    // Another version may have other configuration keys, and so other digests.
-    for other in running.filter(|other| other.version == first.version) {
+    for other in running {
         let differing = other
             .digests
             .iter()
+            // Another version may have other configuration keys, and so another digest of them.
+            .filter(|(part, _)| other.version == first.version || *part != "configuration")
             .filter(|(part, digest)| first.digests.get(*part).is_some_and(|own| own != *digest));
         notes.extend(
             differing

@@ -43,7 +43,7 @@ pub struct History {
     pub server: String,
 }
 
-/// What a mirror must prove about a [`History`].
+/// The guarantee that a mirror must give for a [`History`].
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -121,6 +121,12 @@ impl MarkerState {
         history.contains(self.seen) && history.head.restored_at >= self.restored_at
     }
 
+    /// Returns whether no other lease has written to `history` since it left this node's history. That is
+    /// assumed if the marker does not identify its last step.
+    pub(super) fn extends(&self, history: &History) -> bool {
+        self.seen.holder == 0 || history.epochs_after(&self.epochs()).is_empty()
+    }
+
     /// Returns the last known step of each recent epoch, oldest first.
     pub(super) fn epochs(&self) -> Vec<StepId> {
         self.earlier.iter().copied().chain([self.seen]).collect()

@@ -12,7 +12,7 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, map_io_error};
 use crate::journal;
 
-/// What a node's own files can contribute to the database.
+/// The result of comparing a node's files with the database.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -81,7 +81,6 @@ fn compare(files: &dyn Files, mirror: &dyn Mirror) -> Result<Comparison, Replica
     let (head, directory) = (&history.head, files.display_path(""));
     let mut state = MarkerState::read(files)?.unwrap_or_else(|| MarkerState::for_store(head));
     set_aside::finish(files, &mut state)?;
-    let is_extension = state.seen.holder == 0 || history.epochs_after(&state.epochs()).is_empty();
     let recovery = match head.state {
         _ if state.store != head.store => return Err(ReplicaError::OtherStore { directory }),
         State::Importing => return Err(ReplicaError::Importing),
@@ -91,7 +90,7 @@ fn compare(files: &dyn Files, mirror: &dyn Mirror) -> Result<Comparison, Replica
             Some(step) if !history.contains(step) => Recovery::Diverged,
             _ => Recovery::NotNeeded,
         },
-        _ if !is_extension || head.restored_at > state.restored_at => Recovery::Diverged,
+        _ if !state.extends(&history) || head.restored_at > state.restored_at => Recovery::Diverged,
         _ if state.copied > head.seq && has_whole_journal(files, mirror)? => Recovery::Replace,
         _ => Recovery::NothingNewer,
     };

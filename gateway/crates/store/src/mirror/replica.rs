@@ -285,7 +285,7 @@ impl Replica {
         let is_rolled_back = (head.store, head.state) == (state.store, State::Live)
             && head.restored_at <= state.restored_at
             && !state.is_within(history)
-            && (state.seen.holder == 0 || history.epochs_after(&state.epochs()).is_empty());
+            && state.extends(history);
         if is_rolled_back && !self.mirror.set_state(head, State::RolledBack)? {
             let changed = "the database lacks acknowledged writes, and another node is taking it over";
             return Err(MirrorError::Unavailable(changed.to_owned()).into());
