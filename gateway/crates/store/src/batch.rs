@@ -8,12 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::format::message::{self, COMPACT_HEAD, CompactForm};
 use crate::format::record;
 use crate::head::JournalHead;
 use crate::layout::{GroupPlan, JournalOffset, Layout};
+use crate::planted::{Bug, is_injected};
+use crate::sharing::BodyPlace;
 use crate::{
-    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, StoreError,
-    UnitId,
+    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, SharedBody,
+    StoreError, UnitId,
 };
 
 /// A message to be stored.
@@ -150,7 +153,7 @@ pub enum Op {
     Moved(Vec<MovedRecord>),
 }
 
-/// An exact copy of a record that compaction is moving.
+/// A copy of a record that compaction is moving.
 #[derive(Debug, Clone)]
 pub struct MovedRecord {
     /// The old location.
@@ -176,6 +179,17 @@ pub(crate) enum MovedKind {
     UnitRecord(UnitId),
 }
 
+/// The place and size of an operation's record.
+#[derive(Debug)]
+pub(crate) struct PlannedRecord {
+    pub(crate) location: Location,
+    pub(crate) length: u64,
+    /// The length of the footer entries for the record and those nested in it.
+    pub(crate) footer_length: u64,
+    /// The form of a compact message.
+    pub(crate) form: Option<CompactForm>,
+}
+
 /// The records of one iteration of the core's loop.
 ///
 /// A batch is not atomic. Use a unit and a [`Commit`] for records that must take effect together.
@@ -185,8 +199,8 @@ pub struct Batch {
     pub(crate) next_id: u64,
     pub(crate) next_unit: u64,
     pub(crate) ops: Vec<Op>,
-    /// The location of each operation's record.
-    pub(crate) locations: Vec<Location>,
+    /// The record of each operation.
+    pub(crate) records: Vec<PlannedRecord>,
     /// The index in `ops` of each message. The messages have consecutive ids.
     pub(crate) messages: Vec<u32>,
     pub(crate) groups: Vec<GroupPlan>,
@@ -198,6 +212,8 @@ pub struct Batch {
     /// The write position, taken from `head` when the first record is added. Until then the committer may
     /// still append a sync marker.
     layout: Option<Layout>,
+    /// The body that the next messages may share.
+    shared_body: Option<SharedBody>,
     head: Arc<JournalHead>,
 }
 
@@ -215,13 +231,14 @@ impl Batch {
             next_id,
             next_unit,
             ops: Vec::new(),
-            locations: Vec::new(),
+            records: Vec::new(),
             messages: Vec::new(),
             groups: Vec::new(),
             segment_ends: Vec::new(),
             bytes: 0,
             file_bytes: 0,
             layout: None,
+            shared_body: None,
             head,
         }
     }
@@ -245,23 +262,27 @@ impl Batch {
 
     /// Adds a message, and returns its assigned id and location. Envelope and body may total up to 1 GiB.
     pub fn message(&mut self, message: NewMessage) -> MessagePlacement {
-        let id = Id::new(self.position.start, self.next_id);
-        self.next_id += 1;
-        let order = message.order.unwrap_or(id.as_u64());
-        let location = self.allocate(record::message_length(&message), 1, record::MESSAGE_FOOTER_ENTRY);
-        let stored = MessagePlacement { id, order, place: location };
-        self.messages.push(self.ops.len() as u32);
-        if let Some(file) = &message.file {
-            self.file_bytes = self.file_bytes.saturating_add(file.reference.length as usize);
-        }
-        self.push(Op::Message(stored, message), location);
-        stored
+        self.add_message(message, None)
+    }
+
+    /// Like [`Batch::message`], but compresses the envelope and the first `header_bytes` of the body. Use it for
+    /// headers with many unused fields.
+    #[doc(hidden)]
+    pub fn packed_message(&mut self, message: NewMessage, header_bytes: usize) -> MessagePlacement {
+        self.add_message(message, Some(header_bytes))
+    }
+
+    /// Offers a body to the messages that are added next, until another is offered. A message whose body has the
+    /// same end refers to the stored bytes, if they are in its segment, instead of writing them again.
+    #[doc(hidden)]
+    pub fn share_body(&mut self, body: SharedBody) {
+        self.shared_body = Some(body);
     }
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
-        let location = self.allocate(record::keyed_length(&change), 1, record::SHORT_FOOTER_ENTRY);
-        self.push(Op::Keyed(unit, change), location);
+        self.allocate(record::keyed_length(&change), 1, record::SHORT_FOOTER_ENTRY, None);
+        self.ops.push(Op::Keyed(unit, change));
     }
 
     /// Adds a commit record, unless it is empty.
@@ -269,30 +290,35 @@ impl Batch {
         if !commit.is_empty() {
             let records = 1 + commit.changes.len() as u32;
             let lines = u64::from(records) * record::SHORT_FOOTER_ENTRY;
-            let location = self.allocate(record::commit_length(&commit), records, lines);
-            self.push(Op::Commit(commit), location);
+            self.allocate(record::commit_length(&commit), records, lines, None);
+            self.ops.push(Op::Commit(commit));
         }
     }
 
     /// Rolls back a unit. `written` lists the messages that were written in it.
     pub fn back_out(&mut self, unit: UnitId, written: Vec<Deletion>) {
-        let location = self.allocate(record::SHORT_HEAD, 1, record::SHORT_FOOTER_ENTRY);
-        self.push(Op::BackOut(unit, written), location);
+        self.allocate(record::SHORT_HEAD, 1, record::SHORT_FOOTER_ENTRY, None);
+        self.ops.push(Op::BackOut(unit, written));
     }
 
     /// Adds a prepare record, which makes the unit survive a restart.
     pub fn prepare(&mut self, prepare: Prepare) {
-        let location = self.allocate(record::prepare_length(&prepare), 1, record::SHORT_FOOTER_ENTRY);
-        self.push(Op::Prepare(prepare), location);
+        self.allocate(record::prepare_length(&prepare), 1, record::SHORT_FOOTER_ENTRY, None);
+        self.ops.push(Op::Prepare(prepare));
     }
 
     /// Adds copies of records for compaction, and returns their new locations.
     pub(crate) fn add_moved(&mut self, moved: Vec<MovedRecord>) -> Vec<Location> {
         let lines = record::moved_footer_length(&moved);
-        let location = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines);
+        let location = self.allocate(record::moved_length(&moved), 1 + moved.len() as u32, lines, None);
         let locations = record::moved_locations(&moved, location).collect();
-        self.push(Op::Moved(moved), location);
+        self.ops.push(Op::Moved(moved));
         locations
+    }
+
+    /// Returns each operation with its record.
+    pub(crate) fn planned_ops(&self) -> impl Iterator<Item = (&Op, &PlannedRecord)> {
+        self.ops.iter().zip(&self.records)
     }
 
     /// Returns the operations added so far.
@@ -305,54 +331,112 @@ impl Batch {
         self.ops.is_empty()
     }
 
-    /// Returns the encoded size of all records so far. The core uses it to decide when to submit the batch.
+    /// Returns the encoded size of all records so far, plus the size of each earlier body that they share. The
+    /// core uses it to decide when to submit the batch.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns a handle to a message in this batch, for reading it before the batch is submitted.
     pub fn body(&self, id: Id) -> Option<BodyRef> {
-        let (stored, message) = self.find(id)?;
+        let (location, message) = self.find(id).map(|(planned, message)| (planned.location, message))?;
         let NewMessage { owner, envelope, body, file, .. } = message.clone();
         let record = Record { owner, envelope, body, file };
-        Some(BodyRef::new(id, stored.place, Arc::new(UnsubmittedRecord(record))))
+        Some(BodyRef::new(id, location, Arc::new(UnsubmittedRecord(record))))
     }
 
     /// Returns the message with this id, if it is in this batch.
-    pub(crate) fn find(&self, id: Id) -> Option<(&MessagePlacement, &NewMessage)> {
+    pub(crate) fn find(&self, id: Id) -> Option<(&PlannedRecord, &NewMessage)> {
         let first = self.next_id.checked_sub(self.messages.len() as u64)?;
         let index = usize::try_from(id.counter().checked_sub(first)?).ok()?;
-        match self.ops.get(*self.messages.get(index)? as usize)? {
-            Op::Message(stored, message) if stored.id == id => Some((stored, message)),
+        let index = *self.messages.get(index)? as usize;
+        match self.ops.get(index)? {
+            Op::Message(stored, message) if stored.id == id => Some((self.records.get(index)?, message)),
             _ => None,
         }
     }
 
+    /// Returns the place of the tail of one of this batch's messages.
+    pub(crate) fn body_place(&self, planned: &PlannedRecord, message: &NewMessage) -> Option<BodyPlace> {
+        let Location { segment, offset, .. } = planned.location;
+        let tail = message::planned_tail(message, planned.form.as_ref(), offset)?;
+        Some(BodyPlace { journal: self.head.id, segment, tail })
+    }
+
     /// Closes the last group, and returns the layout to the journal head.
     pub(crate) fn seal(&mut self) {
+        self.shared_body = None;
         if let Some(mut layout) = self.layout.take() {
             layout.close();
             self.head.finish_batch(layout);
         }
     }
 
-    fn allocate(&mut self, bytes: u64, records: u32, lines: u64) -> Location {
-        self.bytes = self.bytes.saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
+    fn add_message(&mut self, message: NewMessage, header_bytes: Option<usize>) -> MessagePlacement {
+        let id = Id::new(self.position.start, self.next_id);
+        self.next_id += 1;
+        let allows_compact = message.file.is_none() && self.head.allows_compact();
+        let is_offered =
+            allows_compact && self.shared_body.as_ref().is_some_and(|body| body.matches(&message.body));
+        let sharing = is_offered.then(|| self.sharing_form(&message, header_bytes.is_some())).flatten();
+        let becomes_holder = is_offered && sharing.is_none();
+        let packed = || CompactForm::packed(&message, header_bytes.filter(|_| allows_compact)?);
+        let form = sharing.or_else(packed);
+        let (length, footer_length) = match &form {
+            Some(form) => (form.record_length(&message), COMPACT_HEAD),
+            None => (message::plain_length(&message), record::MESSAGE_HEAD),
+        };
+        let location = self.allocate(length, 1, footer_length, form);
+        if becomes_holder {
+            let place = self.records.last().and_then(|planned| self.body_place(planned, &message));
+            self.shared_body = Some(SharedBody::stored(message.body.clone(), place));
+        }
+        let stored = MessagePlacement { id, order: message.order.unwrap_or(id.as_u64()), place: location };
+        self.messages.push(self.ops.len() as u32);
+        if let Some(file) = &message.file {
+            self.file_bytes = self.file_bytes.saturating_add(file.reference.length as usize);
+        }
+        self.ops.push(Op::Message(stored, message));
+        stored
+    }
+
+    /// Returns the form in which a message refers to the offered body, if the record would be in its segment.
+    fn sharing_form(&mut self, message: &NewMessage, should_pack: bool) -> Option<CompactForm> {
+        let layout = *self.layout.get_or_insert_with(|| self.head.begin_batch());
+        let segment = layout.next_offset().segment;
+        let (tail, is_first) = self.shared_body.as_mut()?.reference(&message.body, self.head.id, segment)?;
+        let form = CompactForm::sharing(message, tail, should_pack);
+        if layout.segment_for(form.record_length(message), COMPACT_HEAD) != segment {
+            return None;
+        }
+        // After a crash, the next start copies this batch with the bodies that it refers to. Counting them keeps
+        // that within the disk reserve.
+        if is_first && !is_injected(Bug::SharedBytesUncounted) {
+            self.bytes = self.bytes.saturating_add(tail.place.length as usize);
+        }
+        Some(form)
+    }
+
+    /// Plans the record of the operation that is pushed next, which counts as `records` records.
+    fn allocate(
+        &mut self,
+        length: u64,
+        records: u32,
+        footer_length: u64,
+        form: Option<CompactForm>,
+    ) -> Location {
+        self.bytes = self.bytes.saturating_add(usize::try_from(length).unwrap_or(usize::MAX));
         let layout = self.layout.get_or_insert_with(|| self.head.begin_batch());
         let before = layout.end_of_group();
-        let (location, opened) = layout.allocate(bytes, records, lines);
+        let (location, opened) = layout.allocate(length, records, footer_length);
         if location.segment != before.segment {
             self.segment_ends.push(before);
         }
         if let Some(position) = opened {
             self.groups.push(GroupPlan { position, first_record: location.record, first_op: self.ops.len() });
         }
+        self.records.push(PlannedRecord { location, length, footer_length, form });
         location
-    }
-
-    fn push(&mut self, op: Op, location: Location) {
-        self.ops.push(op);
-        self.locations.push(location);
     }
 }
 
@@ -412,7 +496,7 @@ mod tests {
             assert!(batch.bytes() - before >= min_bytes, "{:?}", batch.ops().last());
         }
         // The size equals the distance from the first record to where the next one would begin.
-        let end = batch.allocate(1, 1, 1);
-        assert_eq!(batch.locations[0].offset as usize + batch.bytes() - 1, end.offset as usize);
+        let end = batch.allocate(1, 1, 1, None);
+        assert_eq!(batch.records[0].location.offset as usize + batch.bytes() - 1, end.offset as usize);
     }
 }

@@ -41,6 +41,10 @@ pub(crate) trait Files: Send + Sync + Debug {
     fn is_mirrored(&self) -> bool {
         false
     }
+    /// Returns the newest store format that may be written. It never decreases.
+    fn newest_format(&self) -> u32 {
+        crate::format::VERSION
+    }
     /// Returns a number that changes whenever the host restarts, and so may have lost unsynced writes.
     fn boot_id(&self) -> Option<u64> {
         None

@@ -4,12 +4,16 @@
 //! `layout` decides where records are written, and `journal` interprets them.
 
 pub(crate) mod checkpoint;
+pub(crate) mod copies;
 pub(crate) mod footer;
 pub(crate) mod group;
+pub(crate) mod message;
 pub(crate) mod record;
 
-/// The version in the `format` file that this code writes and reads.
-pub(crate) const VERSION: u32 = 2;
+/// The newest version in the `format` file that this code writes and reads. It adds compact messages.
+pub(crate) const VERSION: u32 = 3;
+/// The oldest version that this code can write, for a mirrored store that older nodes may take over.
+pub(crate) const PLAIN_VERSION: u32 = 2;
 
 /// The alignment of groups (store.md#records-units-and-groups), which ensures that an acknowledged byte is
 /// never rewritten.

@@ -1,13 +1,20 @@
 //! The journal's append offset. It is shared by the core, which lays out batches, and the committer, which
 //! appends a sync marker when idle.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::format::PLAIN_VERSION;
 use crate::layout::{JournalOffset, Layout};
+use crate::planted::{Bug, is_injected};
 
 /// The offset of the next group, and the reservations that prevent it from moving.
 #[derive(Debug)]
 pub(crate) struct JournalHead {
+    /// Identifies this opening of a store among all others in the process.
+    pub(crate) id: u64,
+    /// Whether the store's format durably allows compact messages.
+    allows_compact: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -22,7 +29,21 @@ struct State {
 
 impl JournalHead {
     pub(crate) fn new(layout: Layout) -> Self {
-        Self { state: Mutex::new(State { layout, has_open_batch: false, pending_checkpoints: 0 }) }
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            allows_compact: AtomicBool::new(true),
+            state: Mutex::new(State { layout, has_open_batch: false, pending_checkpoints: 0 }),
+        }
+    }
+
+    /// Sets the version in the `format` file, which limits the records that batches may use.
+    pub(crate) fn set_format(&self, version: u32) {
+        self.allows_compact.store(version > PLAIN_VERSION, Ordering::Release);
+    }
+
+    pub(crate) fn allows_compact(&self) -> bool {
+        self.allows_compact.load(Ordering::Acquire) || is_injected(Bug::CompactBeforeUpgrade)
     }
 
     /// Reserves the layout for a batch, when its first record is added.

@@ -158,8 +158,8 @@ impl Index {
 
     /// Buffers the rows of a batch that is being submitted.
     pub(crate) fn add_batch(&mut self, batch: &Batch) {
-        for (op, location) in batch.ops.iter().zip(&batch.locations) {
-            self.buffer.add_op(op, *location);
+        for (op, planned) in batch.planned_ops() {
+            self.buffer.add_op(op, planned.location, planned.length as u32);
             if let Op::Message(_, message) = op
                 && self.buffer.is_indexed(message.owner)
             {

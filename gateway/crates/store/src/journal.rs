@@ -24,18 +24,19 @@ mod tests;
 mod thread;
 mod uncommitted;
 mod upkeep;
+mod version;
 mod writer;
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use committer::Committer;
 use compaction::Compactor;
-use reader::{CachedSource, MissingSource, SegmentSource, Slot};
+use reader::{MessageSource, MissingSource, Slot};
 use shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
 use upkeep::MaintenanceState;
 
@@ -45,7 +46,7 @@ pub(crate) use reader::{SegmentFile, Segments, parse_segment_number};
 pub(crate) use recover::RESTORED;
 pub use snapshot::SnapshotTicket;
 
-use crate::batch::Batch;
+use crate::batch::{Batch, PlannedRecord};
 use crate::files::real::RealFiles;
 use crate::files::{Files, Lock, check_not_replaced, map_io_error};
 use crate::format::record::{self, change_locations};
@@ -53,10 +54,11 @@ use crate::head::JournalHead;
 use crate::index::{self, Index, IndexConfig, IndexStat, QueueIndex, ScratchIndex};
 use crate::layout::{JournalOffset, Layout};
 use crate::ledger::Ledger;
+use crate::planted::{Bug, is_injected};
 use crate::table::SledFolder;
 use crate::{
-    BodyFiles, BodyRef, DiskSpace, Id, Location, MovedMessage, Op, OwnerId, Position, Recovered, SegmentStat,
-    Stat, Store, StoreError, Watch,
+    BodyFiles, BodyRef, DiskSpace, Id, Location, MovedMessage, Op, OwnerId, Position, Recovered, Stat, Store,
+    StoreError, Watch,
 };
 
 const LOCK: &str = "lock";
@@ -219,11 +221,12 @@ impl Journal {
         let segment_bytes = options.segment_bytes;
         let (opened, nonce) =
             recover::open(&files, lock.as_ref(), segment_bytes, index_config.as_ref(), truncate_at)?;
-        let recover::OpenedJournal { writer, segments, ledger, recovered, index } = opened;
+        let recover::OpenedJournal { writer, segments, ledger, recovered, index, version } = opened;
         let (start, written) = (writer.start, writer.written);
         let layout = Layout::new(segment_bytes, written, writer.records(), writer.footer_length());
         let shared = Shared::new(Arc::new(JournalHead::new(layout)), Arc::clone(&options.watch), start);
         let shared = Arc::new(shared);
+        shared.head.set_format(version);
         shared.publish_stats(&writer, std::iter::empty());
         let scratch = options.index.then(|| ScratchIndex::new(&options.directory));
         let index = index_config.as_ref().zip(index);
@@ -291,12 +294,14 @@ impl Journal {
         let mut committed = Vec::new();
         let ledger = &mut self.ledger;
         ledger.release_recent_bodies();
-        for (op, location) in batch.ops.iter().zip(&batch.locations) {
-            let location = *location;
+        for (op, planned) in batch.planned_ops() {
+            let location = planned.location;
             match op {
                 Op::Message(_, message) => {
-                    let bytes = record::message_length(message);
-                    ledger.add_message(message.unit, location, bytes, message.file.as_ref());
+                    ledger.add_message(message.unit, location, planned.length, message.file.as_ref());
+                    if planned.form.is_some() && is_injected(Bug::SegmentPinned) {
+                        ledger.add_message(None, location, planned.length, None);
+                    }
                 }
                 Op::Keyed(unit, change) => ledger.add_keyed(*unit, change.clone(), location, &mut committed),
                 Op::Commit(commit) => {
@@ -394,17 +399,6 @@ impl Journal {
         self.index_rebuilds + self.index_stat().map_or(0, |stat| stat.rebuilds)
     }
 
-    fn segment_stats(&self) -> Vec<SegmentStat> {
-        let current = self.shared.head.next_offset();
-        let mut all: Vec<SegmentStat> = self.ledger.segments().map(|(n, segment)| segment.stat(n)).collect();
-        // The ledger's end offset for the current segment is outdated. It is updated only at a checkpoint or
-        // a segment switch.
-        if let Some(last) = all.last_mut().filter(|last| last.number == current.segment) {
-            last.bytes = u64::from(current.offset);
-        }
-        all
-    }
-
     fn close_indexes(&mut self) {
         self.index.iter_mut().for_each(Index::stop);
         self.scratch.iter().for_each(ScratchIndex::close);
@@ -462,20 +456,20 @@ impl Store for Journal {
 
     fn body(&self, id: Id, location: Location) -> BodyRef {
         let location = self.ledger.resolve(id, location);
-        let file = self.ledger.body_at(location);
-        if id.start() == self.start {
-            let index = self.recent_batches.partition_point(|batch| batch.next_id <= id.counter());
-            if let Some(batch) = self.recent_batches.get(index)
-                && let Some((stored, _)) = batch.find(id)
-            {
-                let (batch, location) = (Arc::clone(batch), stored.place);
-                return match self.segments.slot(location.segment) {
-                    Some(slot) => BodyRef::new(id, location, Arc::new(CachedSource::new(&batch, slot, file))),
-                    // The message was deleted or moved and its segment was removed, so only the cached batch
-                    // has it.
-                    None => BodyRef::new(id, location, batch),
-                };
-            }
+        let (file, journal) = (self.ledger.body_at(location), self.shared.head.id);
+        let handle = |location, segment, batch| {
+            BodyRef::new(id, location, Arc::new(MessageSource { journal, batch, segment, file }))
+        };
+        let index = self.recent_batches.partition_point(|batch| batch.next_id <= id.counter());
+        if id.start() == self.start
+            && let Some(batch) = self.recent_batches.get(index)
+            && let Some((planned, _)) = batch.find(id)
+        {
+            return match self.segments.slot(planned.location.segment) {
+                Some(segment) => handle(planned.location, segment, Arc::downgrade(batch)),
+                // The message was deleted or moved and its segment was removed, so only the cached batch has it.
+                None => BodyRef::new(id, planned.location, Arc::<Batch>::clone(batch)),
+            };
         }
         // Read a moved message from its old location until the copy is durable. The old segment is kept until
         // then.
@@ -485,11 +479,10 @@ impl Store for Journal {
         if let Some(from) = from
             && let Some(segment) = self.segments.get(from.segment)
         {
-            let segment = Arc::new(Slot::from(segment));
-            return BodyRef::new(id, from, Arc::new(SegmentSource { segment, file }));
+            return handle(from, Arc::new(Slot::from(segment)), Weak::new());
         }
         match self.segments.slot(location.segment) {
-            Some(segment) => BodyRef::new(id, location, Arc::new(SegmentSource { segment, file })),
+            Some(segment) => handle(location, segment, Weak::new()),
             None => BodyRef::new(id, location, Arc::new(MissingSource)),
         }
     }
@@ -636,6 +629,10 @@ impl Store for Journal {
         }
     }
 
+    fn message_bytes_bound(&self) -> Option<u64> {
+        Some(self.ledger.message_bytes_bound(self.shared.head.next_offset().segment))
+    }
+
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
         let pending = self.take_checkpoint();
         self.shared.push(Job::Close(pending));
@@ -680,6 +677,6 @@ pub(crate) fn failed_snapshot() -> SnapshotTicket {
 
 /// Estimates the memory used by a cached batch.
 fn batch_memory(batch: &Batch) -> usize {
-    let bytes_per_op = size_of::<Op>() + size_of::<Location>();
+    let bytes_per_op = size_of::<Op>() + size_of::<PlannedRecord>();
     batch.bytes + batch.file_bytes + batch.ops.capacity() * bytes_per_op
 }

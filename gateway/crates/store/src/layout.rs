@@ -98,6 +98,11 @@ impl Layout {
         (location, opened)
     }
 
+    /// Returns the segment that [`Self::allocate`] would choose for a single record.
+    pub(crate) fn segment_for(mut self, bytes: u64, lines: u64) -> u32 {
+        self.allocate(bytes, 1, lines).0.segment
+    }
+
     /// Switches to the next segment, whose first block is for a sync marker. Returns the end of the old
     /// segment. No group may be open.
     pub(crate) fn roll_segment(&mut self) -> JournalOffset {

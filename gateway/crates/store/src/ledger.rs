@@ -452,6 +452,20 @@ impl Ledger {
         self.segments.values().map(Segment::live_bytes).sum()
     }
 
+    /// Corrects a sealed segment's estimate. See [`Segment::correct_estimate`].
+    pub(crate) fn correct_estimate(&mut self, segment: u32, bytes: u64, messages: u32) {
+        if let Some(segment) = self.segments.get_mut(&segment) {
+            segment.correct_estimate(bytes, messages);
+        }
+    }
+
+    /// Returns an upper bound on the size of the live messages and their body files. `current` is the segment
+    /// that is being written.
+    pub(crate) fn message_bytes_bound(&self, current: u32) -> u64 {
+        let segments = self.segments().map(|(number, segment)| segment.message_bytes_bound(number < current));
+        segments.sum::<u64>() + self.bodies().1
+    }
+
     /// Releases the body files of the messages that the last batch deleted. Call this before the next batch,
     /// and when the store is idle.
     pub(crate) fn release_recent_bodies(&mut self) {

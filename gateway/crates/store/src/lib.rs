@@ -31,6 +31,7 @@ pub mod mirror;
 mod packing;
 mod planted;
 mod released;
+mod sharing;
 mod stat;
 mod table;
 #[cfg(test)]
@@ -47,6 +48,8 @@ pub use index::{Candidates, IndexStat, Lookup, QueueIndex, ScratchIndex, Summary
 pub use journal::{EntriesTicket, Journal, OpenOptions, SnapshotTicket};
 #[doc(hidden)]
 pub use released::*;
+#[doc(hidden)]
+pub use sharing::{ShareableRecord, SharedBody};
 pub use stat::{Histogram, SegmentStat, Stat};
 pub use store_types::{Id, IdError, Location, OwnerId, Position, UnitId};
 
@@ -123,6 +126,13 @@ pub trait Store: Send + Debug {
 
     /// Returns statistics for status reports and benchmarks.
     fn stat(&self) -> Stat;
+
+    /// Returns an upper bound on the size of all live messages in which a shared body counts once, if the store
+    /// has one.
+    #[doc(hidden)]
+    fn message_bytes_bound(&self) -> Option<u64> {
+        None
+    }
 
     /// Shuts down cleanly: makes all submitted batches durable, writes a checkpoint and unlocks the
     /// directory.
@@ -256,6 +266,18 @@ impl BodyRef {
         self.source.try_read(self.id, self.location)
     }
 
+    /// Like [`BodyRef::read`], for a body that new messages may share.
+    #[doc(hidden)]
+    pub fn read_shareable(&self) -> Result<ShareableRecord, StoreError> {
+        self.source.read_shareable(self.id, self.location)
+    }
+
+    /// Like [`BodyRef::try_read`], for a body that new messages may share.
+    #[doc(hidden)]
+    pub fn try_read_shareable(&self) -> Option<ShareableRecord> {
+        self.source.try_read_shareable(self.id, self.location)
+    }
+
     /// Returns whether [`BodyRef::read`] would be served from memory now. The store may evict the record
     /// later.
     pub fn is_cached(&self) -> bool {
@@ -272,6 +294,16 @@ pub trait ReadRecord: Send + Sync + Debug {
     /// Reads the message if that is possible without blocking. See [`BodyRef::try_read`].
     fn try_read(&self, id: Id, location: Location) -> Option<Record> {
         self.is_cached(location).then(|| self.read(id, location).ok())?
+    }
+    /// Like [`ReadRecord::read`], with the place of the body if it is known.
+    #[doc(hidden)]
+    fn read_shareable(&self, id: Id, location: Location) -> Result<ShareableRecord, StoreError> {
+        self.read(id, location).map(ShareableRecord::from)
+    }
+    /// Like [`ReadRecord::try_read`], with the place of the body if it is known.
+    #[doc(hidden)]
+    fn try_read_shareable(&self, id: Id, location: Location) -> Option<ShareableRecord> {
+        self.try_read(id, location).map(ShareableRecord::from)
     }
 }
 

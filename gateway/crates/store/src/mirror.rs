@@ -92,6 +92,12 @@ pub trait Mirror: Send + Sync + Debug {
     fn extend_history(&self, _seen: &Head, _steps: &[StepId]) -> Result<bool, MirrorError> {
         Err(MirrorError::Unusable("this mirror cannot be recovered in place".to_owned()))
     }
+
+    /// Returns the newest store format that every node can take over, as last seen. Does not block.
+    #[doc(hidden)]
+    fn store_format(&self) -> u32 {
+        crate::format::PLAIN_VERSION
+    }
 }
 
 /// A mirror's metadata: the store's id, the last step and the lease holder.

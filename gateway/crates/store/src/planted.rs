@@ -52,6 +52,24 @@ pub(crate) enum Bug {
     SummariesUnchecked,
     /// A summary remains valid after its queue's messages were loaded.
     SummaryKeptOnLoad,
+    /// A record refers to a body in an earlier segment.
+    SharedAcrossSegments,
+    /// A copy in another segment keeps its distance to a shared tail.
+    ReferenceCopiedUnchanged,
+    /// A read leaves out the part of the body before a shared tail.
+    PrefixDropped,
+    /// Compaction does not read a shared tail whose holder is dead.
+    DeadHolderIgnored,
+    /// A read does not verify a shared tail.
+    SharedTailUnchecked,
+    /// A compact record counts as live twice, so that its segment outlives all of its messages.
+    SegmentPinned,
+    /// Each copy of a record gets its own copy of a shared tail.
+    TailCopiedForEachReference,
+    /// The size of a batch omits the bodies that it refers to.
+    SharedBytesUncounted,
+    /// Compact messages are written while the `format` file does not allow them.
+    CompactBeforeUpgrade,
     /// A node that takes over does not update the files that it already has.
     LocalFilesTrusted,
     /// The unknown outcome of a step is resolved by reading the mirror's head.
@@ -68,7 +86,8 @@ pub(crate) enum Bug {
 
 #[cfg(test)]
 impl Bug {
-    pub(crate) const MIRROR_BUGS: [Self; 6] = [
+    pub(crate) const MIRROR_BUGS: [Self; 7] = [
+        Self::CompactBeforeUpgrade,
         Self::LocalFilesTrusted,
         Self::OutcomeResolvedByRead,
         Self::WarningIgnored,
@@ -77,7 +96,7 @@ impl Bug {
         Self::StalePrimaryTrusted,
     ];
 
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 32] = [
         Self::AckBeforeSync,
         Self::DropBeforeCheckpoint,
         Self::NoDirSync,
@@ -102,6 +121,14 @@ impl Bug {
         Self::IndexUnchecked,
         Self::SummariesUnchecked,
         Self::SummaryKeptOnLoad,
+        Self::SharedAcrossSegments,
+        Self::ReferenceCopiedUnchanged,
+        Self::PrefixDropped,
+        Self::DeadHolderIgnored,
+        Self::SharedTailUnchecked,
+        Self::SegmentPinned,
+        Self::TailCopiedForEachReference,
+        Self::SharedBytesUncounted,
     ];
 }
 

@@ -1,4 +1,4 @@
-//! Tests that a format 1 directory opens with all its contents, and is upgraded to format 2.
+//! Tests that a format 1 directory opens with all its contents, and is upgraded.
 //!
 //! The fixtures were written by the last commit before format 2 (9537ac0). They have 64 KiB segments, two
 //! starts, and committed, backed-out, prepared and open units. One was closed cleanly, and the other was
@@ -168,7 +168,7 @@ fn check(name: &str) {
     for _ in 0..2 {
         let (journal, recovered) = open(&data).unwrap();
         expected.compare(&journal, &recovered);
-        assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), "2\n");
+        assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), "3\n");
         journal.close().unwrap();
     }
 }
@@ -188,11 +188,11 @@ fn newer_format_is_rejected_and_unmodified() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     copy(&fixture("format-1-closed"), &data);
-    std::fs::write(data.join("format"), "3\n").unwrap();
+    std::fs::write(data.join("format"), "4\n").unwrap();
     let error = open(&data).unwrap_err();
-    assert!(matches!(error, StoreError::Format { found: 3, known: 2, .. }), "{error}");
+    assert!(matches!(error, StoreError::Format { found: 4, known: 3, .. }), "{error}");
     let text = error.to_string();
-    assert!(text.contains("format 3") && text.contains("up to 2"), "{text}");
-    assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), "3\n");
+    assert!(text.contains("format 4") && text.contains("up to 3"), "{text}");
+    assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), "4\n");
     assert_eq!(std::fs::read_dir(data.join("journal")).unwrap().count(), 5);
 }

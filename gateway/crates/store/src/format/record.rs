@@ -1,18 +1,16 @@
-//! The record formats: message, keyed change, commit, back-out, prepare and moved. Each record is
-//! self-contained: it refers to messages by id, and never to the bytes of another record.
+//! The record formats: message, keyed change, commit, back-out, prepare and moved. `message` handles the content
+//! of messages, which is the only place where a record refers to the bytes of another.
 //!
 //! Every record begins with its length, a checksum of the rest, and a head that is repeated in the segment's
 //! footer.
 
 use bytes::Bytes;
 
+use super::message::{BODY_FILE_REF, COMPACT_HEAD, COMPACT_KIND, CompactFields, IN_FILE, PERSISTENT};
 use super::{Cursor, WriteLittleEndian};
 use crate::batch::MovedRecord;
 use crate::bodies::BodyFileRef;
-use crate::{
-    Commit, Id, KeyedChange, Location, MessagePlacement, NewMessage, OwnerId, Prepare, RecoveredMessage,
-    UnitId,
-};
+use crate::{Commit, Id, KeyedChange, Location, OwnerId, Prepare, RecoveredMessage, UnitId};
 
 /// The maximum length of a record, limited by the 32-bit offsets in a record location.
 pub(crate) const LENGTH_MAX: u64 = 1 << 30;
@@ -23,25 +21,18 @@ pub(crate) const MESSAGE_HEAD: u64 = 72;
 pub(crate) const SHORT_HEAD: u64 = 24;
 /// The length of the head of a commit, prepare or moved record.
 pub(crate) const LONG_HEAD: u64 = 32;
-/// The length of the footer entry for a message, and (`SHORT_FOOTER_ENTRY`) for any other record. An entry is the
-/// record's header with the offset in place of the checksum.
-pub(crate) const MESSAGE_FOOTER_ENTRY: u64 = MESSAGE_HEAD;
+/// The length of the footer entry for a record other than a message. An entry is the record's head, with the
+/// offset in place of the checksum.
 pub(crate) const SHORT_FOOTER_ENTRY: u64 = SHORT_HEAD;
 
 const CHECKSUM_START: usize = 8;
-const PERSISTENT: u8 = 1;
 const SET: u8 = 1;
-/// The flag for a message whose body's tail is in a body file. The record then ends with a reference to that
-/// file.
-const IN_FILE: u8 = 2;
-/// The length of an encoded body file reference.
-const BODY_FILE_REF: u64 = 24;
 /// The length of one copy's old location and flags in a moved record.
 const OLD_LOCATION: u64 = 16;
 /// The flag for a copy whose unit is still open or prepared.
 const UNDECIDED: u32 = 1;
 
-/// The kind of a record, with its on-disk value.
+/// The kind of a record, with its on-disk value. A compact message has a value of its own, and is a `Message` too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Message = 1,
@@ -56,9 +47,9 @@ pub(crate) enum Kind {
 pub(crate) const KINDS: usize = 6;
 
 impl Kind {
-    fn from_byte(byte: u8) -> Option<Self> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
-            1 => Self::Message,
+            1 | COMPACT_KIND => Self::Message,
             2 => Self::Keyed,
             3 => Self::Commit,
             4 => Self::BackOut,
@@ -74,12 +65,13 @@ impl Kind {
 pub(crate) struct RecordHeader {
     pub(crate) length: u32,
     pub(crate) kind: Kind,
-    flags: u8,
+    pub(super) flags: u8,
     priority: u8,
     /// The length of the envelope or key, or the number of deletions or copies.
     count: u32,
     pub(crate) unit: Option<UnitId>,
     message: Option<MessageHeader>,
+    pub(super) compact: Option<CompactFields>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,13 +86,14 @@ struct MessageHeader {
 impl RecordHeader {
     /// Reads the fields that follow the checksum. `length` is the length of the whole record.
     fn read(length: u32, cursor: &mut Cursor<'_>) -> Option<Self> {
-        let kind = Kind::from_byte(cursor.u8()?)?;
+        let kind_byte = cursor.u8()?;
+        let kind = Kind::from_byte(kind_byte)?;
         let (flags, priority) = (cursor.u8()?, cursor.u8()?);
         cursor.u8()?;
         let count = cursor.u32()?;
         let unit = cursor.u64()?;
         let unit = (unit != 0).then_some(UnitId(Id::from_u64(unit)));
-        let mut head = Self { length, kind, flags, priority, count, unit, message: None };
+        let mut head = Self { length, kind, flags, priority, count, unit, message: None, compact: None };
         if kind == Kind::Message {
             head.message = Some(MessageHeader {
                 id: Id::from_u64(cursor.u64()?),
@@ -109,6 +102,9 @@ impl RecordHeader {
                 expiry_ms: cursor.u64()?,
                 tags: [cursor.u64()?, cursor.u64()?],
             });
+        }
+        if kind_byte == COMPACT_KIND {
+            head.compact = Some(CompactFields::read(cursor)?);
         }
         Some(head)
     }
@@ -122,7 +118,7 @@ impl RecordHeader {
 
     /// Returns whether this is a message with a body file. Only the full record identifies the file.
     pub(crate) fn has_file(&self) -> bool {
-        self.kind == Kind::Message && self.flags & IN_FILE != 0
+        self.kind == Kind::Message && self.compact.is_none() && self.flags & IN_FILE != 0
     }
 
     /// Returns the owner of a message, or `None` for other records.
@@ -135,7 +131,12 @@ impl RecordHeader {
     pub(crate) fn index_entry(&self, location: Location) -> Option<RecoveredMessage> {
         let message = self.message?;
         let file_ref = if self.has_file() { BODY_FILE_REF } else { 0 };
-        let rest = u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + file_ref)?;
+        let body_length = match self.compact {
+            Some(fields) => fields.body_length,
+            None => {
+                u64::from(self.length).checked_sub(MESSAGE_HEAD + u64::from(self.count) + file_ref)? as u32
+            }
+        };
         Some(RecoveredMessage {
             id: message.id,
             owner: message.owner,
@@ -146,7 +147,7 @@ impl RecordHeader {
             tags: message.tags,
             place: location,
             envelope_length: self.count,
-            body_length: rest as u32,
+            body_length,
         })
     }
 }
@@ -186,18 +187,6 @@ pub(crate) struct ParsedCopy {
     pub(crate) parsed: ParsedRecord,
 }
 
-/// Returns the encoded length of a message record.
-pub(crate) fn message_length(message: &NewMessage) -> u64 {
-    let file_ref = if message.file.is_some() { BODY_FILE_REF } else { 0 };
-    MESSAGE_HEAD + message.envelope.len() as u64 + inline_body(message).len() as u64 + file_ref
-}
-
-/// Returns the part of the body that is stored in the record rather than in a body file.
-fn inline_body(message: &NewMessage) -> &[u8] {
-    let in_file = message.file.as_ref().map_or(0, |file| file.reference.length as usize);
-    &message.body[..message.body.len().saturating_sub(in_file)]
-}
-
 /// Returns the encoded length of a moved record.
 pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
     LONG_HEAD + moved.iter().map(|m| OLD_LOCATION + m.bytes.len() as u64).sum::<u64>()
@@ -205,8 +194,7 @@ pub(crate) fn moved_length(moved: &[MovedRecord]) -> u64 {
 
 /// Returns the length of the footer entries for a moved record and its copies.
 pub(crate) fn moved_footer_length(moved: &[MovedRecord]) -> u64 {
-    let line = |m: &MovedRecord| if is_message(&m.bytes) { MESSAGE_FOOTER_ENTRY } else { SHORT_FOOTER_ENTRY };
-    SHORT_FOOTER_ENTRY + moved.iter().map(line).sum::<u64>()
+    SHORT_FOOTER_ENTRY + moved.iter().map(|copy| footer_entry_length(&copy.bytes)).sum::<u64>()
 }
 
 /// Returns the locations of the copies within the moved record at `location`.
@@ -224,11 +212,16 @@ pub(crate) fn moved_locations(
 
 /// Returns the zero-based index of an encoded record's kind.
 pub(crate) fn kind_index(record: &[u8]) -> Option<usize> {
-    record.get(CHECKSUM_START).and_then(|kind| usize::from(*kind).checked_sub(1))
+    Kind::from_byte(*record.get(CHECKSUM_START)?).map(|kind| kind as usize - 1)
 }
 
-fn is_message(record: &[u8]) -> bool {
-    record.get(CHECKSUM_START) == Some(&(Kind::Message as u8))
+/// Returns the length of an encoded record's own footer entry.
+fn footer_entry_length(record: &[u8]) -> u64 {
+    match record.get(CHECKSUM_START) {
+        Some(&COMPACT_KIND) => COMPACT_HEAD,
+        Some(kind) if *kind == Kind::Message as u8 => MESSAGE_HEAD,
+        _ => SHORT_FOOTER_ENTRY,
+    }
 }
 
 /// Returns the encoded length of a keyed record.
@@ -262,59 +255,33 @@ fn unit_number(unit: Option<UnitId>) -> u64 {
 }
 
 /// Appends a record head with placeholders for the length and checksum, and returns its offset in `out`.
-fn begin_record(
+pub(super) fn begin_record(
     out: &mut Vec<u8>,
-    kind: Kind,
+    kind: u8,
     flags: u8,
     priority: u8,
     count: usize,
     unit: Option<UnitId>,
 ) -> usize {
     let at = out.len();
-    out.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 0, kind as u8, flags, priority, 0]);
+    out.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 0, kind, flags, priority, 0]);
     out.put_u32(count as u32);
     out.put_u64(unit_number(unit));
     at
 }
 
 /// Fills in the length and checksum of the record that begins at `at`.
-fn finish_record(out: &mut [u8], at: usize) {
+pub(super) fn finish_record(out: &mut [u8], at: usize) {
     let length = (out.len() - at) as u32;
     out[at..at + 4].copy_from_slice(&length.to_le_bytes());
     let checksum = crc32fast::hash(&out[at + CHECKSUM_START..]);
     out[at + 4..at + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Appends a message record to `out`.
-pub(crate) fn write_message(out: &mut Vec<u8>, stored: &MessagePlacement, message: &NewMessage) {
-    let persistent = if message.persistent { PERSISTENT } else { 0 };
-    let flags = persistent | if message.file.is_some() { IN_FILE } else { 0 };
-    let at = begin_record(out, Kind::Message, flags, message.priority, message.envelope.len(), message.unit);
-    for number in [
-        stored.id.as_u64(),
-        message.owner.0,
-        stored.order,
-        message.expiry_ms,
-        message.tags[0],
-        message.tags[1],
-    ] {
-        out.put_u64(number);
-    }
-    out.extend_from_slice(&message.envelope);
-    out.extend_from_slice(inline_body(message));
-    if let Some(file) = &message.file {
-        out.put_u64(file.reference.number);
-        out.put_u64(file.reference.length);
-        out.put_u32(file.reference.checksum);
-        out.put_u32(0);
-    }
-    finish_record(out, at);
-}
-
 /// Appends a keyed record to `out`.
 pub(crate) fn write_keyed(out: &mut Vec<u8>, unit: Option<UnitId>, change: &KeyedChange) {
     let flags = if change.value.is_some() { SET } else { 0 };
-    let at = begin_record(out, Kind::Keyed, flags, 0, change.key.len(), unit);
+    let at = begin_record(out, Kind::Keyed as u8, flags, 0, change.key.len(), unit);
     out.extend_from_slice(&change.key);
     if let Some(value) = &change.value {
         out.extend_from_slice(value);
@@ -324,7 +291,7 @@ pub(crate) fn write_keyed(out: &mut Vec<u8>, unit: Option<UnitId>, change: &Keye
 
 /// Appends a commit record to `out`.
 pub(crate) fn write_commit(out: &mut Vec<u8>, commit: &Commit) {
-    let at = begin_record(out, Kind::Commit, 0, 0, commit.kills.len(), commit.unit);
+    let at = begin_record(out, Kind::Commit as u8, 0, 0, commit.kills.len(), commit.unit);
     out.put_u32(commit.changes.len() as u32);
     out.put_u32(0);
     for deletion in &commit.kills {
@@ -338,13 +305,13 @@ pub(crate) fn write_commit(out: &mut Vec<u8>, commit: &Commit) {
 
 /// Appends a back-out record to `out`.
 pub(crate) fn write_back_out(out: &mut Vec<u8>, unit: UnitId) {
-    let at = begin_record(out, Kind::BackOut, 0, 0, 0, Some(unit));
+    let at = begin_record(out, Kind::BackOut as u8, 0, 0, 0, Some(unit));
     finish_record(out, at);
 }
 
 /// Appends a prepare record to `out`.
 pub(crate) fn write_prepare(out: &mut Vec<u8>, prepare: &Prepare) {
-    let at = begin_record(out, Kind::Prepare, 0, 0, prepare.kills.len(), Some(prepare.unit));
+    let at = begin_record(out, Kind::Prepare as u8, 0, 0, prepare.kills.len(), Some(prepare.unit));
     out.put_u32(prepare.note.len() as u32);
     out.put_u32(0);
     for deletion in &prepare.kills {
@@ -356,7 +323,7 @@ pub(crate) fn write_prepare(out: &mut Vec<u8>, prepare: &Prepare) {
 
 /// Appends a moved record, which holds the copies made by compaction.
 pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
-    let at = begin_record(out, Kind::Moved, 0, 0, moved.len(), None);
+    let at = begin_record(out, Kind::Moved as u8, 0, 0, moved.len(), None);
     out.put_u64(0);
     for copy in moved {
         out.put_u32(copy.from.segment);
@@ -374,7 +341,7 @@ pub(crate) fn write_moved(out: &mut Vec<u8>, moved: &[MovedRecord]) {
 /// of entries. `offset` is the record's offset in its segment.
 pub(crate) fn write_footer_entries(out: &mut Vec<u8>, offset: u32, record: &[u8]) -> u32 {
     let mut line = |offset: u32, record: &[u8]| {
-        let head = if record[CHECKSUM_START] == Kind::Message as u8 { MESSAGE_HEAD } else { SHORT_HEAD };
+        let head = footer_entry_length(record);
         out.put_u32(offset);
         out.extend_from_slice(&record[..4]);
         out.extend_from_slice(&record[CHECKSUM_START..record.len().min(head as usize)]);
@@ -390,7 +357,7 @@ pub(crate) fn write_footer_entries(out: &mut Vec<u8>, offset: u32, record: &[u8]
 
 /// Returns the records nested in a verified commit or moved record, with their offsets. Other kinds have
 /// none.
-fn nested_records(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+pub(super) fn nested_records(record: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let entry_bytes = match record.get(CHECKSUM_START).copied().and_then(Kind::from_byte) {
         Some(Kind::Commit) => Some(8),
         Some(Kind::Moved) => Some(OLD_LOCATION),

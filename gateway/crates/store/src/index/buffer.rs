@@ -36,10 +36,9 @@ impl Buffer {
     }
 
     /// Adds the rows of an operation that is being submitted.
-    pub(super) fn add_op(&mut self, op: &Op, location: Location) {
+    pub(super) fn add_op(&mut self, op: &Op, location: Location, length: u32) {
         match op {
             Op::Message(stored, message) => {
-                let length = record::message_length(message) as u32;
                 self.add(Row::from_message(
                     &message.recovered(stored),
                     length,
@@ -47,9 +46,7 @@ impl Buffer {
                     message.file.is_some(),
                 ));
             }
-            Op::Keyed(unit, change) => {
-                self.add(Row::from_record(location, record::keyed_length(change) as u32, *unit));
-            }
+            Op::Keyed(unit, _) => self.add(Row::from_record(location, length, *unit)),
             Op::Commit(commit) => {
                 for (change, location) in
                     commit.changes.iter().zip(record::change_locations(commit, location))
@@ -57,13 +54,7 @@ impl Buffer {
                     self.add(Row::from_record(location, record::keyed_length(change) as u32, None));
                 }
             }
-            Op::Prepare(prepare) => {
-                self.add(Row::from_record(
-                    location,
-                    record::prepare_length(prepare) as u32,
-                    Some(prepare.unit),
-                ));
-            }
+            Op::Prepare(prepare) => self.add(Row::from_record(location, length, Some(prepare.unit))),
             Op::Moved(copies) => {
                 for (copy, to) in copies.iter().zip(record::moved_locations(copies, location)) {
                     if let Some(parsed) = record::parse(&copy.bytes, to) {

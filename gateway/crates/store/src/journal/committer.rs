@@ -11,12 +11,13 @@ use super::checkpoints::{self, WriteError};
 use super::reader::Segments;
 use super::shared::{Job, PendingCheckpoint, Shared, SubmittedBatch};
 use super::snapshot::SnapshotFiles;
+use super::version;
 use super::writer::Writer;
 use crate::batch::Batch;
 use crate::files::{Files, Lock, check_not_replaced};
-use crate::format::footer;
 use crate::format::group::{self, GroupKind};
-use crate::format::record;
+use crate::format::{PLAIN_VERSION, footer};
+use crate::format::{message, record};
 use crate::layout::GroupPlan;
 use crate::planted::{Bug, is_injected};
 use crate::{BodyFile, DiskSpace, Op, Position, StoreError};
@@ -106,7 +107,17 @@ impl Committer {
         }
         self.flush()?;
         self.check_disk_space();
+        self.upgrade_format()?;
         self.write_checkpoint()
+    }
+
+    /// Raises the store's format as soon as its mirror allows that.
+    fn upgrade_format(&mut self) -> Result<(), StoreError> {
+        if !self.shared.head.allows_compact() && self.files.newest_format() > PLAIN_VERSION {
+            check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
+            self.shared.head.set_format(version::upgrade(&mut self.writer.space, PLAIN_VERSION)?);
+        }
+        Ok(())
     }
 
     /// Does the idle-time work. Appends a sync marker to record the synced offset
@@ -164,21 +175,21 @@ impl Committer {
     }
 
     fn append_group(&mut self, batch: &Batch, plan: &GroupPlan, end: usize) -> Result<(), StoreError> {
-        let ops = &batch.ops[plan.first_op..end];
+        let (ops, records) = (&batch.ops[plan.first_op..end], &batch.records[plan.first_op..end]);
         if plan.position.segment != self.writer.written.segment {
             self.flush()?;
-            let (payload, lines) = ops.iter().map(sizes).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+            let payload = records.iter().map(|planned| planned.length).sum();
+            let lines = records.iter().map(|planned| planned.footer_length).sum();
             check_not_replaced(self.files.as_ref(), self.lock.as_ref())?;
             self.writer.roll(plan.position.segment, payload, lines)?;
         }
         self.writer.begin_group(plan.position, plan.first_record)?;
-        for (op, location) in ops.iter().zip(&batch.locations[plan.first_op..end]) {
-            let (bytes, _) = sizes(op);
-            if bytes > record::LENGTH_MAX {
-                return Err(StoreError::TooLarge { bytes });
+        for (op, planned) in ops.iter().zip(records) {
+            if planned.length > record::LENGTH_MAX {
+                return Err(StoreError::TooLarge { bytes: planned.length });
             }
-            self.writer.append_record(*location, |out| match op {
-                Op::Message(stored, message) => record::write_message(out, stored, message),
+            self.writer.append_record(planned.location, |out| match op {
+                Op::Message(stored, new) => message::write(out, stored, new, planned.form.as_ref()),
                 Op::Keyed(unit, change) => record::write_keyed(out, *unit, change),
                 Op::Commit(commit) => record::write_commit(out, commit),
                 Op::BackOut(unit, _) => record::write_back_out(out, *unit),
@@ -289,21 +300,6 @@ impl Committer {
             }
             file.is_shared()
         });
-    }
-}
-
-/// Returns the length of an operation's record, and of its footer entries.
-fn sizes(op: &Op) -> (u64, u64) {
-    match op {
-        Op::Message(_, message) => (record::message_length(message), record::MESSAGE_FOOTER_ENTRY),
-        Op::Keyed(_, change) => (record::keyed_length(change), record::SHORT_FOOTER_ENTRY),
-        Op::Commit(commit) => {
-            let records = 1 + commit.changes.len() as u64;
-            (record::commit_length(commit), records * record::SHORT_FOOTER_ENTRY)
-        }
-        Op::BackOut(..) => (record::SHORT_HEAD, record::SHORT_FOOTER_ENTRY),
-        Op::Prepare(prepare) => (record::prepare_length(prepare), record::SHORT_FOOTER_ENTRY),
-        Op::Moved(moved) => (record::moved_length(moved), record::moved_footer_length(moved)),
     }
 }
 

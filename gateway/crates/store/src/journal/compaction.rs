@@ -2,6 +2,8 @@
 //! the core can append them again (store.md#checkpoints-and-compaction). `upkeep` selects the segments and
 //! limits the rate.
 
+use std::collections::HashMap;
+use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -14,19 +16,34 @@ use super::shared::Shared;
 use crate::format::Cursor;
 use crate::format::checkpoint::SegmentEntry;
 use crate::format::group::{self, GroupHeader};
-use crate::format::record::{self, RecordHeader};
+use crate::format::message::{self, SharedTail};
+use crate::format::record::{self, Kind, RecordHeader};
 use crate::layout::JournalOffset;
+use crate::planted::{Bug, is_injected};
 use crate::{Location, StoreError};
 
 /// The number of bytes sent to the core at a time. A chunk is written in one batch, so this bounds how long
 /// compaction can delay a put.
 const CHUNK_BYTES: usize = 128 << 10;
+/// The size to which a chunk's records may grow while they share one body, which each chunk has to write again.
+const SHARING_CHUNK_BYTES: usize = 1 << 20;
+
+/// A segment to compact.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) segment: Arc<SegmentFile>,
+    pub(crate) entry: SegmentEntry,
+    /// The size of the live records above which moving them does not pay.
+    pub(crate) live_bytes_max: u64,
+}
 
 /// A verified record that was live when its segment was selected.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) from: Location,
     pub(crate) bytes: Bytes,
+    /// The tail that the record shares with an earlier one, and otherwise empty.
+    pub(crate) shared_tail: Bytes,
 }
 
 /// The result of one step of reading a segment.
@@ -35,6 +52,12 @@ pub(crate) enum Progress {
     Records(Vec<Candidate>),
     /// The segment has been read completely.
     Done,
+    /// The segment is kept, because its live records need more `bytes` than was estimated.
+    Dense {
+        segment: u32,
+        bytes: u64,
+        messages: u32,
+    },
     /// A record is damaged or unreadable, so this segment is kept.
     Failed(u32, StoreError),
 }
@@ -43,13 +66,13 @@ pub(crate) enum Progress {
 #[derive(Debug)]
 pub(crate) enum Compactor {
     Thread {
-        work: SyncSender<(Arc<SegmentFile>, SegmentEntry)>,
+        work: SyncSender<Selection>,
         progress: Receiver<Progress>,
         thread: Option<JoinHandle<()>>,
     },
     /// Reads synchronously in `progress`, for single-threaded tests.
     #[cfg(test)]
-    Inline(Option<SegmentReader>),
+    Inline(Option<Box<SegmentReader>>),
 }
 
 impl Compactor {
@@ -66,13 +89,13 @@ impl Compactor {
     }
 
     /// Starts reading the live records of a segment. The previous segment must be finished.
-    pub(crate) fn begin(&mut self, segment: Arc<SegmentFile>, entry: SegmentEntry) {
+    pub(crate) fn begin(&mut self, selection: Selection) {
         match self {
             // Ignore a failed send. The channel is full only while a segment is being read, and closed only
             // once the thread has exited.
-            Self::Thread { work, .. } => drop(work.try_send((segment, entry))),
+            Self::Thread { work, .. } => drop(work.try_send(selection)),
             #[cfg(test)]
-            Self::Inline(reader) => *reader = Some(SegmentReader::new(segment, entry)),
+            Self::Inline(reader) => *reader = Some(Box::new(SegmentReader::new(selection))),
         }
     }
 
@@ -111,10 +134,10 @@ impl Drop for Compactor {
     }
 }
 
-fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender<Progress>, shared: &Shared) {
+fn run(queue: &Receiver<Selection>, progress: &SyncSender<Progress>, shared: &Shared) {
     let _guard = super::thread::PanicGuard(shared);
-    while let Ok((segment, entry)) = queue.recv() {
-        let mut reader = SegmentReader::new(segment, entry);
+    while let Ok(selection) = queue.recv() {
+        let mut reader = SegmentReader::new(selection);
         loop {
             let next = reader.next();
             let more = matches!(next, Progress::Records(_));
@@ -132,49 +155,97 @@ fn run(queue: &Receiver<(Arc<SegmentFile>, SegmentEntry)>, progress: &SyncSender
 /// Reads the live records of one segment in chunks.
 #[derive(Debug)]
 pub(crate) struct SegmentReader {
-    segment: Arc<SegmentFile>,
-    entry: SegmentEntry,
-    /// The locations and lengths of the remaining live records, in order. `None` until the first read.
-    live: Option<std::vec::IntoIter<(Location, u32)>>,
+    selection: Selection,
+    /// The remaining live records, in order. `None` until the first read.
+    live: Option<Peekable<std::vec::IntoIter<LiveRecord>>>,
     read_ahead: ReadAhead,
+    /// The shared tail that was read last.
+    last_tail: Option<(SharedTail, Bytes)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LiveRecord {
+    location: Location,
+    length: u32,
+    /// The end of a message's tail, which identifies a shared body.
+    tail_end: Option<u32>,
+}
+
+/// The live records of a segment.
+#[derive(Debug, Default)]
+struct LiveRecords {
+    records: Vec<LiveRecord>,
+    /// Their size, with each body that they share counted once.
+    bytes: u64,
+    messages: u32,
 }
 
 impl SegmentReader {
-    pub(crate) fn new(segment: Arc<SegmentFile>, entry: SegmentEntry) -> Self {
-        Self { segment, entry, live: None, read_ahead: ReadAhead::default() }
+    pub(crate) fn new(selection: Selection) -> Self {
+        Self { selection, live: None, read_ahead: ReadAhead::default(), last_tail: None }
     }
 
     fn next(&mut self) -> Progress {
-        match self.read() {
-            Ok(records) if records.is_empty() => Progress::Done,
-            Ok(records) => Progress::Records(records),
-            Err(error) => Progress::Failed(self.segment.number, error),
-        }
+        self.read().unwrap_or_else(|error| Progress::Failed(self.selection.segment.number, error))
     }
 
-    fn read(&mut self) -> Result<Vec<Candidate>, StoreError> {
+    fn read(&mut self) -> Result<Progress, StoreError> {
+        let Selection { segment, entry, live_bytes_max } = &self.selection;
         let live = match &mut self.live {
             Some(live) => live,
-            None => self.live.insert(live_records(&self.segment, &self.entry)?.into_iter()),
+            None => {
+                let LiveRecords { records, bytes, messages } = live_records(segment, entry)?;
+                if bytes > *live_bytes_max && messages > 0 {
+                    return Ok(Progress::Dense { segment: segment.number, bytes, messages });
+                }
+                self.live.insert(records.into_iter().peekable())
+            }
         };
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while bytes < CHUNK_BYTES
-            && let Some((from, length)) = live.next()
-        {
-            let record = self.read_ahead.record(&self.segment, from.offset, length)?;
-            bytes += record.len();
-            records.push(Candidate { from, bytes: record });
+        let (mut candidates, mut record_bytes, mut tail_bytes, mut tail_end) = (Vec::new(), 0, 0, None);
+        while let Some(next) = live.next_if(|next| {
+            let has_same_body = next.tail_end.is_some() && next.tail_end == tail_end;
+            record_bytes + tail_bytes < CHUNK_BYTES || (has_same_body && record_bytes < SHARING_CHUNK_BYTES)
+        }) {
+            let bytes = self.read_ahead.record(segment, next.location.offset, next.length)?;
+            let shared_tail = match (message::shared_tail(&bytes, next.location.offset), &self.last_tail) {
+                (None, _) => Bytes::new(),
+                (Some(_), _) if is_injected(Bug::DeadHolderIgnored) && next.tail_end != tail_end => {
+                    Bytes::new()
+                }
+                (Some(tail), Some((last, bytes))) if tail == *last => bytes.clone(),
+                (Some(tail), _) => self.last_tail.insert((tail, segment.read_tail(tail)?)).1.clone(),
+            };
+            record_bytes += bytes.len();
+            if std::mem::replace(&mut tail_end, next.tail_end) != next.tail_end {
+                tail_bytes += shared_tail.len();
+            }
+            candidates.push(Candidate { from: next.location, bytes, shared_tail });
         }
-        Ok(records)
+        Ok(if candidates.is_empty() { Progress::Done } else { Progress::Records(candidates) })
     }
 }
 
-/// Returns the location and length of each live record.
-fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<Vec<(Location, u32)>, StoreError> {
-    let mut live = Vec::new();
+fn live_records(segment: &SegmentFile, entry: &SegmentEntry) -> Result<LiveRecords, StoreError> {
+    let mut live = LiveRecords::default();
+    // The number of bytes already counted of each tail, by its end.
+    let mut counted: HashMap<u32, u32> = HashMap::new();
     visit_records(segment, Some(entry.end), |location, head| {
         if location.offset < entry.end && !entry.is_dead(location.record) {
-            live.push((location, head.length));
+            let tail = head.tail(location.offset);
+            live.records.push(LiveRecord {
+                location,
+                length: head.length,
+                tail_end: tail.map(|tail| tail.end),
+            });
+            live.bytes += u64::from(head.length);
+            live.messages += u32::from(head.kind == Kind::Message);
+            if let Some(tail) = tail {
+                let counted = counted.entry(tail.end).or_default();
+                if head.shares_tail() {
+                    live.bytes += u64::from(tail.length.saturating_sub(*counted));
+                }
+                *counted = tail.length.max(*counted);
+            }
         }
         Ok(())
     })?;

@@ -8,6 +8,7 @@
 mod cluster;
 mod coverage;
 mod index;
+mod messages;
 mod state;
 mod world;
 
@@ -19,7 +20,7 @@ use crate::files::sim::{Random, SimFiles, SyncFault};
 use crate::planted::{Bug, inject};
 use crate::{Position, Store, StoreError, Watch};
 use coverage::Coverage;
-use state::{make_body, to_state};
+use state::to_state;
 use world::{CheckResult, World};
 
 /// A `Watch` that records its notifications.
@@ -107,7 +108,10 @@ fn find_failing_seed(bug: Bug) -> Option<u64> {
     let found = (1..2000).find(|seed| {
         // The bug may also show up as a failed assertion in the simulation.
         let outcome = std::panic::catch_unwind(|| match bug {
-            Bug::SyncedOffsetsIgnored => check_bit_flips(*seed),
+            Bug::SyncedOffsetsIgnored | Bug::SharedTailUnchecked => check_bit_flips(*seed),
+            Bug::TailCopiedForEachReference | Bug::SharedBytesUncounted => {
+                messages::check_full_disk_start(*seed)
+            }
             _ if Bug::MIRROR_BUGS.contains(&bug) => cluster::run(*seed).0,
             _ => run(*seed, None).0,
         });
@@ -166,7 +170,7 @@ fn check_bit_flips(seed: u64) -> CheckResult {
         }
         for message in &recovered.messages {
             match journal.body(message.id, message.place).read() {
-                Ok(record) if record.body == make_body(world.body_seed(message.id)) => {}
+                Ok(record) if record.body == world.bodies[&message.id] => {}
                 Err(StoreError::Damaged { .. } | StoreError::NotThere { .. }) => {}
                 other => return Err(format!("{path} at {offset}: {} is {other:?}", message.id).into()),
             }

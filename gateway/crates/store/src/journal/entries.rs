@@ -58,8 +58,8 @@ impl EntriesTicket {
             })?;
         }
         for batch in &self.batches {
-            for (op, location) in batch.ops.iter().zip(&batch.locations) {
-                self.collect_op(op, *location, &mut found);
+            for (op, planned) in batch.planned_ops() {
+                self.collect_op(op, planned.location, &mut found);
             }
         }
         Ok(found.into_values().collect())

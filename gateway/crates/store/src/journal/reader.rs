@@ -7,8 +7,10 @@ use bytes::Bytes;
 
 use crate::batch::Batch;
 use crate::files::{File, Files};
+use crate::format::message::{Content, SharedTail};
 use crate::format::record;
-use crate::{BodyFile, Id, Location, ReadRecord, Record, StoreError};
+use crate::sharing::BodyPlace;
+use crate::{BodyFile, Id, Location, NewMessage, ReadRecord, Record, ShareableRecord, StoreError};
 
 /// The size of the first read of a record, which is enough for most records.
 const FIRST_READ_BYTES: usize = 8192;
@@ -16,7 +18,7 @@ const FIRST_READ_BYTES: usize = 8192;
 /// byte must be copied.
 const FIRST_CACHED_BYTES: usize = 2048;
 /// The maximum record size for a non-blocking read. Copying and verifying a larger record takes too long.
-const CACHED_BYTES_MAX: usize = 64 << 10;
+const CACHED_BYTES_MAX: u32 = 64 << 10;
 
 /// An open segment file. It stays readable after the file is removed.
 #[derive(Debug)]
@@ -67,57 +69,29 @@ impl SegmentFile {
         }
     }
 
-    /// Reads and verifies the message `id` at `location`. `file` must be its body file, if it has one.
-    pub(crate) fn read_message(
-        &self,
-        id: Id,
-        location: Location,
-        file: Option<&BodyFile>,
-    ) -> Result<Record, StoreError> {
-        self.decode_message(self.record(location.offset)?.into(), id, location, file)
-    }
-
-    /// Reads a small message that has no body file from the page cache, without blocking.
-    fn read_cached(&self, id: Id, location: Location) -> Option<Record> {
-        let (mut first, offset) = ([0; FIRST_CACHED_BYTES], u64::from(location.offset));
-        let read = self.file.read_cached_at(&mut first, offset)?;
-        let length = u32::from_le_bytes(*first[..read].first_chunk()?) as usize;
-        let bytes = match first[..read].get(..length) {
-            Some(full_record) => full_record.to_vec(),
-            None if length > CACHED_BYTES_MAX => return None,
-            None => {
-                let mut full_record = vec![0; length];
-                self.file.read_cached_at(&mut full_record, offset).filter(|read| *read == length)?;
-                full_record
-            }
-        };
-        record::first_valid_record(&bytes)?;
-        self.decode_message(bytes.into(), id, location, None).ok()
-    }
-
-    /// Decodes a verified message record, and reads its body file if it has one.
-    fn decode_message(
-        &self,
-        bytes: Bytes,
-        id: Id,
-        location: Location,
-        file: Option<&BodyFile>,
-    ) -> Result<Record, StoreError> {
-        let head = record::head(&bytes);
-        let entry = head.and_then(|head| head.index_entry(location)).filter(|entry| entry.id == id);
-        let (Some(head), Some(entry)) = (head, entry) else {
-            return Err(StoreError::NotThere { id, place: location, what: "another record" });
-        };
-        let begin = record::MESSAGE_HEAD as usize + entry.envelope_length as usize;
-        let inline = bytes.slice(begin..begin + entry.body_length as usize);
-        let envelope = bytes.slice(record::MESSAGE_HEAD as usize..begin);
-        if !head.has_file() {
-            return Ok(Record { owner: entry.owner, envelope, body: inline, file: None });
+    /// Reads and verifies a shared tail.
+    pub(crate) fn read_tail(&self, tail: SharedTail) -> Result<Bytes, StoreError> {
+        let bytes = self.read(u64::from(tail.place.offset()), tail.place.length as usize)?;
+        match tail.verifies(&bytes) {
+            true => Ok(bytes.into()),
+            false => Err(self.corruption_error(tail.place.offset(), "a shared body does not verify")),
         }
-        let file = file.filter(|file| record::body_file_ref(&bytes) == Some(file.reference));
-        let file = file.ok_or_else(|| self.corruption_error(location.offset, "its body file is unknown"))?;
-        let body = Bytes::from([&inline, file.read()?.as_slice()].concat());
-        Ok(Record { owner: entry.owner, envelope, body, file: Some(file.clone()) })
+    }
+
+    /// Reads and verifies a small record from the page cache, without blocking.
+    fn cached_record(&self, offset: u32) -> Option<Vec<u8>> {
+        let mut first = [0; FIRST_CACHED_BYTES];
+        let read = self.file.read_cached_at(&mut first, offset.into())?;
+        let length = u32::from_le_bytes(*first[..read].first_chunk()?);
+        let whole = first[..read].get(..length as usize).map(<[u8]>::to_vec);
+        let bytes = whole.or_else(|| self.read_cached(offset, length))?;
+        record::first_valid_record(&bytes).is_some().then_some(bytes)
+    }
+
+    /// Reads exactly `length` bytes from the page cache, unless that would block or take long.
+    fn read_cached(&self, offset: u32, length: u32) -> Option<Vec<u8>> {
+        let mut bytes = (length <= CACHED_BYTES_MAX).then(|| vec![0; length as usize])?;
+        (self.file.read_cached_at(&mut bytes, offset.into())? == bytes.len()).then_some(bytes)
     }
 
     pub(crate) fn corruption_error(&self, offset: u32, problem: impl Into<String>) -> StoreError {
@@ -169,74 +143,59 @@ impl ReadAhead {
     }
 }
 
-/// A message in a segment file. It keeps the segment and the body file, if any, readable.
+/// A message in the journal. It keeps the segment and the body file, if any, readable.
 #[derive(Debug)]
-pub(crate) struct SegmentSource {
+pub(crate) struct MessageSource {
+    /// The id of the journal's head.
+    pub(crate) journal: u64,
+    /// The message's batch, until the journal evicts it. A batch is never evicted before it is durable.
+    pub(crate) batch: Weak<Batch>,
     pub(crate) segment: Arc<Slot>,
     pub(crate) file: Option<BodyFile>,
 }
 
-impl ReadRecord for SegmentSource {
-    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
-        match self.segment.get() {
-            Some(segment) => segment.read_message(id, location, self.file.as_ref()),
-            None => MissingSource.read(id, location),
-        }
-    }
-
-    fn is_cached(&self, _place: Location) -> bool {
-        false
-    }
-
-    fn try_read(&self, id: Id, location: Location) -> Option<Record> {
-        self.segment.get()?.read_cached(id, location)
-    }
-}
-
-/// Reads from a batch in memory, which is either not yet written or still cached.
-impl ReadRecord for Batch {
-    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
-        let Some((_, message)) = self.find(id).filter(|(stored, _)| stored.place == location) else {
-            return Err(StoreError::NotThere { id, place: location, what: "another record" });
+impl MessageSource {
+    /// Decodes a verified record, which must be the message `id`. `read_rest` returns the part of the body that is
+    /// outside the record.
+    fn decode<E: From<StoreError>>(
+        &self,
+        segment: &SegmentFile,
+        bytes: Bytes,
+        id: Id,
+        location: Location,
+        read_rest: impl FnOnce(Rest<'_>) -> Result<Bytes, E>,
+    ) -> Result<ShareableRecord, E> {
+        let head = record::head(&bytes);
+        let entry = head.and_then(|head| head.index_entry(location)).filter(|entry| entry.id == id);
+        let (Some(head), Some(entry)) = (head, entry) else {
+            return Err(StoreError::NotThere { id, place: location, what: "another record" }.into());
         };
-        Ok(Record {
-            owner: message.owner,
-            envelope: message.envelope.clone(),
-            body: message.body.clone(),
-            file: message.file.clone(),
+        let damaged = |problem| segment.corruption_error(location.offset, problem);
+        let content = Content::decode(&bytes, &head, location.offset);
+        let content = content.ok_or_else(|| damaged("the message is malformed"))?;
+        let file = self.file.as_ref().filter(|_| head.has_file());
+        if head.has_file() && file.is_none_or(|file| record::body_file_ref(&bytes) != Some(file.reference)) {
+            return Err(damaged("its body file is unknown").into());
+        }
+        let rest = file.map(Rest::File).or(content.shared.map(Rest::Tail));
+        let body = content.body(rest.map(read_rest).transpose()?.unwrap_or_default());
+        let tail = head.tail(location.offset);
+        Ok(ShareableRecord {
+            record: Record { owner: entry.owner, envelope: content.envelope, body, file: file.cloned() },
+            place: tail.map(|tail| BodyPlace { journal: self.journal, segment: location.segment, tail }),
         })
     }
-
-    fn is_cached(&self, _place: Location) -> bool {
-        true
-    }
 }
 
-/// A message in a cached batch. The handle does not keep the batch in memory, and reads from the segment once
-/// the journal has evicted it. A batch is never evicted before it is durable.
-#[derive(Debug)]
-pub(crate) struct CachedSource {
-    batch: Weak<Batch>,
-    segment: Arc<Slot>,
-    file: Option<BodyFile>,
+/// The part of a body that is outside its record.
+enum Rest<'a> {
+    File(&'a BodyFile),
+    Tail(SharedTail),
 }
 
-impl CachedSource {
-    pub(crate) fn new(batch: &Arc<Batch>, segment: Arc<Slot>, file: Option<BodyFile>) -> Self {
-        Self { batch: Arc::downgrade(batch), segment, file }
-    }
-}
-
-impl ReadRecord for CachedSource {
+impl ReadRecord for MessageSource {
     fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
-        if let Some(batch) = self.batch.upgrade() {
-            return batch.read(id, location);
-        }
-        match self.segment.get() {
-            Some(segment) => segment.read_message(id, location, self.file.as_ref()),
-            // The store stopped before the batch was written.
-            None => MissingSource.read(id, location),
-        }
+        self.read_shareable(id, location).map(|read| read.record)
     }
 
     fn is_cached(&self, _place: Location) -> bool {
@@ -244,10 +203,53 @@ impl ReadRecord for CachedSource {
     }
 
     fn try_read(&self, id: Id, location: Location) -> Option<Record> {
-        match self.batch.upgrade() {
-            Some(batch) => batch.read(id, location).ok(),
-            None => self.segment.get()?.read_cached(id, location),
+        self.try_read_shareable(id, location).map(|read| read.record)
+    }
+
+    fn read_shareable(&self, id: Id, location: Location) -> Result<ShareableRecord, StoreError> {
+        if let Some(batch) = self.batch.upgrade() {
+            return batch.read_shareable(id, location);
         }
+        // The segment is missing if the store stopped before the batch was written.
+        let Some(segment) = self.segment.get() else { return MissingSource.read_shareable(id, location) };
+        self.decode(segment, segment.record(location.offset)?.into(), id, location, |rest| match rest {
+            Rest::File(file) => file.read().map(Bytes::from),
+            Rest::Tail(tail) => segment.read_tail(tail),
+        })
+    }
+
+    fn try_read_shareable(&self, id: Id, location: Location) -> Option<ShareableRecord> {
+        if let Some(batch) = self.batch.upgrade() {
+            return batch.read_shareable(id, location).ok();
+        }
+        let segment = self.segment.get()?;
+        let read_rest = |rest: Rest<'_>| {
+            let Rest::Tail(tail) = rest else { return Err(None) };
+            let bytes = segment.read_cached(tail.place.offset(), tail.place.length);
+            bytes.filter(|bytes| tail.verifies(bytes)).map(Bytes::from).ok_or(None::<StoreError>)
+        };
+        self.decode(segment, segment.cached_record(location.offset)?.into(), id, location, read_rest).ok()
+    }
+}
+
+/// Reads from a batch in memory, which is either not yet written or still cached.
+impl ReadRecord for Batch {
+    fn read(&self, id: Id, location: Location) -> Result<Record, StoreError> {
+        self.read_shareable(id, location).map(|read| read.record)
+    }
+
+    fn is_cached(&self, _place: Location) -> bool {
+        true
+    }
+
+    fn read_shareable(&self, id: Id, location: Location) -> Result<ShareableRecord, StoreError> {
+        let Some((planned, message)) = self.find(id).filter(|(planned, _)| planned.location == location)
+        else {
+            return Err(StoreError::NotThere { id, place: location, what: "another record" });
+        };
+        let NewMessage { owner, envelope, body, file, .. } = message.clone();
+        let record = Record { owner, envelope, body, file };
+        Ok(ShareableRecord { record, place: self.body_place(planned, message) })
     }
 }
 

@@ -7,30 +7,30 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::chain::{Chain, JournalView};
 use super::checkpoints;
 use super::reader::{DIRECTORY, ReadAhead, SegmentFile, Segments, parse_segment_number, segment_path};
 use super::replay::{Replay, is_covered};
 use super::space::ReservedSpace;
+use super::version::{self, FORMAT};
 use super::writer::{ResumePoint, StartIdentity, Writer};
 use crate::bodies::{self, BodyFiles};
 use crate::files::{Files, Lock, map_io_error};
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
+use crate::format::copies::Copier;
 use crate::format::footer::{self, Trailer};
+use crate::format::group;
 use crate::format::record::{self, Kind, ParsedRecord, RecordHeader};
-use crate::format::{VERSION, group};
 use crate::index::{Buffer, IndexConfig, IndexedSegment, RecoveredIndex, Row, SavedIndex, rebuild_at_start};
 use crate::layout::JournalOffset;
 use crate::ledger::Ledger;
 use crate::planted::{Bug, is_injected};
 use crate::{Id, Location, Recovered, StoreError};
 
-const FORMAT: &str = "format";
-const FORMAT_NEW: &str = "format.new";
 /// The marker file that a restore creates. It is removed once the first batch after the restore is durable.
 pub(crate) const RESTORED: &str = "restored";
-/// The oldest readable format. Newer formats only add to it (disk-format.md).
-const OLDEST_VERSION: u32 = 1;
 /// The peak memory for each record that recovery restores without the index.
 const RESTORED_RECORD_BYTES: u64 = 200;
 /// The limit on start numbers, which have 24 bits in an id.
@@ -44,6 +44,8 @@ pub(crate) struct OpenedJournal {
     pub(crate) ledger: Ledger,
     pub(crate) recovered: Recovered,
     pub(crate) index: Option<RecoveredIndex>,
+    /// The version in the `format` file.
+    pub(crate) version: u32,
 }
 
 /// The outcome of one recovery attempt.
@@ -119,18 +121,7 @@ pub(crate) fn prepare_directory(
     lock: &dyn Lock,
     space: &mut ReservedSpace,
 ) -> Result<u32, StoreError> {
-    if let Some(file) = files.open(FORMAT).map_err(map_io_error(files, "open", FORMAT))? {
-        let mut bytes = [0; 16];
-        let read = file.read_at(&mut bytes, 0).map_err(map_io_error(files, "read", FORMAT))?;
-        let text = std::str::from_utf8(&bytes[..read]).ok();
-        let found = text.and_then(|t| t.trim().parse::<u32>().ok()).ok_or_else(|| StoreError::Damaged {
-            path: files.display_path(FORMAT),
-            offset: 0,
-            what: "no version number".to_owned(),
-        })?;
-        if !(OLDEST_VERSION..=VERSION).contains(&found) {
-            return Err(StoreError::Format { directory: files.display_path(""), found, known: VERSION });
-        }
+    if let Some(found) = version::read(files)? {
         return Ok(found);
     }
     // The format file is written last, so a store without it was never used.
@@ -141,8 +132,9 @@ pub(crate) fn prepare_directory(
     }
     checkpoints::write(files, lock, space, &Checkpoint::default())
         .map_err(checkpoints::WriteError::into_error)?;
-    write_version(files)?;
-    Ok(VERSION)
+    let version = files.newest_format();
+    version::write(space, version)?;
+    Ok(version)
 }
 
 /// Creates the subdirectories that are missing.
@@ -151,18 +143,6 @@ pub(crate) fn make_directories(files: &dyn Files) -> Result<(), StoreError> {
         files.make_directory(directory).map_err(map_io_error(files, "create", directory))?;
     }
     Ok(())
-}
-
-/// Atomically writes the current version to the `format` file.
-fn write_version(files: &dyn Files) -> Result<(), StoreError> {
-    if files.open(FORMAT_NEW).map_err(map_io_error(files, "open", FORMAT_NEW))?.is_some() {
-        files.remove(FORMAT_NEW).map_err(map_io_error(files, "remove", FORMAT_NEW))?;
-    }
-    let file = files.create(FORMAT_NEW, 0).map_err(map_io_error(files, "create", FORMAT_NEW))?;
-    file.write_at(format!("{VERSION}\n").as_bytes(), 0).map_err(map_io_error(files, "write", FORMAT_NEW))?;
-    file.sync().map_err(map_io_error(files, "sync", FORMAT_NEW))?;
-    files.rename(FORMAT_NEW, FORMAT).map_err(map_io_error(files, "rename", FORMAT_NEW))?;
-    files.sync_directory("").map_err(map_io_error(files, "sync", ""))
 }
 
 /// The parameters of one recovery attempt.
@@ -286,13 +266,13 @@ pub(crate) fn recover(
     let is_stale =
         |replay: &Replay| saved.as_ref().is_some_and(|saved| !replay.matches_summaries(&saved.summaries));
     let mut from = ResumePoint { position: claim, checksum: checkpoint.previous_checksum };
-    let mut copies = Vec::new();
+    let (mut copier, mut copies) = (Copier::default(), Vec::new());
     for found in &groups {
         let Some((_, payload)) = view.group(found.header.position)? else {
             return Err(corruption_error(&view, found.header.position, "a group changed while it was read"));
         };
         if found.header.position >= claim {
-            copies.push(payload);
+            copy_group(&view, found.header.position, payload.into(), &mut copier, &mut copies)?;
             continue;
         }
         from.checksum = found.checksum;
@@ -316,7 +296,7 @@ pub(crate) fn recover(
     if is_injected(Bug::OrphansRemovedEarly) {
         remove_orphans(files.as_ref(), &replay.ledger);
     }
-    let records: Vec<&[u8]> = copies.iter().flat_map(|payload| split_records(payload)).collect();
+    let records: Vec<&[u8]> = copies.iter().map(Bytes::as_ref).collect();
     let mut writer = Writer::start(
         Arc::clone(&segments),
         space,
@@ -343,10 +323,7 @@ pub(crate) fn recover(
     let checkpoint = Checkpoint { previous_checksum: writer.last_checksum, ..checkpoint };
     checkpoints::write(files.as_ref(), lock, &mut writer.space, &checkpoint)
         .map_err(checkpoints::WriteError::into_error)?;
-    if params.version != VERSION {
-        write_version(files.as_ref())?;
-        tracing::info!(from = params.version, to = VERSION, "the store was upgraded");
-    }
+    let version = version::upgrade(&mut writer.space, params.version)?;
     ledger.remove_segments(&ledger.dead_segments(number));
     let needed: Vec<u32> = ledger.segments().map(|(number, _)| number).collect();
     // Drop these references, or the segments would appear to be in use and could not be recycled.
@@ -361,7 +338,32 @@ pub(crate) fn recover(
     writer.space.set_aside_startup_reserve();
     recovered.restored =
         files.open(RESTORED).map_err(map_io_error(files.as_ref(), "open", RESTORED))?.is_some();
-    Ok(RecoveryOutcome::Opened(Box::new(OpenedJournal { writer, segments, ledger, recovered, index })))
+    Ok(RecoveryOutcome::Opened(Box::new(OpenedJournal {
+        writer,
+        segments,
+        ledger,
+        recovered,
+        index,
+        version,
+    })))
+}
+
+/// Adds the records of the group at `position` to the copies for the start group.
+fn copy_group(
+    view: &JournalView,
+    position: JournalOffset,
+    payload: Bytes,
+    copier: &mut Copier,
+    copies: &mut Vec<Bytes>,
+) -> Result<(), StoreError> {
+    let segment = view.segment(position.segment);
+    let segment = segment.ok_or_else(|| corruption_error(view, position, "its segment is missing"))?;
+    let mut from = JournalOffset { offset: position.offset + group::HEADER as u32, ..position };
+    for record in split_records(&payload) {
+        copies.push(copier.copy(payload.slice_ref(record), from, |tail| segment.read_tail(tail))?);
+        from.offset += record.len() as u32;
+    }
+    Ok(())
 }
 
 /// Removes the messages that summaries cover from `recovered`, and returns the index's initial state.

@@ -5,6 +5,7 @@ mod corruption;
 mod directory;
 mod index;
 mod rules;
+mod sharing;
 mod space;
 mod uncommitted;
 
@@ -26,21 +27,31 @@ struct Rig {
     watch: Arc<RecordingWatch>,
     journal: Option<Box<Journal>>,
     clock_ms: u64,
+    segment_bytes: u64,
 }
 
 impl Rig {
     fn new() -> Self {
-        let mut rig = Self { files: SimFiles::new(1), watch: Arc::default(), journal: None, clock_ms: 0 };
+        let mut rig = Self::on(SimFiles::new(1));
         rig.open().unwrap();
         rig
+    }
+
+    /// Returns a rig for existing files, with the smallest segments, without opening the store.
+    fn on(files: SimFiles) -> Self {
+        Self { files, watch: Arc::default(), journal: None, clock_ms: 0, segment_bytes: 0 }
     }
 
     fn open(&mut self) -> Result<Recovered, StoreError> {
         self.journal = None;
         self.watch = Arc::default();
         let watch = Arc::clone(&self.watch) as Arc<dyn Watch>;
-        let options =
-            OpenOptions { index: false, segment_bytes: 0, cache_bytes: 0, ..OpenOptions::new("", watch) };
+        let options = OpenOptions {
+            index: false,
+            segment_bytes: self.segment_bytes,
+            cache_bytes: 0,
+            ..OpenOptions::new("", watch)
+        };
         let (journal, recovered) = Journal::open_inline(Arc::new(self.files.clone()), &options)?;
         self.journal = Some(Box::new(journal));
         Ok(recovered)

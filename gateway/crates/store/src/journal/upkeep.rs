@@ -2,16 +2,18 @@
 //! compacted and how fast, and what is released when the store is idle (store.md#checkpoints-and-compaction).
 
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use super::compaction::{Candidate, Compactor, Progress};
+use super::compaction::{Candidate, Compactor, Progress, Selection};
 use super::shared::Job;
 use super::{Journal, JournalOffset};
 use crate::batch::{Batch, MovedKind, MovedRecord};
+use crate::format::copies::Copier;
 use crate::format::record::{self, ParsedRecord};
 use crate::index::Index;
 use crate::ledger::Segment;
-use crate::{DiskSpace, MovedMessage, Op, StoreError, UnitId};
+use crate::{DiskSpace, MovedMessage, Op, SegmentStat, StoreError, UnitId};
 
 /// A checkpoint is due after this many bytes, or `CHECKPOINT_AFTER_MS` after the first record since the last
 /// checkpoint (store.md#checkpoints-and-compaction).
@@ -39,8 +41,9 @@ const LIVE_PERCENT_MAX: u64 = 50;
 /// delivered within seconds.
 const YOUNG_SEGMENTS: u32 = if cfg!(test) { 0 } else { 2 };
 /// The higher live percentage that applies to a stable segment, which has had no deletions for
-/// `STABLE_AFTER_MS`. A segment that is not stable may soon become empty without compaction.
-const STABLE_LIVE_PERCENT_MAX: u64 = 90;
+/// `STABLE_AFTER_MS`. A segment that is not stable may soon become empty without compaction. A backlog of 1 KiB
+/// messages is about 75 % live, because the heads of their first records are dead, and it should stay in place.
+const STABLE_LIVE_PERCENT_MAX: u64 = 65;
 const STABLE_AFTER_MS: u64 = 5_000;
 /// The number of unusually small segments that are tolerated before they are compacted.
 const SHORT_SEGMENTS_MAX: usize = 16;
@@ -178,6 +181,17 @@ impl Journal {
         self.maintenance.now_ms = monotonic_ms;
     }
 
+    pub(super) fn segment_stats(&self) -> Vec<SegmentStat> {
+        let current = self.shared.head.next_offset();
+        let mut all: Vec<SegmentStat> = self.ledger.segments().map(|(n, segment)| segment.stat(n)).collect();
+        // The ledger's end offset for the current segment is outdated. It is updated only at a checkpoint or
+        // a segment switch.
+        if let Some(last) = all.last_mut().filter(|last| last.number == current.segment) {
+            last.bytes = u64::from(current.offset);
+        }
+        all
+    }
+
     fn bytes_since_checkpoint(&self) -> u64 {
         let JournalOffset { segment, offset } = self.shared.head.next_offset();
         let segments = u64::from(segment.saturating_sub(self.last_checkpoint.segment));
@@ -266,15 +280,16 @@ impl Journal {
         {
             return;
         }
-        let Some(number) = self.select_segment() else { return };
+        let Some((number, live_bytes_max)) = self.select_segment() else { return };
         let Some(segment) = self.segments.get(number) else { return };
         if let Some(entry) = self.ledger.entry(number) {
             self.maintenance.compacting = Some(number);
-            self.maintenance.compactor.begin(segment, entry);
+            self.maintenance.compactor.begin(Selection { segment, entry, live_bytes_max });
         }
     }
 
-    fn select_segment(&self) -> Option<u32> {
+    /// Returns the segment to compact by its estimated live bytes, and the limit that the exact figure must meet.
+    fn select_segment(&self) -> Option<(u32, u64)> {
         // All segments before that of the last sync are sealed and durable.
         let synced = self.shared.synced()?.segment;
         let sealed = || {
@@ -304,22 +319,28 @@ impl Journal {
                     self.shared.stats().usable_reserve_bytes.saturating_sub(CHECKPOINT_SPACE_BYTES) / 2
                 }
             };
-            let candidates = sealed().filter(|(number, segment)| {
-                let live_permille = live_permille(segment);
-                if segment.live_bytes() > live_bytes_max {
-                    return false;
-                }
+            let limit = |number: u32, segment: &Segment| {
                 let is_young = number + YOUNG_SEGMENTS >= synced && live_bytes_max == u64::MAX;
-                (live_permille < LIVE_PERCENT_MAX * 10 && !is_young)
-                    || (live_permille < STABLE_LIVE_PERCENT_MAX * 10 && stable(*number, segment))
-            });
-            if let Some((number, _)) = candidates.min_by_key(|(_, segment)| live_permille(segment)) {
-                return Some(number);
+                let percent = match stable(number, segment) {
+                    true => STABLE_LIVE_PERCENT_MAX,
+                    false if is_young => return None,
+                    false => LIVE_PERCENT_MAX,
+                };
+                let limit = live_bytes_max.min(u64::from(segment.end) * percent / 100);
+                (segment.live_bytes() < limit).then_some(limit)
+            };
+            let candidates =
+                sealed().filter_map(|(number, segment)| Some((number, segment, limit(number, segment)?)));
+            if let Some((number, _, limit)) = candidates.min_by_key(|(_, segment, _)| live_permille(segment))
+            {
+                return Some((number, limit));
             }
         }
         let small_segments = || sealed().filter(|(_, segment)| u64::from(segment.end) < segment_bytes / 4);
         if small_segments().count() > SHORT_SEGMENTS_MAX {
-            return small_segments().min_by_key(|(_, segment)| segment.end).map(|(number, _)| number);
+            return small_segments()
+                .min_by_key(|(_, segment)| segment.end)
+                .map(|(number, _)| (number, u64::MAX));
         }
         None
     }
@@ -339,23 +360,32 @@ impl Journal {
         match self.maintenance.compactor.progress() {
             None => {}
             Some(Progress::Records(records)) => {
-                let bytes: u64 = records.iter().map(|r| r.bytes.len() as u64).sum();
-                self.maintenance.budget = self.maintenance.budget.saturating_sub(bytes);
+                let before = batch.bytes();
                 if let Err((number, error)) = self.move_records(records, batch, moved) {
                     self.mark_uncompactable(number, &error);
                 }
+                self.maintenance.budget =
+                    self.maintenance.budget.saturating_sub((batch.bytes() - before) as u64);
             }
             Some(Progress::Done) => {
                 self.maintenance.compacted += 1;
-                self.maintenance.compacting = None;
-                self.maintenance.needs_selection = true;
-                self.shared.wake_core();
+                self.finish_compaction();
+            }
+            Some(Progress::Dense { segment, bytes, messages }) => {
+                self.ledger.correct_estimate(segment, bytes, messages);
+                self.finish_compaction();
             }
             Some(Progress::Failed(number, error)) => {
                 self.mark_uncompactable(number, &error);
                 self.maintenance.compacting = None;
             }
         }
+    }
+
+    fn finish_compaction(&mut self) {
+        self.maintenance.compacting = None;
+        self.maintenance.needs_selection = true;
+        self.shared.wake_core();
     }
 
     fn mark_uncompactable(&mut self, number: u32, error: &StoreError) {
@@ -373,8 +403,8 @@ impl Journal {
         moved: &mut dyn FnMut(&MovedMessage) -> bool,
     ) -> Result<(), (u32, StoreError)> {
         let (mut copies, mut messages) = (Vec::new(), Vec::new());
-        let mut units = BTreeSet::new();
-        for Candidate { from, bytes } in records {
+        let (mut units, mut copier) = (BTreeSet::new(), Copier::default());
+        for Candidate { from, bytes, shared_tail } in records {
             if !self.ledger.is_live(from) {
                 continue;
             }
@@ -405,6 +435,8 @@ impl Journal {
                     return Err((from.segment, error));
                 }
             };
+            let offset = JournalOffset { segment: from.segment, offset: from.offset };
+            let Ok(bytes) = copier.copy(bytes, offset, |_| Ok::<_, Infallible>(shared_tail));
             copies.push(MovedRecord { from, bytes, is_unit_pending, kind });
         }
         for unit in units {

@@ -16,6 +16,7 @@ pub(crate) struct Segment {
     live_messages: u32,
     /// The number of messages written to the segment, including deleted ones.
     messages: u32,
+    /// The total size of those messages, or the corrected size from [`Segment::correct_estimate`].
     message_bytes: u64,
 }
 
@@ -123,11 +124,31 @@ impl Segment {
     /// segment appear emptier than it is.
     pub(crate) fn live_bytes(&self) -> u64 {
         let part = |bytes: u64, live: u32, all: u32| {
-            if all == 0 { 0 } else { bytes * u64::from(live.min(all)) / u64::from(all) }
+            if all == 0 {
+                0
+            } else {
+                (u128::from(bytes) * u128::from(live.min(all)) / u128::from(all)) as u64
+            }
         };
         let others = u64::from(self.end).saturating_sub(self.message_bytes);
         part(self.message_bytes, self.live_messages, self.messages)
             + part(others, self.live - self.live_messages, self.records.saturating_sub(self.messages))
+    }
+
+    /// Scales the average size of a message, because `messages` live messages were found to need `bytes`. The
+    /// average is too low when the small records outlive the large, as do those that share a dead record's body.
+    pub(super) fn correct_estimate(&mut self, bytes: u64, messages: u32) {
+        let average = bytes.div_ceil(u64::from(messages.max(1)));
+        self.message_bytes = self.message_bytes.max(average.saturating_mul(u64::from(self.messages)));
+    }
+
+    /// Returns an upper bound on the size of the live messages, in which a shared body counts once.
+    pub(super) fn message_bytes_bound(&self, is_sealed: bool) -> u64 {
+        match self.live_messages {
+            0 => 0,
+            _ if is_sealed => self.message_bytes.min(self.end.into()),
+            _ => self.message_bytes,
+        }
     }
 
     pub(super) fn entry(&self, number: u32) -> SegmentEntry {

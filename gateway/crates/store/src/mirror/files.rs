@@ -101,6 +101,10 @@ impl Files for MirroredFiles {
     fn is_mirrored(&self) -> bool {
         true
     }
+
+    fn newest_format(&self) -> u32 {
+        self.lease.store_format()
+    }
 }
 
 #[derive(Debug)]

@@ -195,6 +195,10 @@ impl Lease {
         self.step_finished.notify_all();
     }
 
+    pub(super) fn store_format(&self) -> u32 {
+        self.mirror.store_format()
+    }
+
     /// Accesses the pending changes, which later steps will send. This never waits for the database.
     pub(super) fn with_pending<T>(&self, update: impl FnOnce(&mut PendingChanges) -> T) -> T {
         update(&mut self.lock().pending)

@@ -25,6 +25,7 @@ struct Servers {
     stale: Option<(Database, u32)>,
     random: Random,
     has_faults: bool,
+    store_format: u32,
     /// The number of calls left before the database becomes unreachable.
     remaining_calls: Option<u32>,
 }
@@ -47,6 +48,7 @@ impl MemMirror {
             stale: None,
             random,
             has_faults: false,
+            store_format: crate::format::VERSION,
             remaining_calls: None,
         }))
     }
@@ -54,6 +56,10 @@ impl MemMirror {
     /// Makes some writes end with an unknown outcome.
     pub(crate) fn set_faults(&self, has_faults: bool) {
         self.lock().has_faults = has_faults;
+    }
+
+    pub(crate) fn set_store_format(&self, version: u32) {
+        self.lock().store_format = version;
     }
 
     /// Makes the database unreachable after this many calls. The last call is applied, but its response is
@@ -203,6 +209,10 @@ impl Database {
 }
 
 impl Mirror for MemMirror {
+    fn store_format(&self) -> u32 {
+        self.lock().store_format
+    }
+
     fn head(&self) -> Result<Head, MirrorError> {
         self.read_database(|database| database.head.clone())
     }

@@ -1,7 +1,8 @@
 //! Tests that records round-trip, and that truncation and corruption are detected.
 
 use super::*;
-use crate::Deletion;
+use crate::format::message::{plain_length, write as write_message};
+use crate::{Deletion, MessagePlacement, NewMessage};
 
 const LOCATION: Location = Location { segment: 3, offset: 4176, record: 5 };
 
@@ -48,7 +49,7 @@ fn all_samples() -> Vec<(Vec<u8>, u64)> {
     let (stored, message) = message();
     let set = KeyedChange { key: b"k".to_vec(), value: Some(Bytes::from_static(b"v")) };
     vec![
-        (write(&|out| write_message(out, &stored, &message)), message_length(&message)),
+        (write(&|out| write_message(out, &stored, &message, None)), plain_length(&message)),
         (write(&|out| write_keyed(out, Some(unit()), &set)), keyed_length(&set)),
         (write(&|out| write_commit(out, &commit())), commit_length(&commit())),
         (write(&|out| write_back_out(out, unit())), SHORT_HEAD),

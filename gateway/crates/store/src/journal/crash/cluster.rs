@@ -13,6 +13,7 @@ use super::state::{State as Content, to_state};
 use super::world::{CheckResult, World};
 use crate::files::Files;
 use crate::files::sim::SimFiles;
+use crate::format::{PLAIN_VERSION, VERSION};
 use crate::journal::{Journal, OpenOptions, Threads};
 use crate::mirror::mem::{Database, MemMirror};
 use crate::mirror::recovery::recover_on;
@@ -41,6 +42,7 @@ pub(super) fn run(seed: u64) -> (CheckResult, Coverage) {
 fn new_world(seed: u64) -> World {
     let mirror = Arc::new(MemMirror::new(seed, State::Live));
     mirror.set_faults(true);
+    mirror.set_store_format(if seed % 2 == 1 { PLAIN_VERSION } else { VERSION });
     let (lagging, other_node, mut world) = (mirror.backup(), SimFiles::new(seed), World::new(seed));
     world.cluster = Some(Cluster { mirror, other_node, lagging, outcomes: Outcomes::default() });
     world
@@ -78,12 +80,15 @@ impl World {
         Ok(taken?.files)
     }
 
-    /// Sometimes lets the lagging replica catch up.
+    /// Sometimes lets the lagging replica catch up, or allows the newest format.
     pub(super) fn simulate_replication(&mut self) {
         if let Some(cluster) = &mut self.cluster
             && self.random.one_in(4)
         {
             cluster.lagging = cluster.mirror.backup();
+            if self.random.one_in(25) {
+                cluster.mirror.set_store_format(VERSION);
+            }
         }
     }
 
@@ -161,6 +166,6 @@ fn takeovers_lose_no_acknowledged_data() {
     }
     let promotions = [0, 1, 2].map(|kind| promotions.iter().map(|counts| counts[kind]).sum::<u32>());
     println!("recovered, set aside and in doubt: {promotions:?}");
-    let counts = [total.crashes, total.moved, total.recycled, total.files];
+    let counts = [total.crashes, total.moved, total.recycled, total.files, total.shared];
     assert!(counts.iter().chain(&promotions).all(|count| *count > 0), "{total:?} {promotions:?}");
 }

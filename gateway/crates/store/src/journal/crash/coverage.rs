@@ -26,6 +26,7 @@ counts!(
     moved,
     recycled,
     files,
+    shared,
     short,
     index_reused,
     index_rebuilt,

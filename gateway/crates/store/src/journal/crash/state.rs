@@ -23,11 +23,6 @@ pub(super) struct Unit {
     pub(super) deletions: Vec<Id>,
 }
 
-pub(super) fn make_body(content: u64) -> Vec<u8> {
-    let length = (content.wrapping_mul(2_654_435_761) >> 7) % 6000;
-    format!("{content}/").into_bytes().into_iter().cycle().take(length as usize).collect()
-}
-
 pub(super) fn to_state(recovered: &Recovered) -> State {
     let pair = |c: &KeyedChange| (c.key.clone(), c.value.as_ref().map(|v| v.to_vec()));
     State {
@@ -77,8 +72,8 @@ impl World {
         }
         let all = found.messages.iter().chain(found.prepared.values().flat_map(|p| &p.messages));
         for (id, message) in all {
-            let content = self.body_seeds.get(&Id::from_u64(*id));
-            if content.is_none_or(|content| message.body != make_body(*content)) {
+            let content = self.bodies.get(&Id::from_u64(*id));
+            if content.is_none_or(|content| message.body != *content) {
                 return Err(
                     format!("the second reader has a different body for {}", Id::from_u64(*id)).into()
                 );

@@ -10,16 +10,16 @@ use super::super::{Journal, OpenOptions, Threads};
 use super::RecordingWatch;
 use super::cluster::Cluster;
 use super::coverage::Coverage;
-use super::index::{IndexClient, OWNERS, message_owner};
-use super::state::{State, Unit, make_body, to_state};
-use crate::bodies::BodyFile;
+use super::index::{IndexClient, OWNERS};
+use super::messages::make_envelope;
+use super::state::{State, Unit, to_state};
 use crate::files::Files;
 use crate::files::sim::{Random, SimFiles};
 use crate::tests::second_reader;
 use crate::tests::second_reader::Source;
 use crate::{
-    Batch, Commit, Deletion, DiskSpace, Id, KeyedChange, Location, NewMessage, Position, Prepare, Recovered,
-    Store, StoreError, UnitId, Watch,
+    Batch, Commit, Deletion, DiskSpace, Id, KeyedChange, Location, Position, Prepare, Recovered, Store,
+    StoreError, UnitId, Watch,
 };
 
 pub(super) struct World {
@@ -31,8 +31,7 @@ pub(super) struct World {
     clock_ms: u64,
     value_counter: u32,
     pub(super) locations: BTreeMap<Id, Location>,
-    /// The seed from which each message's body is generated. A transferred message keeps its seed.
-    pub(super) body_seeds: BTreeMap<Id, u64>,
+    pub(super) bodies: BTreeMap<Id, Bytes>,
     pub(super) issued_ids: BTreeSet<Id>,
     open: BTreeMap<UnitId, Unit>,
     state: State,
@@ -61,7 +60,7 @@ impl World {
             clock_ms: 0,
             value_counter: 0,
             locations: BTreeMap::new(),
-            body_seeds: BTreeMap::new(),
+            bodies: BTreeMap::new(),
             issued_ids: BTreeSet::new(),
             open: BTreeMap::new(),
             state: State::default(),
@@ -72,10 +71,6 @@ impl World {
             fault_rate_divisor: 1,
             cluster: None,
         }
-    }
-
-    pub(super) fn body_seed(&self, id: Id) -> u64 {
-        self.body_seeds[&id]
     }
 
     pub(super) fn journal(&mut self) -> &mut Journal {
@@ -192,7 +187,7 @@ impl World {
             let location = self.locations[&id];
             let read = self.journal().body(id, location).read();
             let record = read.map_err(|error| format!("cannot read {id} at {location}: {error}"))?;
-            if record.body != make_body(self.body_seeds[&id]) || record.envelope != id.to_string() {
+            if record.body != self.bodies[&id] || record.envelope != make_envelope(id) {
                 return Err(format!("message {id} at {location} has the wrong content").into());
             }
         }
@@ -210,49 +205,6 @@ impl World {
             self.unacknowledged.push((position, self.state.clone()));
         }
         self.batch = Some(batch);
-    }
-
-    fn put(&mut self, batch: &mut Batch, unit: Option<UnitId>) -> Id {
-        let content = batch.next_id << 8 | u64::from(batch.start() & 0xFF);
-        let file = if self.random.one_in(4) { self.write_file(content) } else { None };
-        self.put_content(batch, unit, content, file)
-    }
-
-    /// Writes the second half of a body to a body file. Returns `None` if the write fails.
-    fn write_file(&mut self, content: u64) -> Option<BodyFile> {
-        let body = make_body(content);
-        let file = self.journal().body_files().write(&body[body.len() / 2..]).ok();
-        self.coverage.files += u32::from(file.is_some());
-        file
-    }
-
-    fn put_content(
-        &mut self,
-        batch: &mut Batch,
-        unit: Option<UnitId>,
-        content: u64,
-        file: Option<BodyFile>,
-    ) -> Id {
-        // The envelope contains the id, which the batch only assigns later. Predict the id here and check it
-        // below.
-        let id = Id::new(batch.start(), batch.next_id);
-        let message = NewMessage {
-            unit,
-            owner: message_owner(id),
-            order: None,
-            priority: 4,
-            persistent: true,
-            expiry_ms: 0,
-            tags: [1, 2],
-            envelope: Bytes::from(id.to_string()),
-            body: Bytes::from(make_body(content)),
-            file,
-        };
-        let stored = batch.message(message);
-        assert_eq!(stored.id, id);
-        self.locations.insert(id, stored.place);
-        self.body_seeds.insert(id, content);
-        id
     }
 
     fn deletion(&self, id: Id) -> Deletion {
@@ -321,7 +273,7 @@ impl World {
     }
 
     fn random_operation(&mut self) {
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..4 => self.with_batch(|world, batch| {
                 let id = world.put(batch, None);
                 world.issued_ids.insert(id);
@@ -382,17 +334,32 @@ impl World {
                 world.set(key.clone(), value.clone());
                 batch.keyed(None, KeyedChange { key, value: value.map(Bytes::from) });
             }),
+            // Copies of a recent message, in different units, so that the fates of a holder and its references differ.
+            18 | 19 => {
+                let newest = self.state.messages.last().copied();
+                if let Some(id) = newest.filter(|id| !self.index_client.is_offloaded(*id)) {
+                    self.with_batch(|world, batch| {
+                        let unit = world.pick_open_unit(batch);
+                        let copy = world.put_copy(batch, Some(unit), id);
+                        world.open.get_mut(&unit).unwrap().messages.push(copy);
+                    });
+                    for _ in 0..self.random.below(3) {
+                        self.with_batch(|world, batch| {
+                            let copy = world.put_offered(batch, None, &world.bodies[&id].clone());
+                            world.issued_ids.insert(copy);
+                            world.state.messages.insert(copy);
+                        });
+                    }
+                }
+            }
             // A transfer: atomically add a message with the old one's body, delete the old one, and update a
             // key.
             _ => {
                 if let Some(id) = self.pick_free_message() {
                     let change = self.random_change();
-                    let location = self.locations[&id];
-                    let file = self.journal().body(id, location).read().ok().and_then(|record| record.file);
-                    let content = self.body_seeds[&id];
                     self.with_batch(|world, batch| {
                         let unit = batch.new_unit();
-                        let new = world.put_content(batch, Some(unit), content, file);
+                        let new = world.put_copy(batch, Some(unit), id);
                         let content = Unit { messages: vec![new], changes: vec![], deletions: vec![id] };
                         world.commit(batch, unit, content, Some(change));
                     });
@@ -590,6 +557,8 @@ impl World {
     /// Makes everything durable, deletes it all, and checks that the disk space is reclaimed.
     fn finish(&mut self) -> CheckResult {
         self.clear_faults();
+        // An earlier fault may have ended the lease, which only a write reveals.
+        self.with_batch(|_, batch| batch.keyed(None, KeyedChange { key: b"unused".to_vec(), value: None }));
         self.submit();
         self.journal().process_jobs_inline();
         self.process_notifications()?;
@@ -612,6 +581,10 @@ impl World {
             self.journal().process_jobs_inline();
         }
         self.process_notifications()?;
+        let stat = self.journal().stat();
+        if stat.by_segment.iter().any(|segment| segment.live > 0) {
+            return Err(format!("records are live in an empty store: {:?}", stat.by_segment).into());
+        }
         self.crash();
         self.clear_faults();
         self.start_store()?;

@@ -52,7 +52,7 @@ fn small_store() -> Rig {
 
 fn content(files: SimFiles) -> Result<Content, StoreError> {
     files.kill();
-    let mut rig = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
+    let mut rig = Rig::on(files);
     let recovered = rig.open()?;
     let journal = rig.journal();
     let read = |m: &crate::RecoveredMessage| match journal.body(m.id, m.place).read() {

@@ -79,9 +79,9 @@ fn rejects_newer_or_unreadable_format() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()).unwrap());
     let format = directory.path().join("format");
-    std::fs::write(&format, "3\n").unwrap();
+    std::fs::write(&format, "4\n").unwrap();
     let opened = open(directory.path()).map(|_| ());
-    assert!(matches!(opened, Err(StoreError::Format { found: 3, known: 2, .. })), "{opened:?}");
+    assert!(matches!(opened, Err(StoreError::Format { found: 4, known: 3, .. })), "{opened:?}");
     std::fs::write(&format, "what\n").unwrap();
     assert!(matches!(open(directory.path()).map(|_| ()), Err(StoreError::Damaged { .. })));
     std::fs::remove_file(&format).unwrap();
@@ -106,7 +106,7 @@ fn interrupted_creation_is_retried() {
     for crash_after in 0..20 {
         let files = SimFiles::new(u64::from(crash_after));
         files.set_crash_after(Some(crash_after));
-        let mut rig = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
+        let mut rig = Rig::on(files);
         let _ = rig.open();
         rig.journal = None;
         rig.files.power_loss();

@@ -603,7 +603,7 @@ fn acknowledged_data_survives_every_crash_point() {
         rig.files.power_loss();
         for second_crash_after in 0..30 {
             let files = rig.files.fork(u64::from(second_crash_after));
-            let mut next = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
+            let mut next = Rig::on(files);
             next.files.set_crash_after(Some(second_crash_after));
             let _ = next.open();
             next.journal = None;

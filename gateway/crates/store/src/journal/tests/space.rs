@@ -197,7 +197,7 @@ fn accepts_segment_of_any_length() {
         content.resize(length, 0);
         files.set_content("journal/00000001.seg", content);
         files.kill();
-        let mut other = Rig { files, watch: Arc::default(), journal: None, clock_ms: 0 };
+        let mut other = Rig::on(files);
         assert_eq!(other.open().unwrap().messages.len(), 1, "{length}");
         assert_eq!(other.reopen().unwrap().messages.len(), 1, "{length}");
     }
