@@ -62,7 +62,7 @@ pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{
-    BodyBudget, MemoryPermit, MessageRecords, has_same_tail, read, write_body_file,
+    BodyBudget, MemoryPermit, MessageRecords, has_same_tail, read, read_shareable, write_body_file,
 };
 pub(crate) use storage::durable::{DurabilityNotifier, DurabilityWatcher};
 pub(crate) use storage::identity::Identity;

@@ -10,7 +10,7 @@ use mqe::frame::{ErrorCode, Frame, MessageHead};
 use mqe::{DeviceMessage, DeviceName, RequestId, Sequence, Uid};
 use mqe_exits::ExitMessage;
 use qmgr::{CallId, GetResult};
-use store::{BodyFile, BodyRef, Id, Position, Record};
+use store::{BodyFile, BodyRef, Id, Position, Record, SharedBody};
 
 use super::channels::ChannelCommand;
 use super::delivery::outbox::OutboxCommand;
@@ -207,6 +207,8 @@ pub(crate) struct Transfer {
     pub(crate) original: ExitMessage,
     /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
+    /// The data as the store has it, which the message's next record can share.
+    pub(crate) shared_body: Option<SharedBody>,
     pub(crate) delivery: Delivery,
 }
 

@@ -237,7 +237,7 @@ impl Harness {
             };
             let delivery = source::resolve_delivery(passed, &addressing, &original, locked.expiry_ms);
             let key = MessageKey(locked.body.id().as_u64());
-            Transfer { key, original, file: None, delivery }
+            Transfer { key, original, file: None, shared_body: None, delivery }
         };
         locked.iter().map(deliver).collect()
     }
@@ -410,7 +410,7 @@ fn reports_arrival_and_expiry_to_sender() {
     let mqe::area::AreaEffect::Owes { id, place: location, device, owed: pending } = effect else {
         panic!("{effect:?}")
     };
-    let record = harness.core.store().body(id, location).read();
+    let record = harness.core.store().body(id, location).read_shareable();
     let mut turn = harness.core.begin_turn();
     turn.now = later;
     harness.core.send_pending_report(

@@ -63,7 +63,7 @@ impl Exits {
         let inbound = fetched.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
         let mut verdicts =
             self.chain.run(inbound.map(|(fetched, _)| fetched.message.clone()).collect()).await.into_iter();
-        for (SourceMessage { key, message: original, file, expiry_ms }, outbox) in
+        for (SourceMessage { key, message: original, file, shared_body, expiry_ms }, outbox) in
             fetched.into_iter().zip(outboxes)
         {
             let mut delivery = match outbox.ok_or_else(|| verdicts.next()) {
@@ -103,7 +103,7 @@ impl Exits {
                     },
                 };
             }
-            resolved.deliveries.push(Transfer { key, original, file, delivery });
+            resolved.deliveries.push(Transfer { key, original, file, shared_body, delivery });
         }
         resolved
     }

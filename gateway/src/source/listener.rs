@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use mq_wire::QMgrName;
 use mqe_exits::ExitMessage;
-use store::{BodyFile, DiskSpace, Position};
+use store::{BodyFile, DiskSpace, Position, SharedBody};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -75,6 +75,8 @@ pub(crate) struct SourceMessage {
     pub(crate) message: ExitMessage,
     /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
+    /// The data as the store has it, which the message's next record can share.
+    pub(crate) shared_body: Option<SharedBody>,
     /// The expiry time in wall-clock milliseconds, or 0 for none.
     pub(crate) expiry_ms: u64,
 }

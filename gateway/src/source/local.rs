@@ -9,7 +9,7 @@ use mq_wire::{Coding, DecodeError, Mqmd, QMgrName, QName, Reader, Reason};
 use mqe_exits::{Direction, ExitMessage, Origin};
 use mqsc::Pattern;
 use qmgr::LockOwner;
-use store::{BodyFile, StoreError};
+use store::StoreError;
 use tokio::sync::Notify;
 
 use super::listener::{ChunkKind, Interruption, SourceMessage, TransmissionQueue};
@@ -91,11 +91,9 @@ impl LocalQueue {
         self.permit = self.bodies.acquire(locked.iter().map(|locked| locked.length).sum()).await;
         let mut fetched = Vec::with_capacity(locked.len());
         for locked in locked {
-            let (id, expiry_ms) = (locked.body.id(), locked.expiry_ms);
+            let id = locked.body.id();
             match read_message(self.origin.clone(), locked).await {
-                Ok((message, file)) => {
-                    fetched.push(SourceMessage { key: MessageKey(id.as_u64()), message, file, expiry_ms });
-                }
+                Ok(message) => fetched.push(message),
                 // The unreadable message stays locked, so that it does not block the others.
                 Err(error) => {
                     let description = format!("message {id} on {}: {error}", self.queue);
@@ -191,17 +189,15 @@ enum ReadError {
     Descriptor(#[from] DecodeError),
 }
 
-/// Reads a locked message for the exits. Also returns the body file that holds its tail, if any.
-async fn read_message(
-    origin: Origin,
-    locked: LockedBody,
-) -> Result<(ExitMessage, Option<BodyFile>), ReadError> {
-    let expiry_ms = locked.expiry_ms;
-    let record = crate::core::read(locked.body).await?;
+/// Reads a locked message for the exits.
+async fn read_message(origin: Origin, locked: LockedBody) -> Result<SourceMessage, ReadError> {
+    let (key, expiry_ms) = (MessageKey(locked.body.id().as_u64()), locked.expiry_ms);
+    let (record, shared_body) = crate::core::read_shareable(locked.body).await?.into_parts();
     let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))?;
     // Use the remaining expiry, as MQGET would.
     if expiry_ms != 0 {
         descriptor.expiry = crate::clock::remaining_expiry(expiry_ms);
     }
-    Ok((ExitMessage::new(origin, descriptor, record.body), record.file))
+    let message = ExitMessage::new(origin, descriptor, record.body);
+    Ok(SourceMessage { key, message, file: record.file, shared_body: Some(shared_body), expiry_ms })
 }

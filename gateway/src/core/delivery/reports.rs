@@ -9,7 +9,7 @@ use mqe::area::PendingReport;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
-use store::{BodyRef, Commit, Id, Record, StoreError};
+use store::{BodyRef, Commit, Id, Record, ShareableRecord, StoreError};
 
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
@@ -25,7 +25,7 @@ pub(crate) struct PendingReportRecord {
     id: Id,
     device: DeviceName,
     pending: PendingReport,
-    record: Result<Record, StoreError>,
+    record: Result<ShareableRecord, StoreError>,
     /// The memory permit, held until the core has processed the record.
     _permit: Option<MemoryPermit>,
 }
@@ -36,7 +36,7 @@ impl PendingReportRecord {
         id: Id,
         device: DeviceName,
         pending: PendingReport,
-        record: Result<Record, StoreError>,
+        record: Result<ShareableRecord, StoreError>,
     ) -> Self {
         Self { id, device, pending, record, _permit: None }
     }
@@ -58,7 +58,7 @@ impl Core {
         let (sender, bodies) = (self.sender(), self.context.bodies.clone());
         self.context.tasks.spawn_job("reader for a pending report", async move {
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
-            let record = crate::core::read(body).await;
+            let record = crate::core::read_shareable(body).await;
             let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
             // Ignore a failed send: if the service is stopping, the report is still pending at the next
             // start.
@@ -71,8 +71,9 @@ impl Core {
     /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
     pub(in crate::core) fn send_pending_report(&mut self, pending: PendingReportRecord, turn: &mut Turn) {
         let PendingReportRecord { id, device, pending, record, .. } = pending;
-        let message = record.map_err(|error| error.to_string()).and_then(|record| {
-            let Record { envelope, body, file, .. } = record;
+        let message = record.map_err(|error| error.to_string()).and_then(|read| {
+            let (Record { envelope, body, file, .. }, shared_body) = read.into_parts();
+            turn.batch.share_body(shared_body);
             DeviceMessage::from_envelope(&envelope, body)
                 .map(|message| message.with_file(file))
                 .map_err(|error| error.to_string())
@@ -87,7 +88,7 @@ impl Core {
             }
         };
         if pending == PendingReport::Copies {
-            self.space.needs_measuring |= message.file.is_some();
+            self.space.needs_measuring = true;
             return self.area.fan_out(
                 turn.mqe_now(),
                 (id, device),

@@ -135,7 +135,10 @@ impl Core {
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Disposition, Refusal> {
-        let Transfer { original, file, delivery, .. } = transfer;
+        let Transfer { original, file, shared_body, delivery, .. } = transfer;
+        if let Some(body) = shared_body {
+            turn.batch.share_body(body.clone());
+        }
         match delivery {
             Delivery::Device { device, message } => {
                 self.deliver_to_device(device, message, unit, commit, turn)

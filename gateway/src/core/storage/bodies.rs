@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use qmgr::SegmentLocation;
-use store::{BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, Record, StoreError};
+use store::{
+    BODY_FILE_BYTES, BodyFile, BodyFiles, BodyRef, DiskSpace, Id, Location, Record, ShareableRecord,
+    StoreError,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::core::handle::CoreHandle;
@@ -85,11 +88,16 @@ impl MemoryBudget {
 
 /// Reads a record, on the blocking pool if it is not in memory. The caller must hold a permit for it.
 pub(crate) async fn read(body: BodyRef) -> Result<Record, StoreError> {
+    read_shareable(body).await.map(|read| read.record)
+}
+
+/// Like [`read`], for a message whose body will be stored again.
+pub(crate) async fn read_shareable(body: BodyRef) -> Result<ShareableRecord, StoreError> {
     // Try inline first, because a thread switch costs many times more than the read.
-    if let Some(record) = body.try_read() {
+    if let Some(record) = body.try_read_shareable() {
         return Ok(record);
     }
-    system::blocking(move || body.read()).await.unwrap_or_else(|panicked| {
+    system::blocking(move || body.read_shareable()).await.unwrap_or_else(|panicked| {
         Err(StoreError::Io { action: "read", path: "a record".to_owned(), error: panicked.to_string() })
     })
 }

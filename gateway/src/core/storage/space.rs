@@ -59,9 +59,10 @@ impl Core {
 
     /// Updates the device store's count of stored bytes, if that is due. No batch may be open.
     pub(in crate::core) fn measure_stored_bytes(&mut self) {
-        if std::mem::take(&mut self.space.needs_measuring) {
-            let stat = self.store.stat();
-            self.area.set_stored_bytes((stat.body_files > 0).then(|| stat.live_bytes + stat.body_bytes));
+        if std::mem::take(&mut self.space.needs_measuring)
+            && let Some(bytes) = self.store.message_bytes_bound()
+        {
+            self.area.limit_stored_bytes(bytes);
         }
     }
 

@@ -23,7 +23,7 @@ use crate::{DeviceMessage, DeviceName, Now};
 
 /// The maximum number of devices examined in one step.
 const STEP_DEVICES_MAX: usize = 500;
-/// The total size of the copies at which a step stops.
+/// The number of bytes written at which a step stops, not counting the first copy.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
 /// The progress of the message that is being copied, by the number of each class's hidden record.
@@ -61,9 +61,17 @@ impl FanOutProgress {
     }
 }
 
+/// The transaction of one step.
+struct Step {
+    unit: UnitId,
+    commit: Commit,
+    /// The number of bytes written after the first copy, or `None` before it.
+    bytes: Option<usize>,
+}
+
 impl Area {
     /// Makes the next copies of a message in response to [`PendingReport::Copies`]. The effect is emitted
-    /// again if copies remain.
+    /// again if copies remain. The copies share a payload that the caller has offered to the batch.
     pub fn fan_out(
         &mut self,
         now: Now,
@@ -78,25 +86,25 @@ impl Area {
         let class = self.classes().index_of_address(&address);
         let next = class.map(|class| self.next_members(class, &progress)).unwrap_or_default();
         let unit = batch.new_unit();
-        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        let (mut more, mut waits, mut bytes) = (next.len() == STEP_DEVICES_MAX, false, 0);
+        let (mut more, mut waits) = (next.len() == STEP_DEVICES_MAX, false);
+        let mut step = Step { unit, commit: Commit { unit: Some(unit), ..Commit::default() }, bytes: None };
         for (name, member) in next {
-            if bytes >= STEP_BYTES_MAX {
+            if step.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
                 more = true;
                 break;
             }
             if let Some(member) = member {
                 let copy = copy_for_device(message, &address, &name);
                 let to = Recipient { number: member, device: &name };
-                let Some(length) = self.write_copy(now, to, &copy, unit, &mut commit, batch) else {
+                if !self.write_copy(now, to, &copy, &mut step, batch) {
                     (more, waits) = (true, true);
                     break;
-                };
+                }
                 progress.copies += 1;
-                bytes += length;
             }
             progress.last = Some(name);
         }
+        let Step { mut commit, bytes, .. } = step;
         self.fan_outs.insert(number, more.then_some(progress));
         if more {
             commit.set(keys::fan_out(number), progress.to_bytes());
@@ -104,7 +112,7 @@ impl Area {
             commit.remove(keys::fan_out(number));
         }
         if waits {
-            if bytes > 0 {
+            if bytes.is_some() {
                 self.pending_reports.restart_back_off(id);
             }
             self.report_failed(id, now.instant);
@@ -221,7 +229,7 @@ impl Area {
             .collect()
     }
 
-    /// Writes a copy for one member and returns its length, or `None` if it must be retried later.
+    /// Writes a copy for one member. Returns `false` if it must be retried later.
     ///
     /// A copy that the member refuses is completed in the same unit, with a pending dead letter. Thus neither
     /// a full device nor a full dead-letter queue blocks the rest of the class.
@@ -230,10 +238,9 @@ impl Area {
         now: Now,
         to: Recipient<'_>,
         copy: &DeviceMessage,
-        unit: UnitId,
-        commit: &mut Commit,
+        step: &mut Step,
         batch: &mut Batch,
-    ) -> Option<usize> {
+    ) -> bool {
         let Recipient { number, device: name } = to;
         // Exclude queued originals from the limits, or they could use up the capacity that their own copies
         // need.
@@ -248,32 +255,41 @@ impl Area {
         let capacity = checked
             .and_then(|_| self.check_total_capacity(length as u64, originals))
             .and_then(|()| self.ensure_capacity(number, now, length as u64, *name, batch));
+        if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
+            return false;
+        }
+        let before = batch.bytes();
+        let entry = self.write_record(now, to, copy, envelope, step.unit, batch);
+        let written = batch.bytes() - before;
+        // The first copy accounts for the body. The later ones write it only if they cannot share it.
+        let new_bytes = step.bytes.map_or(length, |_| written.min(length));
+        step.bytes = Some(step.bytes.map_or(0, |bytes| bytes + written));
         match capacity {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.
-            Ok(()) => drop(self.add_to_unit(now, to, copy, envelope, unit, batch)),
-            Err(refusal) if refusal.is_temporary() => return None,
+            Ok(()) => self.count_in_unit(number, entry, new_bytes as u64, step.unit),
             Err(refusal) => {
-                let entry = self.write_record(now, to, copy, envelope, unit, batch);
                 self.history.record(
                     number,
                     entry.id,
                     TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(refusal.reason())),
                 );
+                let report = PendingReport::DeadLetter(refusal.reason());
                 self.pending_reports.add(
                     entry.id,
                     entry.location,
                     *name,
-                    PendingReport::DeadLetter(refusal.reason()),
+                    report,
                     now.instant,
-                    commit,
+                    &mut step.commit,
                 );
-                let device = self.devices.get_mut(number)?;
-                device.count(Counter::DeadLettered, 1);
-                device.commit_counters(commit);
+                if let Some(device) = self.devices.get_mut(number) {
+                    device.count(Counter::DeadLettered, 1);
+                    device.commit_counters(&mut step.commit);
+                }
             }
         }
-        Some(length)
+        true
     }
 }
 

@@ -284,15 +284,19 @@ impl Area {
         batch: &mut Batch,
     ) -> Uid {
         let entry = self.write_record(now, to, message, envelope, unit, batch);
-        let number = to.number;
+        self.count_in_unit(to.number, entry, entry.length().into(), unit);
+        self.uid(entry.id)
+    }
+
+    /// Counts a message that was written in an open unit. `new_bytes` is the part of its length that it does not
+    /// share with another device's message.
+    pub(super) fn count_in_unit(&mut self, number: u32, entry: Entry, new_bytes: u64, unit: UnitId) {
         if let Some(found) = self.devices.get_mut(number) {
             found.uncommitted += 1;
             found.bytes += u64::from(entry.length());
         }
-        self.bytes += u64::from(entry.length());
-        self.limit_state.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
+        self.count_message_bytes(entry.length().into(), new_bytes);
         self.open_units.entry(unit).or_default().stored.push(UncommittedMessage { number, entry });
-        self.uid(entry.id)
     }
 
     /// Writes the record of a message, applying the device's policy.

@@ -27,8 +27,7 @@ pub(super) struct LimitState {
     pub(super) last_notice: BTreeMap<u32, NoticeKind>,
     /// Devices that still have messages to displace.
     pub(super) over_limit: BTreeSet<u32>,
-    /// An upper bound on the disk space that the devices' messages use, or `None` if no messages can share a
-    /// body file.
+    /// An upper bound on the size of the devices' messages in which a shared body counts once, if one is known.
     pub(super) stored_bytes: Option<u64>,
 }
 
@@ -43,12 +42,22 @@ impl Area {
         self.classes().named.iter().enumerate().map(|(at, class)| (class, self.devices.usage(Some(at))))
     }
 
-    /// Sets the total size of the store, or `None` if it has no body files. The usage for the gateway-wide
-    /// limit is capped at this size, so that a body shared by many copies counts once. Call it between
-    /// batches.
+    /// Reports an upper bound on the size of the store's messages, in which a shared body counts once. The usage
+    /// for the gateway-wide limit is capped at it. Call it between batches.
     #[doc(hidden)]
-    pub fn set_stored_bytes(&mut self, bytes: Option<u64>) {
-        self.limit_state.stored_bytes = bytes;
+    pub fn limit_stored_bytes(&mut self, bytes: u64) {
+        self.limit_state.stored_bytes = Some(self.used_bytes().min(bytes));
+    }
+
+    /// Adds a message of `length` bytes to the gateway's usage. Only `new_bytes` of them were not stored already.
+    pub(super) fn count_message_bytes(&mut self, length: u64, new_bytes: u64) {
+        self.limit_state.stored_bytes = Some(self.used_bytes() + new_bytes);
+        self.bytes += length;
+    }
+
+    /// Returns the usage for the gateway-wide limit.
+    fn used_bytes(&self) -> u64 {
+        self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX))
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
@@ -109,7 +118,7 @@ impl Area {
 
     /// Checks the gateway-wide limits for a message of `bytes` bytes, not counting the usage in `excluded`.
     pub(super) fn check_total_capacity(&self, bytes: u64, excluded: Usage) -> Result<(), EnqueueError> {
-        let used_bytes = self.bytes.min(self.limit_state.stored_bytes.unwrap_or(u64::MAX));
+        let used_bytes = self.used_bytes();
         if used_bytes.saturating_sub(excluded.bytes).saturating_add(bytes) > self.settings.total_bytes_max {
             return Err(EnqueueError::AllFull { bytes: used_bytes });
         }

@@ -295,6 +295,7 @@ impl Area {
             active.delivery_mark.last_delivery_ms = active.delivery_mark.last_delivery_ms.max(since_ms);
             device.bytes += u64::from(entry.length());
             self.bytes += u64::from(entry.length());
+            self.limit_state.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
             self.moves.aliases.entry(number).or_default().insert(entry.id, device_uid);
             commit.set(keys::alias(number, entry.id), device_uid.to_bytes().to_vec());
         }

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use mq_wire::{
-    Ccsid, CorrelId, GroupId, MessageFlags, Mqmd, Persistence, PutOptions, QMgrName, Reason, ReportOptions,
+    Ccsid, CorrelId, GroupId, MessageFlags, Mqmd, Mqxqh, Persistence, PutOptions, QMgrName, Reason,
+    ReportOptions,
 };
 use mqsc::{Attribute, ObjectKind};
 use store::{Batch, BodyFile, Commit, DiskSpace, NewMessage, UnitId};
@@ -288,7 +289,9 @@ impl QueueManager {
         let priority = md.priority.clamp(0, PRIORITY_MAX) as u8;
         let persistent = md.persistence == Persistence::PERSISTENT;
         let body_length = u32::try_from(data.len()).map_err(|_| Reason::MSG_TOO_BIG_FOR_Q_MGR)?;
-        let stored = batch.message(NewMessage {
+        let is_xmitq = route.remote || self.is_direct_xmitq_put(route);
+        let header_bytes = if is_xmitq { Mqxqh::LENGTH } else { 0 };
+        let message = NewMessage {
             unit,
             owner: owner_id(route.local_queue),
             order: None,
@@ -299,7 +302,8 @@ impl QueueManager {
             envelope: encode_envelope(stored_md),
             body: data,
             file,
-        });
+        };
+        let stored = batch.packed_message(message, header_bytes);
         let (id, location) = (stored.id, stored.place);
         self.highest_id = id;
         let flags = special.map_or(Flags::default(), |special| special.flags());
