@@ -67,6 +67,34 @@ impl Value {
             Self::Fields(_) => 0xCB,
         }
     }
+
+    /// Returns any integer that fits, because senders differ in which integer type they use.
+    pub(crate) fn int(&self) -> Option<i32> {
+        match self {
+            Self::Int(value) => Some(*value),
+            Self::Byte(value) => Some(i32::from(*value)),
+            Self::Short(value) => Some(i32::from(*value)),
+            Self::Long(value) => i32::try_from(*value).ok(),
+            _ => None,
+        }
+    }
+}
+
+/// A decoded value that borrows its bytes or ASCII text from the input.
+pub(crate) enum ValueRef<'a> {
+    Bytes(&'a [u8]),
+    Ascii(&'a str),
+    Other(Value),
+}
+
+impl ValueRef<'_> {
+    fn into_owned(self) -> Value {
+        match self {
+            Self::Bytes(bytes) => Value::Bytes(Bytes::copy_from_slice(bytes)),
+            Self::Ascii(text) => Value::Ascii(text.to_owned()),
+            Self::Other(value) => value,
+        }
+    }
 }
 
 /// The reason why a field cannot be set.
@@ -177,11 +205,24 @@ impl Fields {
 
     /// Decodes an object that spans all of `bytes`.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut cursor = Cursor::new(bytes);
-        let mut values_left = VALUES_MAX;
-        let fields = decode_fields(&mut cursor, DEPTH_MAX, &mut values_left)?;
-        cursor.finish("Fields")?;
+        let mut fields = Self::new();
+        Self::visit(bytes, |name, value| fields.insert_decoded(name, value))?;
         Ok(fields)
+    }
+
+    /// Decodes an object that spans all of `bytes` without building it, and calls `each` for every field.
+    pub(crate) fn visit<'a>(
+        bytes: &'a [u8],
+        each: impl FnMut(&'a str, ValueRef<'a>) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let (mut cursor, mut values_left) = (Cursor::new(bytes), VALUES_MAX);
+        decode_fields(&mut cursor, DEPTH_MAX, &mut values_left, each)?;
+        cursor.finish("Fields")
+    }
+
+    fn insert_decoded(&mut self, name: &str, value: ValueRef<'_>) -> Result<(), DecodeError> {
+        self.0.insert(name.to_owned().into(), value.into_owned());
+        Ok(())
     }
 
     fn value_count(&self) -> usize {
@@ -199,14 +240,7 @@ impl Fields {
     }
 
     pub(crate) fn int(&self, name: &str) -> Option<i32> {
-        match self.0.get(name) {
-            Some(Value::Int(value)) => Some(*value),
-            // Senders differ in which integer type they use, so accept any value that fits.
-            Some(Value::Byte(value)) => Some(i32::from(*value)),
-            Some(Value::Short(value)) => Some(i32::from(*value)),
-            Some(Value::Long(value)) => i32::try_from(*value).ok(),
-            _ => None,
-        }
+        self.0.get(name)?.int()
     }
 
     pub(crate) fn long(&self, name: &str) -> Option<i64> {
@@ -258,8 +292,13 @@ impl FieldsWriter {
 
 /// Returns whether the bytes are a valid field name: visible ASCII without the reserved punctuation.
 pub fn is_name(name: &[u8]) -> bool {
-    (1..=255).contains(&name.len())
-        && name.iter().all(|b| b.is_ascii_graphic() && !b"{}[]#():;,'\"=".contains(b))
+    let is_reserved = |byte| {
+        matches!(
+            byte,
+            b'{' | b'}' | b'[' | b']' | b'#' | b'(' | b')' | b':' | b';' | b',' | b'\'' | b'"' | b'='
+        )
+    };
+    (1..=255).contains(&name.len()) && name.iter().all(|b| b.is_ascii_graphic() && !is_reserved(*b))
 }
 
 fn count_values(value: &Value) -> usize {
@@ -331,51 +370,51 @@ fn put_length_prefixed(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-fn decode_fields(
-    cursor: &mut Cursor<'_>,
+fn decode_fields<'a>(
+    cursor: &mut Cursor<'a>,
     depth: usize,
     values_left: &mut usize,
-) -> Result<Fields, DecodeError> {
+    mut each: impl FnMut(&'a str, ValueRef<'a>) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
     const CONTEXT: &str = "Fields.name";
     if depth == 0 {
         let kind = DecodeErrorKind::TooLarge { found: DEPTH_MAX as u64 + 1, max: DEPTH_MAX as u64 };
         return Err(cursor.error("Fields.depth", kind));
     }
-    let mut fields = Fields::new();
+    let mut last_name = "";
     for _ in 0..cursor.u16("Fields.count")? {
         let at = cursor.clone();
         let name = cursor.short_text(CONTEXT)?;
         if !is_name(name.as_bytes()) {
             return Err(at.error(CONTEXT, DecodeErrorKind::Name));
         }
-        if fields.0.last_key_value().is_some_and(|(last, _)| **last >= *name) {
+        if std::mem::replace(&mut last_name, name) >= name {
             return Err(at.error(CONTEXT, DecodeErrorKind::Order));
         }
         let code = cursor.u8("Fields.type")?;
-        let value = decode_value(cursor, code, depth, values_left)?;
-        fields.0.insert(name.to_owned().into(), value);
+        each(name, decode_value(cursor, code, depth, values_left)?)?;
     }
-    Ok(fields)
+    Ok(())
 }
 
-fn decode_value(
-    cursor: &mut Cursor<'_>,
+fn decode_value<'a>(
+    cursor: &mut Cursor<'a>,
     code: u8,
     depth: usize,
     values_left: &mut usize,
-) -> Result<Value, DecodeError> {
+) -> Result<ValueRef<'a>, DecodeError> {
     const CONTEXT: &str = "Fields.value";
     let at = cursor.clone();
     *values_left = values_left.checked_sub(1).ok_or_else(|| {
         let max = VALUES_MAX as u64;
         at.error(CONTEXT, DecodeErrorKind::TooLarge { found: max + 1, max })
     })?;
-    Ok(match code {
-        BYTES => Value::Bytes(Bytes::copy_from_slice(cursor.length_prefixed(CONTEXT, usize::MAX)?)),
+    Ok(ValueRef::Other(match code {
+        BYTES => return cursor.length_prefixed(CONTEXT, usize::MAX).map(ValueRef::Bytes),
         ASCII => {
             let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
             let text = std::str::from_utf8(bytes).ok().filter(|text| text.is_ascii());
-            Value::Ascii(text.ok_or_else(|| at.error(CONTEXT, DecodeErrorKind::Text))?.to_owned())
+            return text.map(ValueRef::Ascii).ok_or_else(|| at.error(CONTEXT, DecodeErrorKind::Text));
         }
         0xC2 => {
             let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
@@ -405,19 +444,21 @@ fn decode_value(
             // consumes input and counts against `VALUES_MAX`.
             let mut values = Vec::new();
             for _ in 0..count {
-                values.push(decode_value(cursor, element, depth, values_left)?);
+                values.push(decode_value(cursor, element, depth, values_left)?.into_owned());
             }
             Value::Array(values)
         }
         0xCB => {
             let bytes = cursor.length_prefixed(CONTEXT, usize::MAX)?;
-            let mut inner = Cursor::new(bytes);
-            let fields = decode_fields(&mut inner, depth - 1, values_left)?;
+            let (mut inner, mut fields) = (Cursor::new(bytes), Fields::new());
+            decode_fields(&mut inner, depth - 1, values_left, |name, value| {
+                fields.insert_decoded(name, value)
+            })?;
             inner.finish(CONTEXT)?;
             Value::Fields(fields)
         }
         found => return Err(at.error("Fields.type", DecodeErrorKind::Code { found })),
-    })
+    }))
 }
 
 #[cfg(test)]

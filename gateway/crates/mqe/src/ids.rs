@@ -65,6 +65,12 @@ impl DeviceName {
     pub fn trimmed(&self) -> &[u8] {
         self.0.trim_ascii_end()
     }
+
+    /// Returns the name as text.
+    #[doc(hidden)]
+    pub fn as_str(&self) -> &str {
+        std::str::from_utf8(self.trimmed()).unwrap_or_default()
+    }
 }
 
 impl TryFrom<QMgrName> for DeviceName {
@@ -159,7 +165,7 @@ pub struct StoreIdentity(pub [u8; 16]);
 
 impl fmt::Display for StoreIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
 }
 

@@ -14,7 +14,7 @@ use store::BodyFile;
 
 use crate::DeviceName;
 use crate::convert::RawHeaders;
-use crate::fields::{Fields, FieldsWriter, Value};
+use crate::fields::{Fields, FieldsWriter, Value, ValueRef};
 use crate::wire::{DecodeError, DecodeErrorKind};
 
 /// Replaces the store's body file in builds without the store. It has no values, so [`DeviceMessage::file`]
@@ -204,89 +204,88 @@ impl DeviceMessage {
 
     /// Decodes a message from its envelope and payload. Unknown fields are ignored.
     pub fn from_envelope(envelope: &[u8], payload: Bytes) -> Result<Self, DecodeError> {
-        let fields = Fields::from_bytes(envelope)?;
-        let queue = QName(read_chars(&fields, QUEUE)?);
-        if queue.is_blank() {
+        let mut message = Self::new(QName::BLANK, payload);
+        Fields::visit(envelope, |name, value| message.set_field(name, value))?;
+        if message.queue.is_blank() {
             return Err(decode_error(QUEUE, DecodeErrorKind::Missing));
         }
-        if !queue.is_valid() {
+        if !message.queue.is_valid() {
             return Err(decode_error(QUEUE, DecodeErrorKind::Name));
         }
-        let origin_qmgr = QMgrName(read_chars(&fields, ORIGIN)?);
-        if !origin_qmgr.is_valid() {
+        if !message.origin_qmgr.is_valid() {
             return Err(decode_error(ORIGIN, DecodeErrorKind::Name));
         }
-        // These fields hold whatever the application specified, so they need not be valid names.
-        let (via_queue, via_qmgr) =
-            (QName(read_chars(&fields, VIA_QUEUE)?), QMgrName(read_chars(&fields, VIA_QMGR)?));
-        let base = default_descriptor();
-        let int = |name: &'static str, default: i32| match fields.get(name) {
-            None => Ok(default),
-            Some(_) => fields.int(name).ok_or(decode_error(name, DecodeErrorKind::Missing)),
-        };
-        let priority = int(PRIORITY, base.priority)?;
+        let priority = message.descriptor.priority;
         if !(0..=9).contains(&priority) {
             let found = u64::from(priority.unsigned_abs());
             return Err(decode_error(PRIORITY, DecodeErrorKind::TooLarge { found, max: 9 }));
         }
-        let persistence = match fields.get(PERSISTENT) {
-            None | Some(Value::Boolean(false)) => Persistence::NOT_PERSISTENT,
-            Some(Value::Boolean(true)) => Persistence::PERSISTENT,
-            Some(_) => return Err(decode_error(PERSISTENT, DecodeErrorKind::Missing)),
-        };
-        let expiry_ms = match fields.get(EXPIRES) {
-            None => None,
-            Some(_) => {
-                let at = fields.long(EXPIRES).and_then(|at| u64::try_from(at).ok());
-                Some(at.ok_or(decode_error(EXPIRES, DecodeErrorKind::Missing))?)
+        Ok(message)
+    }
+
+    /// Applies one envelope field. The fields arrive in name order, so the headers precede their encoding.
+    fn set_field(&mut self, name: &str, value: ValueRef<'_>) -> Result<(), DecodeError> {
+        let md = &mut self.descriptor;
+        match name {
+            QUEUE => self.queue = QName(read_chars(QUEUE, value)?),
+            ORIGIN => self.origin_qmgr = QMgrName(read_chars(ORIGIN, value)?),
+            // These fields hold whatever the application specified, so they need not be valid names.
+            VIA_QUEUE => self.via_queue = QName(read_chars(VIA_QUEUE, value)?),
+            VIA_QMGR => self.via_qmgr = QMgrName(read_chars(VIA_QMGR, value)?),
+            EXPIRES => {
+                let ValueRef::Other(Value::Long(at @ 0..)) = value else { return Err(wrong_type(EXPIRES)) };
+                self.expiry_ms = Some(at.unsigned_abs());
             }
-        };
-        let properties = match fields.get(PROPERTIES) {
-            None => Fields::new(),
-            Some(Value::Fields(properties)) => properties.clone(),
-            Some(_) => return Err(decode_error(PROPERTIES, DecodeErrorKind::Missing)),
-        };
-        let headers = match fields.get(HEADERS) {
-            Some(Value::Bytes(bytes)) => Some(RawHeaders {
-                encoding: Encoding(int(HEADERS_ENCODING, base.encoding.0)?),
-                ccsid: Ccsid(int(HEADERS_CCSID, base.ccsid.0)?),
-                bytes: bytes.clone(),
-            }),
-            Some(_) => return Err(decode_error(HEADERS, DecodeErrorKind::Missing)),
-            None => None,
-        };
-        let descriptor = Mqmd {
-            report: ReportOptions::from_bits_retain(int(REPORT, 0)? as u32),
-            msg_type: MsgType(int(TYPE, base.msg_type.0)?),
-            feedback: Feedback(int(FEEDBACK, base.feedback.0)?),
-            encoding: Encoding(int(ENCODING, base.encoding.0)?),
-            ccsid: Ccsid(int(CCSID, base.ccsid.0)?),
-            format: read_chars(&fields, FORMAT)?,
-            priority,
-            persistence,
-            msg_id: MsgId(read_id(&fields, MESSAGE_ID)?),
-            correl_id: CorrelId(read_id(&fields, CORRELATION_ID)?),
-            backout_count: int(BACKOUT_COUNT, 0)?,
-            reply_to_q: QName(read_chars(&fields, REPLY_TO_Q)?),
-            reply_to_q_mgr: QMgrName(read_chars(&fields, REPLY_TO_Q_MGR)?),
-            user_identifier: read_chars(&fields, USER)?,
-            accounting_token: AccountingToken(read_id(&fields, ACCOUNTING)?),
-            appl_identity_data: read_chars(&fields, APPL_IDENTITY)?,
-            put_appl_type: ApplType(int(PUT_APPL_TYPE, base.put_appl_type.0)?),
-            put_appl_name: read_chars(&fields, PUT_APPL_NAME)?,
-            put_date: read_chars(&fields, PUT_DATE)?,
-            put_time: read_chars(&fields, PUT_TIME)?,
-            appl_origin_data: read_chars(&fields, APPL_ORIGIN)?,
-            group_id: GroupId(read_id(&fields, GROUP)?),
-            msg_seq_number: int(SEQUENCE_IN_GROUP, base.msg_seq_number)?,
-            offset: int(OFFSET, base.offset)?,
-            msg_flags: MessageFlags::from_bits_retain(int(FLAGS, 0)? as u32),
-            original_length: int(ORIGINAL_LENGTH, base.original_length)?,
-            ..base
-        };
-        let message =
-            Self { headers, origin_qmgr, expiry_ms, descriptor, properties, ..Self::new(queue, payload) };
-        Ok(message.with_via(via_queue, via_qmgr))
+            PERSISTENT => match value {
+                ValueRef::Other(Value::Boolean(true)) => md.persistence = Persistence::PERSISTENT,
+                ValueRef::Other(Value::Boolean(false)) => {}
+                _ => return Err(wrong_type(PERSISTENT)),
+            },
+            PROPERTIES => {
+                let ValueRef::Other(Value::Fields(fields)) = value else {
+                    return Err(wrong_type(PROPERTIES));
+                };
+                self.properties = fields;
+            }
+            HEADERS => {
+                let ValueRef::Bytes(bytes) = value else { return Err(wrong_type(HEADERS)) };
+                let Mqmd { encoding, ccsid, .. } = default_descriptor();
+                self.headers = Some(RawHeaders { encoding, ccsid, bytes: Bytes::copy_from_slice(bytes) });
+            }
+            HEADERS_ENCODING if let Some(headers) = &mut self.headers => {
+                headers.encoding = Encoding(read_int(HEADERS_ENCODING, value)?);
+            }
+            HEADERS_CCSID if let Some(headers) = &mut self.headers => {
+                headers.ccsid = Ccsid(read_int(HEADERS_CCSID, value)?);
+            }
+            REPORT => md.report = ReportOptions::from_bits_retain(read_int(REPORT, value)? as u32),
+            TYPE => md.msg_type = MsgType(read_int(TYPE, value)?),
+            FEEDBACK => md.feedback = Feedback(read_int(FEEDBACK, value)?),
+            ENCODING => md.encoding = Encoding(read_int(ENCODING, value)?),
+            CCSID => md.ccsid = Ccsid(read_int(CCSID, value)?),
+            FORMAT => md.format = read_chars(FORMAT, value)?,
+            PRIORITY => md.priority = read_int(PRIORITY, value)?,
+            MESSAGE_ID => md.msg_id = MsgId(read_id(MESSAGE_ID, value)?),
+            CORRELATION_ID => md.correl_id = CorrelId(read_id(CORRELATION_ID, value)?),
+            BACKOUT_COUNT => md.backout_count = read_int(BACKOUT_COUNT, value)?,
+            REPLY_TO_Q => md.reply_to_q = QName(read_chars(REPLY_TO_Q, value)?),
+            REPLY_TO_Q_MGR => md.reply_to_q_mgr = QMgrName(read_chars(REPLY_TO_Q_MGR, value)?),
+            USER => md.user_identifier = read_chars(USER, value)?,
+            ACCOUNTING => md.accounting_token = AccountingToken(read_id(ACCOUNTING, value)?),
+            APPL_IDENTITY => md.appl_identity_data = read_chars(APPL_IDENTITY, value)?,
+            PUT_APPL_TYPE => md.put_appl_type = ApplType(read_int(PUT_APPL_TYPE, value)?),
+            PUT_APPL_NAME => md.put_appl_name = read_chars(PUT_APPL_NAME, value)?,
+            PUT_DATE => md.put_date = read_chars(PUT_DATE, value)?,
+            PUT_TIME => md.put_time = read_chars(PUT_TIME, value)?,
+            APPL_ORIGIN => md.appl_origin_data = read_chars(APPL_ORIGIN, value)?,
+            GROUP => md.group_id = GroupId(read_id(GROUP, value)?),
+            SEQUENCE_IN_GROUP => md.msg_seq_number = read_int(SEQUENCE_IN_GROUP, value)?,
+            OFFSET => md.offset = read_int(OFFSET, value)?,
+            FLAGS => md.msg_flags = MessageFlags::from_bits_retain(read_int(FLAGS, value)? as u32),
+            ORIGINAL_LENGTH => md.original_length = read_int(ORIGINAL_LENGTH, value)?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 
@@ -341,28 +340,28 @@ fn decode_error(context: &'static str, kind: DecodeErrorKind) -> DecodeError {
     DecodeError { what: context, offset: 0, kind }
 }
 
+fn wrong_type(name: &'static str) -> DecodeError {
+    decode_error(name, DecodeErrorKind::Missing)
+}
+
+fn read_int(name: &'static str, value: ValueRef<'_>) -> Result<i32, DecodeError> {
+    let ValueRef::Other(value) = value else { return Err(wrong_type(name)) };
+    value.int().ok_or(wrong_type(name))
+}
+
 fn write_text<const N: usize>(out: &mut FieldsWriter, name: &'static str, value: &Chars<N>) {
     if !value.is_blank() {
         out.text(name, value.trimmed());
     }
 }
 
-fn read_chars<const N: usize>(fields: &Fields, name: &'static str) -> Result<Chars<N>, DecodeError> {
-    let bytes = match fields.get(name) {
-        None => return Ok(Chars::BLANK),
-        Some(Value::Ascii(text)) => text.as_bytes(),
-        Some(Value::Bytes(bytes)) => bytes,
-        Some(_) => return Err(decode_error(name, DecodeErrorKind::Missing)),
+fn read_chars<const N: usize>(name: &'static str, value: ValueRef<'_>) -> Result<Chars<N>, DecodeError> {
+    let bytes = match value {
+        ValueRef::Ascii(text) => text.as_bytes(),
+        ValueRef::Bytes(bytes) => bytes,
+        ValueRef::Other(_) => return Err(wrong_type(name)),
     };
-    let mut padded = [b' '; N];
-    match padded.get_mut(..bytes.len()) {
-        Some(prefix) => prefix.copy_from_slice(bytes),
-        None => {
-            let kind = DecodeErrorKind::TooLarge { found: bytes.len() as u64, max: N as u64 };
-            return Err(decode_error(name, kind));
-        }
-    }
-    Ok(Chars::from_bytes(padded))
+    padded(name, bytes, b' ').map(Chars::from_bytes)
 }
 
 fn write_id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
@@ -372,20 +371,16 @@ fn write_id(out: &mut FieldsWriter, name: &'static str, value: &[u8]) {
 }
 
 /// Reads a fixed-length id field. Shorter values are padded with zeros, as MQ ids are.
-fn read_id<const N: usize>(fields: &Fields, name: &'static str) -> Result<[u8; N], DecodeError> {
-    let mut padded = [0; N];
-    match fields.get(name) {
-        None => {}
-        Some(Value::Bytes(bytes)) => match padded.get_mut(..bytes.len()) {
-            Some(prefix) => prefix.copy_from_slice(bytes),
-            None => {
-                let kind = DecodeErrorKind::TooLarge { found: bytes.len() as u64, max: N as u64 };
-                return Err(decode_error(name, kind));
-            }
-        },
-        Some(_) => return Err(decode_error(name, DecodeErrorKind::Missing)),
-    }
-    Ok(padded)
+fn read_id<const N: usize>(name: &'static str, value: ValueRef<'_>) -> Result<[u8; N], DecodeError> {
+    let ValueRef::Bytes(bytes) = value else { return Err(wrong_type(name)) };
+    padded(name, bytes, 0)
+}
+
+fn padded<const N: usize>(name: &'static str, bytes: &[u8], pad: u8) -> Result<[u8; N], DecodeError> {
+    let mut field = [pad; N];
+    let too_large = DecodeErrorKind::TooLarge { found: bytes.len() as u64, max: N as u64 };
+    field.get_mut(..bytes.len()).ok_or(decode_error(name, too_large))?.copy_from_slice(bytes);
+    Ok(field)
 }
 
 #[cfg(test)]

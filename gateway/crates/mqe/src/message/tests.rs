@@ -109,6 +109,19 @@ fn rejects_invalid_envelopes() {
 }
 
 #[test]
+fn envelope_must_be_a_valid_object() {
+    let envelope = full_message().envelope();
+    for at in 0..envelope.len() {
+        let mut flipped = envelope.to_vec();
+        flipped[at] ^= 0x88;
+        for damaged in [&flipped[..], &envelope[..at], &[&envelope[..], &envelope[at..]].concat()] {
+            let decoded = DeviceMessage::from_envelope(damaged, Bytes::new());
+            assert!(Fields::from_bytes(damaged).is_ok() || decoded.is_err(), "offset {at}");
+        }
+    }
+}
+
+#[test]
 fn remaining_expiry_rounds_up_for_mq() {
     let check = |expiry: i32, passed_ms: u64, expected: Option<i32>| {
         let md = Mqmd { expiry, priority: 4, persistence: Persistence::PERSISTENT, ..Mqmd::default() };
