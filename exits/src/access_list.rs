@@ -96,6 +96,10 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
 
 #[async_trait]
 impl ReceiveExit for AccessList {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        Some(usize::MAX)
+    }
+
     async fn receive(
         &self,
         cx: &mut ExitContext,

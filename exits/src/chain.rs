@@ -7,10 +7,11 @@
 //! ```
 //!
 //! `guard` catches the panics and timeouts of one call, `job` tracks a slice of a batch, `instance` is a
-//! worker thread, `pool` queues work and replaces hung instances, and `stats` counts calls. The gateway
-//! handles undelivered messages.
+//! worker thread, `pool` queues work and replaces hung instances, and `stats` counts calls. If no exit can
+//! block, `inline` runs the batch in the caller's task instead. The gateway handles undelivered messages.
 
 mod guard;
+mod inline;
 mod instance;
 mod job;
 mod pool;
@@ -59,6 +60,13 @@ pub enum Verdict {
         /// The cause of the stop.
         why: String,
     },
+}
+
+impl Verdict {
+    /// Returns whether this message and all later ones stay at their source.
+    fn is_stop(&self) -> bool {
+        matches!(self, Self::CloseChannel { .. } | Self::Stopped { .. })
+    }
 }
 
 /// A running chain of exits.
@@ -185,6 +193,9 @@ impl Chain {
         if pool.has_no_exits() {
             return batch.into_iter().map(Verdict::Pass).collect();
         }
+        if let Some(exits) = pool.inline_exits(&batch) {
+            return inline::run(&pool, exits, batch).await;
+        }
         let mut verdicts = Vec::with_capacity(batch.len());
         for slice in pool.submit(batch) {
             verdicts.extend(pool.wait_for_slice(slice).await);
@@ -247,9 +258,7 @@ impl Drop for Chain {
 /// Replaces every verdict after the first stop with that stop. Slices run concurrently, so later messages may
 /// have passed, but they must also stay at their source.
 fn propagate_first_stop(verdicts: &mut [Verdict]) {
-    let is_stop =
-        |verdict: &Verdict| matches!(verdict, Verdict::CloseChannel { .. } | Verdict::Stopped { .. });
-    if let Some(first) = verdicts.iter().position(is_stop) {
+    if let Some(first) = verdicts.iter().position(Verdict::is_stop) {
         let stop = verdicts[first].clone();
         verdicts[first + 1..].fill(stop);
     }

@@ -122,6 +122,11 @@ impl ExitContext {
         Self { init, origin, message_number: 0, user_area: ExitUserArea::default() }
     }
 
+    /// Returns a context for the same exit, with an empty user area.
+    pub(crate) fn fork(&self) -> Self {
+        Self::new(self.init.clone(), self.origin.clone())
+    }
+
     /// Prepares the context for the next message.
     pub(crate) fn begin(&mut self, origin: &Origin, message_number: u64) {
         if self.origin != *origin {

@@ -8,6 +8,9 @@ use mq_wire::{
 
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
+/// The size of the largest message that is parsed in the caller's task. Parsing time grows with the message.
+const INLINE_BYTES_MAX: usize = 4 * 1024;
+
 /// `destination-from`: takes the device, and optionally the queue, from the message instead of the queue
 /// name.
 ///
@@ -160,6 +163,10 @@ impl DestinationFrom {
 
 #[async_trait]
 impl ReceiveExit for DestinationFrom {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        Some(INLINE_BYTES_MAX)
+    }
+
     async fn receive(
         &self,
         cx: &mut ExitContext,

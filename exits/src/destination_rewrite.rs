@@ -182,6 +182,10 @@ impl DestinationRewrite {
 
 #[async_trait]
 impl ReceiveExit for DestinationRewrite {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        Some(usize::MAX)
+    }
+
     async fn receive(
         &self,
         cx: &mut ExitContext,
@@ -196,9 +200,9 @@ impl ReceiveExit for DestinationRewrite {
             Direction::FromMq => &self.options,
             Direction::FromDevice => &self.device_options,
         };
-        // Split first, so that the message is copied only if it changes.
-        match split(message.bytes(), options, cx.gateway_names()) {
-            Ok(destination) => destination.write(message.bytes_mut()),
+        // Split first, so that the header is copied only if it changes.
+        match split(message.header_bytes(), options, cx.gateway_names()) {
+            Ok(destination) => destination.write(message.header_bytes_mut()),
             Err(outcome) => {
                 if let Some(reason) = error_reason(outcome)
                     && options.on_error == OnError::Fail

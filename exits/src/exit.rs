@@ -75,6 +75,16 @@ pub trait ReceiveExit: Send + Sync + 'static {
     fn serial(&self) -> bool {
         false
     }
+
+    /// Returns the size of the largest message, in bytes, for which [`Self::receive`] may run in the caller's
+    /// task. With `None`, it always runs on an instance's thread.
+    ///
+    /// Nothing can interrupt an inline call, so it must take only microseconds, never wait, and not enlarge
+    /// the message. Inline calls share one object, may be concurrent, and do not keep their user area.
+    #[doc(hidden)]
+    fn inline_bytes_max(&self) -> Option<usize> {
+        None
+    }
 }
 
 /// An exit's decision about a message.

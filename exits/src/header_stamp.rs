@@ -48,6 +48,10 @@ impl HeaderStamp {
 
 #[async_trait]
 impl ReceiveExit for HeaderStamp {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        Some(usize::MAX)
+    }
+
     async fn receive(
         &self,
         cx: &mut ExitContext,

@@ -1,9 +1,9 @@
 //! Exits: plug-ins that inspect each message in transit and can change it, refuse it or stop its source.
 //!
 //! An exit implements [`ReceiveExit`]. A [`Registry`] holds a constructor for each kind of exit. A [`Chain`]
-//! runs the configured exits on dedicated threads and returns one [`Verdict`] per message, in order of
-//! arrival. An exit sees only a message and a context, and cannot access the queue manager. The gateway
-//! decides what happens to undelivered messages, using an [`UndeliveredRule`].
+//! runs the configured exits, on dedicated threads if any of them may block, and returns one [`Verdict`] per
+//! message, in order of arrival. An exit sees only a message and a context, and cannot access the queue
+//! manager. The gateway decides what happens to undelivered messages, using an [`UndeliveredRule`].
 //!
 //! [`channel`] has the exits for transmission segments (MQ's send and receive exits), security, retries and
 //! auto-definition. [`testing`] has helpers for unit tests.

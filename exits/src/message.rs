@@ -1,5 +1,7 @@
 //! The message passed to an exit, and typed views of its bytes. The views handle byte order and code page.
 
+mod content;
+
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -9,43 +11,47 @@ use mq_wire::{
 };
 
 use crate::{Direction, Origin};
+use content::Content;
 
 /// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the
-/// MQXQH. Cloning is cheap until the message is modified.
+/// MQXQH. Cloning is cheap until the payload is modified.
 #[derive(Debug, Clone)]
 pub struct ExitMessage {
     origin: Origin,
     descriptor: Arc<Mqmd>,
-    /// The bytes shared with clones. Empty while `owned` is set.
-    shared: Bytes,
-    /// A private copy of the bytes, made on the first modification.
-    owned: Option<BytesMut>,
+    content: Content,
 }
 
 impl ExitMessage {
     /// Creates a message as read from a transmission queue.
     pub fn new(origin: Origin, descriptor: Mqmd, bytes: impl Into<Bytes>) -> Self {
-        Self { origin, descriptor: Arc::new(descriptor), shared: bytes.into(), owned: None }
+        Self { origin, descriptor: Arc::new(descriptor), content: Content::Shared(bytes.into()) }
     }
 
-    /// Creates a message by prepending a transmission header in the native encoding. Used for device puts and
-    /// in tests.
+    /// Creates a message by prepending a transmission header in the native encoding.
     pub fn wrap(origin: Origin, header: &Mqxqh, payload: &[u8]) -> Self {
-        let coding = Coding::NATIVE;
-        let mut bytes = BytesMut::with_capacity(Mqxqh::LENGTH + payload.len());
-        let mut writer = Writer::new(&mut bytes, coding);
-        header.encode(&mut writer);
-        writer.raw(payload);
+        let mut bytes = encoded(header, Coding::NATIVE);
+        bytes.extend_from_slice(payload);
+        Self::with_native_header(origin, header, Content::Shared(bytes.freeze()))
+    }
+
+    /// Like [`Self::wrap`], but does not copy the payload.
+    #[doc(hidden)]
+    pub fn wrap_shared(origin: Origin, header: &Mqxqh, payload: Bytes) -> Self {
+        Self::with_native_header(origin, header, Content::split(&encoded(header, Coding::NATIVE), payload))
+    }
+
+    fn with_native_header(origin: Origin, header: &Mqxqh, content: Content) -> Self {
         // Copy the fields that both descriptors have in common.
         let descriptor = Mqmd {
             version: 2,
             encoding: mq_wire::Encoding::NATIVE,
-            ccsid: coding.ccsid,
+            ccsid: Coding::NATIVE.ccsid,
             format: Self::transmission_format(),
             correl_id: header.msg_desc.msg_id.into(),
             ..header.msg_desc.clone()
         };
-        Self::new(origin, descriptor, bytes.freeze())
+        Self { origin, descriptor: Arc::new(descriptor), content }
     }
 
     /// MQFMT_XMIT_Q_HEADER: the format of a message that starts with an MQXQH.
@@ -72,36 +78,45 @@ impl ExitMessage {
     /// Returns the header's byte order and code page: those that the descriptor announces, unless the
     /// header's own bytes contradict them.
     pub fn coding(&self) -> Coding {
-        Coding::detect(self.descriptor.encoding, self.descriptor.ccsid, self.bytes())
+        Coding::detect(self.descriptor.encoding, self.descriptor.ccsid, self.header_bytes())
     }
 
     /// Returns all bytes, starting with the MQXQH.
     pub fn bytes(&self) -> &[u8] {
-        self.owned.as_deref().unwrap_or(&self.shared)
+        self.content.contiguous()
     }
 
     /// Returns all bytes for modification. The first change copies them, so that the chain keeps the original
     /// message.
     pub fn bytes_mut(&mut self) -> &mut BytesMut {
-        let shared = &mut self.shared;
-        self.owned.get_or_insert_with(|| std::mem::take(shared).into())
+        self.content.contiguous_mut()
+    }
+
+    /// Returns the length of [`Self::bytes`].
+    pub(crate) fn byte_count(&self) -> usize {
+        let (header, payload) = self.content.parts();
+        header.len() + payload.len()
+    }
+
+    /// Returns the start of [`Self::bytes`], up to the length of an MQXQH.
+    pub(crate) fn header_bytes(&self) -> &[u8] {
+        self.content.parts().0
+    }
+
+    /// Returns the start of the bytes for a change to the MQXQH, without copying the payload.
+    pub(crate) fn header_bytes_mut(&mut self) -> &mut [u8] {
+        self.content.header_mut()
     }
 
     /// Returns whether the bytes start with the MQXQH identifier and are long enough for the header.
     pub fn has_xqh(&self) -> bool {
-        let reader = Reader::new(self.bytes(), self.coding());
-        self.bytes().len() >= Mqxqh::LENGTH && reader.at_struc_id(Mqxqh::ID)
+        let header = self.header_bytes();
+        header.len() == Mqxqh::LENGTH && Reader::new(header, self.coding()).at_struc_id(Mqxqh::ID)
     }
 
     /// Decodes the transmission queue header.
     pub fn xqh(&self) -> Result<Mqxqh, DecodeError> {
-        let mut reader = Reader::new(self.bytes(), self.coding());
-        let header = Mqxqh::decode(&mut reader)?;
-        // `Mqxqh::decode` treats an invalid embedded descriptor as an empty one, so decode it again to get
-        // the error.
-        let descriptor = &self.bytes()[Mqxqh::MSG_DESC_OFFSET..Mqxqh::LENGTH];
-        Mqmd::decode(&mut Reader::new(descriptor, self.coding()))?;
-        Ok(header)
+        Mqxqh::decode(&mut Reader::new(self.header_bytes(), self.coding()))
     }
 
     /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view
@@ -113,11 +128,10 @@ impl ExitMessage {
 
     /// Returns the bytes after the MQXQH: an MQMDE, if present, and the application's data.
     pub fn payload(&self) -> Result<&[u8], DecodeError> {
-        let mut reader = Reader::new(self.bytes(), self.coding());
         if !self.has_xqh() {
-            Mqxqh::decode(&mut reader)?;
+            self.xqh()?;
         }
-        Ok(&self.bytes()[Mqxqh::LENGTH..])
+        Ok(self.content.parts().1)
     }
 
     /// Returns the payload as the application put it, and its format. On a transmission queue, an MQMDE
@@ -149,16 +163,20 @@ impl ExitMessage {
     }
 
     /// Splits the message into its descriptor and bytes.
-    pub fn into_parts(mut self) -> (Mqmd, Bytes) {
-        self.freeze();
-        (Arc::unwrap_or_clone(self.descriptor), self.shared)
+    pub fn into_parts(self) -> (Mqmd, Bytes) {
+        (Arc::unwrap_or_clone(self.descriptor), self.content.into_bytes())
+    }
+
+    /// Returns the bytes after the MQXQH. Unless an exit has modified them, they are a slice of the original
+    /// bytes.
+    #[doc(hidden)]
+    pub fn into_payload(self) -> Bytes {
+        self.content.into_payload()
     }
 
     /// Freezes modified bytes, so that clones are cheap again.
     pub(crate) fn freeze(&mut self) {
-        if let Some(owned) = self.owned.take() {
-            self.shared = owned.freeze();
-        }
+        self.content.freeze();
     }
 }
 
@@ -201,7 +219,7 @@ impl Drop for XqhMut<'_> {
         }
         let coding = self.message.coding();
         let (before, after) = (encoded(&self.original, coding), encoded(&self.header, coding));
-        let bytes = self.message.bytes_mut();
+        let bytes = self.message.header_bytes_mut();
         // Copy only the changed fields, to preserve characters that the built-in EBCDIC tables cannot
         // represent.
         for range in changeable_fields() {
@@ -360,6 +378,27 @@ mod tests {
         message.payload_mut().unwrap().replace(b"other");
         assert_eq!(message.payload().unwrap(), b"other");
         assert!(message.has_xqh());
+    }
+
+    #[test]
+    fn header_changes_do_not_copy_the_payload() {
+        let whole = message(Encoding::LITTLE, Ccsid::LATIN_1);
+        let split = ExitMessage::wrap_shared(whole.origin().clone(), &whole.xqh().unwrap(), "data".into());
+        for original in [&whole, &split] {
+            assert_eq!(original.bytes(), whole.bytes());
+            let (mut changed, mut expected) = (original.clone(), whole.bytes().to_vec());
+            for priority in [6, 7] {
+                changed.xqh_mut().unwrap().msg_desc.priority = priority.into();
+                expected[Mqxqh::MSG_DESC_OFFSET + 40] = priority;
+                assert_eq!((changed.bytes(), changed.byte_count()), (&expected[..], expected.len()));
+                assert!(std::ptr::eq(&*changed.clone().into_payload(), original.payload().unwrap()));
+            }
+            changed.payload_mut().unwrap().append(b"!");
+            expected.push(b'!');
+            assert_eq!(changed.clone().into_payload(), "data!");
+            assert_eq!(changed.into_parts().1, expected);
+            assert_eq!(original.bytes(), whole.bytes());
+        }
     }
 
     #[test]

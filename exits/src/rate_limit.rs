@@ -103,6 +103,10 @@ impl RateLimit {
 
 #[async_trait]
 impl ReceiveExit for RateLimit {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        self.refuse_when_limited.then_some(usize::MAX)
+    }
+
     async fn receive(
         &self,
         cx: &mut ExitContext,

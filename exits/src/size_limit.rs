@@ -31,6 +31,10 @@ impl SizeLimit {
 
 #[async_trait]
 impl ReceiveExit for SizeLimit {
+    fn inline_bytes_max(&self) -> Option<usize> {
+        Some(usize::MAX)
+    }
+
     async fn receive(
         &self,
         _: &mut ExitContext,

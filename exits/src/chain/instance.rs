@@ -132,11 +132,24 @@ impl WorkerSlot {
     }
 }
 
-/// One exit of this instance, with its contexts.
-struct StartedExit {
+/// One exit of an instance, with its context.
+pub(super) struct StartedExit {
     exit: Arc<dyn ReceiveExit>,
-    init: InitContext,
     context: ExitContext,
+}
+
+impl StartedExit {
+    /// Returns the same object with a context of its own, for inline calls.
+    pub(super) fn share(&self) -> Self {
+        Self { exit: Arc::clone(&self.exit), context: self.context.fork() }
+    }
+}
+
+/// How the exits of a chain may be called.
+struct Concurrency {
+    is_serial: bool,
+    /// The size of the largest message for which all exits may run inline.
+    inline_bytes_max: Option<usize>,
 }
 
 /// Spawns the instance's thread or task. `ready` receives whether any exit is serial, or the startup error.
@@ -172,8 +185,11 @@ pub(super) fn spawn(
 async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Result<bool, ExitError>>) {
     let mut exits = Vec::with_capacity(pool.exits.len());
     match start_exits(pool, slot.number, &mut exits).await {
-        Ok(serial) if slot.finish_startup() => {
-            let _ = ready.send(Ok(serial));
+        Ok(Concurrency { is_serial, inline_bytes_max }) if slot.finish_startup() => {
+            if let Some(bytes_max) = inline_bytes_max.filter(|_| !is_serial) {
+                pool.allow_inline(&exits, bytes_max);
+            }
+            let _ = ready.send(Ok(is_serial));
             run_jobs(pool, slot, &mut exits).await;
         }
         Ok(_) => {}
@@ -199,16 +215,23 @@ async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Resul
     let _ = catch_panic("drop", || drop(exits));
 }
 
-/// Creates and initializes the exits, and returns whether any is serial. On failure, `exits` holds the exits
-/// created so far.
-async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>) -> Result<bool, ExitError> {
-    let mut serial = false;
+/// Creates and initializes the exits. On failure, `exits` holds the exits created so far.
+async fn start_exits(
+    pool: &Pool,
+    instance: usize,
+    exits: &mut Vec<StartedExit>,
+) -> Result<Concurrency, ExitError> {
+    let (mut is_serial, mut inline_bytes_max) = (false, Some(usize::MAX));
     for (index, plan) in pool.exits.iter().enumerate() {
         let config = &plan.config;
         let startup_error = |error: ExitError| error.during_startup(config.display_name());
         let exit =
             catch_panic("its constructor", || (plan.constructor)(config)).flatten().map_err(startup_error)?;
-        serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
+        is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
+        // `None` is less than any size, so one exit that may block decides for the whole chain.
+        inline_bytes_max = catch_panic("inline_bytes_max", || exit.inline_bytes_max())
+            .map_err(startup_error)?
+            .min(inline_bytes_max);
         let init = InitContext {
             exit_name: config.display_name().into(),
             exit_data: config.data.as_str().into(),
@@ -218,11 +241,11 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
         };
         // The origin is a placeholder until the first message sets it.
         let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
-        exits.push(StartedExit { exit, init, context });
-        let StartedExit { exit, init, .. } = &exits[index];
-        guarded("init", config.start_limit, || exit.init(init)).await.map_err(startup_error)?;
+        exits.push(StartedExit { exit, context });
+        let exit = &exits[index].exit;
+        guarded("init", config.start_limit, || exit.init(&init)).await.map_err(startup_error)?;
     }
-    Ok(serial)
+    Ok(Concurrency { is_serial, inline_bytes_max })
 }
 
 /// Runs jobs until the chain is closed or this instance is abandoned.
@@ -233,8 +256,8 @@ async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]
         match pool.next_job(slot) {
             NextAction::RunJob => {
                 let mut outcome = None;
-                while let Some(item) = slot.next(outcome.take()) {
-                    match run_exits(pool, slot, exits, item).await {
+                while let Some(WorkItem { message, number, from_exit, .. }) = slot.next(outcome.take()) {
+                    match run_exits(pool, Some(slot), exits, message, number, from_exit).await {
                         Some(result) => outcome = Some(result),
                         None => return,
                     }
@@ -251,14 +274,16 @@ async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]
     }
 }
 
-/// Runs a message through the exits. Returns `None` if the instance is abandoned in the meantime.
-async fn run_exits(
+/// Runs a message through the exits, starting at index `from_exit`. An inline call has no `slot`. Returns
+/// `None` if the instance is abandoned in the meantime.
+pub(super) async fn run_exits(
     pool: &Pool,
-    slot: &WorkerSlot,
+    slot: Option<&WorkerSlot>,
     exits: &mut [StartedExit],
-    item: WorkItem,
+    mut message: ExitMessage,
+    number: u64,
+    from_exit: usize,
 ) -> Option<MessageOutcome> {
-    let WorkItem { mut message, number, from_exit, .. } = item;
     let mut now = pool.mode.now();
     for (index, started) in exits.iter_mut().enumerate().skip(from_exit) {
         let (config, stats) = (&pool.exits[index].config, &pool.stats[index]);
@@ -269,20 +294,20 @@ async fn run_exits(
             message.freeze();
             message.clone()
         });
-        if !slot.enter_exit(index, input.clone(), now) {
+        if slot.is_some_and(|slot| !slot.enter_exit(index, input.clone(), now)) {
             return None;
         }
         let had_header = message.has_xqh();
         started.context.begin(message.origin(), number);
         let (exit, context) = (&started.exit, &mut started.context);
         let result = guarded("receive", config.time_limit, || exit.receive(context, &mut message)).await;
-        if slot.is_abandoned() {
+        if slot.is_some_and(WorkerSlot::is_abandoned) {
             // The pool already counted this call when it abandoned the instance.
             return None;
         }
         let before = std::mem::replace(&mut now, pool.mode.now());
         stats.record_call(now - before);
-        let bytes = message.bytes().len();
+        let bytes = message.byte_count();
         let result = match result {
             Ok(_) if bytes > config.message_bytes_max => {
                 Err(ExitError::TooLarge { bytes, bytes_max: config.message_bytes_max })

@@ -46,6 +46,20 @@ pub(super) enum MessageOutcome {
     Stop { explanation: String },
 }
 
+impl MessageOutcome {
+    /// Returns the verdict, given the message as it was before any exit changed it.
+    pub(super) fn into_verdict(self, original: ExitMessage) -> Verdict {
+        match self {
+            Self::Pass(message) => Verdict::Pass(message),
+            Self::Undelivered { reason, explanation } => {
+                Verdict::Undelivered { message: original, reason, why: explanation }
+            }
+            Self::Close { explanation } => Verdict::CloseChannel { why: explanation },
+            Self::Stop { explanation } => Verdict::Stopped { why: explanation },
+        }
+    }
+}
+
 impl Job {
     pub(super) fn new(
         messages: Vec<ExitMessage>,
@@ -82,18 +96,9 @@ impl Job {
     /// Records the verdict for the current message.
     pub(super) fn record_outcome(&mut self, outcome: MessageOutcome) {
         let Some(current) = self.current.take() else { return };
-        match outcome {
-            MessageOutcome::Pass(message) => self.verdicts.push(Verdict::Pass(message)),
-            MessageOutcome::Undelivered { reason, explanation } => {
-                let message = current.original;
-                self.verdicts.push(Verdict::Undelivered { message, reason, why: explanation });
-            }
-            MessageOutcome::Close { explanation } => {
-                self.fill_remaining(1, &Verdict::CloseChannel { why: explanation });
-            }
-            MessageOutcome::Stop { explanation } => {
-                self.fill_remaining(1, &Verdict::Stopped { why: explanation });
-            }
+        match outcome.into_verdict(current.original) {
+            verdict if verdict.is_stop() => self.fill_remaining(1, &verdict),
+            verdict => self.verdicts.push(verdict),
         }
     }
 

@@ -12,7 +12,7 @@ use mq_wire::QMgrName;
 use tokio::sync::{Notify, oneshot};
 use tracing::{error, warn};
 
-use super::instance::{self, TimeoutCheck, WorkerSlot};
+use super::instance::{self, StartedExit, TimeoutCheck, WorkerSlot};
 use super::job::Job;
 use super::stats::{ChainStatus, ExitStats, compute_shares};
 use super::{ExecutionMode, ExitSpec, Verdict};
@@ -42,12 +42,19 @@ pub(super) struct Pool {
 struct State {
     jobs: VecDeque<Box<Job>>,
     instances: Vec<InstanceHandle>,
+    inline: Option<InlineExits>,
     next_instance: usize,
     abandoned: u64,
     abandoned_running: usize,
     /// The reason why the chain stopped accepting jobs.
     stopped: Option<String>,
     closed: bool,
+}
+
+/// The exits of the most recently started instance, which callers may also run in their own task.
+struct InlineExits {
+    exits: Vec<StartedExit>,
+    message_bytes_max: usize,
 }
 
 struct InstanceHandle {
@@ -142,9 +149,31 @@ impl Pool {
         Ok(ready_rx)
     }
 
+    /// Lets callers run these exits inline, on messages of up to `message_bytes_max` bytes.
+    pub(super) fn allow_inline(&self, exits: &[StartedExit], message_bytes_max: usize) {
+        let mut state = lock(&self.state);
+        if !state.closed {
+            let exits = exits.iter().map(StartedExit::share).collect();
+            state.inline = Some(InlineExits { exits, message_bytes_max });
+        }
+    }
+
+    /// Returns the exits with which the caller may run this batch inline, or `None` if it must submit it.
+    pub(super) fn inline_exits(&self, batch: &[ExitMessage]) -> Option<Vec<StartedExit>> {
+        let largest = batch.iter().map(ExitMessage::byte_count).max()?;
+        let state = lock(&self.state);
+        let inline = state.inline.as_ref().filter(|_| state.stop_reason().is_none())?;
+        (largest <= inline.message_bytes_max).then(|| inline.exits.iter().map(StartedExit::share).collect())
+    }
+
+    /// Assigns consecutive numbers to `count` messages, and returns the first.
+    pub(super) fn reserve_numbers(&self, count: usize) -> u64 {
+        self.submitted.fetch_add(count as u64, Relaxed) + 1
+    }
+
     /// Splits a batch into slices and queues them.
     pub(super) fn submit(&self, batch: Vec<ExitMessage>) -> Vec<Slice> {
-        let mut number = self.submitted.fetch_add(batch.len() as u64, Relaxed) + 1;
+        let mut number = self.reserve_numbers(batch.len());
         let mut state = lock(&self.state);
         let size = batch.len().div_ceil(self.slice_count(batch.len(), state.instances.len()));
         let mut slices = Vec::new();
@@ -240,6 +269,8 @@ impl Pool {
     /// Handles a timed-out instance. Applies the exit's failure policy to the current message and starts a
     /// replacement, or stops the chain if too many instances are abandoned.
     fn abandon(self: &Arc<Self>, state: &mut State, check: TimeoutCheck) {
+        // The inline exits may be those of this instance. Its replacement provides new ones.
+        state.inline = None;
         state.abandoned += 1;
         state.abandoned_running += 1;
         let job = match check {
@@ -335,7 +366,7 @@ impl Pool {
     /// Signals all instances to terminate after their current job. Queued jobs are not run.
     pub(super) fn close(&self) {
         let mut state = lock(&self.state);
-        state.closed = true;
+        (state.closed, state.inline) = (true, None);
         for mut job in state.jobs.drain(..) {
             job.stop(SHUTDOWN_REASON);
             job.finish();

@@ -1,6 +1,8 @@
 //! Tests of the chain with well-behaved and misbehaving exits. A message's payload selects what the exit
 //! does.
 
+mod inline;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Chars, MessageFlags, Mqxqh, QMgrName, QName, Reader, Reason};
+use mq_wire::{Chars, MessageFlags, Mqxqh, QMgrName, QName, Reader, Reason, field_text};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
 
@@ -53,7 +53,7 @@ pub(crate) fn resolve_delivery(
     if addressing.names.contains(&xqh.remote_q_mgr_name) {
         return Delivery::Queue { message };
     }
-    match DeviceName::parse_name_or_class(&xqh.remote_q_mgr_name.to_string()) {
+    match DeviceName::parse_name_or_class(&field_text(xqh.remote_q_mgr_name.trimmed())) {
         Ok(device) => Delivery::Device { device, message },
         Err(error) => {
             let detail = format!("{} is not a valid device name: {error}", xqh.remote_q_mgr_name);
@@ -99,8 +99,26 @@ pub(crate) fn to_parkable(original: &ExitMessage, q_mgr: QMgrName) -> DeviceMess
 mod tests {
     use mq_wire::{Ccsid, Encoding};
     use mqe_exits::testing::TestMessage;
+    use mqe_exits::{Chain, ExitConfig, Registry, Verdict};
 
     use super::*;
+
+    #[tokio::test]
+    async fn rewritten_message_shares_the_payload() {
+        let name = QMgrName::new("GATE1").unwrap();
+        let addressing = AddressSettings { q_mgr: name, names: [name].into(), refuses_segments: false };
+        let exits = ["destination-rewrite", "header-stamp"].map(ExitConfig::new).into();
+        let chain = Chain::start(&Registry::with_shipped(), exits, [name], None).await.unwrap();
+        let original = TestMessage::to("Q%DEV1", "GATE1").payload("data").build();
+        let Some(Verdict::Pass(passed)) = chain.run(vec![original.clone()]).await.pop() else {
+            panic!("refused")
+        };
+        let Delivery::Device { device, message } = resolve_delivery(passed, &addressing, &original, 0) else {
+            panic!("not for a device")
+        };
+        assert_eq!(device.as_str(), "DEV1");
+        assert!(std::ptr::eq(&*message.payload, original.payload().unwrap()));
+    }
 
     #[test]
     fn exit_can_change_expiry() {

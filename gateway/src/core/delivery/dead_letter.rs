@@ -34,20 +34,17 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
 /// Splits a message into its MQXQH and payload. The group and segment fields of an MQMDE are merged into the
 /// descriptor.
 pub(crate) fn split_xqh(message: ExitMessage) -> Option<(Mqxqh, Bytes)> {
-    let coding = message.coding();
-    let (_, data) = message.into_parts();
-    let mut reader = Reader::new(&data, coding);
-    let mut xqh = Mqxqh::decode(&mut reader).ok()?;
+    let mut xqh = message.xqh().ok()?;
     // Names that use a different code page from the header's identifier decode as garbage. The dead letter
     // then keeps the header.
     if !xqh.remote_q_name.trimmed().is_ascii() || !xqh.remote_q_mgr_name.trimmed().is_ascii() {
         return None;
     }
-    let md = &mut xqh.msg_desc;
+    let (md, data) = (&mut xqh.msg_desc, message.into_payload());
     if md.format.trimmed() != b"MQHMDE" {
-        return Some((xqh, data.slice(Mqxqh::LENGTH..)));
+        return Some((xqh, data));
     }
-    reader.set_coding(Coding::detect(md.encoding, md.ccsid, reader.rest()));
+    let mut reader = Reader::new(&data, Coding::detect(md.encoding, md.ccsid, &data));
     let mde = Mqmde::decode(&mut reader).ok()?;
     let payload = data.slice(reader.position()..);
     *md = Mqmd {
