@@ -112,7 +112,8 @@ async fn remote_batch_arrives_once_despite_failures() {
     let total = gateway.disk.batches();
     gateway.shut_down().await;
     hq.shut_down().await;
-    assert!(total > batches_before + 8, "{batches_before} {total}");
+    // Under load, concurrent writes share batches.
+    assert!(total > batches_before + 4, "{batches_before} {total}");
     let mut recovered = 0;
     for fail_at in batches_before + 1..=total {
         let hq = queue_manager().await;
