@@ -150,8 +150,10 @@ pub(crate) struct DevicePutOptions {
     pub(crate) packet_id_claim: Option<(u16, mqe::area::PacketIdClaim)>,
     /// The correlation data to keep for the reply.
     pub(crate) correlation: Option<Bytes>,
-    /// The dead letter to write if the put is refused, for a device that cannot be notified of a refusal.
-    pub(crate) dead_letter: Option<Box<DevicePutBody>>,
+    /// Whether a refused put becomes a dead letter, because its device cannot be notified of the refusal.
+    pub(crate) dead_letter_on_refusal: bool,
+    /// The message for that dead letter, if the put was refused before it reached the core.
+    pub(crate) refused_body: Option<Box<DevicePutBody>>,
     /// Whether an unauthorised put is refused without a dead letter.
     pub(crate) no_dead_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.

@@ -152,12 +152,12 @@ impl Core {
         true
     }
 
-    /// Writes a put in a new unit. If it is refused and has a dead letter, writes that instead, unless the
-    /// refusal is temporary and the put `can_wait`.
+    /// Writes a put in a new unit. If it is refused and may become a dead letter, writes that instead,
+    /// unless the refusal is temporary and the put `can_wait`.
     fn write_or_dead_letter(
         &mut self,
         device: DeviceName,
-        body: Result<DevicePutBody, Reason>,
+        mut body: Result<DevicePutBody, Reason>,
         options: &mut DevicePutOptions,
         can_wait: bool,
         turn: &mut Turn,
@@ -166,7 +166,7 @@ impl Core {
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (mut new_token, mut dead_letter_reason) = (None, None);
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
-        let mut outcome = body.and_then(|mut body| {
+        let mut outcome = body.as_mut().map_err(|reason| *reason).and_then(|body| {
             self.add_sender_property(device, &mut body.message)?;
             if let Some((token, queue)) = body.token
                 && self.tokens.add(token, device, queue, &mut commit)?
@@ -175,11 +175,13 @@ impl Core {
             }
             self.route_device_message(device, body, &mut msg_id, unit, &mut commit, turn)
         });
-        if let (Err(reason), Some(letter)) = (outcome, options.dead_letter.take())
+        if let Err(reason) = outcome
+            && options.dead_letter_on_refusal
             && !(can_wait && is_temporary(reason))
+            && let Some(letter) = body.ok().or_else(|| options.refused_body.take().map(|body| *body))
         {
             dead_letter_reason = Some(reason);
-            let dead_letter = self.dead_letter_for(device, *letter, reason, options, turn);
+            let dead_letter = self.dead_letter_for(device, letter, reason, options, turn);
             outcome = dead_letter
                 .and_then(|dead_letter| self.put_dead_letter(dead_letter, &mut commit, turn))
                 .map(|()| None);
@@ -278,14 +280,14 @@ impl Core {
     fn route_device_message(
         &mut self,
         device: DeviceName,
-        body: DevicePutBody,
+        body: &DevicePutBody,
         msg_id: &mut MsgId,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<Option<Id>, Reason> {
-        let user = self.authorise_put(device, &body)?;
-        let DevicePutBody { queue, q_mgr, message, .. } = body;
+        let user = self.authorise_put(device, body)?;
+        let DevicePutBody { queue, q_mgr, ref message, .. } = *body;
         // A device that has the name of this queue manager, a source's queue manager or the gateway must not
         // receive their messages.
         let is_gateway = self.context.names.contains(&q_mgr);
@@ -293,9 +295,9 @@ impl Core {
         let is_named = !q_mgr.is_blank() && !is_local;
         if let Some(source) = self.source_for(&q_mgr).filter(|_| !is_gateway) {
             message.check_properties_for_mq()?;
-            return self.put_into_outbox(&source, &device, QMgrName::BLANK, message, unit, turn);
+            return self.put_into_outbox(&source, &device, QMgrName::BLANK, message.clone(), unit, turn);
         }
-        let target = DeviceName::try_from(q_mgr).ok().filter(|_| is_named);
+        let target = is_named.then(|| DeviceName::try_from(q_mgr).ok()).flatten();
         if let Some(target) = target.filter(|target| self.area.device(target).is_some()) {
             return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
         }
@@ -311,7 +313,7 @@ impl Core {
                 return self.put_to_device(&target, message, unit, commit, turn).map(|()| None);
             }
             message.check_properties_for_mq()?;
-            return self.put_into_outbox(&source, &device, q_mgr, message, unit, turn);
+            return self.put_into_outbox(&source, &device, q_mgr, message.clone(), unit, turn);
         }
         let is_local = !is_named;
         message.check_properties_for_mq()?;
@@ -321,8 +323,8 @@ impl Core {
         };
         let putter = PutIdentity {
             // Use the authenticated name, never one that the device supplied.
-            user: Chars::truncated(&device.to_string()),
-            appl_name: ApplName::truncated(&device.to_string()),
+            user: Chars::truncated(device.as_str()),
+            appl_name: ApplName::truncated(device.as_str()),
             appl_type: ApplType::USER,
             rights: Rights::DeviceAs(user),
             context: PutContext::Default,
@@ -350,12 +352,12 @@ impl Core {
     fn put_to_device(
         &mut self,
         target: &DeviceName,
-        message: DeviceMessage,
+        message: &DeviceMessage,
         unit: UnitId,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
-        match self.area.accept(turn.mqe_now(), target, &message, unit, &mut turn.batch) {
+        match self.area.accept(turn.mqe_now(), target, message, unit, &mut turn.batch) {
             Ok(EnqueueOutcome::Stored(_) | EnqueueOutcome::Expired) => Ok(()),
             // Dead-letter the message, as for messages from MQ, so that a full device that never connects
             // cannot block the sender.
@@ -368,8 +370,14 @@ impl Core {
                 let remaining_md =
                     message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
                 let (md, body) = message.to_mq_with_descriptor(remaining_md);
-                let dead_letter =
-                    DeadLetter { reason: undelivered.reason(), queue, q_mgr, md, body, file: message.file };
+                let dead_letter = DeadLetter {
+                    reason: undelivered.reason(),
+                    queue,
+                    q_mgr,
+                    md,
+                    body,
+                    file: message.file.clone(),
+                };
                 self.put_dead_letter(dead_letter, commit, turn)
             }
             // The device is unknown only until the enrolment rate limit admits it.

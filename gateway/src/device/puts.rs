@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Chars, Coding, Mqmd, Mqxqh, QMgrName, QName, Reader, Reason};
+use bytes::Bytes;
+use mq_wire::{Chars, Mqmd, Mqxqh, QMgrName, QName, Reason};
 use mqe::frame::Put;
-use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Sequence};
+use mqe::{ConnId, DeviceMessage, DeviceName, RequestId};
 use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
+use store::BODY_FILE_BYTES;
 
 use super::DeviceServer;
 use crate::clock;
@@ -46,8 +48,6 @@ pub(super) struct Submission {
     pub(super) request: RequestId,
     pub(super) put: Put,
     pub(super) options: DevicePutOptions,
-    /// Whether a refusal can be reported to the device. If not, see [`DevicePutOptions::dead_letter`].
-    pub(super) can_refuse: bool,
     /// The reason the put was refused before it reached the exits. It is submitted only to create a dead
     /// letter without a destination.
     pub(super) refusal: Option<Reason>,
@@ -65,7 +65,6 @@ impl Submission {
             request,
             put,
             options: DevicePutOptions::default(),
-            can_refuse: true,
             refusal: None,
             remote_refusal: None,
             reservation: None,
@@ -99,157 +98,153 @@ pub(super) async fn submit(
     .await
 }
 
-/// Runs puts through the exits, and attaches a dead letter to each put whose refusal cannot be reported to
-/// its device.
+/// Runs puts through the exits, and writes long payloads to files.
 pub(super) async fn prepare(
     core: &CoreHandle,
     server: &DeviceServer,
-    puts: Vec<(DeviceName, Submission)>,
+    submissions: Vec<(DeviceName, Submission)>,
 ) -> Vec<DevicePut> {
-    // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
-    let valid = puts.iter().filter(|(_, new)| new.refusal.or(new.remote_refusal).is_none());
-    let valid: Vec<_> = valid.map(|(device, new)| (*device, new.put.clone())).collect();
-    let mut bodies = run_exits(core, server, valid).await.into_iter();
-    let puts = puts.into_iter().filter_map(|(device, new)| {
-        let Submission { request, put, mut options, can_refuse, refusal, remote_refusal, .. } = new;
-        let (sequence, body) = (put.sequence, refusal.or(remote_refusal).map(Err).or_else(|| bodies.next())?);
-        if !can_refuse {
-            options.dead_letter =
-                body.clone().or_else(|_| original_body(&device, put, server.names)).ok().map(Box::new);
-        }
-        if let Some(letter) = options.dead_letter.as_mut().filter(|_| refusal.is_some()) {
-            letter.queue = QName::BLANK;
-        }
-        Some(DevicePut { request, sequence, device, body, options })
-    });
-    puts.collect()
-}
-
-/// Runs puts through the exits, and returns the resulting message or the refusal reason for each.
-async fn run_exits(
-    core: &CoreHandle,
-    server: &DeviceServer,
-    puts: Vec<(DeviceName, Put)>,
-) -> Vec<Result<DevicePutBody, Reason>> {
-    let names = server.names;
-    let (mut waiting, mut messages) = (Vec::new(), Vec::new());
-    for (device, put) in puts {
-        let (sequence, has_blank_q_mgr) = (put.sequence, put.queue_manager.is_blank());
-        let content = wrap_for_exits(&device, put, names).map(|(message, token, wrapped)| {
-            messages.push(wrapped);
-            (message, token)
-        });
-        waiting.push(PendingPut { sequence, device, has_blank_q_mgr, content });
-    }
-    let mut verdicts = server.chain.run(messages).await.into_iter();
-    let mut bodies = Vec::with_capacity(waiting.len());
-    for PendingPut { sequence, device, has_blank_q_mgr, content } in waiting {
-        let body = content.and_then(|(message, token)| match verdicts.next() {
-            Some(Verdict::Pass(passed)) => unwrap_from_exits(message, token, passed).map(|mut body| {
-                // Restore the blank name, because the core decides which queue manager it means.
-                if has_blank_q_mgr && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
-                    body.q_mgr = QMgrName::BLANK;
-                }
+    let (names, now_ms) = (server.names, clock::now().wall_ms);
+    let (mut puts, mut messages) =
+        (Vec::with_capacity(submissions.len()), Vec::with_capacity(submissions.len()));
+    for (device, Submission { request, put, options, refusal, remote_refusal, .. }) in &submissions {
+        let body = match refusal.or(*remote_refusal) {
+            Some(reason) => Err(reason),
+            None => wrap_for_exits(device, put, names, now_ms).map(|(body, wrapped)| {
+                messages.push(wrapped);
                 body
             }),
-            Some(Verdict::Undelivered { reason, why: detail, .. }) => {
-                tracing::info!(%device, %sequence, %reason, why = detail, "put refused by an exit");
-                Err(reason)
-            }
-            // The put gets no final outcome. It and later puts wait for an operator.
-            Some(Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail }) => {
-                tracing::warn!(%device, %sequence, why = detail, "puts are blocked because the exits have stopped");
-                Err(Reason::Q_MGR_QUIESCING)
-            }
-            None => Err(Reason::UNEXPECTED_ERROR),
-        });
-        bodies.push(match body {
-            Ok(body) => write_long_payload(core, body).await,
-            Err(reason) => Err(reason),
-        });
+        };
+        let (request, sequence, device, options) = (*request, put.sequence, *device, options.clone());
+        puts.push(DevicePut { request, sequence, device, body, options });
     }
-    bodies
+    let mut verdicts = server.chain.run(messages).await.into_iter();
+    // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
+    for (put, (device, submission)) in puts.iter_mut().zip(&submissions) {
+        if let Ok(body) = &mut put.body {
+            let outcome = match apply_verdict(body, verdicts.next(), device, &submission.put, names) {
+                Ok(()) => write_long_payload(core, &mut body.message).await,
+                refused => refused,
+            };
+            outcome.unwrap_or_else(|reason| put.body = Err(reason));
+        }
+        if put.body.is_err() && put.options.dead_letter_on_refusal {
+            put.options.refused_body = original_body(device, submission, names, now_ms).ok().map(Box::new);
+        }
+    }
+    puts
 }
 
-/// Returns a put's body without the exits' changes.
-fn original_body(device: &DeviceName, put: Put, names: AddressingRules) -> Result<DevicePutBody, Reason> {
-    wrap_for_exits(device, put, names)
-        .and_then(|(message, token, wrapped)| unwrap_from_exits(message, token, wrapped))
+/// Applies the exits' changes to the body of `put`, or returns the reason why they refused it.
+fn apply_verdict(
+    body: &mut DevicePutBody,
+    verdict: Option<Verdict>,
+    device: &DeviceName,
+    put: &Put,
+    names: AddressingRules,
+) -> Result<(), Reason> {
+    let sequence = put.sequence;
+    match verdict.ok_or(Reason::UNEXPECTED_ERROR)? {
+        Verdict::Pass(passed) => {
+            unwrap_from_exits(body, passed)?;
+            // Restore the blank name, because the core decides which queue manager it means.
+            if put.queue_manager.is_blank() && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
+                body.q_mgr = QMgrName::BLANK;
+            }
+            Ok(())
+        }
+        Verdict::Undelivered { reason, why: detail, .. } => {
+            tracing::info!(%device, %sequence, %reason, why = detail, "put refused by an exit");
+            Err(reason)
+        }
+        // The put gets no final outcome. It and later puts wait for an operator.
+        Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail } => {
+            tracing::warn!(%device, %sequence, why = detail, "puts are blocked because the exits have stopped");
+            Err(Reason::Q_MGR_QUIESCING)
+        }
+    }
+}
+
+/// Returns a put's body without the exits' changes, for its dead letter.
+fn original_body(
+    device: &DeviceName,
+    submission: &Submission,
+    names: AddressingRules,
+    now_ms: u64,
+) -> Result<DevicePutBody, Reason> {
+    let (mut body, wrapped) = wrap_for_exits(device, &submission.put, names, now_ms)?;
+    unwrap_from_exits(&mut body, wrapped)?;
+    if submission.refusal.is_some() {
+        body.queue = QName::BLANK;
+    }
+    Ok(body)
 }
 
 /// Writes a long payload to a file. If the write fails, the device retries the put.
-async fn write_long_payload(core: &CoreHandle, mut body: DevicePutBody) -> Result<DevicePutBody, Reason> {
-    body.message.file = crate::core::write_body_file(core, &body.message.payload).await.map_err(|error| {
+async fn write_long_payload(core: &CoreHandle, message: &mut DeviceMessage) -> Result<(), Reason> {
+    message.file = crate::core::write_body_file(core, &message.payload).await.map_err(|error| {
         tracing::warn!(%error, "cannot accept a large put now");
         Reason::STORAGE_MEDIUM_FULL
     })?;
-    Ok(body)
+    Ok(())
 }
 
 /// A reply token and the queue that it represents.
 type ReplyToken = (QName, QName);
 
-struct PendingPut {
-    sequence: Sequence,
-    device: DeviceName,
-    /// Whether the put named no queue manager.
-    has_blank_q_mgr: bool,
-    content: Result<(DeviceMessage, Option<ReplyToken>), Reason>,
-}
-
-/// Decodes a put's message, and wraps it in a transmission header for the exits.
+/// Decodes a put's message, and wraps it in a transmission header for the exits. The body is complete only
+/// after [`unwrap_from_exits`].
 fn wrap_for_exits(
     device: &DeviceName,
-    put: Put,
+    put: &Put,
     names: AddressingRules,
-) -> Result<(DeviceMessage, Option<ReplyToken>, ExitMessage), Reason> {
-    let Put { queue, queue_manager, envelope, payload, .. } = put;
-    let mut message = DeviceMessage::from_envelope(&envelope, payload).map_err(|error| {
+    now_ms: u64,
+) -> Result<(DevicePutBody, ExitMessage), Reason> {
+    let mut message = DeviceMessage::from_envelope(&put.envelope, Bytes::new()).map_err(|error| {
         tracing::info!(%device, %error, "malformed put");
         Reason::MD_ERROR
     })?;
     // The sender is always the authenticated name, not what the device claims. The device also cannot set the
     // address in a dead letter, to which an administrator may re-drive it.
-    message.descriptor.user_identifier = Chars::truncated(&device.to_string());
+    message.descriptor.user_identifier = Chars::truncated(device.as_str());
     message.origin_qmgr = device.queue_manager();
     (message.via_queue, message.via_qmgr) = (QName::BLANK, QMgrName::BLANK);
     let token = rewrite_reply_to(device, &mut message.descriptor, names);
-    let q_mgr = match queue_manager.is_blank() {
+    let q_mgr = match put.queue_manager.is_blank() {
         // At the gateway, a name with the separator is another device's queue.
-        true if queue.to_string().contains(names.separator) => names.gateway,
+        true if put.queue.trimmed().iter().any(|byte| char::from(*byte) == names.separator) => names.gateway,
         true => names.q_mgr,
-        false => queue_manager,
+        false => put.queue_manager,
     };
     let header = Mqxqh {
-        remote_q_name: queue,
+        remote_q_name: put.queue,
         remote_q_mgr_name: q_mgr,
-        msg_desc: message.to_mq(clock::now().wall_ms).unwrap_or_else(|| message.descriptor.clone()),
+        msg_desc: message.to_mq(now_ms).unwrap_or_else(|| message.descriptor.clone()),
         ..Mqxqh::default()
     };
     // Store the expiry, to detect later whether an exit changed it.
     message.descriptor.expiry = header.msg_desc.expiry;
-    let origin = Origin::new(&device.to_string(), Direction::FromDevice);
-    let wrapped = ExitMessage::wrap(origin, &header, &message.payload);
-    Ok((message, token, wrapped))
+    // Copy a short payload, because the store caches it, and a slice would keep the connection's whole read
+    // buffer in that cache.
+    let is_short = put.payload.len() <= BODY_FILE_BYTES;
+    let payload = if is_short { Bytes::copy_from_slice(&put.payload) } else { put.payload.clone() };
+    let wrapped =
+        ExitMessage::wrap_shared(Origin::new(device.as_str(), Direction::FromDevice), &header, payload);
+    Ok((DevicePutBody { queue: put.queue, q_mgr, token, message }, wrapped))
 }
 
 /// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so
 /// these are unchanged.
-fn unwrap_from_exits(
-    message: DeviceMessage,
-    token: Option<ReplyToken>,
-    passed: ExitMessage,
-) -> Result<DevicePutBody, Reason> {
+fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -> Result<(), Reason> {
     // Do not use `split_xqh`, because an MQMDE in a device's payload belongs to the payload.
-    let (outer, data) = passed.into_parts();
-    let mut reader = Reader::new(&data, Coding::detect(outer.encoding, outer.ccsid, &data));
-    let Ok(xqh) = Mqxqh::decode(&mut reader) else { return Err(Reason::XQH_ERROR) };
-    let payload = data.slice(reader.position()..);
-    let before = message.descriptor;
-    let changed = [xqh.msg_desc.expiry, outer.expiry].into_iter().find(|expiry| *expiry != before.expiry);
-    let from_now = |tenths| u64::try_from(tenths).ok().map(|tenths| clock::now().wall_ms + tenths * 100);
-    let expiry_ms = changed.map_or(message.expiry_ms, from_now);
-    let descriptor = Mqmd {
+    let xqh = passed.xqh().map_err(|_| Reason::XQH_ERROR)?;
+    let message = &mut body.message;
+    let before = &message.descriptor;
+    let expiries = [xqh.msg_desc.expiry, passed.descriptor().expiry];
+    if let Some(tenths) = expiries.into_iter().find(|expiry| *expiry != before.expiry) {
+        message.expiry_ms = u64::try_from(tenths).ok().map(|tenths| clock::now().wall_ms + tenths * 100);
+    }
+    message.descriptor = Mqmd {
         version: 2,
         expiry: -1,
         group_id: before.group_id,
@@ -259,8 +254,9 @@ fn unwrap_from_exits(
         original_length: before.original_length,
         ..xqh.msg_desc
     };
-    let message = DeviceMessage { queue: xqh.remote_q_name, descriptor, payload, expiry_ms, ..message };
-    Ok(DevicePutBody { queue: xqh.remote_q_name, q_mgr: xqh.remote_q_mgr_name, token, message })
+    (message.queue, message.payload) = (xqh.remote_q_name, passed.into_payload());
+    (body.queue, body.q_mgr) = (xqh.remote_q_name, xqh.remote_q_mgr_name);
+    Ok(())
 }
 
 /// Rewrites a device's own reply-to queue to `QUEUE%DEVICE` at the gateway, so that replies need no
@@ -274,7 +270,7 @@ fn rewrite_reply_to(device: &DeviceName, md: &mut Mqmd, names: AddressingRules) 
     md.reply_to_q_mgr = names.gateway;
     let queue = md.reply_to_q;
     let address = match names.jms_safe {
-        true => jms_safe_address(&queue.to_string(), names.separator, &device.to_string()),
+        true => jms_safe_address(&queue.to_string(), names.separator, device.as_str()),
         false => Some(format!("{queue}{}{device}", names.separator)),
     };
     let Some(address) = address.filter(|address| address.len() <= 48) else {
@@ -287,7 +283,7 @@ fn rewrite_reply_to(device: &DeviceName, md: &mut Mqmd, names: AddressingRules) 
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+    use mqe::Sequence;
 
     use super::*;
 
@@ -328,10 +324,12 @@ mod tests {
             sent.expiry_ms = Some(deadline_ms);
             let (queue, envelope, payload) = (sent.queue, sent.envelope(), sent.payload);
             let put = Put { sequence: Sequence(1), queue, queue_manager: QMgrName::BLANK, envelope, payload };
-            let (message, token, mut wrapped) =
-                wrap_for_exits(&DeviceName::new("DEV1").unwrap(), put, names()).unwrap();
+            let (mut body, mut wrapped) =
+                wrap_for_exits(&DeviceName::new("DEV1").unwrap(), &put, names(), clock::now().wall_ms)
+                    .unwrap();
             exit(&mut wrapped);
-            unwrap_from_exits(message, token, wrapped).unwrap().message.expiry_ms
+            unwrap_from_exits(&mut body, wrapped).unwrap();
+            body.message.expiry_ms
         };
         assert_eq!(expiry_ms(|_| {}), Some(deadline_ms));
         assert_eq!(expiry_ms(|message| message.xqh_mut().unwrap().msg_desc.expiry = -1), None);
@@ -352,8 +350,8 @@ mod tests {
             envelope: sent.envelope(),
             payload: sent.payload.clone(),
         };
-        let (message, token, wrapped) = wrap_for_exits(&device, put, names()).unwrap();
-        let body = unwrap_from_exits(message, token, wrapped).unwrap();
+        let (mut body, wrapped) = wrap_for_exits(&device, &put, names(), 0).unwrap();
+        unwrap_from_exits(&mut body, wrapped).unwrap();
         assert_eq!((body.queue, body.q_mgr), (sent.queue, names().q_mgr));
         sent.descriptor.user_identifier = Chars::truncated("DEV00042");
         sent.origin_qmgr = device.queue_manager();

@@ -103,7 +103,7 @@ impl Core {
     fn put_unacknowledged(&mut self, put: DevicePut, will: Option<WillId>, can_wait: bool, turn: &mut Turn) {
         let DevicePut { device, mut body, mut options, .. } = put;
         if self.store.room() == DiskSpace::Short {
-            (body, options.dead_letter) = (Err(Reason::MEDIUM_FULL), None);
+            (body, options.refused_body) = (Err(Reason::MEDIUM_FULL), None);
         }
         let mut written = self.write_or_dead_letter(device, body, &mut options, can_wait, turn);
         let Err(reason) = written.outcome else {

@@ -166,18 +166,17 @@ impl InboundPublishes {
                 let options = DevicePutOptions {
                     packet_id_claim: claim,
                     correlation,
-                    dead_letter: None,
+                    dead_letter_on_refusal: !self.refusal_mode.has_reason_code(qos),
+                    refused_body: None,
                     no_dead_letter_if_forbidden: self.refusal_mode == RefusalMode::Disconnect,
                     close_on_refusal: self.refusal_mode.disconnects(qos),
                 };
-                let can_refuse = self.refusal_mode.has_reason_code(qos);
                 let (request, put) = (RequestId(0), Put { sequence, ..put });
                 State::Pending(
                     Submission {
                         request,
                         put,
                         options,
-                        can_refuse,
                         refusal,
                         remote_refusal: None,
                         reservation: charge.map(Arc::new),
@@ -293,7 +292,7 @@ impl InboundPublishes {
         });
         let Some((submission, is_sent)) = submission else { return false };
         let disconnects = submission.options.no_dead_letter_if_forbidden && reason == Reason::NOT_AUTHORIZED;
-        if submission.can_refuse
+        if !submission.options.dead_letter_on_refusal
             || submission.refusal.is_some()
             || submission.remote_refusal.is_some()
             || disconnects

@@ -88,8 +88,11 @@ async fn put(
     can_wait: bool,
 ) -> Result<(), Stopped> {
     let now_ms = clock::now().wall_ms;
-    let submit =
-        |put| Submission { can_refuse: false, ..Submission::native(RequestId(0), start_expiry(put, now_ms)) };
+    let submit = |put| {
+        let mut submission = Submission::native(RequestId(0), start_expiry(put, now_ms));
+        submission.options.dead_letter_on_refusal = true;
+        submission
+    };
     let (wills, puts): (Vec<_>, Vec<_>) =
         wills.into_iter().map(|(will, device, put)| (will, (device, submit(put)))).unzip();
     for (will, put) in wills.into_iter().zip(puts::prepare(core, server, puts).await) {
