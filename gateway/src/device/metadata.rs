@@ -1,10 +1,13 @@
 //! Converts between a message's MQTT properties or HTTP headers and its MQ descriptor and properties.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use mq_wire::{
-    Ccsid, Chars, Converter, CorrelId, EbcdicNewline, FormatName, MsgId, MsgType, Persistence, ReportOptions,
+    ByteOrder, Ccsid, Chars, Converter, CorrelId, EbcdicNewline, FormatName, MsgId, MsgType, Persistence,
+    ReportOptions,
 };
 use mqe::fields::{self, FieldError, Value};
 use mqe::frame::{MessageHead, Put};
@@ -19,9 +22,16 @@ const CONTENT_TYPE: &str = "_mqtt_content_type";
 /// in MQ.
 const OTHER_PROPERTIES: &str = "_mqtt_user";
 
-/// All of a message's attributes except its destination and payload.
+thread_local! {
+    /// The converters to UTF-8 for the supported character sets that have occurred. Creating one takes longer
+    /// than converting a typical message.
+    static CONVERTERS: RefCell<HashMap<(Ccsid, ByteOrder), Converter>> = RefCell::default();
+}
+
+/// All of a message's attributes except its destination and payload. `Name` is the type of the field names,
+/// which are constants in a message to a device.
 #[derive(Debug, Default)]
-pub(super) struct Metadata {
+pub(super) struct Metadata<Name = String> {
     /// Whether the payload is UTF-8 text.
     pub(super) is_text: bool,
     pub(super) content_type: Option<String>,
@@ -31,7 +41,7 @@ pub(super) struct Metadata {
     /// In a request to a device, the CorrelId that the reply must have.
     pub(super) correl_id: Option<CorrelId>,
     /// Descriptor fields, whose names start with `mq-`.
-    pub(super) fields: Vec<(String, String)>,
+    pub(super) fields: Vec<(Name, String)>,
     pub(super) properties: Vec<(String, String)>,
 }
 
@@ -111,7 +121,9 @@ impl Metadata {
         }
         Ok(message)
     }
+}
 
+impl Metadata<&'static str> {
     /// Returns the metadata and payload to send to a device. Text is converted to UTF-8.
     pub(super) fn from_message(message: &DeviceMessage, head: &MessageHead) -> (Self, Bytes) {
         let md = &message.descriptor;
@@ -137,7 +149,7 @@ impl Metadata {
                 .map(|ms| u32::try_from(ms.div_ceil(1_000)).unwrap_or(u32::MAX).max(1)),
             reply_to,
             correl_id: (!correl_id.is_none()).then_some(correl_id),
-            fields: fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
+            fields: fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
             ..Self::default()
         };
         for (name, value) in message.properties.iter() {
@@ -152,6 +164,11 @@ impl Metadata {
         }
         (metadata, text.unwrap_or_else(|| message.payload.clone()))
     }
+}
+
+/// Returns the payload of [`Metadata::from_message`], for a protocol that has no metadata.
+pub(super) fn device_payload(message: &DeviceMessage) -> Bytes {
+    utf8_payload(message).unwrap_or_else(|| message.payload.clone())
 }
 
 /// Builds a put for `message`, without a sequence number.
@@ -186,10 +203,21 @@ fn utf8_payload(DeviceMessage { descriptor: md, payload, .. }: &DeviceMessage) -
     if [Ccsid::UTF_8, Ccsid::Q_MGR].contains(&md.ccsid) {
         return std::str::from_utf8(payload).is_ok().then(|| payload.clone());
     }
-    let mut text = Vec::with_capacity(payload.len());
-    let utf8 = (Ccsid::UTF_8, md.encoding);
-    let converter = Converter::new((md.ccsid, md.encoding), utf8, EbcdicNewline::NlToLf).ok()?;
-    (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
+    CONVERTERS.with_borrow_mut(|converters| {
+        let converter = match converters.entry((md.ccsid, md.encoding.byte_order())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let utf8 = (Ccsid::UTF_8, md.encoding);
+                new.insert(Converter::new((md.ccsid, md.encoding), utf8, EbcdicNewline::NlToLf).ok()?)
+            }
+        };
+        // All other supported character sets are extensions of ASCII.
+        if !md.ccsid.is_ebcdic() && !md.ccsid.is_utf_16() && payload.is_ascii() {
+            return Some(payload.clone());
+        }
+        let mut text = Vec::with_capacity(payload.len());
+        (converter.convert(payload, &mut text) == Ok(0)).then(|| text.into())
+    })
 }
 
 fn as_text(value: &Value) -> Option<String> {
@@ -205,4 +233,36 @@ fn as_text(value: &Value) -> Option<String> {
         Value::Double(value) => value.to_string(),
         Value::Array(_) | Value::Fields(_) => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::{Encoding, QName};
+
+    use super::*;
+
+    #[test]
+    fn text_matches_a_new_converter() {
+        let (ascii, all) = (Vec::from_iter(0..0x80), Vec::from_iter(0..=0xFF));
+        let payloads =
+            [&b""[..], b"odd", &ascii, &all, "grün".as_bytes(), b"\xD8\x3D"].map(Bytes::copy_from_slice);
+        let known = (1..20_000).map(Ccsid).filter(|ccsid| ccsid.is_known());
+        for ccsid in known.chain([Ccsid(943), Ccsid::INHERIT]) {
+            for encoding in [Encoding::BIG, Encoding::LITTLE] {
+                let converter =
+                    Converter::new((ccsid, encoding), (Ccsid::UTF_8, encoding), EbcdicNewline::NlToLf);
+                for payload in &payloads {
+                    let mut message = DeviceMessage::new(QName::BLANK, payload.clone());
+                    (message.descriptor.ccsid, message.descriptor.encoding) = (ccsid, encoding);
+                    assert_eq!(utf8_payload(&message), None, "only MQSTR is text");
+                    message.descriptor.format = FormatName::STRING;
+                    let mut text = Vec::new();
+                    let is_text =
+                        converter.as_ref().is_ok_and(|new| new.convert(payload, &mut text) == Ok(0));
+                    let expected = is_text.then(|| Bytes::from(text));
+                    assert_eq!(utf8_payload(&message), expected, "{ccsid:?} {encoding:?} {payload:?}");
+                }
+            }
+        }
+    }
 }

@@ -19,13 +19,13 @@ use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::LoginClientInfo;
 use mqe::frame::{self, ErrorCode, PutOutcome};
-use mqe::{DeviceId, Incarnation, Sequence, Uid};
+use mqe::{DeviceId, DeviceMessage, Incarnation, Sequence, Uid};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
 use super::Connection;
-use super::session::{Call, Delivery, Reply, Sessions, unavailable};
+use super::session::{Call, Reply, Sessions, unavailable};
 use crate::clock;
 use crate::core::{Command, Lane, MemoryPermit, SessionCommand};
 use crate::device::DeviceServer;
@@ -216,13 +216,18 @@ async fn next(
         Reply::Message(delivery) => {
             // Do not count the first delivery, because that would cost a write for every message.
             connection.replace_redelivered(delivery.head.resent.then_some((name, delivery.head.uid)));
-            message_response(*delivery)
+            message_response(delivery.packet, &delivery.head, &delivery.message, delivery.permits)
         }
         _ => StatusCode::NO_CONTENT.into_response(),
     })
 }
 
-fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -> Response {
+fn message_response(
+    packet: u16,
+    head: &frame::MessageHead,
+    message: &DeviceMessage,
+    permits: Vec<MemoryPermit>,
+) -> Response {
     /// A payload that holds its memory permits until it has been written.
     struct PayloadWithPermits(Bytes, #[expect(dead_code, reason = "released on drop")] Vec<MemoryPermit>);
     impl AsRef<[u8]> for PayloadWithPermits {
@@ -231,7 +236,7 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
         }
     }
 
-    let (metadata, payload) = Metadata::from_message(&message, &head);
+    let (metadata, payload) = Metadata::from_message(message, head);
     let default_type =
         if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
     let properties = serde_urlencoded::to_string(&metadata.properties).ok();
@@ -244,13 +249,11 @@ fn message_response(Delivery { packet, head, message, permits, .. }: Delivery) -
         ("mq-correlation-id", metadata.correl_id.map(|id| hex::encode(id.0))),
         ("mq-properties", properties.filter(|text| !text.is_empty())),
     ];
-    let standard_headers =
-        standard_headers.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    // Skip names and values that are invalid in a header, because an application can write anything into a
-    // descriptor.
-    let headers = standard_headers
-        .chain(metadata.fields)
-        .filter_map(|(name, value)| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok()));
+    let standard_headers = standard_headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    // Skip values that are invalid in a header, because an application can write anything into a descriptor.
+    let headers = standard_headers.chain(metadata.fields).filter_map(|(name, value)| {
+        Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
+    });
     (headers.collect::<HeaderMap>(), Body::from(Bytes::from_owner(PayloadWithPermits(payload, permits))))
         .into_response()
 }
@@ -453,4 +456,44 @@ async fn upgrade(
     request: Request,
 ) -> Result<Response, Problem> {
     mqtt::upgrade(Arc::clone(&sessions.server), connection.origin, request).map_err(Problem::malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use mq_wire::{Ccsid, Chars, MsgId, MsgType};
+    use mqe::fields::Value;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn response_has_all_metadata() {
+        let uid = Uid { store: mqe::StoreIdentity([0x0B; 16]), id: store::Id::from_u64(7) };
+        let head = frame::MessageHead { uid, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
+        let mut message = DeviceMessage::new("CMD".parse().unwrap(), Bytes::from_static(b"gr\xFCn"));
+        message.properties.set("colour", Value::Int(3)).unwrap();
+        let md = &mut message.descriptor;
+        (md.ccsid, md.priority, md.msg_type, md.msg_id) = (Ccsid(819), 7, MsgType::REQUEST, MsgId([1; 24]));
+        md.reply_to_q = "BACK".parse().unwrap();
+        let (store, id) = ("0b".repeat(16), "01".repeat(24));
+        let common = format!(
+            "etag=\"5\" mq-queue=CMD mq-expiry=2 mq-reply-to=BACK mq-correlation-id={id} mq-properties=colour=3 \
+             mq-uid={store}-{} mq-message-id={id} mq-priority=7 mq-type=1",
+            uid.id
+        );
+        for (format, content_type, extra, body) in [
+            ("MQSTR", "text/plain; charset=utf-8", "", "grün".as_bytes()),
+            ("OWN", "application/octet-stream", " mq-format=OWN mq-ccsid=819", b"gr\xFCn"),
+            ("A\nB", "application/octet-stream", " mq-ccsid=819", b"gr\xFCn"),
+        ] {
+            message.descriptor.format = Chars::truncated(format);
+            let (parts, found) = message_response(5, &head, &message, Vec::new()).into_parts();
+            let headers =
+                parts.headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap()));
+            assert_eq!(
+                Vec::from_iter(headers).join(" "),
+                format!("content-type={content_type} {common}{extra}")
+            );
+            assert_eq!(found.collect().await.unwrap().to_bytes(), body);
+        }
+    }
 }

@@ -126,29 +126,43 @@ pub(super) fn drop_optional_property(publish: &mut Publish) -> bool {
         || properties.message_expiry_interval.take().is_some()
 }
 
-/// Returns the PUBLISH for a message, at QoS 0.
+/// Returns the PUBLISH for a message, at QoS 0. Only MQTT 5 has properties.
 pub(super) fn from_message(
     topics: &TopicMapper,
     correlations: &CorrelationCache,
     message: &DeviceMessage,
     head: &MessageHead,
+    is_v5: bool,
 ) -> Publish {
-    let (metadata, payload) = Metadata::from_message(message, head);
+    let (properties, payload) = if is_v5 {
+        let (metadata, payload) = Metadata::from_message(message, head);
+        (Some(to_properties(topics, correlations, metadata)), payload)
+    } else {
+        (None, metadata::device_payload(message))
+    };
+    let topic = topics.delivery_topic(message.queue).into();
+    Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
+}
+
+fn to_properties(
+    topics: &TopicMapper,
+    correlations: &CorrelationCache,
+    metadata: Metadata<&'static str>,
+) -> PublishProperties {
     let text = |text: String| {
         ByteString::from(if text.contains('\0') { text.replace('\0', "\u{FFFD}") } else { text })
     };
-    let pairs = metadata.fields.into_iter().chain(metadata.properties);
-    let properties = PublishProperties {
+    let fields = metadata.fields.into_iter().map(|(name, value)| (ByteString::from_static(name), value));
+    let pairs = fields.chain(metadata.properties.into_iter().map(|(name, value)| (text(name), value)));
+    PublishProperties {
         is_utf8_payload: metadata.is_text,
         content_type: metadata.content_type.map(text),
         message_expiry_interval: metadata.expiry_s.and_then(NonZeroU32::new),
         response_topic: metadata.reply_to.map(|to| text(topics.put_topic(to))),
         correlation_data: metadata.correl_id.map(|id| correlations.data_for(id)),
-        user_properties: pairs.map(|(name, value)| (text(name), text(value))).collect(),
+        user_properties: pairs.map(|(name, value)| (name, text(value))).collect(),
         ..PublishProperties::default()
-    };
-    let (topic, properties) = (topics.delivery_topic(message.queue).into(), Some(properties));
-    Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
+    }
 }
 
 /// Maps correlation data to 24 bytes: unchanged if it has that length, packed if it is short, and otherwise
@@ -190,7 +204,83 @@ impl CorrelationCache {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use bytes::BytesMut;
+    use mq_wire::{Ccsid, MsgId};
+    use mqe::{DeviceId, Uid};
+    use rmqtt_codec::v3;
+    use tokio_util::codec::Encoder;
+
     use super::*;
+    use crate::core::TopicRules;
+    use crate::settings::TopicStyle;
+
+    const UID: Uid = Uid { store: mqe::StoreIdentity([1; 16]), id: store::Id::from_u64(7) };
+
+    fn delivered(message: &DeviceMessage, is_v5: bool) -> Publish {
+        let rules = TopicRules {
+            style: TopicStyle::Devices,
+            qos: 1,
+            qos_min: 1,
+            routes: Vec::new(),
+            topic_properties: false,
+            disconnect_on_refusal: false,
+        };
+        let topics = TopicMapper::new(DeviceId::new("DEV-1").unwrap(), Arc::new(rules), QMgrName::BLANK);
+        let head = MessageHead { uid: UID, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
+        let stored = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone()).unwrap();
+        from_message(&topics, &CorrelationCache::default(), &stored, &head, is_v5)
+    }
+
+    fn request(format: &str, ccsid: i32, payload: &'static [u8]) -> DeviceMessage {
+        let mut message = DeviceMessage::new(QName::new("A/B").unwrap(), payload.into());
+        let md = &mut message.descriptor;
+        (md.format, md.ccsid, md.msg_id) = (Chars::truncated(format), Ccsid(ccsid), MsgId([2; 24]));
+        md.reply_to_q = QName::new("C/D").unwrap();
+        message.properties.set("colour", Value::Unicode("a\0b".to_owned())).unwrap();
+        message
+    }
+
+    #[test]
+    fn versions_differ_only_in_properties() {
+        let encoded = |publish| {
+            let mut packet = BytesMut::new();
+            v3::Codec::default().encode(v3::Packet::Publish(Box::new(publish)), &mut packet).unwrap();
+            packet
+        };
+        for format in ["MQSTR", "", "MQHRF2"] {
+            for ccsid in [0, 367, 500, 819, 943, 1200, 1208, 1252] {
+                for payload in [&b""[..], b"text", b"gr\xFCn", "grün".as_bytes()] {
+                    let [old, new] =
+                        [false, true].map(|is_v5| delivered(&request(format, ccsid, payload), is_v5));
+                    assert!(old.properties.is_none());
+                    assert_eq!(encoded(old), encoded(new), "{format} {ccsid} {payload:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn version_5_has_all_properties() {
+        let (uid, id) = (UID.to_string(), "02".repeat(24));
+        let binary = [("mq-format", "OWN"), ("mq-ccsid", "500")];
+        for (format, payload, fields) in [("MQSTR", &b"Hi"[..], &[][..]), ("OWN", b"\xC8\x89", &binary)] {
+            let pairs =
+                [&[("mq-uid", &*uid), ("mq-message-id", &*id)], fields, &[("colour", "a\u{FFFD}b")]].concat();
+            let expected = PublishProperties {
+                is_utf8_payload: fields.is_empty(),
+                message_expiry_interval: NonZeroU32::new(2),
+                response_topic: Some("devices/DEV-1/out/C~D".into()),
+                correlation_data: Some(vec![2; 24].into()),
+                user_properties: pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+                ..PublishProperties::default()
+            };
+            let publish = delivered(&request(format, 500, b"\xC8\x89"), true);
+            assert_eq!((&*publish.topic, &*publish.payload), ("devices/DEV-1/in/A~B", payload));
+            assert_eq!(publish.properties, Some(expected));
+        }
+    }
 
     #[test]
     fn correlation_data_of_any_length_round_trips() {

@@ -629,7 +629,7 @@ impl<'a> Session<'a> {
         if matches!(self.closing, Some(Ok(()))) {
             return;
         }
-        let before = wire.output_bytes();
+        let (before, is_v5) = (wire.output_bytes(), wire.is_v5());
         // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
         let is_sent = (0..)
             .map_while(|omitted| {
@@ -637,7 +637,7 @@ impl<'a> Session<'a> {
                     dup,
                     qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
                     packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
-                    ..publish::from_message(&self.topics, &self.correlations, message, head)
+                    ..publish::from_message(&self.topics, &self.correlations, message, head, is_v5)
                 };
                 (0..omitted).all(|_| publish::drop_optional_property(&mut publish)).then_some(publish)
             })

@@ -1,8 +1,9 @@
 //! Maps a device's topics and filters to MQ queues (mqtt.md#topics).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use mq_wire::{QMgrName, QName};
+use mq_wire::{QMgrName, QName, field_text};
 use mqe::DeviceId;
 use mqe::area::Filters;
 
@@ -15,7 +16,7 @@ use crate::settings::{QueueAddress, TopicStyle, is_topic_filter};
 const FILTERS: [&str; 3] = ["in/#", "in/+", "#"];
 
 /// The replacement in topics for the `/` of an MQ name, so that a queue name is always one topic level.
-const SLASH: &str = "~";
+const SLASH: char = '~';
 
 pub(super) struct TopicMapper {
     pub(super) id: DeviceId,
@@ -39,12 +40,12 @@ impl TopicMapper {
         if self.is_telemetry() {
             return queue.to_string();
         }
-        ["devices/", self.id.as_str(), "/in/", &queue.to_string().replace('/', SLASH)].concat()
+        ["devices/", self.id.as_str(), "/in/", &replaced(&field_text(queue.trimmed()), '/', SLASH)].concat()
     }
 
     /// Returns the topic on which the device publishes to a queue.
     pub(super) fn put_topic(&self, to: QueueAddress) -> String {
-        format!("devices/{}/out/{}", self.id, to.to_string().replace('/', SLASH))
+        format!("devices/{}/out/{}", self.id, replaced(&to.to_string(), '/', SLASH))
     }
 
     /// Returns the queue that a publication on `topic` is put to.
@@ -137,7 +138,12 @@ fn parse(topic: &str, address: &str) -> Result<QueueAddress, MqttError> {
     let invalid = |error| {
         MqttError::new(reason::TOPIC_NAME_INVALID, format!("{} names no queue: {error}", quoted(topic)))
     };
-    address.replace(SLASH, "/").parse().map_err(invalid)
+    replaced(address, SLASH, '/').parse().map_err(invalid)
+}
+
+/// Replaces a character, and allocates only if it occurs.
+fn replaced(text: &str, from: char, to: char) -> Cow<'_, str> {
+    if text.contains(from) { text.replace(from, to.encode_utf8(&mut [0; 4])).into() } else { text.into() }
 }
 
 /// Quotes and truncates a client's topic for logging.
