@@ -73,6 +73,9 @@ pub struct SessionSnapshot {
     /// Whether wills of earlier connections must be put first; see [`Area::pending_wills`].
     #[doc(hidden)]
     pub owes_wills: bool,
+    /// Whether messages are waiting for the device.
+    #[doc(hidden)]
+    pub has_waiting: bool,
 }
 
 /// The state of all MQTT and HTTP sessions.
@@ -131,6 +134,7 @@ impl Area {
     ) {
         let (mut commit, stored) = (Commit::default(), self.hosted_sessions.sessions.remove(&number));
         let (is_new, is_mqtt) = (stored.is_none(), join.protocol == Protocol::Mqtt);
+        let before = stored.as_ref().map(Session::stored_value);
         let mut session = stored.unwrap_or_default();
         let resumed =
             if is_mqtt { !join.clean && !self.session_has_expired(number, &session) } else { !is_new };
@@ -184,7 +188,9 @@ impl Area {
                 self.hosted_sessions.wills.add(will, put, delay_s, &mut commit);
             }
         }
-        session.save(number, &mut commit);
+        if before != Some(session.stored_value()) {
+            session.save(number, &mut commit);
+        }
         let slots = session.slots.iter().filter(|_| receives);
         let joined = SessionSnapshot {
             resumed,
@@ -194,6 +200,7 @@ impl Area {
             correlations: session.correlations.values().cloned().collect(),
             next_put: Sequence(last_put + 1),
             owes_wills,
+            has_waiting: self.devices.get(number).is_some_and(|device| device.available_count() > 0),
         };
         self.hosted_sessions.opened_sessions.insert(conn, joined);
         self.hosted_sessions.sessions.insert(number, session);

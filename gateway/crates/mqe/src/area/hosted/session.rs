@@ -153,10 +153,15 @@ impl Session {
     }
 
     pub(in crate::area) fn save(&self, number: u32, commit: &mut Commit) {
-        let mut value = Vec::with_capacity(20 + 12 * self.slots.len());
+        commit.set(keys::session(number), self.stored_value());
+    }
+
+    /// Returns the value that [`Self::save`] stores.
+    pub(super) fn stored_value(&self) -> Vec<u8> {
+        let mut value = Vec::with_capacity(28 + 12 * self.slots.len());
         self.write(&mut value);
         self.disconnected_at_ms.filter(|_| self.can_expire()).inspect(|ended_ms| value.put_u64(*ended_ms));
-        commit.set(keys::session(number), value);
+        value
     }
 
     pub(super) fn add_correlation(&mut self, number: u32, data: Bytes, commit: &mut Commit) {

@@ -89,7 +89,10 @@ impl Area {
         for step in steps {
             changed |= !matches!(
                 step,
-                SessionAction::Get { .. } | SessionAction::Unclaim(_) | SessionAction::Stopping
+                SessionAction::Get { .. }
+                    | SessionAction::Unclaim(_)
+                    | SessionAction::Stopping
+                    | SessionAction::Disconnect { expiry_s: None, .. }
             );
             match *step {
                 SessionAction::Settle { uid, packet, refusal } => {

@@ -88,6 +88,29 @@ fn session_resumes_until_it_expires() {
 }
 
 #[test]
+fn only_a_changed_session_is_saved() {
+    let disconnect = SessionAction::Disconnect { keep_will: false, expiry_s: None };
+    let expiring = SessionParams { expiry_s: 60, ..mqtt() };
+    for (first, second, is_saved) in [
+        (mqtt(), mqtt(), false),
+        (http(), http(), false),
+        (mqtt(), SessionParams { clean: true, ..mqtt() }, true),
+        (mqtt(), expiring.clone(), true),
+        (expiring.clone(), expiring, true),
+        (http(), mqtt(), true),
+    ] {
+        let mut pair = Pair::new();
+        open(&mut pair, FIRST, first.clone());
+        apply(&mut pair, FIRST, SessionAction::Subscribe([Some(1), None, None]));
+        pair.area.closed(FIRST);
+        let before = pair.disk.durable();
+        open(&mut pair, SECOND, second.clone());
+        apply(&mut pair, SECOND, disconnect);
+        assert_eq!(pair.disk.durable() > before, is_saved, "{first:?}, then {second:?}");
+    }
+}
+
+#[test]
 fn status_shows_protocol_and_subscription() {
     let mut pair = Pair::new();
     pair.enqueue(1, 0);
