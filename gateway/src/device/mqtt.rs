@@ -129,7 +129,7 @@ pub(crate) async fn refuse_unavailable(pipe: Pipe, reason: &str, write_stall: Du
     };
     wire.refuse(&fault, None);
     wire.flush().await?;
-    wire.close().await;
+    wire.close(false).await;
     Ok(())
 }
 
@@ -268,13 +268,11 @@ async fn accept<'a>(
             ..ConnectAck::default()
         },
     );
+    // A client cannot read a part of a TLS record or WebSocket frame, so on a slow link it would get a shared
+    // CONNACK too late.
+    let with_window = joined.has_waiting && wire.is_plain_tcp();
     let mut session = Box::new(Session::new(server, topics, joined, &connect, wire));
-    // Request messages now, so that the request can share the disk sync that CONNACK waits for.
-    let started = async {
-        session.send_session_updates(core_conn).await?;
-        core_conn.wait_durable(after_durable).await
-    };
-    started.await.inspect_err(|_| wire.discard_output())?;
+    session.start(core_conn, wire, after_durable, with_window).await?;
     Ok(session)
 }
 
@@ -290,7 +288,7 @@ async fn close_connection(
     id: Option<DeviceId>,
     outcome: Result<(), CloseReason>,
 ) {
-    let device = id.as_ref().map(DeviceId::as_str);
+    let (device, has_disconnect) = (id.as_ref().map(DeviceId::as_str), outcome.is_ok());
     match outcome {
         Ok(()) => tracing::debug!("ended"),
         Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {
@@ -328,6 +326,6 @@ async fn close_connection(
         }
     }
     if wire.flush().await.is_ok() {
-        wire.close().await;
+        wire.close(has_disconnect).await;
     }
 }

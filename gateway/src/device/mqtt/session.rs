@@ -14,6 +14,7 @@ use rmqtt_codec::v5::{
     Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason, Subscribe, SubscribeAck,
     SubscribeAckReason, Unsubscribe, UnsubscribeAck, UnsubscribeAckReason,
 };
+use store::Position;
 
 use super::CloseReason;
 use super::in_flight::InFlight;
@@ -126,6 +127,26 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Requests messages, and waits until the buffered CONNACK may be sent. The request comes first, so that
+    /// both can share a disk sync. With `with_window`, also buffers the first messages, which saves a write.
+    pub(super) async fn start(
+        &mut self,
+        core_conn: &mut CoreConnection<'a>,
+        wire: &mut PacketStream,
+        after_durable: Option<Position>,
+        with_window: bool,
+    ) -> Result<(), CloseReason> {
+        let with_window = with_window && self.topics.delivery_qos(self.filters).is_some();
+        let started = async {
+            // Wait for a confirmation, which the core sends even if it withholds the messages.
+            self.send_updates(core_conn, with_window).await?;
+            let first = if with_window { Some(core_conn.next_response().await?) } else { None };
+            core_conn.wait_durable(after_durable).await.map(|()| first)
+        };
+        let Some(first) = started.await.inspect_err(|_| wire.discard_output())? else { return Ok(()) };
+        self.handle_responses(first, core_conn, wire).await
+    }
+
     pub(super) async fn run(
         &mut self,
         core_conn: &mut CoreConnection<'a>,
@@ -166,7 +187,7 @@ impl<'a> Session<'a> {
             }
             let was_blocked = self.is_blocked(wire);
             self.acknowledge(wire)?;
-            self.send_session_updates(core_conn).await?;
+            self.send_updates(core_conn, false).await?;
             self.flush(core_conn, wire).await?;
             let is_idle = self.is_idle();
             if let Some(outcome) = self.closing.take_if(|_| is_idle) {
@@ -197,7 +218,7 @@ impl<'a> Session<'a> {
                 biased;
                 () = &mut quiesce => {
                     self.pending_updates.push(SessionAction::Stopping);
-                    self.send_session_updates(core_conn).await?;
+                    self.send_updates(core_conn, false).await?;
                     return Err(Refusal::stopping().into());
                 }
                 outcome = wait_for_puts(&mut self.put_task) => outcome?,
@@ -335,10 +356,12 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Sends the accumulated session updates to the core as one command.
-    pub(super) async fn send_session_updates(
+    /// Sends the accumulated session updates to the core as one command. The core confirms them if replies
+    /// depend on them, or if `must_confirm` is set.
+    async fn send_updates(
         &mut self,
         core_conn: &mut CoreConnection<'_>,
+        must_confirm: bool,
     ) -> Result<(), Stopped> {
         if let Some((action, detail)) = self.last_refusal.take() {
             core_conn
@@ -354,12 +377,12 @@ impl<'a> Session<'a> {
             let (qos, bytes) = (self.topics.delivery_qos(self.filters), core_conn.flow.window(u32::MAX));
             self.pending_updates.push(SessionAction::Get { request: self.get, qos, bytes, wait: GET_WAIT });
         }
-        if self.pending_updates.is_empty() && self.replies.is_empty() {
+        let is_awaited = must_confirm || !self.replies.is_empty();
+        if self.pending_updates.is_empty() && !is_awaited {
             return Ok(());
         }
-        let request = if self.replies.is_empty() { RequestId(0) } else { AWAITED_REQUEST };
-        self.awaiting_durable
-            .extend(Some(std::mem::take(&mut self.replies)).filter(|replies| !replies.is_empty()));
+        let request = if is_awaited { AWAITED_REQUEST } else { RequestId(0) };
+        self.awaiting_durable.extend(is_awaited.then(|| std::mem::take(&mut self.replies)));
         let now = clock::now().instant;
         let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);

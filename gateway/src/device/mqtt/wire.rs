@@ -88,6 +88,11 @@ impl PacketStream {
         matches!(self.codec, Codec::V5(_))
     }
 
+    /// Returns whether the connection uses neither TLS nor WebSocket.
+    pub(super) fn is_plain_tcp(&self) -> bool {
+        self.framing.is_none() && self.pipe.tls().is_none()
+    }
+
     pub(super) fn is_accepted(&self) -> bool {
         self.is_accepted
     }
@@ -269,7 +274,13 @@ impl PacketStream {
         self.output.clear();
     }
 
-    pub(super) async fn close(mut self) {
+    /// Closes the connection. `is_final` means that the client has sent DISCONNECT, so no more input is due.
+    pub(super) async fn close(mut self, is_final: bool) {
+        // Without unread input, dropping the socket cannot reset the connection. TLS and WebSocket have
+        // closing messages of their own.
+        if is_final && self.is_plain_tcp() && self.input.is_empty() {
+            return;
+        }
         self.discard_input();
         if self.framing.is_some() {
             // Ignore the error, because a disconnected client needs no close frame.

@@ -30,6 +30,12 @@ fn rate_limited_delivery_does_not_block_mqtt() {
     client.send(Packet::PubRec(PubRec::new(pkid, None)));
     expect!(client, Packet::PubRel(_));
     assert_eq!(client.put(qos_1(OUT, "alarm")).0, PubAckReason::Success);
+
+    // CONNACK does not wait for the delayed message either.
+    drop(client);
+    wait_until_offline(&service);
+    send(&service, "DEV1", &["waiting"]);
+    Client::connect(&service, connect("DEV1", false), true);
 }
 
 #[test]
