@@ -1,7 +1,7 @@
 //! Compiles and runs the programs in `interop/java` against IBM's MQ classes from the local Maven repository.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::process::{Process, ProcessOutput};
@@ -72,7 +72,7 @@ impl Java {
     ) -> Process {
         let mut command = Command::new(&self.java);
         command.args(options).args(["-cp", &self.class_path, program]);
-        command.args(args).current_dir(folder);
+        command.args(args).current_dir(folder).stdin(Stdio::piped());
         Process::start(program, command, folder)
     }
 

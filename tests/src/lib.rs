@@ -8,6 +8,7 @@
 // Test helpers panic on failure, as the tests do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test helpers panic on failure")]
 
+pub mod broker;
 pub mod console;
 pub mod delay;
 pub mod device;

@@ -225,6 +225,11 @@ impl Cluster {
         self.servers[server].port
     }
 
+    /// Returns the process ids of the running servers.
+    pub fn process_ids(&self) -> Vec<u32> {
+        self.servers.iter().filter_map(|server| server.process.as_ref().map(Process::id)).collect()
+    }
+
     /// Returns a server's data directory.
     pub fn directory(&self, server: usize) -> PathBuf {
         self.folder.path().join(server.to_string())

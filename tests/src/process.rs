@@ -2,7 +2,7 @@
 //! file, and it is killed on drop.
 
 use std::fs::{File, OpenOptions};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -27,12 +27,24 @@ pub struct Process {
     exit_status: Option<ExitStatus>,
 }
 
-/// Returns the CPU time used so far by all threads of a process. See proc(5): fields 14 and 15 of `stat`, in
+/// Returns the CPU time used so far by a process and its descendants. See proc(5): fields 14 to 17 of `stat`, in
 /// hundredths of a second.
 pub fn processor_time(process: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
-    let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
-    fields.skip(11).take(2).map(|ticks| Duration::from_millis(10 * ticks.parse::<u64>().unwrap())).sum()
+    let children = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"));
+    let children = children.unwrap_or_default();
+    let running = children.split_whitespace().map(|child| processor_time(child.parse().unwrap()));
+    stat_time(process, 4) + running.sum::<Duration>()
+}
+
+/// Returns the CPU time used so far by this process, without its children.
+pub fn own_processor_time() -> Duration {
+    stat_time(std::process::id(), 2)
+}
+
+fn stat_time(process: u32, fields: usize) -> Duration {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+    let times = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11).take(fields);
+    times.map(|ticks| Duration::from_millis(10 * ticks.parse::<u64>().unwrap())).sum()
 }
 
 /// Creates a temporary directory that is removed on drop.
@@ -131,6 +143,12 @@ impl Process {
         self.stdout.push_str(&line);
         self.stdout.push('\n');
         Some(line)
+    }
+
+    /// Writes a line to standard input, which the command must have set to a pipe.
+    pub fn write_line(&mut self, line: &str) {
+        let input = self.child.stdin.as_mut().expect("stdin is piped");
+        input.write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
     /// Returns the peak resident memory, in KiB.

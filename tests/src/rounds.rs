@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::process::processor_time;
+use crate::process::{own_processor_time, processor_time};
 
 /// The measurements of one variant. Each round has the elapsed time, the server's CPU time and the clients'
 /// CPU time, in seconds.
@@ -13,7 +13,7 @@ impl RoundTimings {
     /// Runs and records one round. `server` is the server's process id.
     pub async fn time<T>(&mut self, server: u32, work: impl Future<Output = T>) -> T {
         let started = Instant::now();
-        let sample = || [started.elapsed(), processor_time(server), processor_time(std::process::id())];
+        let sample = || [started.elapsed(), processor_time(server), own_processor_time()];
         let before = sample();
         let outcome = work.await;
         let after = sample();

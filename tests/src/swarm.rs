@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mq_client::{Connection, Transport};
-use mq_wire::{Mqod, Mqpmo, PutOptions};
+use mq_wire::{FormatName, Mqmd, Mqod, Mqpmo, PutOptions};
 use mqe::device_end::{Action, Device, DeviceSettings, DeviceState};
 use mqe_tls::{Connector, Server};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
@@ -28,6 +30,38 @@ pub const SENDERS: usize = 4;
 /// The number of messages that a sender puts before it waits for their acknowledgement.
 pub const PIPELINE: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The kind and length of generated message bodies. All bodies are random, so that no server gains by
+/// compressing or deduplicating them.
+#[derive(Debug, Clone, Copy)]
+pub enum Payload {
+    /// Any bytes.
+    Binary(usize),
+    /// Printable ASCII in the format MQSTR, which is subject to code page conversion.
+    Text(usize),
+}
+
+impl Payload {
+    /// Returns a new body.
+    pub fn generate(self) -> Bytes {
+        static SEED: AtomicUsize = AtomicUsize::new(0);
+        let (Self::Binary(length) | Self::Text(length)) = self;
+        let mut body = vec![0; length];
+        SmallRng::seed_from_u64(SEED.fetch_add(1, Ordering::Relaxed) as u64).fill_bytes(&mut body);
+        if let Self::Text(_) = self {
+            body.iter_mut().for_each(|byte| *byte = b'0' + (*byte & 63));
+        }
+        body.into()
+    }
+
+    /// Returns the descriptor of a persistent message with such a body.
+    pub fn descriptor(self) -> Mqmd {
+        match self {
+            Self::Binary(_) => Mqmd { format: FormatName::NONE, ..persistent() },
+            Self::Text(_) => persistent(),
+        }
+    }
+}
 
 /// Returns a single-threaded runtime for all clients, and raises the file descriptor limit to its maximum.
 pub fn runtime() -> Runtime {
@@ -76,10 +110,15 @@ pub fn sender_destinations(devices: &[usize], sender: usize, messages: usize) ->
 
 /// Puts `messages` persistent messages for each device, and waits until all are on the devices' own queues.
 pub async fn put_backlog(service: &Service, devices: &[usize], messages: usize, bytes: usize) {
-    let (options, body) = (service.connect_options("DEV.APP.SVRCONN"), Bytes::from(vec![b'x'; bytes]));
-    let senders = (0..SENDERS)
-        .map(|sender| (options.clone(), body.clone(), sender_destinations(devices, sender, messages)));
-    map_concurrent(senders, SENDERS, |(options, body, devices)| async move {
+    put_payloads(service, devices, messages, Payload::Binary(bytes)).await;
+}
+
+/// Like [`put_backlog`], but for any kind of body.
+pub async fn put_payloads(service: &Service, devices: &[usize], messages: usize, payload: Payload) {
+    let options = service.connect_options("DEV.APP.SVRCONN");
+    let senders =
+        (0..SENDERS).map(|sender| (options.clone(), sender_destinations(devices, sender, messages)));
+    map_concurrent(senders, SENDERS, move |(options, devices)| async move {
         let mut app = Connection::connect(&options).await.unwrap();
         app.gather_puts(64 * 1024);
         let pmo = Mqpmo { options: PutOptions::SYNCPOINT | PutOptions::ASYNC_RESPONSE, ..Mqpmo::default() };
@@ -90,7 +129,7 @@ pub async fn put_backlog(service: &Service, devices: &[usize], messages: usize, 
                     object_name: format!("ORDERS%{}", device_name(*device)).parse().unwrap(),
                     ..od.clone()
                 };
-                app.put1(od, persistent(), pmo.clone(), body.clone()).await.unwrap();
+                app.put1(od, payload.descriptor(), pmo.clone(), payload.generate()).await.unwrap();
             }
             app.commit().await.unwrap();
         }

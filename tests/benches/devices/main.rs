@@ -1,13 +1,9 @@
-//! Measures the gateway with tens of thousands of devices, against the targets in benchmarks.md. Compared
-//! variants alternate within one run, and the results are medians. Asserts no timings.
+//! Measures the gateway with tens of thousands of devices. Compared variants alternate within one run, and
+//! the results are medians. Asserts no timings.
 //!
-//! `cargo bench -p integration-tests --bench devices [-- [short] [install] [PART]...]`
+//! `cargo bench -p integration-tests --bench devices [-- [short] [PART]...]`
 //!
-//! - `brokers`: puts and then drains messages for offline devices, compared with mosquitto and NATS.
-//!   `install` allows it to fetch their Debian packages.
-//! - `mqtt`: one MQTT client against both the gateway and mosquitto, and the memory per connected MQTT
-//!   device.
-//! - `idle`: the memory per connected device.
+//! - `idle`: the memory per connected native or MQTT device.
 //! - `storm`: all devices at once compared with 50 at a time, and how fairly they are served.
 //! - `curve`: the cost of a message with 1,000 to 1,000,000 registered devices.
 //! - `tls`: mutual TLS compared with plain connections and with mosquitto, a handshake storm, and memory.
@@ -20,42 +16,37 @@
 
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
-mod brokers;
-mod mqtt;
 mod tls;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use brokers::Kind;
+use integration_tests::broker::Broker;
 use integration_tests::rounds::{RoundTimings, format_target_result};
 use integration_tests::seed::Seed;
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, MinimalDevice, PIPELINE, SENDERS};
+use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::{fleet_stress, wait};
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const PARTS: [&str; 8] = ["brokers", "mqtt", "mixed", "idle", "storm", "curve", "tls", "ordeal"];
+const PARTS: [&str; 6] = ["mixed", "idle", "storm", "curve", "tls", "ordeal"];
 /// The number of messages per device in a round.
 const MESSAGES: usize = 10;
 const BYTES: usize = 1024;
 const CONCURRENCY: usize = 50;
 const WINDOW: u32 = 64;
 const ROUNDS: usize = 5;
+/// The allocator returns the memory freed after a connection storm within ten seconds.
+const ALLOCATOR_DECAY: Duration = Duration::from_secs(12);
 
 fn main() {
     let has = |word: &str| std::env::args().any(|arg| arg == word);
     let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 10 } else { 1 };
     swarm::runtime().block_on(async {
-        if is_selected("brokers") {
-            compare_with_brokers(2_000 / part, has("install")).await;
-        }
-        if is_selected("mqtt") {
-            mqtt::run(part, has("install")).await;
-        }
         if is_selected("idle") {
             measure_idle_memory(10_000 / part).await;
+            measure_idle_mqtt_memory(10_000 / part).await;
         }
         if is_selected("storm") {
             measure_storm(10_000 / part).await;
@@ -64,7 +55,7 @@ fn main() {
             measure_scaling(1_000 / part).await;
         }
         if is_selected("tls") {
-            tls::run(2_000 / part, has("install")).await;
+            tls::run(2_000 / part).await;
         }
     });
     for (name, protocol) in [("ordeal", "native"), ("mixed", "mixed")] {
@@ -82,73 +73,6 @@ async fn start_fleet(numbers: &[usize]) -> (Service, u32, Vec<MinimalDevice>) {
     (service, id, devices)
 }
 
-async fn compare_with_brokers(count: usize, install: bool) {
-    let (numbers, total) = (Vec::from_iter(0..count), count * MESSAGES);
-    println!(
-        "{total} messages of {BYTES} bytes for {count} offline devices ({SENDERS} senders, {PIPELINE} under way each), \
-         then drained {CONCURRENCY} devices at a time"
-    );
-    let (service, id, mut devices) = start_fleet(&numbers).await;
-    let mut others = Vec::new();
-    for kind in [Kind::Mosquitto, Kind::Nats] {
-        let Some((broker, running)) = kind.start(install, "").await else {
-            println!("  {} is not installed: give the word `install`, as root", kind.name());
-            continue;
-        };
-        swarm::map_concurrent(0..count, CONCURRENCY, move |device| broker.register(device)).await;
-        others.push((broker, running, <[RoundTimings; 2]>::default()));
-    }
-    let syncs = || service.status()["store"]["syncs"].as_f64().unwrap();
-    let (mut gateway_rounds, syncs_before) = (<[RoundTimings; 2]>::default(), syncs());
-    let rounds = 2 * ROUNDS - 1;
-    for round in 1..=rounds {
-        gateway_rounds[0].time(id, swarm::put_backlog(&service, &numbers, MESSAGES, BYTES)).await;
-        devices = gateway_rounds[1].time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
-        for (broker, (process, _), [ingest, drain]) in &mut others {
-            let broker = *broker;
-            // Run NATS only in the last round. Its drain takes ten times as long as everything else, and its
-            // cleanup would overlap the next measurement.
-            if broker.kind == Kind::Nats && round < rounds {
-                continue;
-            }
-            let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(&numbers, sender, MESSAGES));
-            ingest
-                .time(
-                    process.id(),
-                    swarm::map_concurrent(senders, SENDERS, move |share| {
-                        broker.publish_backlog(share, BYTES)
-                    }),
-                )
-                .await;
-            drain
-                .time(
-                    process.id(),
-                    swarm::map_concurrent(0..count, CONCURRENCY, move |device| {
-                        broker.drain(device, MESSAGES)
-                    }),
-                )
-                .await;
-        }
-    }
-    for (step, phase) in ["ingest", "drain"].into_iter().enumerate() {
-        println!("{}", gateway_rounds[step].row(&format!("{phase}, gateway"), total));
-        for (broker, _, broker_rounds) in &others {
-            let ratio =
-                broker_rounds[step].micros_per_op(total)[0] / gateway_rounds[step].micros_per_op(total)[0];
-            let remark = match (broker.kind == Kind::Nats, phase) {
-                (true, "ingest") => format_target_result(ratio >= 1.0, "1 x") + "; one round",
-                (true, _) => "one round".to_owned(),
-                (false, "ingest") => format_target_result(ratio >= 1.5, "1.5 x"),
-                (false, _) => format_target_result(ratio >= 1.3, "1.3 x"),
-            };
-            let row = broker_rounds[step].row(&format!("{phase}, {}", broker.kind.name()), total);
-            println!("{row}; the gateway is {ratio:.2} x as fast; {remark}");
-        }
-    }
-    let syncs_per_message = (syncs() - syncs_before) / (total * rounds) as f64;
-    println!("  only the gateway syncs before it acknowledges: {syncs_per_message:.3} syncs a message");
-}
-
 async fn measure_idle_memory(count: usize) {
     println!("{count} devices connect at once, take a message each, and wait for more");
     let numbers = Vec::from_iter(0..count);
@@ -160,6 +84,18 @@ async fn measure_idle_memory(count: usize) {
     );
 }
 
+async fn measure_idle_mqtt_memory(count: usize) {
+    println!("{count} MQTT devices connect, subscribe and wait");
+    let mut service = Service::prepare(GATEWAY).with_protocols();
+    service.restart();
+    let (gateway, before) = (Broker(service.mqtt()), service.resident_kib() as f64);
+    let subscribe = move |device| gateway.subscribe_device(device);
+    let _connected = swarm::map_concurrent(0..count, 10 * CONCURRENCY, subscribe).await;
+    wait::pause(ALLOCATOR_DECAY);
+    assert_eq!(service.status()["device_connections"], count);
+    println!("  {:.1} KiB of resident memory each", (service.resident_kib() as f64 - before) / count as f64);
+}
+
 /// Returns the memory per connected device in KiB, when idle and at the peak.
 async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<MinimalDevice>) -> [f64; 2] {
     let count = numbers.len();
@@ -169,8 +105,7 @@ async fn idle_memory(service: &mut Service, numbers: &[usize], devices: Vec<Mini
     service.restart();
     let before = service.resident_kib() as f64;
     let _connected = swarm::receive_and_wait(devices, 1).await;
-    // The allocator returns the memory freed after the connection storm within ten seconds.
-    wait::pause(Duration::from_secs(12));
+    wait::pause(ALLOCATOR_DECAY);
     assert_eq!(service.status()["device_connections"], count);
     [service.resident_kib(), service.process().peak_kib()].map(|kib| (kib as f64 - before) / count as f64)
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use integration_tests::broker::{Broker, Mosquitto};
 use integration_tests::service::{Service, free_address};
-use integration_tests::swarm::{self, ClientTls, MinimalDevice, SENDERS};
+use integration_tests::swarm::{self, ClientTls, MinimalDevice, Payload};
 use integration_tests::tls::Pki;
 
-use crate::brokers::Kind;
 use crate::{
     BYTES, CONCURRENCY, GATEWAY, MESSAGES, ROUNDS, RoundTimings, WINDOW, format_target_result, idle_memory,
     start_fleet,
@@ -18,7 +18,7 @@ use crate::{
 const PROBE_PAUSE: Duration = Duration::from_millis(1);
 const PROBE_BACKLOG: usize = 5_000;
 
-pub(crate) async fn run(count: usize, install: bool) {
+pub(crate) async fn run(count: usize) {
     println!(
         "{count} devices with mutual TLS 1.3 and ECDSA P-256, {MESSAGES} messages of {BYTES} bytes each, {CONCURRENCY} at a time"
     );
@@ -33,7 +33,7 @@ pub(crate) async fn run(count: usize, install: bool) {
     devices.iter_mut().zip(&*identities).for_each(|(device, tls)| device.tls = Some(tls.clone()));
 
     let devices = measure_established_connections(&mut service, &numbers, devices).await;
-    let devices = measure_handshakes(&mut service, &numbers, devices, &pki, &identities, install).await;
+    let devices = measure_handshakes(&mut service, &numbers, devices, &pki, &identities).await;
     let mut probe = MinimalDevice::create_many(&service, &[count], 1).remove(0);
     probe.tls = Some(identities[count].clone());
     let devices = measure_handshake_storm(&service, count, probe, devices).await;
@@ -76,7 +76,6 @@ async fn measure_handshakes(
     mut devices: Vec<MinimalDevice>,
     pki: &Pki,
     identities: &Arc<[ClientTls]>,
-    install: bool,
 ) -> Vec<MinimalDevice> {
     let (address, folder, id) = (free_address(), pki.folder().display(), service.process().id());
     let listener = format!(
@@ -84,9 +83,9 @@ async fn measure_handshakes(
          crlfile {folder}/crl.pem\nrequire_certificate true\n",
         address.port()
     );
-    let mosquitto = Kind::Mosquitto.start(install, &listener).await;
-    if let Some((broker, _)) = mosquitto {
-        swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, move |device| broker.register(device)).await;
+    let mosquitto = Mosquitto::start(&listener);
+    if let Some(mosquitto) = &mosquitto {
+        mosquitto.broker.register(numbers, CONCURRENCY).await;
     }
     let [mut full, mut resumed, mut mosquitto_rounds] = <[RoundTimings; 3]>::default();
     let set_resumes = |devices: &mut [MinimalDevice], resumes| {
@@ -104,15 +103,12 @@ async fn measure_handshakes(
             swarm::put_backlog(service, numbers, MESSAGES, BYTES).await;
             devices = rounds.time(id, swarm::drain(devices, CONCURRENCY, MESSAGES)).await;
         }
-        let Some((broker, (process, _))) = &mosquitto else { continue };
-        let (broker, identities) = (*broker, Arc::clone(identities));
-        let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(numbers, sender, MESSAGES));
-        swarm::map_concurrent(senders, SENDERS, move |share| broker.publish_backlog(share, BYTES)).await;
+        let Some(Mosquitto { broker, process, .. }) = &mosquitto else { continue };
+        broker.publish_backlog(numbers, MESSAGES, Payload::Binary(BYTES)).await;
+        let identities = Arc::clone(identities);
         let drain = move |device: usize| {
             let tls = identities[device].clone();
-            async move {
-                broker.drain_connection(swarm::connect(address, Some(&tls)).await, device, MESSAGES).await;
-            }
+            async move { Broker(address).drain(device, MESSAGES, Some(&tls)).await }
         };
         mosquitto_rounds
             .time(process.id(), swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, drain))
@@ -123,7 +119,6 @@ async fn measure_handshakes(
     println!("{}; {count} of {} resumed", resumed.row("resumed handshake", total), 3 * numbers.len());
     println!("{}", full.row("full handshake", total));
     if mosquitto.is_none() {
-        println!("  mosquitto is not installed: give the word `install`, as root");
         return devices;
     }
     let ratio = mosquitto_rounds.micros_per_op(total)[0] / full.micros_per_op(total)[0];

@@ -1,9 +1,7 @@
-//! Measures the cost of mirroring into PostgreSQL, against the targets in benchmarks.md. Asserts no timings.
+//! Measures takeovers and the size of the database. The `compare` benchmark has the mirrored ingest rate.
 //!
 //! `cargo bench -p integration-tests --bench ha [-- [short] [PART]...]`
 //!
-//! - `ingest`: batched persistent puts, compared with bare clients of the same database, the local store and
-//!   a RabbitMQ quorum queue.
 //! - `takeover`: the time from a kill until the standby is ready, with 1 million waiting messages, compared
 //!   with ordinary restarts.
 //! - `size`, only if named: the size of the schema under a steady load for 20 minutes.
@@ -12,9 +10,6 @@
 //! disk and needs about 12 GB.
 
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
-
-mod ingest;
-mod rabbitmq;
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +21,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mqe-gateway-under-test");
-const PARTS: [&str; 3] = ["ingest", "takeover", "size"];
+const PARTS: [&str; 2] = ["takeover", "size"];
 const SCHEMA: &str = "mqe_gate1";
 /// The default duration of the active node's lease.
 const LEASE: Duration = Duration::from_secs(10);
@@ -38,9 +33,6 @@ fn main() {
     let is_selected = |part: &str| has(part) || !PARTS.into_iter().any(has);
     let part = if has("short") { 20 } else { 1 };
     swarm::runtime().block_on(async {
-        if is_selected("ingest") {
-            ingest::run(part).await;
-        }
         if is_selected("takeover") {
             measure_takeover(100_000 / part).await;
         }

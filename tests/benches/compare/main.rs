@@ -1,0 +1,89 @@
+//! Compares this build with a baseline build and with other servers, in their default durability settings.
+//! Prints a Markdown table and draws a chart. Asserts no timings.
+//!
+//! `MQE_BASELINE=/path/to/mqe-gateway cargo bench -p integration-tests --bench compare [-- WORD...]`
+//!
+//! | Word | Rows |
+//! |---|---|
+//! | `mqtt` | MQTT drain and publish at QoS 1, against mosquitto |
+//! | `native` | Ingest for offline devices and the native drain, against mosquitto |
+//! | `mirrored` | Ingest with PostgreSQL and two replicas, of which one must confirm |
+//! | `jms` | Sends and receives on one thread, against a TCP ping-pong. Add `artemis` to include that broker |
+//! | `bytes` | Bytes written from put to confirm |
+//! | `class` | Bytes written for one message to a class |
+//! | `backlog` | Bytes written, memory and start time with a backlog |
+//!
+//! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
+//! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must be
+//! on a disk and needs about 15 GB.
+
+#![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
+
+mod chart;
+mod jms;
+mod rates;
+mod space;
+mod table;
+
+use std::path::Path;
+
+use integration_tests::service::Service;
+use integration_tests::swarm::{self, MinimalDevice};
+
+use crate::table::{Side, Table};
+
+const PARTS: [&str; 7] = ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog"];
+/// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
+const DEVICES: usize = 2_000;
+const MESSAGES: usize = 10;
+const BYTES: usize = 1024;
+/// The number of devices that are connected at a time.
+const CONCURRENCY: usize = 50;
+const WINDOW: u32 = 64;
+
+fn main() {
+    let is_selected = |part: &str| has_word(part) || !PARTS.into_iter().any(has_word);
+    let mut table = Table::start();
+    swarm::runtime().block_on(async {
+        for part in PARTS.into_iter().filter(|part| is_selected(part)) {
+            match part {
+                "mqtt" => rates::mqtt(&mut table).await,
+                "native" => rates::native(&mut table).await,
+                "mirrored" => rates::mirrored(&mut table).await,
+                "jms" => jms::run(&mut table).await,
+                "bytes" => space::put_to_confirm(&mut table).await,
+                "class" => space::class(&mut table).await,
+                _ => space::backlog(&mut table).await,
+            }
+        }
+    });
+    if let Some(svg) = chart::draw(&table.rows) {
+        let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("benchmarks.svg");
+        std::fs::write(&file, svg).unwrap();
+        println!("\nThe chart is in {}", file.display());
+    }
+}
+
+fn has_word(word: &str) -> bool {
+    std::env::args().any(|arg| arg == word)
+}
+
+/// Reduces a count for the smoke test.
+fn scaled(count: usize) -> usize {
+    if has_word("short") { count / 20 } else { count }
+}
+
+/// Sets up a side for the program under test, and another for the baseline if there is one.
+async fn gateways<S>(mut set_up: impl AsyncFnMut(&str) -> S) -> Vec<Side<S>> {
+    let own = std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-under-test").into());
+    let mut sides = vec![Side { name: "mqe-gateway", state: set_up(&own).await }];
+    if let Ok(baseline) = std::env::var("MQE_BASELINE") {
+        sides.push(Side { name: "baseline", state: set_up(&baseline).await });
+    }
+    sides
+}
+
+/// Connects each device once, which registers it.
+async fn register(service: &Service, numbers: &[usize]) -> Vec<MinimalDevice> {
+    swarm::drain(MinimalDevice::create_many(service, numbers, WINDOW), CONCURRENCY, 0).await
+}

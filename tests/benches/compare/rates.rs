@@ -1,0 +1,136 @@
+//! Measures the rates of messages for and from devices. The gateway syncs before it acknowledges, and
+//! mosquitto does not.
+
+use integration_tests::broker::{Broker, Mosquitto};
+use integration_tests::ha::{Node, Role};
+use integration_tests::postgres::{self, Cluster};
+use integration_tests::service::Service;
+use integration_tests::swarm::{self, MinimalDevice, Payload};
+
+use crate::table::{Measure, RATE, Sample, Side, Table};
+use crate::{BYTES, CONCURRENCY, DEVICES, MESSAGES, gateways, register, scaled};
+
+/// The number of devices that publish at once, each `PUBLISHED` messages in a round.
+const PUBLISHERS: usize = 200;
+const PUBLISHED: u16 = 100;
+/// The default window of mosquitto's client.
+const PUBLISH_WINDOW: u16 = 20;
+
+enum Server {
+    Gateway(Box<Service>, Vec<MinimalDevice>),
+    Mosquitto(Mosquitto),
+}
+
+impl Server {
+    fn process_id(&mut self) -> u32 {
+        match self {
+            Self::Gateway(service, _) => service.process().id(),
+            Self::Mosquitto(mosquitto) => mosquitto.process.id(),
+        }
+    }
+
+    async fn put_backlog(&self, numbers: &[usize], payload: Payload) {
+        match self {
+            Self::Gateway(service, _) => swarm::put_payloads(service, numbers, MESSAGES, payload).await,
+            Self::Mosquitto(mosquitto) => mosquitto.broker.publish_backlog(numbers, MESSAGES, payload).await,
+        }
+    }
+}
+
+/// Runs the same MQTT 3.1.1 client against all servers. The bodies are text, for which the gateway does more.
+pub(crate) async fn mqtt(table: &mut Table) {
+    let (numbers, publishers) = (Vec::from_iter(0..scaled(DEVICES)), scaled(PUBLISHERS));
+    let (payload, published) = (Payload::Text(BYTES), publishers * usize::from(PUBLISHED));
+    let mut sides = gateways(async |program| {
+        let mut service = Service::prepare(program).with_protocols();
+        service.restart();
+        service.mqsc("ALTER QLOCAL(DEV.QUEUE.1) MAXDEPTH(1000000)");
+        Broker(service.mqtt()).register(&numbers, CONCURRENCY).await;
+        Server::Gateway(service.into(), Vec::new())
+    })
+    .await;
+    sides.extend(start_mosquitto(&numbers).await);
+    let round = async |server: &mut Server| {
+        let id = server.process_id();
+        let broker = match server {
+            Server::Gateway(service, _) => Broker(service.mqtt()),
+            Server::Mosquitto(mosquitto) => mosquitto.broker,
+        };
+        // This is timed only so that the server is idle before the drain.
+        Sample::time(&[&[id]], 1, server.put_backlog(&numbers, payload)).await;
+        let drain = Sample::time(&[&[id]], numbers.len() * MESSAGES, drain_mqtt(broker, &numbers)).await;
+        if let Server::Mosquitto(_) = server {
+            broker.reset_offline_subscriber().await;
+        }
+        let publish = move |device| broker.publish(device, PUBLISHED, PUBLISH_WINDOW, payload);
+        let all = async { drop(swarm::map_concurrent(0..publishers, publishers, publish).await) };
+        let publish = Sample::time(&[&[id]], published, all).await;
+        if let Server::Gateway(service, _) = server {
+            assert_eq!(service.depth("DEV.QUEUE.1"), published as u64);
+            Sample::time(&[&[id]], 1, async { drop(service.mqsc("CLEAR QLOCAL(DEV.QUEUE.1)")) }).await;
+        }
+        vec![drain, publish]
+    };
+    table.rotate(&[Measure("MQTT drain", RATE), Measure("MQTT publish", RATE)], &mut sides, round).await;
+}
+
+/// Puts messages for offline devices and then drains them, with each server's own protocols.
+pub(crate) async fn native(table: &mut Table) {
+    let numbers = Vec::from_iter(0..scaled(DEVICES));
+    let mut sides = gateways(async |program| {
+        let service = Service::start(program);
+        let devices = register(&service, &numbers).await;
+        Server::Gateway(service.into(), devices)
+    })
+    .await;
+    sides.extend(start_mosquitto(&numbers).await);
+    let round = async |server: &mut Server| {
+        let (id, total) = (server.process_id(), numbers.len() * MESSAGES);
+        let ingest =
+            Sample::time(&[&[id]], total, server.put_backlog(&numbers, Payload::Binary(BYTES))).await;
+        let drain = async {
+            match server {
+                Server::Gateway(_, devices) => {
+                    *devices = swarm::drain(std::mem::take(devices), CONCURRENCY, MESSAGES).await;
+                }
+                Server::Mosquitto(mosquitto) => drain_mqtt(mosquitto.broker, &numbers).await,
+            }
+        };
+        vec![ingest, Sample::time(&[&[id]], total, drain).await]
+    };
+    table.rotate(&[Measure("Ingest", RATE), Measure("Native drain", RATE)], &mut sides, round).await;
+}
+
+/// Puts a growing backlog through gateways that each have their own schema in one database.
+pub(crate) async fn mirrored(table: &mut Table) {
+    let Some(cluster) = Cluster::start_in(2, postgres::private_folder()) else { return };
+    // A lagging replica must be able to catch up.
+    cluster.set(0, "wal_keep_size", "1GB");
+    let (numbers, mut schemas) = (Vec::from_iter(0..scaled(DEVICES)), 1..);
+    let mut sides = gateways(async |program| {
+        let config = format!("[ha]\nlease_ms = 10000\nschema = 'side{}'", schemas.next().unwrap());
+        let mut node = Node::new(Service::prepare(program), &cluster, "a", &config);
+        node.start();
+        node.wait_until(Role::Active);
+        node
+    })
+    .await;
+    let round = async |node: &mut Node| {
+        (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
+        let (id, total) = (node.process().id(), numbers.len() * MESSAGES);
+        let work = swarm::put_backlog(node, &numbers, MESSAGES, BYTES);
+        vec![Sample::time(&[&[id], &cluster.process_ids()], total, work).await]
+    };
+    table.rotate(&[Measure("Mirrored ingest", RATE)], &mut sides, round).await;
+}
+
+async fn start_mosquitto(numbers: &[usize]) -> Option<Side<Server>> {
+    let mosquitto = Mosquitto::start("")?;
+    mosquitto.broker.register(numbers, CONCURRENCY).await;
+    Some(Side { name: "mosquitto, no sync", state: Server::Mosquitto(mosquitto) })
+}
+
+async fn drain_mqtt(broker: Broker, numbers: &[usize]) {
+    swarm::map_concurrent(numbers.to_vec(), CONCURRENCY, move |device| broker.drain(device, MESSAGES, None))
+        .await;
+}
