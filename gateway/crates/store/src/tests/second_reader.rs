@@ -8,15 +8,18 @@
 //! Comments that begin with "Interpretation" mark choices that disk-format.md leaves open.
 
 mod checkpoint;
+mod lz4;
 mod raw;
 mod records;
+mod references;
 mod segments;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use checkpoint::{Checkpoint, ListedSegment};
-use records::{BodyFileRef, MessageRecord, Record};
+use records::{BodyFileRef, MessageRecord, Record, SharedTail};
+use references::{Line, References};
 use segments::{Group, JournalOffset, Segments};
 use state::State;
 
@@ -48,7 +51,7 @@ pub(crate) struct Message {
     pub(crate) expiry_ms: u64,
     pub(crate) tags: [u64; 2],
     pub(crate) envelope: Vec<u8>,
-    /// The complete body, including any part in a body file.
+    /// The complete body, including any part in a body file or in another record.
     pub(crate) body: Vec<u8>,
 }
 
@@ -78,11 +81,11 @@ pub(crate) enum ReadError {
 /// no contents.
 pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     let numbers = segment_numbers(source);
-    match source.read("format") {
+    let version = match source.read("format") {
         None if numbers.is_empty() => return Ok(Contents::default()),
         None => return Err(corruption_error("format", 0, "it is missing, and there are segments")),
-        Some(text) => check_version(&text)?,
-    }
+        Some(text) => parse_version(&text)?,
+    };
     let checkpoint = source
         .read("checkpoint")
         .ok_or("it is missing".into())
@@ -99,20 +102,22 @@ pub(crate) fn read(source: &dyn Source) -> Result<Contents, ReadError> {
     let segments = Segments::new(files, checkpoint.start, checkpoint.nonce);
 
     let mut state = State::default();
+    let mut references = References::new(version);
     for listed in &checkpoint.segments {
-        load_listed_segment(&segments, listed, &checkpoint, &mut state)?;
+        load_listed_segment(&segments, listed, &checkpoint, &mut state, &mut references)?;
     }
+    add_unlisted_holders(&segments, &checkpoint, &mut references)?;
     state
         .check_prepared(&checkpoint)
         .map_err(|description| corruption_error("checkpoint", 0, description))?;
 
-    let mut journal = JournalCursor::from_checkpoint(&segments, &checkpoint);
+    let mut journal = JournalCursor::from_checkpoint(&segments, &checkpoint, references);
     let mut end = checkpoint.position;
     for piece in split_into_spans(&segments, checkpoint.position)? {
         end = journal.read(piece, &mut state)?;
     }
     check_synced_offsets(&segments, end)?;
-    collect_contents(source, state)
+    collect_contents(source, &segments, state)
 }
 
 /// Adds the live records of one segment that the checkpoint lists (step 1 of "Reading a store").
@@ -121,6 +126,7 @@ fn load_listed_segment<'a>(
     listed: &ListedSegment,
     checkpoint: &Checkpoint,
     state: &mut State<'a>,
+    references: &mut References,
 ) -> Result<(), ReadError> {
     let path = segment_path(listed.number);
     let Some(file) = segments.file(listed.number) else {
@@ -133,17 +139,18 @@ fn load_listed_segment<'a>(
         return Err(corruption_error(&path, 0, "the segment belongs to another store".to_owned()));
     }
     let found = if let Some(footer) = segments.footer(listed.number) {
-        let lines: Vec<_> = footer.lines.iter().filter(|line| line.offset < listed.end).collect();
+        let lines: Vec<_> = footer.lines.iter().filter(|line| line.location.offset < listed.end).collect();
+        lines.iter().try_for_each(|line| add_line(references, **line))?;
         for (number, line) in lines.iter().enumerate().filter(|(number, _)| !listed.is_dead(*number)) {
             // Interpretation: this reader also verifies the record itself, although startup need not.
             let record = footer
                 .record(file, line)
-                .map_err(|description| corruption_error(&path, line.offset, description))?;
+                .map_err(|description| corruption_error_at(line.location, description))?;
             live.push((number, record));
         }
         lines.len()
     } else {
-        let all = scan(segments, listed)?;
+        let all = scan(segments, listed, references)?;
         let found = all.len();
         live.extend(all.into_iter().enumerate().filter(|(number, _)| !listed.is_dead(*number)));
         found
@@ -154,17 +161,46 @@ fn load_listed_segment<'a>(
         return Err(corruption_error(&path, listed.end, description));
     }
     for (_, record) in live {
-        let offset = record.offset;
+        let location = record.line.location;
         state
             .add_listed(record, checkpoint)
-            .map_err(|description| corruption_error(&path, offset, description))?;
+            .map_err(|description| corruption_error_at(location, description))?;
     }
     Ok(())
 }
 
+/// Finds the holders that precede the checkpoint's position in its segment, but are not in its lists.
+///
+/// Interpretation: the format does not require these to be listed, although later records may refer to them.
+fn add_unlisted_holders(
+    segments: &Segments,
+    checkpoint: &Checkpoint,
+    references: &mut References,
+) -> Result<(), ReadError> {
+    let position = checkpoint.position;
+    let listed = checkpoint.segments.iter().find(|listed| listed.number == position.segment);
+    let from = JournalOffset { offset: listed.map_or(0, |listed| listed.end), ..position };
+    if from == position {
+        return Ok(());
+    }
+    segments
+        .valid_headers_from(from)
+        .take_while(|header| header.location < position)
+        .filter_map(|header| segments.verified_group(header.location))
+        .try_for_each(|group| parse_group_records(&group, &mut None, references).map(drop))
+}
+
+fn add_line(references: &mut References, line: Line<'_>) -> Result<(), ReadError> {
+    references.add(line).map_err(|description| corruption_error_at(line.location, description))
+}
+
 /// Returns all records of a segment before its listed end, including nested ones. Each record's index is its
 /// record number.
-fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record<'a>>, ReadError> {
+fn scan<'a>(
+    segments: &'a Segments,
+    listed: &ListedSegment,
+    references: &mut References,
+) -> Result<Vec<Record<'a>>, ReadError> {
     let mut all = Vec::new();
     let mut numbering = Some(0);
     let mut location = JournalOffset { segment: listed.number, offset: 0 };
@@ -175,7 +211,7 @@ fn scan<'a>(segments: &'a Segments, listed: &ListedSegment) -> Result<Vec<Record
         if group.next.offset > listed.end {
             return Err(corruption_error_at(location, "a group extends past the listed end"));
         }
-        for record in parse_group_records(&group, &mut numbering)? {
+        for record in parse_group_records(&group, &mut numbering, references)? {
             all.extend(record.flattened());
         }
         location = group.next;
@@ -230,6 +266,7 @@ struct JournalCursor<'a> {
     previous_checksum: u32,
     /// The expected number of the next record in this segment, if known.
     next_record: Option<u32>,
+    references: References,
 }
 
 enum Next<'a> {
@@ -240,11 +277,11 @@ enum Next<'a> {
 }
 
 impl<'a> JournalCursor<'a> {
-    fn from_checkpoint(segments: &'a Segments, checkpoint: &Checkpoint) -> Self {
+    fn from_checkpoint(segments: &'a Segments, checkpoint: &Checkpoint, references: References) -> Self {
         let position = checkpoint.position;
         let listed = checkpoint.segments.iter().find(|listed| listed.number == position.segment);
         let next_record = listed.filter(|listed| listed.end == position.offset).map(|listed| listed.records);
-        Self { segments, previous_checksum: checkpoint.previous_checksum, next_record }
+        Self { segments, previous_checksum: checkpoint.previous_checksum, next_record, references }
     }
 
     /// Applies the groups of a piece, and returns the offset at which it ends.
@@ -273,9 +310,8 @@ impl<'a> JournalCursor<'a> {
             if group.header.location.offset == 0 {
                 self.next_record = Some(0);
             }
-            for record in parse_group_records(&group, &mut self.next_record)? {
-                let record_location =
-                    JournalOffset { segment: group.header.location.segment, offset: record.offset };
+            for record in parse_group_records(&group, &mut self.next_record, &mut self.references)? {
+                let record_location = record.line.location;
                 state
                     .apply(record)
                     .map_err(|description| corruption_error_at(record_location, description))?;
@@ -339,15 +375,15 @@ fn check_synced_offsets(segments: &Segments, end: JournalOffset) -> Result<(), R
     }
 }
 
-/// Parses the records of a group, and checks the record numbers in its header, counting nested records.
+/// Parses the records of a group, and checks their references and the record numbers in its header.
 ///
 /// Interpretation: a reader does not need these numbers, but this one checks them anyway.
 fn parse_group_records<'a>(
     group: &Group<'a>,
     numbering: &mut Option<u32>,
+    references: &mut References,
 ) -> Result<Vec<Record<'a>>, ReadError> {
     let header = &group.header;
-    let JournalOffset { segment, offset } = header.location;
     if header.is_sync_marker() {
         return match group.payload {
             [] => Ok(Vec::new()),
@@ -357,11 +393,13 @@ fn parse_group_records<'a>(
     if !header.has_known_kind() {
         return Err(corruption_error_at(header.location, "a group of an unknown kind"));
     }
-    let first = offset.saturating_add(segments::HEADER_BYTES);
-    let records = records::parse_all(group.payload, first).map_err(|fault| {
-        corruption_error_at(JournalOffset { segment, offset: fault.offset }, fault.description)
-    })?;
-    let found: usize = records.iter().map(|record| 1 + record.nested().len()).sum();
+    let records = records::parse_all(group.payload, header.location.plus(segments::HEADER_BYTES))
+        .map_err(|fault| corruption_error_at(fault.location, fault.description))?;
+    let mut found = 0;
+    for record in records.iter().flat_map(|record| std::iter::once(record).chain(record.nested())) {
+        add_line(references, record.line)?;
+        found += 1_usize;
+    }
     if u32::try_from(found) != Ok(header.records) {
         let description = format!("a group of {found} records has a header count of {}", header.records);
         return Err(corruption_error_at(header.location, description));
@@ -376,12 +414,16 @@ fn parse_group_records<'a>(
     Ok(records)
 }
 
-/// Collects the final contents, reading the body files of live messages (step 5 of "Reading a store"). The
-/// body files of deleted messages may be missing.
-fn collect_contents(source: &dyn Source, state: State<'_>) -> Result<Contents, ReadError> {
+/// Collects the final contents, reading the body files and shared tails of live messages (step 5 of "Reading
+/// a store"). The body files of deleted messages may be missing.
+fn collect_contents(
+    source: &dyn Source,
+    segments: &Segments,
+    state: State<'_>,
+) -> Result<Contents, ReadError> {
     let mut found = Contents::default();
     for (id, message) in &state.messages {
-        found.messages.insert(*id, load_message(source, message)?);
+        found.messages.insert(*id, load_message(source, segments, message)?);
     }
     for (key, value) in &state.keyed {
         found.keyed.insert(key.to_vec(), value.to_vec());
@@ -392,18 +434,40 @@ fn collect_contents(source: &dyn Source, state: State<'_>) -> Result<Contents, R
         prepared.deletions =
             prepare.deletions.iter().copied().filter(|id| state.messages.contains_key(id)).collect();
         for message in &work.messages {
-            prepared.messages.insert(message.id, load_message(source, message)?);
+            prepared.messages.insert(message.id, load_message(source, segments, message)?);
         }
         for (key, value) in &work.changes {
             prepared.changes.push((key.to_vec(), value.map(<[u8]>::to_vec)));
         }
         found.prepared.insert(*unit, prepared);
     }
+    // The copy of a live message is live too, and the next checkpoint will list it in place of the original.
+    for copy in &state.sharing_copies {
+        let mut live = found.prepared.values().map(|unit| &unit.messages).chain([&found.messages]);
+        if let Some(original) = live.find_map(|messages| messages.get(&copy.id))
+            && load_message(source, segments, copy)? != *original
+        {
+            return Err(corruption_error_at(copy.location, "a copy differs from its original"));
+        }
+    }
     Ok(found)
 }
 
-fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Message, ReadError> {
-    let mut body = message.body.to_vec();
+fn load_message(
+    source: &dyn Source,
+    segments: &Segments,
+    message: &MessageRecord,
+) -> Result<Message, ReadError> {
+    let mut body = message.body.clone();
+    if let Some(SharedTail { distance, length, checksum }) = message.shared_tail {
+        let tail = segments.file(message.location.segment).and_then(|file| {
+            let mut cursor = raw::Cursor::new(file);
+            cursor.take_bytes(message.location.offset.checked_sub(distance)?)?;
+            cursor.take_bytes(length).filter(|tail| raw::crc32(tail) == checksum)
+        });
+        let damage = || corruption_error_at(message.location, "a shared tail does not match its checksum");
+        body.extend_from_slice(tail.ok_or_else(damage)?);
+    }
     if let Some(BodyFileRef { number, length, checksum }) = message.body_file {
         let path = format!("bodies/{number}");
         let Some(file) = source.read(&path) else {
@@ -425,7 +489,7 @@ fn load_message(source: &dyn Source, message: &MessageRecord<'_>) -> Result<Mess
         persistent: message.persistent,
         expiry_ms: message.expiry_ms,
         tags: message.tags,
-        envelope: message.envelope.to_vec(),
+        envelope: message.envelope.clone(),
         body,
     })
 }
@@ -444,14 +508,14 @@ fn segment_path(number: u32) -> String {
     format!("journal/{number:08}.seg")
 }
 
-fn check_version(text: &[u8]) -> Result<(), ReadError> {
+fn parse_version(text: &[u8]) -> Result<u32, ReadError> {
     let version = || -> Option<u32> {
         let digits = std::str::from_utf8(text.strip_suffix(b"\n")?).ok()?;
         let version: u32 = digits.parse().ok()?;
         (version.to_string() == digits).then_some(version)
     };
     match version() {
-        Some(1 | 2) => Ok(()),
+        Some(known @ 1..=3) => Ok(known),
         Some(other) => Err(ReadError::Version(other)),
         None => Err(ReadError::NotAStore),
     }

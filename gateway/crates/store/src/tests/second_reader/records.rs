@@ -3,30 +3,37 @@
 //! Interpretation: flags, counts and lengths that the format does not define are damage, and are never
 //! skipped.
 
+use super::lz4;
 use super::raw::{Cursor, crc32};
+use super::references::Line;
+use super::segments::JournalOffset;
 
 pub(super) const MESSAGE: u8 = 1;
 const KEYED: u8 = 2;
 const COMMIT: u8 = 3;
 const BACK_OUT: u8 = 4;
 const PREPARE: u8 = 5;
-const MOVED: u8 = 6;
+pub(super) const MOVED: u8 = 6;
+pub(super) const COMPACT: u8 = 7;
 
-const ANY: &[u8] = &[MESSAGE, KEYED, COMMIT, BACK_OUT, PREPARE, MOVED];
+const PERSISTENT: u8 = 1;
+pub(super) const IN_FILE: u8 = 2;
+const PACKED: u8 = 4;
+
+const ANY: &[u8] = &[MESSAGE, KEYED, COMMIT, BACK_OUT, PREPARE, MOVED, COMPACT];
 const WITHIN_COMMIT: &[u8] = &[KEYED];
-const WITHIN_MOVED: &[u8] = &[MESSAGE, KEYED, PREPARE];
+const WITHIN_MOVED: &[u8] = &[MESSAGE, COMPACT, KEYED, PREPARE];
 
 #[derive(Debug, Clone)]
 pub(super) struct Record<'a> {
-    /// The record's offset in its segment.
-    pub(super) offset: u32,
+    pub(super) line: Line<'a>,
     pub(super) unit: u64,
     pub(super) content: Content<'a>,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Content<'a> {
-    Message(MessageRecord<'a>),
+    Message(MessageRecord),
     /// Sets a key, or removes it if `value` is `None`.
     Keyed {
         key: &'a [u8],
@@ -43,8 +50,9 @@ pub(super) enum Content<'a> {
     },
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) struct MessageRecord<'a> {
+#[derive(Debug, Clone)]
+pub(super) struct MessageRecord {
+    pub(super) location: JournalOffset,
     pub(super) id: u64,
     pub(super) owner: u64,
     pub(super) order: u64,
@@ -52,10 +60,19 @@ pub(super) struct MessageRecord<'a> {
     pub(super) persistent: bool,
     pub(super) expiry_ms: u64,
     pub(super) tags: [u64; 2],
-    pub(super) envelope: &'a [u8],
+    pub(super) envelope: Vec<u8>,
     /// The part of the body that is stored in the record.
-    pub(super) body: &'a [u8],
+    pub(super) body: Vec<u8>,
     pub(super) body_file: Option<BodyFileRef>,
+    pub(super) shared_tail: Option<SharedTail>,
+}
+
+/// A reference to the tail of a body in an earlier record of the same segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SharedTail {
+    pub(super) distance: u32,
+    pub(super) length: u32,
+    pub(super) checksum: u32,
 }
 
 /// A reference to the body file that holds the tail of a body.
@@ -72,10 +89,10 @@ pub(super) struct PrepareRecord<'a> {
     pub(super) note: &'a [u8],
 }
 
-/// The description and offset of an invalid record.
+/// The description and location of an invalid record.
 #[derive(Debug)]
 pub(super) struct Fault {
-    pub(super) offset: u32,
+    pub(super) location: JournalOffset,
     pub(super) description: String,
 }
 
@@ -96,80 +113,92 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Parses all records of a payload that begins at `offset` in its segment.
-pub(super) fn parse_all(payload: &[u8], offset: u32) -> Result<Vec<Record<'_>>, Fault> {
-    parse_sequence(&mut Cursor::new(payload), offset, None, ANY)
+/// Parses all records of a payload that begins at `location`.
+pub(super) fn parse_all(payload: &[u8], location: JournalOffset) -> Result<Vec<Record<'_>>, Fault> {
+    parse_sequence(&mut Cursor::new(payload), location, None, ANY)
 }
 
 /// Parses exactly one record, which must fill `bytes`.
-pub(super) fn parse_one(bytes: &[u8], offset: u32) -> Result<Record<'_>, Fault> {
+pub(super) fn parse_one(bytes: &[u8], location: JournalOffset) -> Result<Record<'_>, Fault> {
     let mut cursor = Cursor::new(bytes);
-    let record = parse_next(&mut cursor, offset, ANY)?;
+    let record = parse_next(&mut cursor, location, ANY)?;
     match cursor.rest {
         [] => Ok(record),
-        _ => fault(offset, "unexpected bytes follow the record"),
+        _ => fault(location, "unexpected bytes follow the record"),
     }
 }
 
 /// Parses records up to the end of the cursor. If `count` is given, their number must match it.
 fn parse_sequence<'a>(
     cursor: &mut Cursor<'a>,
-    offset: u32,
+    location: JournalOffset,
     count: Option<u32>,
     allowed: &[u8],
 ) -> Result<Vec<Record<'a>>, Fault> {
     let total = cursor.rest.len();
     let mut records = Vec::new();
-    let mut at = offset;
+    let mut at = location;
     while !cursor.rest.is_empty() {
         records.push(parse_next(cursor, at, allowed)?);
         let consumed = u32::try_from(total - cursor.rest.len()).unwrap_or(u32::MAX);
-        at = offset.saturating_add(consumed);
+        at = location.plus(consumed);
     }
     match count {
         Some(count) if u32::try_from(records.len()) != Ok(count) => {
-            fault(offset, "the number of nested records does not match the count")
+            fault(location, "the number of nested records does not match the count")
         }
         _ => Ok(records),
     }
 }
 
-fn parse_next<'a>(cursor: &mut Cursor<'a>, offset: u32, allowed: &[u8]) -> Result<Record<'a>, Fault> {
+fn parse_next<'a>(
+    cursor: &mut Cursor<'a>,
+    location: JournalOffset,
+    allowed: &[u8],
+) -> Result<Record<'a>, Fault> {
     let mut ahead = *cursor;
     let bytes = ahead.u32().and_then(|length| cursor.take_bytes(length));
     let Some(bytes) = bytes.filter(|bytes| bytes.len() >= 24) else {
-        return fault(offset, "the length of a record is impossible");
+        return fault(location, "the length of a record is impossible");
     };
     let mut head = Cursor::new(bytes);
     let checksum = head.take(4).and_then(|_| head.u32());
     if checksum != Some(crc32(head.rest)) {
-        return fault(offset, "the checksum of a record is wrong");
+        return fault(location, "the checksum of a record is wrong");
     }
     // Check the kind before parsing, so that records cannot nest recursively.
     let kind = head.byte().unwrap_or_default();
     if !allowed.contains(&kind) {
-        return fault(offset, "a record of a kind that does not belong here");
+        return fault(location, "a record of a kind that does not belong here");
     }
-    match parse(kind, head, offset) {
+    let line = Line { location, length: u32::try_from(bytes.len()).unwrap_or(u32::MAX), bytes: &bytes[8..] };
+    match parse(kind, head, line) {
         Some(record) => record,
-        None => fault(offset, "the parts of a record do not fit into it"),
+        None => fault(location, "the parts of a record do not fit into it"),
     }
 }
 
 /// Parses a record from its flags onwards. Returns `None` if its parts do not fit its length.
-fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Record<'a>, Fault>> {
+fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, line: Line<'a>) -> Option<Result<Record<'a>, Fault>> {
+    let location = line.location;
     let (flags, priority, _zero) = (cursor.byte()?, cursor.byte()?, cursor.byte()?);
     let (count, unit) = (cursor.u32()?, cursor.u64()?);
-    let highest_flags = match kind {
-        MESSAGE => 3,
+    let known_flags = match kind {
+        MESSAGE => PERSISTENT | IN_FILE,
+        COMPACT => PERSISTENT | PACKED,
         KEYED => 1,
         _ => 0,
     };
-    if flags > highest_flags {
-        return Some(fault(offset, "a record with flags that are not known"));
+    if flags & !known_flags != 0 {
+        return Some(fault(location, "a record with flags that are not known"));
     }
     let content = match kind {
-        MESSAGE => Content::Message(parse_message(cursor, flags, priority, count)?),
+        MESSAGE | COMPACT => {
+            let mut message = parse_message_head(&mut cursor, location, flags, priority)?;
+            let parse_rest = if kind == COMPACT { parse_compact_rest } else { parse_plain_rest };
+            parse_rest(&mut message, cursor, flags, count)?;
+            Content::Message(message)
+        }
         KEYED => {
             let key = cursor.take_bytes(count)?;
             Content::Keyed { key, value: (flags == 1).then_some(cursor.rest) }
@@ -177,10 +206,10 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
         COMMIT => {
             let (changes, _zero) = (cursor.u32()?, cursor.u32()?);
             let deletions = cursor.ids(count)?;
-            let at = offset.saturating_add(32).saturating_add(count.saturating_mul(8));
+            let at = location.plus(32).plus(count.saturating_mul(8));
             match parse_sequence(&mut cursor, at, Some(changes), WITHIN_COMMIT) {
                 Ok(changes) if changes.iter().any(|change| change.unit != 0) => {
-                    return Some(fault(offset, "a change within a commit has a unit"));
+                    return Some(fault(location, "a change within a commit has a unit"));
                 }
                 Ok(changes) => Content::Commit { deletions, changes },
                 Err(error) => return Some(Err(error)),
@@ -197,7 +226,7 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
             cursor.u64()?;
             let location_bytes = usize::try_from(count).ok()?.checked_mul(16)?;
             cursor.take(location_bytes)?;
-            let at = offset.saturating_add(32).saturating_add(count.saturating_mul(16));
+            let at = location.plus(32).plus(count.saturating_mul(16));
             match parse_sequence(&mut cursor, at, Some(count), WITHIN_MOVED) {
                 Ok(copies) => Content::Moved { copies },
                 Err(error) => return Some(Err(error)),
@@ -205,29 +234,73 @@ fn parse<'a>(kind: u8, mut cursor: Cursor<'a>, offset: u32) -> Option<Result<Rec
         }
         _ => return None,
     };
-    Some(Ok(Record { offset, unit, content }))
+    Some(Ok(Record { line, unit, content }))
 }
 
-fn parse_message<'a>(
-    mut cursor: Cursor<'a>,
+/// Parses the bytes 24 to 71 of a message or a compact message.
+fn parse_message_head(
+    cursor: &mut Cursor<'_>,
+    location: JournalOffset,
     flags: u8,
     priority: u8,
-    count: u32,
-) -> Option<MessageRecord<'a>> {
-    let (id, owner, order, expiry_ms) = (cursor.u64()?, cursor.u64()?, cursor.u64()?, cursor.u64()?);
-    let tags = [cursor.u64()?, cursor.u64()?];
-    let envelope = cursor.take_bytes(count)?;
-    let (body, body_file) = if flags & 2 == 0 {
-        (cursor.rest, None)
-    } else {
-        let body = cursor.take(cursor.rest.len().checked_sub(24)?)?;
-        let (number, length, checksum) = (cursor.u64()?, cursor.u64()?, cursor.u32()?);
-        (body, Some(BodyFileRef { number, length, checksum }))
-    };
-    let persistent = flags & 1 == 1;
-    Some(MessageRecord { id, owner, order, priority, persistent, expiry_ms, tags, envelope, body, body_file })
+) -> Option<MessageRecord> {
+    Some(MessageRecord {
+        location,
+        id: cursor.u64()?,
+        owner: cursor.u64()?,
+        order: cursor.u64()?,
+        expiry_ms: cursor.u64()?,
+        tags: [cursor.u64()?, cursor.u64()?],
+        priority,
+        persistent: flags & PERSISTENT != 0,
+        envelope: Vec::new(),
+        body: Vec::new(),
+        body_file: None,
+        shared_tail: None,
+    })
 }
 
-fn fault<T>(offset: u32, description: &str) -> Result<T, Fault> {
-    Err(Fault { offset, description: description.to_owned() })
+fn parse_plain_rest(
+    message: &mut MessageRecord,
+    mut cursor: Cursor<'_>,
+    flags: u8,
+    envelope_length: u32,
+) -> Option<()> {
+    message.envelope = cursor.take_bytes(envelope_length)?.to_vec();
+    let reference_length = if flags & IN_FILE == 0 { 0 } else { 24 };
+    message.body = cursor.take(cursor.rest.len().checked_sub(reference_length)?)?.to_vec();
+    if reference_length != 0 {
+        let (number, length, checksum) = (cursor.u64()?, cursor.u64()?, cursor.u32()?);
+        message.body_file = Some(BodyFileRef { number, length, checksum });
+    }
+    Some(())
+}
+
+fn parse_compact_rest(
+    message: &mut MessageRecord,
+    mut cursor: Cursor<'_>,
+    flags: u8,
+    envelope_length: u32,
+) -> Option<()> {
+    let (body_length, length, distance) = (cursor.u32()?, cursor.u32()?, cursor.u32()?);
+    let front_length =
+        usize::try_from(envelope_length.checked_add(body_length.checked_sub(length)?)?).ok()?;
+    let stored_tail = if distance == 0 { usize::try_from(length).ok()? } else { 4 };
+    let stored_front = cursor.take(cursor.rest.len().checked_sub(stored_tail)?)?;
+    message.envelope = if flags & PACKED == 0 {
+        (stored_front.len() == front_length).then(|| stored_front.to_vec())?
+    } else {
+        lz4::expand(stored_front, front_length)?
+    };
+    message.body = message.envelope.split_off(usize::try_from(envelope_length).ok()?);
+    if distance == 0 {
+        message.body.extend_from_slice(cursor.rest);
+    } else {
+        message.shared_tail = Some(SharedTail { distance, length, checksum: cursor.u32()? });
+    }
+    Some(())
+}
+
+fn fault<T>(location: JournalOffset, description: &str) -> Result<T, Fault> {
+    Err(Fault { location, description: description.to_owned() })
 }

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use super::raw::{Cursor, crc32};
 use super::records::{self, Record};
+use super::references::Line;
 
 pub(super) const HEADER_BYTES: u32 = 80;
 const BLOCK: u32 = 4096;
@@ -16,6 +17,12 @@ const TRAILER: usize = 40;
 pub(super) struct JournalOffset {
     pub(super) segment: u32,
     pub(super) offset: u32,
+}
+
+impl JournalOffset {
+    pub(super) fn plus(self, bytes: u32) -> Self {
+        Self { offset: self.offset.saturating_add(bytes), ..self }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -194,9 +201,12 @@ impl Segments {
         let mut lines = Vec::new();
         while !cursor.rest.is_empty() {
             let (offset, length) = (cursor.u32()?, cursor.u32()?);
-            let is_message = cursor.rest.first() == Some(&records::MESSAGE);
-            let bytes = cursor.take(if is_message { 64 } else { 16 })?;
-            lines.push(FooterEntry { offset, length, bytes });
+            let bytes = cursor.take(match *cursor.rest.first()? {
+                records::MESSAGE => 64,
+                records::COMPACT => 76,
+                _ => 16,
+            })?;
+            lines.push(Line { location: JournalOffset { segment: number, offset }, length, bytes });
         }
         (u32::try_from(lines.len()) == Ok(count)).then_some(Footer { begin, lines })
     }
@@ -206,28 +216,18 @@ impl Segments {
 #[derive(Debug)]
 pub(super) struct Footer<'a> {
     begin: u32,
-    pub(super) lines: Vec<FooterEntry<'a>>,
-}
-
-#[derive(Debug)]
-pub(super) struct FooterEntry<'a> {
-    pub(super) offset: u32,
-    length: u32,
-    bytes: &'a [u8],
+    pub(super) lines: Vec<Line<'a>>,
 }
 
 impl Footer<'_> {
     /// Parses the record that a footer entry describes. The record must match the entry, and end before the
     /// footer.
-    pub(super) fn record<'b>(
-        &self,
-        file: &'b [u8],
-        line: &FooterEntry<'_>,
-    ) -> Result<Record<'b>, Box<dyn Error>> {
-        let end = line.offset.checked_add(line.length).filter(|end| *end <= self.begin);
-        let range = end.and_then(|end| Some(usize::try_from(line.offset).ok()?..usize::try_from(end).ok()?));
+    pub(super) fn record<'b>(&self, file: &'b [u8], line: &Line<'_>) -> Result<Record<'b>, Box<dyn Error>> {
+        let offset = line.location.offset;
+        let end = offset.checked_add(line.length).filter(|end| *end <= self.begin);
+        let range = end.and_then(|end| Some(usize::try_from(offset).ok()?..usize::try_from(end).ok()?));
         let bytes = range.and_then(|range| file.get(range)).ok_or("a record extends into the footer")?;
-        let record = records::parse_one(bytes, line.offset).map_err(|fault| fault.description)?;
+        let record = records::parse_one(bytes, line.location).map_err(|fault| fault.description)?;
         if bytes.get(8..).is_none_or(|rest| !rest.starts_with(line.bytes)) {
             return Err("a record does not match its footer line".into());
         }

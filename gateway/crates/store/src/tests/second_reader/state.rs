@@ -9,10 +9,12 @@ use super::records::{Content, MessageRecord, PrepareRecord, Record};
 #[derive(Debug, Default)]
 pub(super) struct State<'a> {
     /// The committed messages, by id.
-    pub(super) messages: BTreeMap<u64, MessageRecord<'a>>,
+    pub(super) messages: BTreeMap<u64, MessageRecord>,
     pub(super) keyed: BTreeMap<&'a [u8], &'a [u8]>,
     /// The undecided units, by id.
     pub(super) units: BTreeMap<u64, Unit<'a>>,
+    /// The copies with a shared tail in the moved records after the checkpoint.
+    pub(super) sharing_copies: Vec<MessageRecord>,
     /// The ids of all messages read so far, to detect duplicates.
     seen_ids: BTreeSet<u64>,
     /// The keys of the committed changes that the checkpoint lists as live.
@@ -21,7 +23,7 @@ pub(super) struct State<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Unit<'a> {
-    pub(super) messages: Vec<MessageRecord<'a>>,
+    pub(super) messages: Vec<MessageRecord>,
     /// The key changes, in the order in which they were written.
     pub(super) changes: Vec<(&'a [u8], Option<&'a [u8]>)>,
     /// The prepare record, once the unit is prepared.
@@ -102,12 +104,17 @@ impl<'a> State<'a> {
             }
             Content::Prepare(_) if unit == 0 => return Err("a prepare record without a unit".into()),
             Content::Prepare(prepare) => self.units.entry(unit).or_default().prepare = Some(prepare),
-            Content::Moved { .. } => {}
+            Content::Moved { copies } => {
+                self.sharing_copies.extend(copies.into_iter().filter_map(|copy| match copy.content {
+                    Content::Message(message) if message.shared_tail.is_some() => Some(message),
+                    _ => None,
+                }));
+            }
         }
         Ok(())
     }
 
-    fn add_message(&mut self, message: MessageRecord<'a>, unit: u64) -> Result<(), Box<dyn Error>> {
+    fn add_message(&mut self, message: MessageRecord, unit: u64) -> Result<(), Box<dyn Error>> {
         // Interpretation: a duplicate id is damage, because the format gives it no meaning.
         if !self.seen_ids.insert(message.id) {
             return Err("duplicate message id".into());

@@ -1,9 +1,10 @@
 //! Tests the second reader on hand-built stores. The crash tests check that it agrees with the journal's own
 //! reader.
 
+mod compact;
 mod writer;
 
-use super::{Contents, Message, ReadError, raw, read};
+use super::{Contents, JournalOffset, Message, ReadError, raw, read};
 use writer::{
     BLOCK, Checkpoint, Directory, JournalWriter, back_out, commit, message, message_in_file, moved_record,
     path, prepare, remove, set,
@@ -83,7 +84,8 @@ fn accepts_only_known_versions() {
     for (text, expected) in [
         ("1\n", Ok(())),
         ("2\n", Ok(())),
-        ("3\n", Err(ReadError::Version(3))),
+        ("3\n", Ok(())),
+        ("4\n", Err(ReadError::Version(4))),
         ("0\n", Err(ReadError::Version(0))),
         ("2", Err(ReadError::NotAStore)),
         ("02\n", Err(ReadError::NotAStore)),
@@ -648,6 +650,8 @@ fn malformed_records_do_not_panic() {
     let samples = [
         message(1, 0, b"body"),
         message_in_file(1, 0, b"", 1, b""),
+        writer::referrer(1, b"prefix", b"tail", 4),
+        writer::packed(1, 0, b"\x80envelope", b"tail"),
         set("key", "value", 0),
         commit(3, &[1, 2], &[set("a", "b", 0), remove("c", 0)]),
         prepare(3, &[1], b"note"),
@@ -669,8 +673,9 @@ fn malformed_records_do_not_panic() {
 }
 
 fn parse_and_apply(record: &[u8]) {
-    let _ = super::records::parse_all(record, u32::MAX - 50);
-    if let Ok(record) = super::records::parse_one(record, 4096) {
+    let _ = super::records::parse_all(record, JournalOffset { segment: 1, offset: u32::MAX - 50 });
+    if let Ok(record) = super::records::parse_one(record, JournalOffset { segment: 1, offset: 4096 }) {
+        let _ = super::References::new(3).add(record.line);
         let mut state = super::State::default();
         let _ = state.apply(record);
     }
@@ -682,5 +687,5 @@ fn rejects_deeply_nested_records() {
     for _ in 0..2000 {
         record = moved_record(&[([0; 3], record)]);
     }
-    assert!(super::records::parse_one(&record, 0).is_err());
+    assert!(super::records::parse_one(&record, JournalOffset { segment: 1, offset: 0 }).is_err());
 }

@@ -57,21 +57,47 @@ fn u32s(numbers: &[u32]) -> Vec<u8> {
     numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
 }
 
-/// Encodes a message record. Its other fields are derived from its id, as in `tests::expected`.
+/// Encodes the bytes 24 to 71 of a message. The other fields are derived from the id, as in
+/// `tests::expected`.
+fn message_head(id: u64) -> Vec<u8> {
+    u64s(&[id, id + 100, id + 200, id + 300, id + 400, id + 500])
+}
+
 pub(super) fn message(id: u64, unit: u64, body: &[u8]) -> Vec<u8> {
-    let mut rest = u64s(&[id, id + 100, id + 200, id + 300, id + 400, id + 500]);
+    let mut rest = message_head(id);
     rest.extend(b"envelope");
     rest.extend(body);
     record(1, 1, 4, 8, unit, &rest)
 }
 
 pub(super) fn message_in_file(id: u64, unit: u64, beginning: &[u8], number: u64, file: &[u8]) -> Vec<u8> {
-    let mut rest = u64s(&[id, id + 100, id + 200, id + 300, id + 400, id + 500]);
+    let mut rest = message_head(id);
     rest.extend(b"envelope");
     rest.extend(beginning);
     rest.extend(u64s(&[number, file.len() as u64]));
     rest.extend(u32s(&[crc32(file), 0]));
     record(1, 3, 4, 8, unit, &rest)
+}
+
+/// Encodes a compact message that holds its tail.
+pub(super) fn holder(id: u64, prefix: &[u8], tail: &[u8]) -> Vec<u8> {
+    compact(id, 1, [prefix.len() + tail.len(), tail.len(), 0], &[b"envelope", prefix, tail])
+}
+
+/// Encodes a compact message whose tail begins `distance` bytes before it.
+pub(super) fn referrer(id: u64, prefix: &[u8], tail: &[u8], distance: usize) -> Vec<u8> {
+    let fields = [prefix.len() + tail.len(), tail.len(), distance];
+    compact(id, 1, fields, &[b"envelope", prefix, &crc32(tail).to_le_bytes()])
+}
+
+/// Encodes a compact message whose front is the LZ4 `block`.
+pub(super) fn packed(id: u64, prefix_length: usize, block: &[u8], tail: &[u8]) -> Vec<u8> {
+    compact(id, 5, [prefix_length + tail.len(), tail.len(), 0], &[block, tail])
+}
+
+fn compact(id: u64, flags: u8, fields: [usize; 3], parts: &[&[u8]]) -> Vec<u8> {
+    let fields = u32s(&fields.map(|field| u32::try_from(field).unwrap()));
+    record(7, flags, 4, 8, 0, &[message_head(id), fields, parts.concat()].concat())
 }
 
 pub(super) fn set(key: &str, value: &str, unit: u64) -> Vec<u8> {
@@ -130,6 +156,7 @@ fn flattened(record: &[u8]) -> Vec<(usize, &[u8])> {
 /// Writes the journal of one opening of the store.
 #[derive(Debug, Clone)]
 pub(super) struct JournalWriter {
+    pub(super) version: u32,
     pub(super) start: u32,
     pub(super) segment: u32,
     /// The checksum of the previous group.
@@ -151,6 +178,7 @@ impl JournalWriter {
     ) -> Self {
         let files = BTreeMap::from([(segment, Vec::new())]);
         let mut journal = Self {
+            version: 2,
             start,
             segment,
             previous_checksum,
@@ -195,7 +223,11 @@ impl JournalWriter {
         for record in records {
             for (within, bytes) in flattened(record) {
                 let location = offset + u32::try_from(within).unwrap();
-                let head_bytes = if bytes[8] == 1 { 64 } else { 16 };
+                let head_bytes = match bytes[8] {
+                    1 => 64,
+                    7 => 76,
+                    _ => 16,
+                };
                 self.lines.extend(u32s(&[location, u32::try_from(bytes.len()).unwrap()]));
                 self.lines.extend(&bytes[8..8 + head_bytes]);
                 record_count += 1;
@@ -247,7 +279,7 @@ impl JournalWriter {
     pub(super) fn store(&self, checkpoint: Option<&Checkpoint>) -> Directory {
         let checkpoint = checkpoint.map_or_else(new_checkpoint, Checkpoint::encode);
         let mut directory = Directory::default();
-        directory.0.insert("format".to_owned(), b"2\n".to_vec());
+        directory.0.insert("format".to_owned(), format!("{}\n", self.version).into());
         directory.0.insert("lock".to_owned(), Vec::new());
         directory.0.insert("checkpoint".to_owned(), checkpoint);
         directory.0.extend(self.files.iter().map(|(number, file)| (path(*number), file.clone())));
