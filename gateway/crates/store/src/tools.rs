@@ -12,6 +12,7 @@ mod inventory;
 mod json;
 mod lookahead;
 mod manifest;
+mod messages;
 mod probe;
 mod progress;
 mod rebuild;

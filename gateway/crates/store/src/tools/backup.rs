@@ -44,7 +44,7 @@ pub fn backup(
 ) -> Result<BackupReport, StoreError> {
     let source = Source::new(directory)?;
     let _lock = source.lock()?;
-    supported_version(&source, directory)?;
+    let declared_format = supported_version(&source, directory)?;
     if source.manifest().is_some() {
         return Err(StoreError::Io {
             action: "back up",
@@ -83,6 +83,7 @@ pub fn backup(
     let state_files = read_state_files(&source)?;
     let snapshot = Snapshot {
         files,
+        format: survey.format_at_least(declared_format),
         time_ms,
         start,
         position,
@@ -97,20 +98,19 @@ pub fn backup(
 
 /// Returns the checkpoint, or an error if any data that recovery needs is damaged.
 fn require_intact<'a>(source: &Source, survey: &'a StoreScan) -> Result<&'a Checkpoint, StoreError> {
-    let damaged = |path: &str, offset: u64, problem: String| StoreError::Damaged {
-        path: source.display_path(path),
-        offset,
-        what: problem,
+    let damaged = |problem: &str| StoreError::Damaged {
+        path: source.display_path(CHECKPOINT),
+        offset: 0,
+        what: problem.to_owned(),
     };
     let fault =
         survey.faults.iter().find(|fault| !matches!(fault.kind, FaultKind::Footer | FaultKind::Unread));
     if let Some(fault) = fault {
-        let path = super::segment::segment_path(fault.segment);
-        return Err(damaged(&path, fault.offset, fault.description.clone()));
+        return Err(fault.to_error(source));
     }
     match &survey.checkpoint {
         CheckpointState::Valid(checkpoint, _) => Ok(checkpoint),
-        CheckpointState::Missing => Err(damaged(CHECKPOINT, 0, "it is missing".to_owned())),
-        CheckpointState::Broken => Err(damaged(CHECKPOINT, 0, "it does not verify".to_owned())),
+        CheckpointState::Missing => Err(damaged("it is missing")),
+        CheckpointState::Broken => Err(damaged("it does not verify")),
     }
 }

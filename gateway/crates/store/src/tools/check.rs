@@ -8,6 +8,7 @@ use super::inventory::{self, Role};
 use super::restore::RESTORED;
 use super::segment::{DIRECTORY, LostRecords, segment_path};
 use super::source::Source;
+use super::stat::supported_version;
 use super::survey::{CHECKPOINT, CheckpointState, Fault, FaultKind, Options, StoreScan, scan_store};
 use super::unfinished;
 use crate::format::VERSION;
@@ -103,6 +104,7 @@ pub fn check(directory: &Path) -> Result<CheckReport, StoreError> {
     };
     if checker.check_format()? {
         let survey = scan_store(&checker.source, Options::default())?;
+        checker.check_version(&survey, directory)?;
         checker.check_checkpoint(&survey);
         checker.report_faults(&survey);
         checker.check_segments(&survey)?;
@@ -156,15 +158,18 @@ impl Checker {
         let Some(bytes) = self.source.read("format")? else {
             let no_store = self.source.list(DIRECTORY)?.is_empty();
             let (description, remedy) = if no_store {
-                ("not a data directory: there is no format file and no journal", "pass the correct --data")
+                (
+                    "not a data directory: there is no format file and no journal",
+                    "pass the correct --data".to_owned(),
+                )
             } else {
                 (
                     "it is missing, but there is a journal, so the gateway will not start; this may be an interrupted restore \
                      or an unfinished backup",
-                    "repeat the interrupted operation; or, if everything else is intact, write the text 2 and a line feed into the file",
+                    format!("repeat the interrupted operation; or, {}", format_remedy()),
                 )
             };
-            self.add_finding(Severity::Damage, "format", None, description, remedy, startup_failure());
+            self.add_finding(Severity::Damage, "format", None, description, &remedy, startup_failure());
             return Ok(!no_store);
         };
         // An empty `format` file next to existing segments indicates damage, not an interrupted restore.
@@ -180,33 +185,45 @@ impl Checker {
         let version = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u32>().ok());
         match version {
             None => {
-                let remedy = "if everything else is intact, write the text 2 and a line feed into the file";
                 self.add_finding(
                     Severity::Damage,
                     "format",
                     Some(0),
                     "no version number",
-                    remedy,
+                    &format_remedy(),
                     startup_failure(),
                 );
             }
             Some(version) if version > VERSION => return Err(self.too_new_error(version)),
-            Some(version) if version < VERSION => {
-                let description = format!(
-                    "format {version}: the next start upgrades it to {VERSION}, after which older programs reject it"
-                );
-                self.add_finding(
-                    Severity::Note,
-                    "format",
-                    None,
-                    description,
-                    "nothing",
-                    AffectedMessages::default(),
-                );
-            }
             Some(_) => {}
         }
         Ok(true)
+    }
+
+    /// Reports a data directory that declares an older format.
+    fn check_version(&mut self, survey: &StoreScan, directory: &Path) -> Result<(), StoreError> {
+        let declared = supported_version(&self.source, directory).ok();
+        let Some(version) = declared.filter(|version| *version < VERSION && !self.report.backup) else {
+            return Ok(());
+        };
+        let (severity, consequence, remedy) = if survey.format_at_least(version) > version {
+            (
+                Severity::Harmless,
+                format!("older programs cannot read its records of format {VERSION}"),
+                format_remedy(),
+            )
+        } else {
+            let is_mirrored = self.source.open(crate::mirror::MARKER)?.is_some();
+            let event = if is_mirrored { "`ha upgrade` raises" } else { "the next start upgrades" };
+            (
+                Severity::Note,
+                format!("{event} it to {VERSION}, after which older programs reject it"),
+                "nothing".to_owned(),
+            )
+        };
+        let description = format!("format {version}: {consequence}");
+        self.add_finding(severity, "format", None, description, &remedy, AffectedMessages::default());
+        Ok(())
     }
 
     fn too_new_error(&self, found: u32) -> StoreError {
@@ -410,6 +427,10 @@ impl Checker {
         }
         Ok(())
     }
+}
+
+fn format_remedy() -> String {
+    format!("if everything else is intact, write the text {VERSION} and a line feed into the file")
 }
 
 fn startup_failure() -> AffectedMessages {

@@ -1,7 +1,10 @@
 //! Builds a new store from salvaged data, using the normal journal writer.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
 
 use super::progress;
 use super::survey::CHECKPOINT;
@@ -11,8 +14,10 @@ use crate::files::real::RealFiles;
 use crate::files::{Files, map_io_error};
 use crate::format::VERSION;
 use crate::format::checkpoint::Checkpoint;
+use crate::layout::JournalOffset;
+use crate::sharing::BodyPlace;
 use crate::{Batch, Journal, KeyedChange, NewMessage, OpenOptions, Position, Prepare, Store, StoreError};
-use crate::{MessagePlacement, UnitId, Watch};
+use crate::{MessagePlacement, SharedBody, UnitId, Watch};
 
 /// The size at which a batch is submitted.
 const BATCH_BYTES: usize = 4 << 20;
@@ -25,6 +30,17 @@ pub(crate) struct StoreBuilder {
     batch: Batch,
     /// The total size of the body files that the current batch refers to.
     file_bytes: usize,
+    /// The places of the tails in the new store, by their end in the old one.
+    tails: HashMap<JournalOffset, BodyPlace>,
+}
+
+/// The form in which the old store had a message.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct OldForm {
+    pub(crate) is_compact: bool,
+    /// The end of the tail, which is the same for all messages that share it. `None` with a body file.
+    pub(crate) tail_end: Option<JournalOffset>,
+    pub(crate) tail_length: u32,
 }
 
 #[derive(Debug, Default)]
@@ -84,16 +100,40 @@ impl StoreBuilder {
         unfinished::begin(&files)?;
         let mut journal = Box::new(journal);
         let batch = journal.begin();
-        Ok(Self { journal, waiter, batch, file_bytes: 0 })
+        Ok(Self { journal, waiter, batch, file_bytes: 0, tails: HashMap::new() })
     }
 
     pub(crate) fn new_unit(&mut self) -> UnitId {
         self.batch.new_unit()
     }
 
-    pub(crate) fn add_message(&mut self, message: NewMessage) -> Result<MessagePlacement, StoreError> {
+    /// Adds a message. It is packed or shares its tail only if it did in the old store.
+    pub(crate) fn add_message(
+        &mut self,
+        message: NewMessage,
+        old: OldForm,
+    ) -> Result<MessagePlacement, StoreError> {
         self.file_bytes += message.file.as_ref().map_or(0, |file| file.length() as usize);
-        let stored = self.batch.message(message);
+        // The bodies of two messages are known to be equal only within both of their old tails.
+        let within_old_tail = |mut place: BodyPlace| {
+            place.tail.length = place.tail.length.min(old.tail_length);
+            place
+        };
+        let known = old.tail_end.and_then(|end| self.tails.get(&end)).copied().map(within_old_tail);
+        // An empty body withdraws the previous offer.
+        let offered = if known.is_some() { message.body.clone() } else { Bytes::new() };
+        self.batch.share_body(SharedBody::stored(offered, known));
+        let prefix_length = message.body.len() - old.tail_length as usize;
+        let stored = match old.is_compact {
+            true => self.batch.packed_message(message, prefix_length),
+            false => self.batch.message(message),
+        };
+        let place = self.batch.find(stored.id).and_then(|(planned, new)| self.batch.body_place(planned, new));
+        if let Some((end, place)) = old.tail_end.zip(place)
+            && known.is_none_or(|known| (known.segment, known.tail.end) != (place.segment, place.tail.end))
+        {
+            self.tails.insert(end, within_old_tail(place));
+        }
         self.flush_if_large()?;
         Ok(stored)
     }

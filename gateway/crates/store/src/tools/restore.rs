@@ -8,12 +8,13 @@ use super::manifest::{BackupFile, Manifest, NAME};
 use super::progress;
 use super::segment;
 use super::source::Source;
+use super::survey::{FaultKind, Options, scan_store};
 use super::unfinished;
 use crate::StoreError;
 use crate::bodies;
 use crate::files::real::RealFiles;
 use crate::files::{Files, map_io_error};
-use crate::format::VERSION;
+use crate::format::{PLAIN_VERSION, VERSION};
 
 /// The empty marker file that gives the store a new identity at its first startup (see "Files" in
 /// disk-format.md).
@@ -77,6 +78,13 @@ fn restore_with(
     ensure_empty(to, "restore into")?;
     for file in &manifest.files {
         verify(&source, file, |_, _| Ok(()))?;
+    }
+    // The checksums of the files do not show whether their compact messages can be read.
+    if manifest.format > PLAIN_VERSION {
+        let faults = scan_store(&source, Options::default())?.faults;
+        if let Some(fault) = faults.iter().find(|fault| fault.kind == FaultKind::Live) {
+            return Err(fault.to_error(&source));
+        }
     }
     let bytes = copy(&source, manifest)?;
     let no_users = manifest.find(USERS_FILE).is_none().then_some(&NO_USERS);

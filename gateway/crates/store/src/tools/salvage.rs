@@ -15,16 +15,19 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::contents::Message;
-use super::rebuild::StoreBuilder;
+use super::messages::{self, StoredMessage};
+use super::rebuild::{OldForm, StoreBuilder};
 use super::restore::{ensure_empty, ensure_writable, mark_restored};
 use super::segment::{LostRecords, Segment, segment_path};
 use super::source::Source;
+use super::stat::supported_version;
 use super::survey::{CheckpointState, FaultKind, Options, StoreScan, scan_store};
 use super::unfinished;
 use super::{inventory, json};
 use crate::files::real::RealFiles;
 use crate::files::{Files, map_io_error};
-use crate::format::{VERSION, record};
+use crate::format::{PLAIN_VERSION, VERSION};
+use crate::layout::JournalOffset;
 use crate::{Deletion, Id, KeyedChange, NewMessage, OwnerId, Prepare, StoreError, UnitId, bodies};
 
 /// The name of the report file in the new data directory.
@@ -111,7 +114,9 @@ pub fn salvage(from: &Path, to: &Path) -> Result<SalvageReport, StoreError> {
     report.doubtful = find_uncertain_messages(&survey, &report.saved);
     copy_files(&source, Some(&RealFiles::new(&directory)), &mut report)?;
     add_notes(&source, &survey, &mut report);
-    finish(&directory, to, &report)?;
+    // The new store has compact messages only if the old one had, so it can keep an older format.
+    let declared_format = supported_version(&source, from).unwrap_or(VERSION).max(PLAIN_VERSION);
+    finish(&directory, to, survey.format_at_least(declared_format), &report)?;
     Ok(report)
 }
 
@@ -266,8 +271,10 @@ enum UnreadableReason {
 /// The envelope and body of a message.
 struct Content {
     envelope: Bytes,
+    /// The body, except for the part in a body file.
     inline: Bytes,
     file: Option<Vec<u8>>,
+    form: OldForm,
 }
 
 /// Reads messages from their segments.
@@ -287,16 +294,20 @@ impl Reader<'_> {
         let Some(segment) = self.segments.get(&location.segment) else {
             return Ok(Err(UnreadableReason::SegmentMissing));
         };
-        let bytes = segment.input.read(u64::from(location.offset), message.length as usize)?;
-        let head =
-            record::first_valid_record(&bytes).and_then(|record| record::head(record)?.index_entry(location));
-        let Some(head) = head.filter(|head| head.id == message.entry.id) else {
+        let Some(StoredMessage { head, content, is_compact }) = messages::read(segment, message)? else {
             return Ok(Err(UnreadableReason::Record));
         };
-        let bytes = Bytes::from(bytes);
-        let body_at = record::MESSAGE_HEAD as usize + head.envelope_length as usize;
-        let envelope = bytes.slice(record::MESSAGE_HEAD as usize..body_at);
-        let inline = bytes.slice(body_at..body_at + head.body_length as usize);
+        let shared_tail = content.shared.map(|tail| messages::read_tail(segment, tail)).transpose()?;
+        let Some(shared_tail) = shared_tail.unwrap_or(Some(Bytes::new())) else {
+            return Ok(Err(UnreadableReason::Record));
+        };
+        let tail = head.tail(location.offset);
+        let form = OldForm {
+            is_compact,
+            tail_end: tail.map(|tail| JournalOffset { segment: location.segment, offset: tail.end }),
+            tail_length: tail.map_or(0, |tail| tail.length),
+        };
+        let (inline, envelope) = (content.body(shared_tail), content.envelope);
         let file = match &message.file {
             None => None,
             Some(name) => match super::bodies::read(self.source, name)? {
@@ -304,7 +315,7 @@ impl Reader<'_> {
                 None => return Ok(Err(UnreadableReason::BodyFile)),
             },
         };
-        Ok(Ok(Content { envelope, inline, file }))
+        Ok(Ok(Content { envelope, inline, file, form }))
     }
 }
 
@@ -328,7 +339,7 @@ fn populate_store(
     let mut reader = Reader { source, segments: BTreeMap::new() };
     for (id, message) in &contents.messages {
         let entry = &message.entry;
-        let Content { envelope, inline, file } = match reader.read(message)? {
+        let Content { envelope, inline, file, form } = match reader.read(message)? {
             Ok(content) => content,
             Err(description) => {
                 report.lost.push(lost_message(source, message, &description.to_string()));
@@ -342,7 +353,7 @@ fn populate_store(
                 (Bytes::from([inline.as_ref(), &tail].concat()), Some(file))
             }
         };
-        let stored = store.add_message(NewMessage {
+        let new = NewMessage {
             unit: message.unit.and_then(|unit| units.get(&unit).copied()),
             owner: entry.owner,
             order: Some(entry.order),
@@ -353,7 +364,8 @@ fn populate_store(
             envelope,
             body,
             file,
-        })?;
+        };
+        let stored = store.add_message(new, form)?;
         report.saved.push(SavedMessage { id: *id, new_id: stored.id, owner: entry.owner });
         if let Some(deletion) = deletions.get_mut(id) {
             *deletion = Some(Deletion { id: stored.id, place: stored.place });
@@ -410,7 +422,8 @@ fn add_notes(source: &Source, survey: &StoreScan, report: &mut SalvageReport) {
     }
     let version = source.read("format").ok().flatten();
     let version = version.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok());
-    if source.manifest().is_none() && version.and_then(|v| v.trim().parse::<u32>().ok()) != Some(VERSION) {
+    let version = version.and_then(|text| text.trim().parse::<u32>().ok());
+    if source.manifest().is_none() && version.is_none_or(|version| version > VERSION) {
         notes.push(format!("The files were read as format {VERSION}."));
     }
     if survey.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Journal | FaultKind::Live)) {
@@ -436,7 +449,7 @@ fn add_notes(source: &Source, survey: &StoreScan, report: &mut SalvageReport) {
 }
 
 /// Writes the report file, marks the store as restored, and moves it to `to`.
-fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), StoreError> {
+fn finish(directory: &Path, to: &Path, format: u32, report: &SalvageReport) -> Result<(), StoreError> {
     let failed = |action: &'static str, path: &Path| {
         let path = path.display().to_string();
         move |error: std::io::Error| StoreError::Io { action, path, error: error.to_string() }
@@ -451,7 +464,7 @@ fn finish(directory: &Path, to: &Path, report: &SalvageReport) -> Result<(), Sto
     write().map_err(failed("write", &path))?;
     let files = RealFiles::new(directory);
     mark_restored(&files)?;
-    unfinished::finish(&files, VERSION)?;
+    unfinished::finish(&files, format)?;
     if directory.parent() == Some(to) {
         return move_into_parent(directory, to).map_err(failed("move the files of", directory));
     }

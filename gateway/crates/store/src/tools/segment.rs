@@ -11,12 +11,15 @@ use super::source::{InputFile, Source};
 use crate::files::File;
 use crate::format::footer::{self, Trailer};
 use crate::format::group::{GroupHeader, HEADER};
-use crate::format::record::{self, ParsedRecord, RecordHeader};
+use crate::format::message::COMPACT_KIND;
+use crate::format::record::{self, Kind, ParsedRecord, RecordHeader};
 use crate::format::{BLOCK, Cursor};
 use crate::{Location, StoreError};
 
 /// The read size when scanning for group headers.
 const SCAN_BYTES: usize = 1 << 20;
+/// The offset of the kind in a record.
+const KIND_AT: usize = 8;
 
 /// Returns the path of a segment file.
 pub(crate) fn segment_path(number: u32) -> String {
@@ -28,6 +31,11 @@ pub(crate) fn parse_segment_number(name: &str) -> Option<u32> {
     let digits =
         name.strip_suffix(".seg").filter(|n| n.len() >= 8 && n.bytes().all(|b| b.is_ascii_digit()))?;
     digits.parse().ok()
+}
+
+/// Returns `true` if `bytes` begins with a compact message.
+pub(crate) fn is_compact(bytes: &[u8]) -> bool {
+    bytes.get(KIND_AT) == Some(&COMPACT_KIND)
 }
 
 /// The directory that holds the segments.
@@ -178,6 +186,8 @@ pub(crate) struct IntactRecord {
     pub(crate) location: Location,
     pub(crate) length: u32,
     pub(crate) parsed: ParsedRecord,
+    /// Whether the record, or a copy within it, is a compact message.
+    pub(crate) has_compact: bool,
 }
 
 /// One or more consecutive records that failed verification.
@@ -235,10 +245,18 @@ impl Payload<'_> {
         Location { offset: self.first.offset.saturating_add(at as u32), record, ..self.first }
     }
 
-    /// Parses the record at offset `at` of the payload, and returns its length with it.
-    fn record(&self, at: usize, number: u32) -> Option<(usize, ParsedRecord)> {
+    /// Parses the record at offset `at` of the payload.
+    fn record(&self, at: usize, number: u32) -> Option<IntactRecord> {
         let record = record::first_valid_record(self.bytes.get(at..)?)?;
-        Some((record.len(), record::parse(record, self.location(at, number))?))
+        let location = self.location(at, number);
+        let parsed = record::parse(record, location)?;
+        let has_compact = match &parsed {
+            ParsedRecord::Moved(copies) => {
+                copies.iter().any(|copy| is_compact(&record[(copy.to.offset - location.offset) as usize..]))
+            }
+            _ => is_compact(record),
+        };
+        Some(IntactRecord { location, length: record.len() as u32, parsed, has_compact })
     }
 
     fn parse_with_footer(&self, lines: &[(u32, RecordHeader)]) -> Records {
@@ -250,12 +268,12 @@ impl Payload<'_> {
             }
             let at = offset.checked_sub(self.first.offset).map(|at| at as usize);
             let found = at.and_then(|at| self.record(at, number));
-            let found = found.filter(|(length, _)| *length == head.length as usize);
+            let found = found.filter(|intact| intact.length == head.length);
             let location = Location { segment: self.first.segment, offset: *offset, record: number };
             match found {
-                Some((length, parsed)) => {
-                    intact_until = number + record::record_count(&parsed);
-                    records.intact.push(IntactRecord { location, length: length as u32, parsed });
+                Some(intact) => {
+                    intact_until = number + record::record_count(&intact.parsed);
+                    records.intact.push(intact);
                 }
                 None => {
                     records.lost.push(LostRecords { location, count: 1, head: Some(*head) });
@@ -270,11 +288,10 @@ impl Payload<'_> {
         let (mut at, mut number) = (0, self.first.record);
         let end = self.first.record.saturating_add(self.count);
         while number < end {
-            if let Some((length, parsed)) = self.record(at, number) {
-                let location = self.location(at, number);
-                number = number.saturating_add(record::record_count(&parsed));
-                records.intact.push(IntactRecord { location, length: length as u32, parsed });
-                at += length;
+            if let Some(intact) = self.record(at, number) {
+                number = number.saturating_add(record::record_count(&intact.parsed));
+                at += intact.length as usize;
+                records.intact.push(intact);
                 continue;
             }
             let location = self.location(at, number);
@@ -316,8 +333,8 @@ impl Payload<'_> {
     fn count_remaining(&self, mut at: usize) -> Option<u32> {
         let mut count = 0_u32;
         while at < self.bytes.len() {
-            let (length, parsed) = self.record(at, 0)?;
-            at += length;
+            let IntactRecord { length, parsed, .. } = self.record(at, 0)?;
+            at += length as usize;
             count = count.checked_add(record::record_count(&parsed))?;
         }
         Some(count)
@@ -326,11 +343,9 @@ impl Payload<'_> {
 
 /// Returns `true` if the length and kind are plausible enough to be worth computing the checksum.
 fn looks_like_a_record(bytes: &[u8]) -> bool {
-    let mut cursor = Cursor::new(bytes);
-    let length = cursor.u32();
-    let kind = cursor.bytes(5).map(|b| b[4]);
+    let length = Cursor::new(bytes).u32();
     length.is_some_and(|length| u64::from(length) >= record::SHORT_HEAD && length as usize <= bytes.len())
-        && kind.is_some_and(|kind| (1..=record::KINDS as u8).contains(&kind))
+        && bytes.get(KIND_AT).copied().and_then(Kind::from_byte).is_some()
 }
 
 #[cfg(test)]

@@ -14,11 +14,11 @@ use super::backup::BackupReport;
 use super::manifest::{self, BackupFile, Manifest};
 use super::segment::{self, Footer, read_file_footer};
 use super::source::Source;
+use super::stat::supported_version;
 use super::{inventory, progress};
 use crate::bodies::{self, BodyFileRef};
 use crate::files::real::RealFiles;
 use crate::files::{File, Files, map_io_error};
-use crate::format::VERSION;
 use crate::format::group::{GroupHeader, HEADER};
 use crate::layout::JournalOffset;
 use crate::{SnapshotTicket, StoreError};
@@ -38,6 +38,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub struct Snapshot {
     /// The file system from which body files are read.
     pub(crate) files: Arc<dyn Files>,
+    /// The version of the store's format.
+    pub(crate) format: u32,
     /// The time of the snapshot, in milliseconds since 1970.
     pub(crate) time_ms: u64,
     /// The store's current or most recent start number.
@@ -113,15 +115,18 @@ impl Snapshot {
         let mut bodies: Vec<_> = parts.bodies.iter().map(|body| body.reference).collect();
         bodies.sort_unstable_by_key(|name| name.number);
         bodies.dedup();
+        let source = Source::new(directory)?;
         Ok(Self {
             files: Arc::new(RealFiles::new(directory)),
+            // The version is raised before any record needs it, so it covers those of the checkpoint.
+            format: supported_version(&source, directory)?,
             time_ms,
             start: checkpoint.start,
             position: checkpoint.position,
             checkpoint: checkpoint.encode(),
             segments,
             bodies,
-            state_files: read_state_files(&Source::new(directory)?)?,
+            state_files: read_state_files(&source)?,
             guard: Some(Box::new(parts)),
         })
     }
@@ -181,7 +186,7 @@ impl Snapshot {
             to.sync_directory(directory).map_err(map_io_error(to, "sync", directory))?;
         }
         let manifest = Manifest {
-            format: VERSION,
+            format: self.format,
             time_ms: self.time_ms,
             start: self.start,
             position: self.position,

@@ -34,7 +34,7 @@ pub struct OfflineStats {
     pub body_files: u64,
     /// The total size of the body files.
     pub body_bytes: u64,
-    /// The total size of the records of live messages.
+    /// The total size of the records of live messages. A body that they share counts once.
     pub live_bytes: u64,
     /// The total size of the records read, including dead ones, by kind: message, keyed, commit, back-out,
     /// prepare, moved.
@@ -73,6 +73,7 @@ pub fn stat(directory: &Path) -> Result<OfflineStats, StoreError> {
     };
     let messages = survey.contents.messages.values();
     let segment_bytes: u64 = survey.segments.values().map(|info| info.file_bytes).sum();
+    let shared_bytes: u64 = survey.segments.values().map(|info| info.shared_bytes).sum();
     Ok(OfflineStats {
         directory: directory.display().to_string(),
         backup_ms: source.manifest().map(|manifest| manifest.time_ms),
@@ -85,7 +86,7 @@ pub fn stat(directory: &Path) -> Result<OfflineStats, StoreError> {
         cut_off: survey.open_units.len() as u64,
         body_files: files.len() as u64,
         body_bytes,
-        live_bytes: messages.map(|message| u64::from(message.length)).sum(),
+        live_bytes: messages.map(|message| u64::from(message.length)).sum::<u64>() + shared_bytes,
         bytes_by_kind: survey.bytes_by_kind,
         disk_bytes: segment_bytes + other_bytes + body_bytes,
         by_segment: segments.collect(),

@@ -2,13 +2,19 @@
 //! the result.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use super::contents::Contents;
+use super::contents::{Contents, Message};
 use super::lookahead::Lookahead;
-use super::segment::{DIRECTORY, Footer, LostRecords, Payload, Records, Segment, parse_segment_number};
+use super::messages::{self, UnreadableMessage};
+use super::segment::{
+    DIRECTORY, Footer, IntactRecord, LostRecords, Payload, Records, Segment, parse_segment_number,
+    segment_path,
+};
 use super::source::Source;
 use super::stale;
 use super::walk::{Group, Hole, JournalReader, Step};
+use crate::format::VERSION;
 use crate::format::checkpoint::{Checkpoint, SegmentEntry};
 use crate::format::group::HEADER;
 use crate::format::record::{KINDS, Kind, ParsedRecord};
@@ -41,6 +47,10 @@ pub(crate) struct SegmentInfo {
     pub(crate) sealed: bool,
     /// Whether the segment is before the checkpoint's position and the checkpoint does not list it.
     pub(crate) leftover: bool,
+    /// Whether any record that was read, live or dead, is a compact message.
+    pub(crate) has_compact: bool,
+    /// The total size of the bodies in dead records that live messages share.
+    pub(crate) shared_bytes: u64,
 }
 
 /// A location in a segment that differs from what was written.
@@ -63,7 +73,7 @@ pub(crate) enum FaultKind {
     /// Damage in the journal after the checkpoint, which makes startup fail. The lost records may have
     /// deleted other messages.
     Journal,
-    /// Damage to records that the checkpoint lists as live.
+    /// Damage to records that the checkpoint lists as live, or to a body that live messages share.
     Live,
     /// Damage that affects only dead records, or no records at all.
     Dead,
@@ -93,6 +103,20 @@ pub(crate) struct StoreScan {
     /// The inclusive ranges of segment numbers that are missing and may have been needed. Only a salvage
     /// without a checkpoint fills this in.
     pub(crate) missing: Vec<(u32, u32)>,
+}
+
+impl StoreScan {
+    /// Returns the format version `declared`, or a higher one if the records need it.
+    pub(crate) fn format_at_least(&self, declared: u32) -> u32 {
+        if self.segments.values().any(|info| info.has_compact) { VERSION } else { declared }
+    }
+}
+
+impl Fault {
+    pub(crate) fn to_error(&self, source: &Source) -> StoreError {
+        let path = source.display_path(&segment_path(self.segment));
+        StoreError::Damaged { path, offset: self.offset, what: self.description.clone() }
+    }
 }
 
 pub(crate) fn read_checkpoint(source: &Source) -> Result<CheckpointState, StoreError> {
@@ -139,6 +163,7 @@ pub(crate) fn scan_store(source: &Source, options: Options) -> Result<StoreScan,
         segments: BTreeMap::new(),
         contents: Contents::new(!has_checkpoint),
         faults: Vec::new(),
+        damaged_ranges: BTreeMap::new(),
         bytes_by_kind: [0; KINDS],
     };
     let mut lookahead = Lookahead::default();
@@ -179,12 +204,13 @@ pub(crate) fn scan_store(source: &Source, options: Options) -> Result<StoreScan,
             surveyor.contents.handle_gap(at, unknown, &lookahead);
         }
     }
-    let StoreScanner { segments: segment_infos, mut contents, faults, bytes_by_kind, .. } = surveyor;
     if options.salvage {
-        contents.finish(walk.end, &lookahead);
+        surveyor.contents.finish(walk.end, &lookahead);
     }
-    let open_units = contents.open_units();
-    open_units.iter().for_each(|unit| contents.back_out(*unit));
+    let open_units = surveyor.contents.open_units();
+    open_units.iter().for_each(|unit| surveyor.contents.back_out(*unit));
+    surveyor.verify_compact_messages()?;
+    let StoreScanner { segments: segment_infos, contents, faults, bytes_by_kind, .. } = surveyor;
     let starts = journal.starts();
     let newest_start = starts.last().copied().unwrap_or(0).max(checkpoint.start);
     Ok(StoreScan {
@@ -208,7 +234,16 @@ struct StoreScanner<'a> {
     segments: BTreeMap<u32, SegmentInfo>,
     contents: Contents,
     faults: Vec<Fault>,
+    /// The damaged ranges that may contain a shared tail, by their beginning.
+    damaged_ranges: BTreeMap<JournalOffset, DamagedRange>,
     bytes_by_kind: [u64; KINDS],
+}
+
+#[derive(Debug)]
+struct DamagedRange {
+    end: JournalOffset,
+    /// The index of the range's fault.
+    fault: usize,
 }
 
 impl StoreScanner<'_> {
@@ -251,8 +286,59 @@ impl StoreScanner<'_> {
         self.faults.push(Fault { segment, offset, description, kind, lost, is_extent_unknown: false });
     }
 
-    fn count_bytes(&mut self, parsed: &ParsedRecord, length: u32) {
-        let kind = match parsed {
+    /// Remembers the extent of the fault that is added next.
+    fn add_damaged_range(&mut self, segment: u32, range: Range<u32>) {
+        let damaged =
+            DamagedRange { end: JournalOffset { segment, offset: range.end }, fault: self.faults.len() };
+        self.damaged_ranges.insert(JournalOffset { segment, offset: range.start }, damaged);
+    }
+
+    /// Verifies the packed fronts and shared tails of the live messages, and removes the unreadable ones.
+    fn verify_compact_messages(&mut self) -> Result<(), StoreError> {
+        let mut by_segment: BTreeMap<u32, Vec<&Message>> = BTreeMap::new();
+        for message in self.contents.messages.values() {
+            by_segment.entry(message.entry.place.segment).or_default().push(message);
+        }
+        let mut unreadable = Vec::new();
+        for (number, live) in by_segment {
+            let info = self.segments.get_mut(&number).filter(|info| info.has_compact);
+            let Some((info, segment)) = info.zip(self.journal.segments.get(&number)) else { continue };
+            let verification = messages::verify(segment, live)?;
+            info.shared_bytes = verification.shared_bytes;
+            unreadable.extend(verification.unreadable);
+        }
+        unreadable.into_iter().for_each(|message| self.add_unreadable(message));
+        Ok(())
+    }
+
+    /// Adds a message to the fault that makes it unreadable. That fault may have seemed to affect only dead
+    /// records.
+    fn add_unreadable(&mut self, message: UnreadableMessage) {
+        let UnreadableMessage { id, record, offset, description } = message;
+        self.contents.messages.remove(&id);
+        let at = JournalOffset { segment: record.location.segment, offset };
+        let known = self.damaged_ranges.range(..=at).next_back().filter(|(_, range)| at < range.end);
+        let Some(fault) = known.map(|(_, range)| &mut self.faults[range.fault]) else {
+            self.add_damaged_range(at.segment, offset..offset.saturating_add(1));
+            return self.add_fault(
+                at.segment,
+                offset.into(),
+                description.to_owned(),
+                FaultKind::Live,
+                vec![record],
+            );
+        };
+        if std::mem::replace(&mut fault.kind, FaultKind::Live) == FaultKind::Dead {
+            fault.lost.clear();
+        }
+        fault.lost.push(record);
+    }
+
+    fn count_record(&mut self, intact: &IntactRecord) {
+        if intact.has_compact {
+            self.segments.entry(intact.location.segment).or_default().has_compact = true;
+        }
+        let kind = match intact.parsed {
             ParsedRecord::Message(..) => Kind::Message,
             ParsedRecord::Keyed(..) => Kind::Keyed,
             ParsedRecord::Commit { .. } => Kind::Commit,
@@ -260,7 +346,7 @@ impl StoreScanner<'_> {
             ParsedRecord::Prepare { .. } => Kind::Prepare,
             ParsedRecord::Moved(_) => Kind::Moved,
         };
-        self.bytes_by_kind[kind as usize - 1] += u64::from(length);
+        self.bytes_by_kind[kind as usize - 1] += u64::from(intact.length);
     }
 
     /// Reads a segment that the checkpoint lists, verifying both live and dead records up to its listed end.
@@ -291,10 +377,10 @@ impl StoreScanner<'_> {
                 self.restore_live_records(checkpoint, entry, &records);
                 if !is_intact {
                     let description = "the group's payload does not verify".to_owned();
-                    self.add_listed_fault(entry, at, description, records.lost);
+                    self.add_listed_fault(entry, at..header.end().offset, description, records.lost);
                 } else if !records.lost.is_empty() {
                     let description = "a group that verifies contains an invalid record".to_owned();
-                    self.add_listed_fault(entry, at, description, records.lost);
+                    self.add_listed_fault(entry, at..header.end().offset, description, records.lost);
                 } else if !agrees {
                     let description = "the footer does not match the records".to_owned();
                     self.add_fault(segment.number, u64::from(at), description, FaultKind::Live, Vec::new());
@@ -317,7 +403,7 @@ impl StoreScanner<'_> {
             let records = records_between(segment, at, to, number, until, footer.lines())?;
             self.restore_live_records(checkpoint, entry, &records);
             let description = format!("the header of the group does not verify; the next one is at {to}");
-            self.add_listed_fault(entry, at, description, records.lost);
+            self.add_listed_fault(entry, at..to, description, records.lost);
             (at, number) = (to, until);
         }
         let info = self.segments.entry(entry.number).or_default();
@@ -361,7 +447,7 @@ impl StoreScanner<'_> {
         };
         let live = |location: &Location| !entry.is_dead(location.record);
         for intact in &records.intact {
-            self.count_bytes(&intact.parsed, intact.length);
+            self.count_record(intact);
             match &intact.parsed {
                 ParsedRecord::Commit { changes, .. } => {
                     for (change, location) in changes.iter().filter(|(_, location)| live(location)) {
@@ -386,7 +472,7 @@ impl StoreScanner<'_> {
     fn add_listed_fault(
         &mut self,
         entry: &SegmentEntry,
-        at: u32,
+        range: Range<u32>,
         description: String,
         lost: Vec<LostRecords>,
     ) {
@@ -401,6 +487,8 @@ impl StoreScanner<'_> {
             .filter(|lost| count_live(lost) > 0)
             .map(|lost| LostRecords { count: count_live(lost) as u32, ..*lost })
             .collect();
+        let at = range.start;
+        self.add_damaged_range(entry.number, range);
         if live.is_empty() {
             self.add_fault(entry.number, u64::from(at), description, FaultKind::Dead, lost);
         } else {
@@ -434,7 +522,7 @@ impl StoreScanner<'_> {
 
     fn replay(&mut self, records: &Records) {
         for intact in &records.intact {
-            self.count_bytes(&intact.parsed, intact.length);
+            self.count_record(intact);
             self.contents.apply(&intact.parsed, intact.location, intact.length);
         }
     }

@@ -5,6 +5,7 @@ mod backup;
 mod check;
 mod probe;
 mod salvage;
+mod sharing;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -142,8 +143,10 @@ impl Rig {
         self.is_compaction_enabled = true;
         for round in 0..400 {
             self.put(10);
-            // Keep one message in ten.
+            // Keep one message in ten, and two that share the body of a deleted one.
             let from = self.live.len() - 10;
+            let referrers = sharing::share(self, self.live[from], 2);
+            self.live.extend(referrers);
             let killed: Vec<MessagePlacement> = self.live.drain(from..from + 9).collect();
             self.turn(|batch| {
                 let mut commit = Commit::default();

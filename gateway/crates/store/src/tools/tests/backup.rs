@@ -36,7 +36,7 @@ fn backup_of_stopped_store_restores_everything() {
     }
 }
 
-fn snapshot(rig: &mut Rig) -> Snapshot {
+pub(super) fn snapshot(rig: &mut Rig) -> Snapshot {
     let ticket = rig.journal.as_mut().unwrap().snapshot();
     let data = rig.data_directory();
     let waiting = std::thread::spawn(move || Snapshot::from_ticket(ticket, &data, 5));

@@ -148,8 +148,8 @@ fn rejects_missing_locked_or_newer_store() {
     let mut rig = Rig::new();
     assert!(matches!(check(&rig.data_directory()), Err(StoreError::InUse { .. })));
     rig.close();
-    std::fs::write(rig.data_directory().join("format"), "3\n").unwrap();
-    assert!(matches!(check(&rig.data_directory()), Err(StoreError::Format { found: 3, .. })));
+    std::fs::write(rig.data_directory().join("format"), "4\n").unwrap();
+    assert!(matches!(check(&rig.data_directory()), Err(StoreError::Format { found: 4, .. })));
 }
 
 /// Covers a header that declares billions of records. Counting them one by one would take minutes, and

@@ -14,7 +14,7 @@ fn sample() -> Rig {
 }
 
 /// Runs a salvage, and returns its report and the contents of the new store.
-fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
+pub(super) fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
     let to = rig.path("saved");
     let report = salvage(&rig.data_directory(), &to).unwrap();
     let contents = load_contents(&to).unwrap();
@@ -28,7 +28,7 @@ fn salvage_and_load(rig: &Rig) -> (SalvageReport, StoreContents) {
 }
 
 /// Returns `true` if the contents are equal except for message ids.
-fn eq_ignoring_ids(a: &StoreContents, b: &StoreContents) -> bool {
+pub(super) fn eq_ignoring_ids(a: &StoreContents, b: &StoreContents) -> bool {
     (&a.keyed, &a.messages, &a.prepared) == (&b.keyed, &b.messages, &b.prepared)
 }
 
@@ -356,7 +356,7 @@ fn interrupted_salvage_cannot_be_opened() {
     let staging = rig.path("to.unfinished");
     let mut store = super::super::rebuild::StoreBuilder::new(&staging, 3).unwrap();
     for n in 0..3 {
-        store.add_message(message(n, None)).unwrap();
+        store.add_message(message(n, None), Default::default()).unwrap();
     }
     // All data is written, but the final steps of the salvage are omitted.
     store.finish().unwrap();
