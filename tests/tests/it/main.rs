@@ -79,6 +79,7 @@ mod triggers;
 mod undelivered;
 mod upgrade;
 mod watching;
+mod written_bytes;
 
 use std::process::{Command, Output};
 

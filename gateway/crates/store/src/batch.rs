@@ -15,7 +15,7 @@ use crate::layout::{GroupPlan, JournalOffset, Layout};
 use crate::planted::{Bug, is_injected};
 use crate::sharing::BodyPlace;
 use crate::{
-    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, SharedBody,
+    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, ShareableRecord, SharedBody,
     StoreError, UnitId,
 };
 
@@ -339,10 +339,14 @@ impl Batch {
 
     /// Returns a handle to a message in this batch, for reading it before the batch is submitted.
     pub fn body(&self, id: Id) -> Option<BodyRef> {
-        let (location, message) = self.find(id).map(|(planned, message)| (planned.location, message))?;
+        let (planned, message) = self.find(id)?;
+        Some(BodyRef::new(id, planned.location, Arc::new(UnsubmittedRecord(self.shareable(planned, message)))))
+    }
+
+    /// Returns one of this batch's messages as a read would.
+    pub(crate) fn shareable(&self, planned: &PlannedRecord, message: &NewMessage) -> ShareableRecord {
         let NewMessage { owner, envelope, body, file, .. } = message.clone();
-        let record = Record { owner, envelope, body, file };
-        Some(BodyRef::new(id, location, Arc::new(UnsubmittedRecord(record))))
+        ShareableRecord { record: Record { owner, envelope, body, file }, place: self.body_place(planned, message) }
     }
 
     /// Returns the message with this id, if it is in this batch.
@@ -360,7 +364,7 @@ impl Batch {
     pub(crate) fn body_place(&self, planned: &PlannedRecord, message: &NewMessage) -> Option<BodyPlace> {
         let Location { segment, offset, .. } = planned.location;
         let tail = message::planned_tail(message, planned.form.as_ref(), offset)?;
-        Some(BodyPlace { journal: self.head.id, segment, tail })
+        Some(BodyPlace { journal: self.head.id(), segment, tail })
     }
 
     /// Closes the last group, and returns the layout to the journal head.
@@ -404,14 +408,14 @@ impl Batch {
     fn sharing_form(&mut self, message: &NewMessage, should_pack: bool) -> Option<CompactForm> {
         let layout = *self.layout.get_or_insert_with(|| self.head.begin_batch());
         let segment = layout.next_offset().segment;
-        let (tail, is_first) = self.shared_body.as_mut()?.reference(&message.body, self.head.id, segment)?;
+        let (tail, is_counted) = self.shared_body.as_mut()?.reference(&message.body, self.head.id(), segment)?;
         let form = CompactForm::sharing(message, tail, should_pack);
         if layout.segment_for(form.record_length(message), COMPACT_HEAD) != segment {
             return None;
         }
         // After a crash, the next start copies this batch with the bodies that it refers to. Counting them keeps
         // that within the disk reserve.
-        if is_first && !is_injected(Bug::SharedBytesUncounted) {
+        if is_counted && !is_injected(Bug::SharedBytesUncounted) {
             self.bytes = self.bytes.saturating_add(tail.place.length as usize);
         }
         Some(form)
@@ -442,11 +446,19 @@ impl Batch {
 
 /// A message in a batch that has not been submitted yet.
 #[derive(Debug)]
-struct UnsubmittedRecord(Record);
+struct UnsubmittedRecord(ShareableRecord);
 
 impl ReadRecord for UnsubmittedRecord {
     fn read(&self, _id: Id, _place: Location) -> Result<Record, StoreError> {
+        Ok(self.0.record.clone())
+    }
+
+    fn read_shareable(&self, _id: Id, _place: Location) -> Result<ShareableRecord, StoreError> {
         Ok(self.0.clone())
+    }
+
+    fn try_read_shareable(&self, _id: Id, _place: Location) -> Option<ShareableRecord> {
+        Some(self.0.clone())
     }
 
     fn is_cached(&self, _place: Location) -> bool {

@@ -11,8 +11,7 @@ use crate::planted::{Bug, is_injected};
 /// The offset of the next group, and the reservations that prevent it from moving.
 #[derive(Debug)]
 pub(crate) struct JournalHead {
-    /// Identifies this opening of a store among all others in the process.
-    pub(crate) id: u64,
+    id: AtomicU64,
     /// Whether the store's format durably allows compact messages.
     allows_compact: AtomicBool,
     state: Mutex<State>,
@@ -29,12 +28,17 @@ struct State {
 
 impl JournalHead {
     pub(crate) fn new(layout: Layout) -> Self {
-        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
-            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            id: AtomicU64::new(new_id()),
             allows_compact: AtomicBool::new(true),
             state: Mutex::new(State { layout, has_open_batch: false, pending_checkpoints: 0 }),
         }
+    }
+
+    /// Returns a number that is unique in the process, and changes whenever a location that was assigned may be
+    /// assigned again.
+    pub(crate) fn id(&self) -> u64 {
+        self.id.load(Ordering::Relaxed)
     }
 
     /// Sets the version in the `format` file, which limits the records that batches may use.
@@ -63,7 +67,9 @@ impl JournalHead {
     /// Ends the reservation of a batch that was dropped without being submitted. Called when a new batch
     /// begins.
     pub(crate) fn cancel_batch(&self) {
-        self.lock().has_open_batch = false;
+        if std::mem::take(&mut self.lock().has_open_batch) {
+            self.id.store(new_id(), Ordering::Relaxed);
+        }
     }
 
     /// Allocates a block for a sync marker, if the journal is written up to `written` and that offset is not
@@ -108,4 +114,9 @@ impl JournalHead {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn new_id() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }

@@ -456,7 +456,7 @@ impl Store for Journal {
 
     fn body(&self, id: Id, location: Location) -> BodyRef {
         let location = self.ledger.resolve(id, location);
-        let (file, journal) = (self.ledger.body_at(location), self.shared.head.id);
+        let (file, journal) = (self.ledger.body_at(location), self.shared.head.id());
         let handle = |location, segment, batch| {
             BodyRef::new(id, location, Arc::new(MessageSource { journal, batch, segment, file }))
         };

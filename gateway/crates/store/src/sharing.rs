@@ -26,8 +26,8 @@ pub struct SharedBody {
 /// The place of a tail in one opening of one store.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BodyPlace {
-    /// The [`crate::head::JournalHead::id`] of the journal. After a recovery, a segment that was laid out but not
-    /// created can get other content under the same number.
+    /// The journal's [`crate::head::JournalHead::id`]. After a recovery or a dropped batch, a place that was laid out
+    /// but not written gets other content.
     pub(crate) journal: u64,
     pub(crate) segment: u32,
     pub(crate) tail: Tail,
@@ -46,7 +46,7 @@ impl SharedBody {
     }
 
     /// Returns a reference to the end of a body that [`Self::matches`], if `segment` of `journal` holds it. Also
-    /// returns whether it is the first such reference.
+    /// returns whether the batch must count the tail: for its first reference, or as memory of its own.
     pub(crate) fn reference(
         &mut self,
         body: &[u8],
@@ -66,7 +66,8 @@ impl SharedBody {
         let checksum = || crc32fast::hash(&body[body.len() - length..]);
         let reference = known.unwrap_or_else(|| SharedTail { place, checksum: checksum() });
         self.reference = Some(reference);
-        Some((reference, known.is_none()))
+        let is_same_memory = body.as_ptr_range().end == self.bytes.as_ptr_range().end;
+        Some((reference, known.is_none() || !is_same_memory))
     }
 
     /// Returns a body whose end the journal has at `place`.

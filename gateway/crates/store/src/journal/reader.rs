@@ -10,7 +10,7 @@ use crate::files::{File, Files};
 use crate::format::message::{Content, SharedTail};
 use crate::format::record;
 use crate::sharing::BodyPlace;
-use crate::{BodyFile, Id, Location, NewMessage, ReadRecord, Record, ShareableRecord, StoreError};
+use crate::{BodyFile, Id, Location, ReadRecord, Record, ShareableRecord, StoreError};
 
 /// The size of the first read of a record, which is enough for most records.
 const FIRST_READ_BYTES: usize = 8192;
@@ -247,9 +247,7 @@ impl ReadRecord for Batch {
         else {
             return Err(StoreError::NotThere { id, place: location, what: "another record" });
         };
-        let NewMessage { owner, envelope, body, file, .. } = message.clone();
-        let record = Record { owner, envelope, body, file };
-        Ok(ShareableRecord { record, place: self.body_place(planned, message) })
+        Ok(self.shareable(planned, message))
     }
 }
 

@@ -73,6 +73,35 @@ fn only_matching_body_is_shared() {
     }
 }
 
+#[test]
+fn equal_bodies_in_separate_memory_count_towards_batch() {
+    let mut batch = Batch::detached(1);
+    batch.share_body(SharedBody::new(message(1_000).body));
+    (0..10).for_each(|_| _ = batch.message(message(1_000)));
+    assert!(batch.records.iter().map(|planned| planned.length).sum::<u64>() < 2_000);
+    assert!(batch.bytes() > 10_000);
+}
+
+#[test]
+fn unsubmitted_body_is_shared_unless_its_batch_is_dropped() {
+    for is_dropped in [false, true] {
+        let mut rig = Rig::new();
+        let mut batch = rig.journal().begin();
+        let original = batch.message(message(500));
+        let (_, shared) = batch.body(original.id).unwrap().try_read_shareable().unwrap().into_parts();
+        if is_dropped {
+            batch = rig.journal().begin();
+            batch.keyed(None, crate::KeyedChange { key: vec![1; 2_000], value: None });
+        }
+        batch.share_body(shared);
+        batch.message(message(500));
+        rig.journal().submit(batch);
+        rig.journal().process_jobs_inline();
+        assert!(message_bytes_written(&mut rig) < 700);
+        assert_bodies(&mut rig, if is_dropped { 1 } else { 2 }, 500);
+    }
+}
+
 /// The first store stands for the same store before a recovery, whose segment numbers can recur.
 #[test]
 fn body_of_another_opening_is_written_again() {
