@@ -9,14 +9,16 @@ mod failovers;
 mod limits;
 mod migration;
 mod nodes;
+mod padding;
 mod scripts;
 
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use integration_tests::ha::{Node, Nodes};
 use integration_tests::linked::app;
-use integration_tests::postgres::Cluster;
+use integration_tests::postgres::{self, Cluster};
 use integration_tests::process::ProcessOutput;
 use integration_tests::service::Service;
 use integration_tests::wait;
@@ -36,6 +38,21 @@ fn node(cluster: &Cluster, name: &str, config: &str) -> Node {
 
 fn start(cluster: &Cluster, count: usize, config: &str) -> Nodes {
     Nodes::start(GATEWAY, cluster, count, config)
+}
+
+/// Returns a direct connection to a schema of a cluster without replicas.
+fn database(cluster: &Cluster, schema: &str) -> pg_mirror::Database {
+    let options = pg_mirror::Options {
+        servers: cluster.connection().parse().unwrap(),
+        password: Some(Arc::new(|| postgres::PASSWORD.into())),
+        certificates: mqe_tls::Files::default(),
+        schema: schema.to_owned(),
+        gateway: "GATE1".to_owned(),
+        node: "test".to_owned(),
+        is_replicated_externally: true,
+        timeout: TIMEOUT,
+    };
+    pg_mirror::Database::new(options).unwrap()
 }
 
 #[track_caller]

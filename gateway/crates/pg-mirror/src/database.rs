@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,9 @@ pub struct Database {
     connector: Option<mqe_tls::Connector>,
     session: Mutex<Option<Session>>,
     read_limit: Mutex<TransferLimit>,
+    /// Whether the last acquisition of the lease or the last step found the schema upgraded. A plain read
+    /// does not count, because it can show an upgrade that a failover then loses.
+    pub(crate) is_upgraded: AtomicBool,
     /// The runtime that drives the connection. `None` only during drop.
     runtime: Option<Runtime>,
 }
@@ -119,6 +123,7 @@ impl Database {
             options: Arc::new(options),
             connector: None,
             session: Mutex::default(),
+            is_upgraded: false.into(),
             runtime: Some(runtime),
         })
     }

@@ -10,6 +10,7 @@
 mod cluster;
 mod connect;
 mod database;
+mod extents;
 mod health;
 mod losses;
 mod mirror;
@@ -25,4 +26,6 @@ pub use health::Health;
 pub use losses::LossRow;
 #[doc(hidden)]
 pub use operations::{OperationCursor, OperationLine};
+#[doc(hidden)]
+pub use schema::SCHEMA_VERSION;
 pub use servers::{ConnectionStringError, Servers};

@@ -1,6 +1,6 @@
 //! The SQL statements that implement [`Mirror`].
 
-use std::borrow::Cow;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use store::Location;
@@ -11,10 +11,9 @@ use store::mirror::{
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 
-use crate::Database;
 use crate::connect::Patience;
 use crate::database::{Failure, Parameters};
-use crate::schema::VERSION;
+use crate::{Database, SCHEMA_VERSION, extents};
 
 const STATES: [(State, &str); 4] = [
     (State::Importing, "importing"),
@@ -35,7 +34,7 @@ impl Database {
         let unusable = |reason: String| Failure::Other(MirrorError::Unusable(reason));
         let (schema, version, gateway): (_, i32, &str) =
             (&self.options.schema, row.try_get("version")?, row.try_get("gateway")?);
-        if version != VERSION {
+        if !(1..=SCHEMA_VERSION).contains(&version.cast_unsigned()) {
             return Err(unusable(format!("schema {schema} has version {version}; use a newer program")));
         }
         if gateway != self.options.gateway {
@@ -73,7 +72,8 @@ impl Database {
     ) -> Result<Withdrawal, MirrorError> {
         let (mut kinds, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::new());
         let (mut starts, mut lengths, mut checksums) = (Vec::new(), Vec::new(), Vec::new());
-        let mut content = Cow::Borrowed(&[][..]);
+        let (mut extent_files, mut extent_starts, mut extent_bytes) = (Vec::new(), Vec::new(), Vec::new());
+        let omits_padding = self.is_upgraded.load(Ordering::Relaxed);
         let (mut withdrawn_file, mut withdrawn_start) = (None, None);
         for (file, change) in &step.changes {
             let (kind, path, start, bytes, checksum): (_, &str, _, &[u8], _) = match change {
@@ -93,18 +93,22 @@ impl Database {
             starts.push(start.cast_signed());
             lengths.push(bytes.len() as i32);
             checksums.push(checksum.cast_signed());
-            if content.is_empty() {
-                content = Cow::Borrowed(bytes);
-            } else if !bytes.is_empty() {
-                content.to_mut().extend_from_slice(bytes);
+            if let Change::Append { .. } = change {
+                let whole = 0..bytes.len();
+                for range in if omits_padding { extents::without_padding(start, bytes) } else { vec![whole] }
+                {
+                    extent_files.push(file.cast_signed());
+                    extent_starts.push((start + range.start as u64).cast_signed());
+                    extent_bytes.push(&bytes[range]);
+                }
             }
         }
         let [epoch, holder, seq] = [step.epoch, step.holder, step.seq].map(u64::cast_signed);
-        let (external, content) = (self.options.is_replicated_externally, content.as_ref());
+        let external = self.options.is_replicated_externally;
         self.migrate()?;
         let rows = self.commit(
-            "SELECT outcome, $12::bigint IS NOT NULL AND NOT has_extent($12, $13) \
-             FROM append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) AS outcome",
+            "SELECT outcome, $14::bigint IS NOT NULL AND NOT has_extent($14, $15), (SELECT version FROM lease) \
+             FROM apply_step($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) AS outcome",
             &[
                 &external,
                 &epoch,
@@ -116,7 +120,7 @@ impl Database {
                 &starts,
                 &lengths,
                 &checksums,
-                &content,
+                &extent_files, &extent_starts, &extent_bytes,
                 &withdrawn_file,
                 &withdrawn_start,
             ],
@@ -127,6 +131,9 @@ impl Database {
             Some("hand-over") => Receipt::Applied { hand_over: true },
             _ => Receipt::Fenced,
         };
+        if let Receipt::Applied { .. } = receipt {
+            self.record_version(&rows[0])?;
+        }
         let is_withdrawn =
             rows.first().map(|row| row.try_get(1)).transpose().map_err(Failure::from)? == Some(true);
         Ok(if is_withdrawn { Withdrawal::Withdrawn(receipt) } else { Withdrawal::TooLate(receipt) })
@@ -187,25 +194,19 @@ impl Mirror for Database {
     }
 
     fn read(&self, file: u64, offset: u64, length: u64) -> Result<Vec<u8>, MirrorError> {
-        let sql = "SELECT greatest(start, $2), \
-             substr(bytes, (greatest($2 - start, 0) + 1)::integer, ($3 - greatest(start, $2))::integer) FROM extent \
-             WHERE file = $1 AND start < $3 \
-             AND start >= (SELECT max(start) FROM extent WHERE file = $1 AND start <= $2) ORDER BY start";
+        // Only a listed file has all its extents, so that a gap means zeros. Those of a removed file are
+        // deleted incrementally.
+        let sql = "SELECT least(length, $3), greatest(start, $2), \
+             substr(bytes, (greatest($2 - start, 0) + 1)::integer, ($3 - greatest(start, $2))::integer) \
+             FROM file, extent WHERE id = $1 AND extent.file = $1 AND start < $3 \
+             AND start >= (SELECT max(start) FROM extent WHERE extent.file = $1 AND start <= $2) ORDER BY start";
         let started = Instant::now();
         let length = length.min(self.read_limit().bytes(started));
         let [file, offset, end] = [file, offset, offset + length].map(u64::cast_signed);
         let rows =
             self.query(sql, &[&file, &offset, &end]).inspect_err(|_| self.read_limit().on_failure(length))?;
         self.read_limit().on_success(length, started, Instant::now());
-        let mut content = Vec::new();
-        for row in rows {
-            // Stop at a gap. The extents of a removed file are deleted incrementally.
-            if row.try_get::<_, i64>(0).map_err(Failure::from)? != offset + content.len() as i64 {
-                break;
-            }
-            content.extend_from_slice(row.try_get(1).map_err(Failure::from)?);
-        }
-        Ok(content)
+        Ok(join_extents(offset, &rows)?)
     }
 
     fn take(&self, seen: &Head, holder: u64) -> Result<Option<Head>, MirrorError> {
@@ -215,7 +216,10 @@ impl Mirror for Database {
             sql,
             &[&holder, &self.options.node, &store, &state_name(seen.state), &epoch, &seq],
         )?;
-        Ok(rows.first().map(|row| self.parse_head(row)).transpose()?)
+        let Some(row) = rows.first() else { return Ok(None) };
+        let head = self.parse_head(row)?;
+        self.record_version(row)?;
+        Ok(Some(head))
     }
 
     fn append(&self, step: &Step, meanwhile: &mut dyn FnMut()) -> Result<Receipt, MirrorError> {
@@ -294,6 +298,21 @@ impl Mirror for Database {
         };
         Ok(!rows.is_empty())
     }
+}
+
+/// Returns a file's content from `offset`. Each row has the end of that content, and the start and bytes of
+/// an extent within it.
+fn join_extents(offset: i64, rows: &[Row]) -> Result<Vec<u8>, Failure> {
+    let Some(first) = rows.first() else { return Ok(Vec::new()) };
+    let relative = |position: i64| (position - offset).max(0) as usize;
+    let length = relative(first.try_get(0)?);
+    let mut content = Vec::with_capacity(length);
+    for row in rows {
+        content.resize(relative(row.try_get(1)?), 0);
+        content.extend_from_slice(row.try_get(2)?);
+    }
+    content.resize(length, 0);
+    Ok(content)
 }
 
 fn parse_epoch(row: &Row) -> Result<Option<Epoch>, Failure> {

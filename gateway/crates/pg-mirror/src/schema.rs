@@ -1,5 +1,7 @@
 //! Creates a gateway's schema, and migrates an older one (mirror.md#migrations).
 
+use std::sync::atomic::Ordering;
+
 use store::mirror::{MirrorError, State};
 
 use crate::Database;
@@ -7,11 +9,13 @@ use crate::connect::Session;
 use crate::database::{Failure, Parameters};
 use crate::mirror::state_name;
 
-/// The value of `head.version`. Only a migration that older programs cannot work with raises it.
-pub(crate) const VERSION: i32 = 1;
+/// The `head.version` of a new or upgraded schema. Version 2 allows store format 3 and gaps between extents.
+#[doc(hidden)]
+pub const SCHEMA_VERSION: u32 = 2;
 
 /// The scripts that build the schema, in order. A released script never changes.
-const MIGRATIONS: [&str; 2] = [include_str!("migrations/1.sql"), include_str!("migrations/2.sql")];
+const MIGRATIONS: [&str; 3] =
+    [include_str!("migrations/1.sql"), include_str!("migrations/2.sql"), include_str!("migrations/3.sql")];
 
 impl Database {
     /// Returns `true` if the schema has been created.
@@ -35,7 +39,7 @@ impl Database {
         let options = &self.options;
         let parameters: Parameters<'_> = &[
             &options.schema,
-            &VERSION,
+            &SCHEMA_VERSION.cast_signed(),
             &options.gateway,
             &state_name(state),
             &options.is_replicated_externally,
@@ -48,6 +52,37 @@ impl Database {
         });
         // Another node may have created it first.
         created.or_else(|failure| if self.exists()? { Ok(()) } else { Err(failure.into()) })
+    }
+
+    /// Returns the store format that the lease holder may write: 3 once the schema is durably upgraded, and
+    /// otherwise 2. Taking the lease and each step update it, so this does not block.
+    #[doc(hidden)]
+    pub fn store_format(&self) -> u32 {
+        if self.is_upgraded.load(Ordering::Relaxed) { 3 } else { 2 }
+    }
+
+    /// Records the `version` column of a row that a durable commit has returned.
+    pub(crate) fn record_version(&self, row: &tokio_postgres::Row) -> Result<(), Failure> {
+        self.is_upgraded.store(row.try_get::<_, i32>("version")? >= 2, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reads `head.version`.
+    #[doc(hidden)]
+    pub fn schema_version(&self) -> Result<u32, MirrorError> {
+        let rows = self.query("SELECT * FROM head", &[])?;
+        self.parse_first_head(&rows)?;
+        Ok(rows[0].try_get::<_, i32>("version").map_err(Failure::from)?.cast_unsigned())
+    }
+
+    /// Durably raises `head.version` to [`SCHEMA_VERSION`], after which older programs refuse the schema.
+    #[doc(hidden)]
+    pub fn upgrade_schema(&self) -> Result<(), MirrorError> {
+        self.migrate()?;
+        self.require_durability()?;
+        let sql = "UPDATE head SET version = greatest(version, $1)";
+        self.commit(sql, &[&SCHEMA_VERSION.cast_signed()], &mut || {})?;
+        Ok(())
     }
 
     /// Applies the migrations that the schema lacks. This is checked once for each session, because a failover

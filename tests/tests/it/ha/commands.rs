@@ -139,7 +139,7 @@ fn database_connection_verifies_tls_and_rereads_password() {
     node.start();
     node.wait_until(Role::Standby);
     wait_for_standby_problem(&node, "password authentication failed");
-    std::fs::write(&file, integration_tests::postgres::PASSWORD).unwrap();
+    std::fs::write(&file, postgres::PASSWORD).unwrap();
     node.wait_until(Role::Active);
     let encrypted =
         "SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'gate'";
@@ -149,7 +149,7 @@ fn database_connection_verifies_tls_and_rereads_password() {
     assert!(expect_refusal(&node, &["reload"]).contains("[ha] keeps its previous certificates"));
     cluster.sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'gate'");
     cluster.wait_until_sql(0, encrypted, "t");
-    assert!(!node.log().contains("hush") && !node.log().contains(integration_tests::postgres::PASSWORD));
+    assert!(!node.log().contains("hush") && !node.log().contains(postgres::PASSWORD));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn in_doubt_write_applies_once_after_replication() {
     // The store writes a sync marker shortly after a put. Wait for the marker, so that its database write is
     // not the one that blocks on the replica.
     put(&nodes[0], "before");
-    let is_marked = "SELECT length(bytes) = 4096 AND position('before' IN bytes) = 0 FROM mqe_gate1.extent \
+    let is_marked = "SELECT length(bytes) <= 80 FROM mqe_gate1.extent \
          WHERE file = (SELECT id FROM mqe_gate1.file WHERE path = 'journal/00000001.seg') ORDER BY start DESC LIMIT 1";
     cluster.wait_until_sql(0, is_marked, "t");
     cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "0");
@@ -65,10 +65,7 @@ fn unsafe_database_settings_block_acknowledgements() {
     let pending = begin_put(&nodes[0], "released");
     cluster.wait_until_sql(0, &format!("SELECT count(*) {FROM_SYNC_REP_WAITERS}"), "1");
     let acknowledged = ha_report(&nodes[0])["seq"].clone();
-    let faults = [
-        ("synchronous_standby_names", "", integration_tests::postgres::STANDBY_NAMES),
-        ("fsync", "off", "on"),
-    ];
+    let faults = [("synchronous_standby_names", "", postgres::STANDBY_NAMES), ("fsync", "off", "on")];
     for (setting, unsafe_value, _) in faults {
         cluster.set(0, setting, unsafe_value);
         nodes[0].wait_until_problem(&format!("{setting} is"));

@@ -85,8 +85,8 @@ fn old_snapshot_adds_no_work_to_a_step() {
         "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM mqe_gate1.head; SELECT pg_sleep(600)",
     );
     cluster.wait_until_sql(0, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
-    let step = "SELECT append(true, epoch, holder, seq + 1, '{append}', ARRAY[id], ARRAY[''], ARRAY[length], '{1}', '{0}', 'x') \
-         FROM head, (SELECT * FROM file WHERE path = 'format') AS file";
+    let step = "SELECT apply_step(true, epoch, holder, seq + 1, '{append}', ARRAY[id], ARRAY[''], ARRAY[length], '{1}', '{0}', \
+         ARRAY[id], ARRAY[length], '{x}') FROM head, (SELECT * FROM file WHERE path = 'format') AS file";
     let steps = |count| {
         format!(
             "DO $$ BEGIN FOR i IN 1..{count} LOOP {}; END LOOP; END $$;",

@@ -35,13 +35,14 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     assert_eq!(sql("SELECT to_regclass('migration')"), "");
 
     new.start();
-    cluster.wait_until_sql(0, "SELECT max(number) FROM mqe_gate1.migration", "2");
+    cluster.wait_until_sql(0, "SELECT max(number) FROM mqe_gate1.migration", "3");
     assert_eq!(sql(snapshot), before);
     assert_eq!([sql(heartbeat), sql(take), sql(heartbeat)], ["applied", "1", "applied"]);
     sql("UPDATE head SET holder = NULL WHERE holder = 7");
     new.wait_until(Role::Active);
     assert_eq!(drain(&new), ["written by schema version 1"]);
     assert!(run_with_config(&new, &["operators", "list"]).contains("ann"));
+    padding::check_round_trips(&cluster);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use integration_tests::ha::Role;
-use integration_tests::{postgres, process, remote, tools};
+use integration_tests::{process, remote, tools};
 use store::mirror::Replica;
 
 use super::*;
@@ -145,19 +145,8 @@ fn file_deleted_during_fetch_is_dropped() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, SMALL_SEGMENTS);
     (0..3).for_each(|_| put(&nodes[0], &padded("large", 2_000_000)));
-    let options = pg_mirror::Options {
-        servers: cluster.connection().parse().unwrap(),
-        password: Some(Arc::new(|| postgres::PASSWORD.into())),
-        certificates: mqe_tls::Files::default(),
-        schema: "mqe_gate1".to_owned(),
-        gateway: "GATE1".to_owned(),
-        node: "test".to_owned(),
-        is_replicated_externally: true,
-        timeout: TIMEOUT,
-    };
     let directory = process::folder();
-    let mut replica =
-        Replica::open(directory.path(), Arc::new(pg_mirror::Database::new(options).unwrap())).unwrap();
+    let mut replica = Replica::open(directory.path(), Arc::new(database(&cluster, "mqe_gate1"))).unwrap();
     let mut is_trimmed = false;
     let mut trim = |_| {
         if !std::mem::replace(&mut is_trimmed, true) {
