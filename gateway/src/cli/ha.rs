@@ -4,6 +4,7 @@
 mod recover;
 mod status;
 mod switch;
+mod upgrade;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -50,6 +51,16 @@ enum HaCommand {
         /// The standby [default: the one with the least lag]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+    },
+    /// Switch the store to the current format, once all nodes run this version; this cannot be undone
+    #[command(after_help = "Example:\n  mqe-gateway ha upgrade --config mqe-gateway.toml")]
+    Upgrade {
+        #[command(flatten)]
+        location: LocationArgs,
+        #[command(flatten)]
+        dry_run: DryRun,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Move the store of a stopped gateway into an empty schema
     #[command(after_help = "Example:\n  mqe-gateway ha import --config mqe-gateway.toml")]
@@ -114,6 +125,7 @@ enum HaCommand {
 pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let (HaCommand::Status { location, .. }
     | HaCommand::Switch { location, .. }
+    | HaCommand::Upgrade { location, .. }
     | HaCommand::Import { location, .. }
     | HaCommand::Export { location, .. }
     | HaCommand::Recover { location, .. }
@@ -134,6 +146,18 @@ pub(super) fn run(args: &HaArgs) -> anyhow::Result<()> {
     let (action, summary) = match &args.command {
         HaCommand::Status { json, .. } => return status::print(&config, &database, *json),
         HaCommand::Switch { to, .. } => ("ha-switch", switch::run(&config, &database, to.as_deref())?),
+        HaCommand::Upgrade { dry_run, confirm, .. } => {
+            let mut plan = upgrade::Plan::check(&config, &database)?;
+            if dry_run.is_on {
+                return destructive::print_effects(&[plan.predict()]);
+            }
+            if !plan.is_done && confirm.needs_confirmation() {
+                destructive::prompt_to_continue(&[plan.predict()])?;
+                // An older node may have started while the prompt was waiting.
+                plan = upgrade::Plan::check(&config, &database)?;
+            }
+            ("ha-upgrade", plan.run(&database)?)
+        }
         HaCommand::Import { dry_run, outdated, .. } => {
             ensure_newest(&config, &database, *outdated)?;
             if dry_run.is_on {

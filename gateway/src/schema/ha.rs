@@ -45,6 +45,8 @@ pub struct NodeReport {
     pub is_starting: bool,
     /// The node's program version.
     pub version: String,
+    /// The newest database schema version that the program supports, or 0 if it is too old to report that.
+    pub schema_version_max: u32,
     /// Digests of the configuration that must be identical on all nodes.
     pub digests: BTreeMap<String, String>,
     /// The gateway's last successful backup, as far as this node knows.

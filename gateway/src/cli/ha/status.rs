@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 use store::mirror::{Head, Mirror, ReplicaError, State};
 
+use super::upgrade::Upgrade;
 use crate::cli::AlreadyReported;
 use crate::cli::table::{bytes, table_from_items};
 use crate::ha::losses;
@@ -48,6 +49,8 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
     let size: u64 = files.iter().map(|file| file.length).sum();
     let mut problems = problems(&head, &nodes);
     let mut notes = notes(&nodes);
+    let upgrade = Upgrade::find(database, &head, &nodes)?;
+    notes.extend(upgrade.note());
     for loss in database.losses()? {
         if loss.is_decided { &mut notes } else { &mut problems }.push(losses::describe(&loss));
     }
@@ -60,6 +63,7 @@ pub(super) fn print(config: &Config, database: &Database, json: bool) -> anyhow:
         let status = json!({
             "schema": schema, "active": active, "epoch": head.epoch, "seq": head.seq, "files": files.len(),
             "bytes": size, "nodes": nodes, "problems": problems, "notes": notes, "server": server,
+            "upgrade": upgrade.name(),
         });
         format!("{status}\n")
     } else {

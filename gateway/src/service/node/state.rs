@@ -49,7 +49,12 @@ impl NodeState {
         let connector = ha::connector(&config)?;
         let audit_database = Arc::new(ha::database_with_connector(&config, connector.clone())?);
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        let own = NodeReport { node: ha::node_name(&config), version, ..NodeReport::default() };
+        let own = NodeReport {
+            node: ha::node_name(&config),
+            version,
+            schema_version_max: pg_mirror::SCHEMA_VERSION,
+            ..NodeReport::default()
+        };
         let (lease_time, report) = (config.ha.lease(), HaReport { own, others: Vec::new() });
         let current = NodeStateInner {
             config: Arc::new(config),

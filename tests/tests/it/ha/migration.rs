@@ -38,10 +38,36 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     cluster.wait_until_sql(0, "SELECT max(number) FROM mqe_gate1.migration", "3");
     assert_eq!(sql(snapshot), before);
     assert_eq!([sql(heartbeat), sql(take), sql(heartbeat)], ["applied", "1", "applied"]);
+    assert_failed(&new.ha(&["upgrade"]), "node old holds the lease but is not reporting");
+    sql("INSERT INTO node VALUES (0, 'old', '{}', now())");
     sql("UPDATE head SET holder = NULL WHERE holder = 7");
     new.wait_until(Role::Active);
     assert_eq!(drain(&new), ["written by schema version 1"]);
     assert!(run_with_config(&new, &["operators", "list"]).contains("ann"));
+
+    // Older programs need extents without gaps.
+    let gaps = "SELECT count(*) > 0 FROM file WHERE length > (SELECT sum(length(bytes)) FROM extent WHERE file = id)";
+    let older = "an older program runs on node old";
+    assert!(new.ha(&["status"]).stdout.contains(&format!("not possible yet: {older}")));
+    assert_failed(&new.ha(&["upgrade", "--dry-run"]), older);
+    assert_failed(&new.ha(&["upgrade"]), older);
+    sql("UPDATE node SET reported_at = now() - interval '1 hour' WHERE name = 'old'");
+    wait_for_status(&new, "ha upgrade`, which is possible now");
+    assert!(new.ha(&["upgrade", "--dry-run"]).assert_success().stdout.contains("would be upgraded"));
+    assert_eq!([sql("SELECT version FROM head"), sql(gaps)], ["1", "f"]);
+
+    assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("a node that is down must"));
+    assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("already"));
+    assert!(new.ha(&["status", "--json"]).stdout.contains(r#""upgrade":"done""#));
+    // The active node learns of the upgrade from a step, at the latest that of the first put.
+    put(&new, "first");
+    put(&new, "second");
+    assert_eq!([sql("SELECT version FROM head"), sql(gaps)], ["2", "t"]);
+    new.stop().assert_success();
+    std::fs::remove_dir_all(new.data()).unwrap();
+    new.start();
+    new.wait_until(Role::Active);
+    assert_eq!(drain(&new), ["first", "second"]);
     padding::check_round_trips(&cluster);
 }
 
