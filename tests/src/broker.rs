@@ -70,8 +70,8 @@ impl Broker {
         swarm::map_concurrent(devices.to_vec(), concurrency, register).await;
     }
 
-    /// Publishes `messages` messages for each device in the pattern of [`swarm::put_backlog`], and waits for all
-    /// acknowledgements.
+    /// Publishes `messages` messages for each device in the pattern of [`swarm::put_backlog`], and waits for
+    /// all acknowledgements.
     pub async fn publish_backlog(self, devices: &[usize], messages: usize, payload: Payload) {
         let senders = (0..SENDERS).map(|sender| swarm::sender_destinations(devices, sender, messages));
         swarm::map_concurrent(senders, SENDERS, move |devices| async move {

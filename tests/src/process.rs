@@ -27,8 +27,8 @@ pub struct Process {
     exit_status: Option<ExitStatus>,
 }
 
-/// Returns the CPU time used so far by a process and its descendants. See proc(5): fields 14 to 17 of `stat`, in
-/// hundredths of a second.
+/// Returns the CPU time used so far by a process and its descendants. See proc(5): fields 14 to 17 of `stat`,
+/// in hundredths of a second.
 pub fn processor_time(process: u32) -> Duration {
     let children = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"));
     let children = children.unwrap_or_default();

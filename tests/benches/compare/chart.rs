@@ -1,4 +1,5 @@
-//! Draws the measured rates as an SVG bar chart. It has no background, and its colours suit light and dark pages.
+//! Draws the measured rates as an SVG bar chart. It has no background, and its colours suit light and dark
+//! pages.
 
 use std::fmt::Write;
 

@@ -8,14 +8,14 @@
 //! | `mqtt` | MQTT drain and publish at QoS 1, against mosquitto |
 //! | `native` | Ingest for offline devices and the native drain, against mosquitto |
 //! | `mirrored` | Ingest with PostgreSQL and two replicas, of which one must confirm |
-//! | `jms` | Sends and receives on one thread, against a TCP ping-pong. Add `artemis` to include that broker |
+//! | `jms` | Sends and receives on one thread, against a TCP ping-pong. `artemis` adds that broker |
 //! | `bytes` | Bytes written from put to confirm |
 //! | `class` | Bytes written for one message to a class |
 //! | `backlog` | Bytes written, memory and start time with a backlog |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
-//! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must be
-//! on a disk and needs about 15 GB.
+//! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
+//! be on a disk and needs about 15 GB.
 
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 

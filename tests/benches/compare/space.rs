@@ -10,7 +10,8 @@ use integration_tests::wait;
 use crate::table::{Measure, Table};
 use crate::{BYTES, CONCURRENCY, DEVICES, MESSAGES, gateways, register, scaled};
 
-/// The time without writes after which a store has settled. Checkpoints and compaction start within five seconds.
+/// The time without writes after which a store has settled. Checkpoints and compaction start within five
+/// seconds.
 const QUIET_TIME: Duration = Duration::from_secs(7);
 /// The number of times that each device gets `MESSAGES` messages.
 const PASSES: usize = 10;
@@ -44,8 +45,8 @@ fn settle(service: &mut Service) -> f64 {
     last
 }
 
-/// Puts messages for offline devices and drains them, as the `native` rows do. The first pass is shorter than a
-/// segment with small messages, so only the total includes a fair share of footers and index writes.
+/// Puts messages for offline devices and drains them, as the `native` rows do. The first pass is shorter than
+/// a segment with small messages, so only the total includes a fair share of footers and index writes.
 pub(crate) async fn put_to_confirm(table: &mut Table) {
     let numbers = Vec::from_iter(0..scaled(DEVICES));
     let (first, total) = (numbers.len() * MESSAGES, PASSES / 2 * numbers.len() * MESSAGES);

@@ -31,8 +31,8 @@ impl From<f64> for Sample {
 }
 
 impl Sample {
-    /// Measures the rate of `work`, and the processor time of each group of processes. Then waits until those are
-    /// idle, so that their background work does not slow the next measurement.
+    /// Measures the rate of `work`, and the processor time of each group of processes. Then waits until those
+    /// are idle, so that their background work does not slow the next measurement.
     pub(crate) async fn time(groups: &[&[u32]], messages: usize, work: impl Future<Output = ()>) -> Self {
         let used = |group: &[u32]| group.iter().copied().map(processor_time).sum::<Duration>();
         let all = groups.concat();
@@ -105,8 +105,8 @@ impl Table {
         Self { rows: Vec::new() }
     }
 
-    /// Runs a warm-up and the measured rounds. `round` returns a sample for each measure that its side supports,
-    /// in order.
+    /// Runs a warm-up and the measured rounds. `round` returns a sample for each measure that its side
+    /// supports, in order.
     pub(crate) async fn rotate<S>(
         &mut self,
         measures: &[Measure<'_>],
