@@ -14,6 +14,8 @@ final class Artemis {
                 .setJournalDatasync(true)
                 .setJournalSyncTransactional(true)
                 .setJournalPoolFiles(-1)
+                // By default, producers block for as long as the disk is more than 90 % full.
+                .setMaxDiskUsage(-1)
                 .setJournalBufferTimeout_NIO(Integer.parseInt(args[1]))
                 .addAcceptorConfiguration("bench", "tcp://127.0.0.1:" + args[0] + "?protocols=CORE")).start();
         System.out.println("ready");
