@@ -278,6 +278,12 @@ impl Mirror for Database {
         Ok(!rows.is_empty())
     }
 
+    /// Only taking the lease and each step update this, because a plain read can show an upgrade that a failover
+    /// loses.
+    fn store_format(&self) -> u32 {
+        if self.is_upgraded.load(Ordering::Relaxed) { 3 } else { 2 }
+    }
+
     fn release(&self, holder: u64) -> Result<(), MirrorError> {
         self.commit("UPDATE head SET holder = NULL WHERE holder = $1", &[&holder.cast_signed()], &mut || {})?;
         Ok(())

@@ -54,13 +54,6 @@ impl Database {
         created.or_else(|failure| if self.exists()? { Ok(()) } else { Err(failure.into()) })
     }
 
-    /// Returns the store format that the lease holder may write: 3 once the schema is durably upgraded, and
-    /// otherwise 2. Taking the lease and each step update it, so this does not block.
-    #[doc(hidden)]
-    pub fn store_format(&self) -> u32 {
-        if self.is_upgraded.load(Ordering::Relaxed) { 3 } else { 2 }
-    }
-
     /// Records the `version` column of a row that a durable commit has returned.
     pub(crate) fn record_version(&self, row: &tokio_postgres::Row) -> Result<(), Failure> {
         self.is_upgraded.store(row.try_get::<_, i32>("version")? >= 2, Ordering::Relaxed);

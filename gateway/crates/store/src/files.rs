@@ -41,7 +41,7 @@ pub(crate) trait Files: Send + Sync + Debug {
     fn is_mirrored(&self) -> bool {
         false
     }
-    /// Returns the newest store format that may be written. It never decreases.
+    /// Returns the newest format to which the store may be upgraded.
     fn newest_format(&self) -> u32 {
         crate::format::VERSION
     }

@@ -47,6 +47,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
 
     // Older programs need extents without gaps.
     let gaps = "SELECT count(*) > 0 FROM file WHERE length > (SELECT sum(length(bytes)) FROM extent WHERE file = id)";
+    let format = |node: &Node| std::fs::read_to_string(node.data().join("format")).unwrap();
     let older = "an older program runs on node old";
     assert!(new.ha(&["status"]).stdout.contains(&format!("not possible yet: {older}")));
     assert_failed(&new.ha(&["upgrade", "--dry-run"]), older);
@@ -54,7 +55,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     sql("UPDATE node SET reported_at = now() - interval '1 hour' WHERE name = 'old'");
     wait_for_status(&new, "ha upgrade`, which is possible now");
     assert!(new.ha(&["upgrade", "--dry-run"]).assert_success().stdout.contains("would be upgraded"));
-    assert_eq!([sql("SELECT version FROM head"), sql(gaps)], ["1", "f"]);
+    assert_eq!([sql("SELECT version FROM head"), sql(gaps), format(&new)], ["1", "f", "2\n"]);
 
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("a node that is down must"));
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("already"));
@@ -62,7 +63,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     // The active node learns of the upgrade from a step, at the latest that of the first put.
     put(&new, "first");
     put(&new, "second");
-    assert_eq!([sql("SELECT version FROM head"), sql(gaps)], ["2", "t"]);
+    assert_eq!([sql("SELECT version FROM head"), sql(gaps), format(&new)], ["2", "t", "3\n"]);
     new.stop().assert_success();
     std::fs::remove_dir_all(new.data()).unwrap();
     new.start();
