@@ -15,8 +15,8 @@ use crate::layout::{GroupPlan, JournalOffset, Layout};
 use crate::planted::{Bug, is_injected};
 use crate::sharing::BodyPlace;
 use crate::{
-    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage, ShareableRecord, SharedBody,
-    StoreError, UnitId,
+    BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage,
+    ShareableRecord, SharedBody, StoreError, UnitId,
 };
 
 /// A message to be stored.
@@ -340,13 +340,20 @@ impl Batch {
     /// Returns a handle to a message in this batch, for reading it before the batch is submitted.
     pub fn body(&self, id: Id) -> Option<BodyRef> {
         let (planned, message) = self.find(id)?;
-        Some(BodyRef::new(id, planned.location, Arc::new(UnsubmittedRecord(self.shareable(planned, message)))))
+        Some(BodyRef::new(
+            id,
+            planned.location,
+            Arc::new(UnsubmittedRecord(self.shareable(planned, message))),
+        ))
     }
 
     /// Returns one of this batch's messages as a read would.
     pub(crate) fn shareable(&self, planned: &PlannedRecord, message: &NewMessage) -> ShareableRecord {
         let NewMessage { owner, envelope, body, file, .. } = message.clone();
-        ShareableRecord { record: Record { owner, envelope, body, file }, place: self.body_place(planned, message) }
+        ShareableRecord {
+            record: Record { owner, envelope, body, file },
+            place: self.body_place(planned, message),
+        }
     }
 
     /// Returns the message with this id, if it is in this batch.
@@ -408,7 +415,8 @@ impl Batch {
     fn sharing_form(&mut self, message: &NewMessage, should_pack: bool) -> Option<CompactForm> {
         let layout = *self.layout.get_or_insert_with(|| self.head.begin_batch());
         let segment = layout.next_offset().segment;
-        let (tail, is_counted) = self.shared_body.as_mut()?.reference(&message.body, self.head.id(), segment)?;
+        let (tail, is_counted) =
+            self.shared_body.as_mut()?.reference(&message.body, self.head.id(), segment)?;
         let form = CompactForm::sharing(message, tail, should_pack);
         if layout.segment_for(form.record_length(message), COMPACT_HEAD) != segment {
             return None;

@@ -1,6 +1,7 @@
 //! Reads messages outside the core: from a batch while it is cached, and otherwise from the segment file.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -17,6 +18,8 @@ const FIRST_READ_BYTES: usize = 8192;
 /// The size of the first read from the page cache. It is smaller, because a second read is cheap and every
 /// byte must be copied.
 const FIRST_CACHED_BYTES: usize = 2048;
+/// The size of that read after a short record, such as one with a shared body. Its neighbours are usually alike.
+const SHORT_RECORD_BYTES: usize = 640;
 /// The maximum record size for a non-blocking read. Copying and verifying a larger record takes too long.
 const CACHED_BYTES_MAX: u32 = 64 << 10;
 
@@ -27,12 +30,19 @@ pub(crate) struct SegmentFile {
     pub(crate) path: String,
     display_path: String,
     pub(crate) file: Arc<dyn File>,
+    was_last_read_short: AtomicBool,
 }
 
 impl SegmentFile {
     pub(crate) fn new(files: &dyn Files, number: u32, file: Arc<dyn File>) -> Self {
         let path = segment_path(number);
-        Self { number, display_path: files.display_path(&path), path, file }
+        Self {
+            number,
+            display_path: files.display_path(&path),
+            path,
+            file,
+            was_last_read_short: AtomicBool::new(false),
+        }
     }
 
     /// Reads up to `length` bytes at `offset`.
@@ -80,9 +90,12 @@ impl SegmentFile {
 
     /// Reads and verifies a small record from the page cache, without blocking.
     fn cached_record(&self, offset: u32) -> Option<Vec<u8>> {
+        let is_short = self.was_last_read_short.load(Ordering::Relaxed);
         let mut first = [0; FIRST_CACHED_BYTES];
-        let read = self.file.read_cached_at(&mut first, offset.into())?;
+        let first = &mut first[..if is_short { SHORT_RECORD_BYTES } else { FIRST_CACHED_BYTES }];
+        let read = self.file.read_cached_at(first, offset.into())?;
         let length = u32::from_le_bytes(*first[..read].first_chunk()?);
+        self.was_last_read_short.store(length as usize <= SHORT_RECORD_BYTES, Ordering::Relaxed);
         let whole = first[..read].get(..length as usize).map(<[u8]>::to_vec);
         let bytes = whole.or_else(|| self.read_cached(offset, length))?;
         record::first_valid_record(&bytes).is_some().then_some(bytes)
