@@ -31,10 +31,11 @@ fn journal_bytes(service: &Service) -> f64 {
     service.metric("mqe_store_written_bytes_total")
 }
 
-/// Waits until the store has stopped writing, and returns `all_bytes`.
+/// Waits until the store has stopped writing, and returns `all_bytes`. The wait is limited, because sled can keep
+/// rewriting its files.
 fn settle(service: &mut Service) -> f64 {
-    let (mut last, mut changed_at) = (all_bytes(service), Instant::now());
-    while changed_at.elapsed() < QUIET_TIME {
+    let (mut last, started, mut changed_at) = (all_bytes(service), Instant::now(), Instant::now());
+    while changed_at.elapsed() < QUIET_TIME && started.elapsed() < 4 * QUIET_TIME {
         wait::pause(Duration::from_millis(200));
         let now = all_bytes(service);
         // Waking a thread writes a few bytes too.
