@@ -400,7 +400,7 @@ impl Batch {
         let location = self.allocate(length, 1, footer_length, form);
         if becomes_holder {
             let place = self.records.last().and_then(|planned| self.body_place(planned, &message));
-            self.shared_body = Some(SharedBody::stored(message.body.clone(), place));
+            self.shared_body = Some(SharedBody::in_batch(message.body.clone(), place));
         }
         let stored = MessagePlacement { id, order: message.order.unwrap_or(id.as_u64()), place: location };
         self.messages.push(self.ops.len() as u32);

@@ -21,6 +21,8 @@ pub struct SharedBody {
     place: Option<BodyPlace>,
     /// The last reference that was made to `place`, which saves computing its checksum again.
     reference: Option<SharedTail>,
+    /// Whether `place` is in the batch that has this offer, which has then counted its bytes already.
+    is_in_batch: bool,
 }
 
 /// The place of a tail in one opening of one store.
@@ -36,7 +38,7 @@ pub(crate) struct BodyPlace {
 impl SharedBody {
     /// Returns a body that is not stored yet. The first message that has it will hold it for the others.
     pub fn new(bytes: Bytes) -> Self {
-        Self { bytes, place: None, reference: None }
+        Self::stored(bytes, None)
     }
 
     /// Returns whether `body` is one that this was offered for: the shorter of the two ends the other.
@@ -67,12 +69,17 @@ impl SharedBody {
         let reference = known.unwrap_or_else(|| SharedTail { place, checksum: checksum() });
         self.reference = Some(reference);
         let is_same_memory = body.as_ptr_range().end == self.bytes.as_ptr_range().end;
-        Some((reference, known.is_none() || !is_same_memory))
+        Some((reference, (known.is_none() && !self.is_in_batch) || !is_same_memory))
     }
 
     /// Returns a body whose end the journal has at `place`.
     pub(crate) fn stored(bytes: Bytes, place: Option<BodyPlace>) -> Self {
-        Self { bytes, place, reference: None }
+        Self { bytes, place, reference: None, is_in_batch: false }
+    }
+
+    /// Like [`Self::stored`], for a body that the batch has just added itself.
+    pub(crate) fn in_batch(bytes: Bytes, place: Option<BodyPlace>) -> Self {
+        Self { is_in_batch: true, ..Self::stored(bytes, place) }
     }
 }
 

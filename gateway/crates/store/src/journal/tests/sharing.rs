@@ -73,6 +73,15 @@ fn only_matching_body_is_shared() {
     }
 }
 
+/// Counting it twice would end each step of a class message near the size limit after two copies.
+#[test]
+fn body_held_by_batch_counts_once() {
+    let (mut batch, copy) = (Batch::detached(1), message(1_000));
+    batch.share_body(SharedBody::new(copy.body.clone()));
+    (0..3).for_each(|_| _ = batch.message(copy.clone()));
+    assert_eq!(batch.bytes() as u64, batch.records.iter().map(|planned| planned.length).sum::<u64>());
+}
+
 #[test]
 fn equal_bodies_in_separate_memory_count_towards_batch() {
     let mut batch = Batch::detached(1);
@@ -136,7 +145,7 @@ fn waiting_messages_are_not_moved() {
 #[test]
 fn compaction_moves_shared_body_once() {
     let mut rig = Rig::new();
-    // This body fills a chunk of compaction by itself.
+    // The body must be larger than the chunks in which compaction reads, which needs larger segments.
     rig.segment_bytes = 1 << 20;
     rig.reopen().unwrap();
     let original = rig.put(200_000);
