@@ -17,10 +17,10 @@ use crate::mqtt::{dead_letters, enrol, send, start, wait_for_device_details};
 use crate::run_tool;
 
 #[derive(Debug)]
-struct Response {
+pub(crate) struct Response {
     status: u16,
     head: String,
-    body: String,
+    pub(crate) body: String,
 }
 
 impl Response {
@@ -56,7 +56,7 @@ fn read_response(mut stream: TcpStream) -> Response {
     Response { status: head[9..12].parse().unwrap(), head: head.to_owned(), body: body.to_owned() }
 }
 
-fn call(service: &Service, request: &str, headers: &[&str], body: &str) -> Response {
+pub(crate) fn call(service: &Service, request: &str, headers: &[&str], body: &str) -> Response {
     read_response(begin_request(service, request, headers, body))
 }
 

@@ -13,6 +13,7 @@ use crate::format::record;
 use crate::head::JournalHead;
 use crate::layout::{GroupPlan, JournalOffset, Layout};
 use crate::planted::{Bug, is_injected};
+use crate::recent_bodies::{BodyDigest, StoredBody};
 use crate::sharing::BodyPlace;
 use crate::{
     BodyFile, BodyRef, Id, Location, OwnerId, Position, ReadRecord, Record, RecoveredMessage,
@@ -214,6 +215,8 @@ pub struct Batch {
     layout: Option<Layout>,
     /// The body that the next messages may share.
     shared_body: Option<SharedBody>,
+    deduplicates_next: bool,
+    has_deduplicated: bool,
     head: Arc<JournalHead>,
 }
 
@@ -239,6 +242,8 @@ impl Batch {
             file_bytes: 0,
             layout: None,
             shared_body: None,
+            deduplicates_next: false,
+            has_deduplicated: false,
             head,
         }
     }
@@ -277,6 +282,13 @@ impl Batch {
     #[doc(hidden)]
     pub fn share_body(&mut self, body: SharedBody) {
         self.shared_body = Some(body);
+    }
+
+    /// Lets the next message share an equal body, or its file, with a recent message that was added in this way.
+    /// That costs a digest of the body, so prefer [`Batch::share_body`] if the original is at hand.
+    #[doc(hidden)]
+    pub fn deduplicate_next(&mut self) {
+        (self.deduplicates_next, self.has_deduplicated) = (true, true);
     }
 
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
@@ -383,7 +395,12 @@ impl Batch {
         }
     }
 
-    fn add_message(&mut self, message: NewMessage, header_bytes: Option<usize>) -> MessagePlacement {
+    fn add_message(&mut self, mut message: NewMessage, header_bytes: Option<usize>) -> MessagePlacement {
+        let digest =
+            std::mem::take(&mut self.deduplicates_next).then(|| BodyDigest::of(&message.body)).flatten();
+        if let Some(stored) = digest.and_then(|digest| self.head.recent_bodies().get(digest)) {
+            self.reuse_body(stored, &mut message);
+        }
         let id = Id::new(self.position.start, self.next_id);
         self.next_id += 1;
         let allows_compact = message.file.is_none() && self.head.allows_compact();
@@ -398,8 +415,12 @@ impl Batch {
             None => (message::plain_length(&message), record::MESSAGE_HEAD),
         };
         let location = self.allocate(length, 1, footer_length, form);
+        let place = self.records.last().and_then(|planned| self.body_place(planned, &message));
+        // A new holder continues a series of copies in the next segment, where later batches should find it.
+        if digest.is_some() || (becomes_holder && self.has_deduplicated) {
+            self.remember_body(&message, digest, place);
+        }
         if becomes_holder {
-            let place = self.records.last().and_then(|planned| self.body_place(planned, &message));
             self.shared_body = Some(SharedBody::in_batch(message.body.clone(), place));
         }
         let stored = MessagePlacement { id, order: message.order.unwrap_or(id.as_u64()), place: location };
@@ -409,6 +430,28 @@ impl Batch {
         }
         self.ops.push(Op::Message(stored, message));
         stored
+    }
+
+    /// Lets a message use the storage of an equal body, if that is still available.
+    fn reuse_body(&mut self, stored: StoredBody, message: &mut NewMessage) {
+        let segment = self.layout.get_or_insert_with(|| self.head.begin_batch()).next_offset().segment;
+        match stored {
+            StoredBody::File(file) => message.file = file.upgrade().or(message.file.take()),
+            StoredBody::Journal(place) if place.is_in(self.head.id(), segment) => {
+                self.share_body(SharedBody::stored(message.body.clone(), Some(place)));
+            }
+            StoredBody::Journal(_) => {}
+        }
+    }
+
+    /// Records the storage of a body for later deduplication.
+    fn remember_body(&self, message: &NewMessage, digest: Option<BodyDigest>, place: Option<BodyPlace>) {
+        let file = message.file.as_ref().map(|file| StoredBody::File(file.downgrade()));
+        if let Some(digest) = digest.or_else(|| BodyDigest::of(&message.body))
+            && let Some(stored) = place.map(StoredBody::Journal).or(file)
+        {
+            self.head.recent_bodies().insert(digest, stored);
+        }
     }
 
     /// Returns the form in which a message refers to the offered body, if the record would be in its segment.

@@ -5,8 +5,8 @@
 //! durable checkpoint covers the deletion of the last one. A file that no record ever referred to is removed
 //! when its last handle is dropped.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use crate::files::{Files, map_io_error};
 use crate::planted::{Bug, is_injected};
@@ -53,6 +53,10 @@ impl BodyFile {
         self.reference.length
     }
 
+    pub(crate) fn downgrade(&self) -> WeakBodyFile {
+        WeakBodyFile { reference: self.reference, guard: Arc::downgrade(&self.guard) }
+    }
+
     /// Returns whether other handles to the file exist.
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.guard) > 1
@@ -89,6 +93,21 @@ impl BodyFile {
     }
 }
 
+/// A handle that does not delay the removal of its file.
+#[derive(Debug, Clone)]
+pub(crate) struct WeakBodyFile {
+    reference: BodyFileRef,
+    guard: Weak<RemovalGuard>,
+}
+
+impl WeakBodyFile {
+    /// Returns the file for use in the open batch, unless a checkpoint may be about to remove it.
+    pub(crate) fn upgrade(&self) -> Option<BodyFile> {
+        let guard = self.guard.upgrade().filter(|guard| !guard.is_released.load(Ordering::Acquire))?;
+        Some(BodyFile { reference: self.reference, guard })
+    }
+}
+
 /// Removes a body file when its last handle is dropped, unless a record has referred to it.
 #[derive(Debug)]
 pub(crate) struct RemovalGuard {
@@ -96,12 +115,18 @@ pub(crate) struct RemovalGuard {
     number: u64,
     /// Whether a record has referred to the file, so that the journal is responsible for removing it.
     is_referenced: AtomicBool,
+    /// Whether the last message that referred to the file was deleted.
+    is_released: AtomicBool,
 }
 
 impl RemovalGuard {
     /// Marks the file as referenced by a record, which makes the journal responsible for removing it.
     pub(crate) fn mark_referenced(&self) {
         self.is_referenced.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn mark_released(&self) {
+        self.is_released.store(true, Ordering::Release);
     }
 }
 
@@ -167,6 +192,7 @@ impl BodyFiles {
                 files,
                 number: reference.number,
                 is_referenced: AtomicBool::new(false),
+                is_released: AtomicBool::new(false),
             }),
         }
     }

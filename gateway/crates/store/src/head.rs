@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::format::PLAIN_VERSION;
 use crate::layout::{JournalOffset, Layout};
 use crate::planted::{Bug, is_injected};
+use crate::recent_bodies::RecentBodies;
 
 /// The offset of the next group, and the reservations that prevent it from moving.
 #[derive(Debug)]
@@ -15,6 +16,7 @@ pub(crate) struct JournalHead {
     /// Whether the store's format durably allows compact messages.
     allows_compact: AtomicBool,
     state: Mutex<State>,
+    recent_bodies: Mutex<RecentBodies>,
 }
 
 #[derive(Debug)]
@@ -32,6 +34,7 @@ impl JournalHead {
             id: AtomicU64::new(new_id()),
             allows_compact: AtomicBool::new(true),
             state: Mutex::new(State { layout, has_open_batch: false, pending_checkpoints: 0 }),
+            recent_bodies: Mutex::default(),
         }
     }
 
@@ -48,6 +51,10 @@ impl JournalHead {
 
     pub(crate) fn allows_compact(&self) -> bool {
         self.allows_compact.load(Ordering::Acquire) || is_injected(Bug::CompactBeforeUpgrade)
+    }
+
+    pub(crate) fn recent_bodies(&self) -> MutexGuard<'_, RecentBodies> {
+        self.recent_bodies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reserves the layout for a batch, when its first record is added.

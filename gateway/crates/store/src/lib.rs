@@ -30,6 +30,7 @@ pub mod mem;
 pub mod mirror;
 mod packing;
 mod planted;
+mod recent_bodies;
 mod released;
 mod sharing;
 mod stat;

@@ -35,6 +35,13 @@ pub(crate) struct BodyPlace {
     pub(crate) tail: Tail,
 }
 
+impl BodyPlace {
+    /// Returns whether a record in `segment` of `journal` may refer to this place.
+    pub(crate) fn is_in(self, journal: u64, segment: u32) -> bool {
+        self.journal == journal && (self.segment == segment || is_injected(Bug::SharedAcrossSegments))
+    }
+}
+
 impl SharedBody {
     /// Returns a body that is not stored yet. The first message that has it will hold it for the others.
     pub fn new(bytes: Bytes) -> Self {
@@ -55,10 +62,7 @@ impl SharedBody {
         journal: u64,
         segment: u32,
     ) -> Option<(SharedTail, bool)> {
-        let is_reachable = |place: &BodyPlace| {
-            place.journal == journal && (place.segment == segment || is_injected(Bug::SharedAcrossSegments))
-        };
-        let held = self.place.filter(is_reachable)?.tail;
+        let held = self.place.filter(|place| place.is_in(journal, segment))?.tail;
         let length = body.len().min(held.length as usize);
         if length < SHARED_BYTES_MIN || body.len() - length > PREFIX_BYTES_MAX {
             return None;

@@ -83,6 +83,8 @@ impl Core {
             }
             PeerCommand::Requests { peer, link, requests, responder: answer } => {
                 let responses = self.area.peer_requests(now, (peer, link), requests, batch, out);
+                // The messages were counted in full, but may share their bodies.
+                self.space.needs_measuring = true;
                 self.links
                     .ready
                     .extend(responses.map(|responses| PendingReply::Responses(answer, responses)));

@@ -205,6 +205,17 @@ fn texts(directory: &TempDir) -> Vec<String> {
 }
 
 #[test]
+fn merged_copies_share_their_body() {
+    let (lost, prices) = (Node::new(), "prices".repeat(5_000));
+    let (current, from) = lost.fork(SOURCE);
+    let devices = ["DEV1", "DEV2", "DEV3"];
+    devices.iter().for_each(|device| lost.send(device, &prices));
+    current.check_merge(&lost.snapshot(), from, "3 for devices", "none");
+    assert!(current.apply(|core, _| core.store().message_bytes_bound()).unwrap() < 32_000);
+    assert!(texts(&current.close()) == devices.map(|device| format!("{device}: {prices}")));
+}
+
+#[test]
 fn every_kind_of_owner_is_merged_by_name() {
     let lost = Node::new();
     lost.put(QUEUE, "consumed");

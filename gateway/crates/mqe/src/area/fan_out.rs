@@ -258,6 +258,10 @@ impl Area {
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
         }
+        if step.bytes.is_none() && copy.file.is_none() {
+            // If the original is in an earlier segment, an earlier step has written the body to this one.
+            batch.deduplicate_next();
+        }
         let before = batch.bytes();
         let entry = self.write_record(now, to, copy, envelope, step.unit, batch);
         let written = batch.bytes() - before;

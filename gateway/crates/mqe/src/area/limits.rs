@@ -28,7 +28,7 @@ pub(super) struct LimitState {
     /// Devices that still have messages to displace.
     pub(super) over_limit: BTreeSet<u32>,
     /// An upper bound on the size of the devices' messages in which a shared body counts once, if one is known.
-    pub(super) stored_bytes: Option<u64>,
+    stored_bytes: Option<u64>,
 }
 
 impl Area {

@@ -42,6 +42,7 @@ impl Area {
         {
             return Err(full);
         }
+        batch.deduplicate_next();
         self.add_to_unit(now, Recipient { number, device }, message, envelope, unit, batch);
         self.parked.invalidate_totals();
         Ok(())

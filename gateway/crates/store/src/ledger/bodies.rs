@@ -43,6 +43,7 @@ impl Bodies {
                 if is_injected(Bug::BodyUnlinkedEarly) {
                     file.remove();
                 }
+                file.guard.mark_released();
                 self.dead.push(file);
             }
         }

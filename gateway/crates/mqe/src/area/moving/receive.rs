@@ -217,6 +217,8 @@ impl Area {
             let envelope = message.envelope();
             // Use the sender's expiry, which includes any age limit applied there.
             message.expiry_ms = Some(delivery.expiry_ms);
+            // The sender may have stored one body for many devices, and counted it once.
+            batch.deduplicate_next();
             // Messages are in doubt only as part of a move, which means before END.
             let id = match delivery.doubt.filter(|_| is_part_of_move) {
                 None => {
@@ -280,6 +282,8 @@ impl Area {
         in_doubt: Vec<(Entry, Uid, u64)>,
         commit: &mut Commit,
     ) {
+        let bytes = in_doubt.iter().map(|(entry, ..)| u64::from(entry.length())).sum();
+        self.count_message_bytes(bytes, bytes);
         let Some(device) = self.devices.get_mut(number).filter(|_| !in_doubt.is_empty()) else { return };
         let limit = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let active = device.active.get_or_insert_default();
@@ -294,8 +298,6 @@ impl Area {
             active.delivery_mark.raise(entry.priority, entry.id);
             active.delivery_mark.last_delivery_ms = active.delivery_mark.last_delivery_ms.max(since_ms);
             device.bytes += u64::from(entry.length());
-            self.bytes += u64::from(entry.length());
-            self.limit_state.stored_bytes.iter_mut().for_each(|bytes| *bytes += u64::from(entry.length()));
             self.moves.aliases.entry(number).or_default().insert(entry.id, device_uid);
             commit.set(keys::alias(number, entry.id), device_uid.to_bytes().to_vec());
         }

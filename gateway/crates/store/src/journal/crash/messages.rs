@@ -23,9 +23,13 @@ fn make_body(seed: u64) -> Bytes {
 }
 
 impl World {
-    /// Adds a message with a new body.
+    /// Adds a message with a new body, or with one of a few that recur as they do in a move.
     pub(super) fn put(&mut self, batch: &mut Batch, unit: Option<UnitId>) -> Id {
-        let body = make_body(batch.next_id << 8 | u64::from(batch.start() & 0xFF));
+        let mut body = make_body(batch.next_id << 8 | u64::from(batch.start() & 0xFF));
+        if self.random.one_in(4) {
+            body = make_body(1 + u64::from(self.random.below(3)));
+            batch.deduplicate_next();
+        }
         let file = if self.random.one_in(4) { self.write_file(&body) } else { None };
         self.put_body(batch, unit, body, file)
     }

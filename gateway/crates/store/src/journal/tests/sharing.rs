@@ -111,6 +111,46 @@ fn unsubmitted_body_is_shared_unless_its_batch_is_dropped() {
     }
 }
 
+fn put_deduplicated(rig: &mut Rig, message: NewMessage) -> MessagePlacement {
+    rig.write(|batch| {
+        batch.deduplicate_next();
+        batch.message(message)
+    })
+}
+
+#[test]
+fn recurring_bodies_are_found_by_content() {
+    let mut rig = Rig::new();
+    let bodies = Vec::from_iter((0..6).map(|number| format!("{:^2000}", number % 2)));
+    for body in &bodies {
+        put_deduplicated(&mut rig, NewMessage { body: body.clone().into(), ..message(0) });
+    }
+    assert!(message_bytes_written(&mut rig) < 2 * 2_000 + 6 * 100);
+    let messages = rig.reopen().unwrap().messages;
+    let read = messages.iter().map(|stored| rig.journal().body(stored.id, stored.place).read().unwrap().body);
+    assert_eq!(Vec::from_iter(read), bodies);
+}
+
+#[test]
+fn body_file_is_reused_until_its_last_message_is_deleted() {
+    let mut rig = Rig::new();
+    let put = |rig: &mut Rig| {
+        let file = rig.journal().body_files().write(&message(500).body).ok();
+        put_deduplicated(rig, NewMessage { file, ..message(500) })
+    };
+    let stored = [put(&mut rig), put(&mut rig)];
+    assert_eq!(rig.journal().stat().body_files, 1);
+    // A slow reader keeps the file on disk after the checkpoint that has scheduled its removal.
+    let reader = rig.journal().body(stored[0].id, stored[0].place);
+    stored.iter().for_each(|stored| rig.delete(stored));
+    rig.checkpoint();
+    let last = put(&mut rig);
+    assert_ne!(rig.journal().body(last.id, last.place).read().unwrap().file, reader.read().unwrap().file);
+    drop(reader);
+    rig.checkpoint();
+    assert_bodies(&mut rig, 1, 500);
+}
+
 /// The first store stands for the same store before a recovery, whose segment numbers can recur.
 #[test]
 fn body_of_another_opening_is_written_again() {
