@@ -44,7 +44,7 @@ libfuzzer_sys::fuzz_target!(init: mqe_fuzz::write_seeds(seeds()), |input: &[u8]|
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     fs::create_dir(root.join("journal")).unwrap();
-    fs::write(root.join("format"), "2\n").unwrap();
+    fs::write(root.join("format"), "3\n").unwrap();
     fs::write(root.join("checkpoint"), checkpoint.repeat(2)).unwrap();
     for (number, segment) in segments {
         fs::write(root.join(segment_path(number)), segment).unwrap();
@@ -172,10 +172,17 @@ fn seeds() -> Vec<Vec<u8>> {
         let (mut journal, _) =
             Journal::open(OpenOptions::new(directory.path(), Arc::new(NoopWatch))).unwrap();
         let mut batch = journal.begin();
+        // The first store has plain records. The others have packed ones, which share a body.
+        let (envelope, body) = if start == 0 {
+            ("envelope".into(), "body".into())
+        } else {
+            (" ".repeat(200), "body".repeat(20))
+        };
+        batch.share_body(store::SharedBody::new(body.clone().into()));
         let units = [batch.new_unit(), batch.new_unit(), batch.new_unit()];
         let [plain, _, _, undone] = [None, Some(units[0]), Some(units[1]), Some(units[2])].map(|unit| {
             batch.keyed(unit, store::KeyedChange { key: vec![b'k', start], value: Some("value".into()) });
-            let stored = batch.message(store::NewMessage {
+            let message = store::NewMessage {
                 unit,
                 owner: store::OwnerId(1),
                 order: None,
@@ -183,10 +190,11 @@ fn seeds() -> Vec<Vec<u8>> {
                 persistent: true,
                 expiry_ms: 0,
                 tags: [1, 2],
-                envelope: "envelope".into(),
-                body: "body".into(),
+                envelope: envelope.clone().into(),
+                body: body.clone().into(),
                 file: None,
-            });
+            };
+            let stored = batch.packed_message(message, 4);
             store::Deletion { id: stored.id, place: stored.place }
         });
         let mut commit = store::Commit { unit: Some(units[0]), kills: vec![plain], ..Default::default() };
