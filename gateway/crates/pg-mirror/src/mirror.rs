@@ -73,7 +73,7 @@ impl Database {
         let (mut kinds, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::new());
         let (mut starts, mut lengths, mut checksums) = (Vec::new(), Vec::new(), Vec::new());
         let (mut extent_files, mut extent_starts, mut extent_bytes) = (Vec::new(), Vec::new(), Vec::new());
-        let omits_padding = self.is_upgraded.load(Ordering::Relaxed);
+        let is_upgraded = self.is_upgraded.load(Ordering::Relaxed);
         let (mut withdrawn_file, mut withdrawn_start) = (None, None);
         for (file, change) in &step.changes {
             let (kind, path, start, bytes, checksum): (_, &str, _, &[u8], _) = match change {
@@ -95,8 +95,7 @@ impl Database {
             checksums.push(checksum.cast_signed());
             if let Change::Append { .. } = change {
                 let whole = 0..bytes.len();
-                for range in if omits_padding { extents::without_padding(start, bytes) } else { vec![whole] }
-                {
+                for range in if is_upgraded { extents::split(start, bytes) } else { vec![whole] } {
                     extent_files.push(file.cast_signed());
                     extent_starts.push((start + range.start as u64).cast_signed());
                     extent_bytes.push(&bytes[range]);

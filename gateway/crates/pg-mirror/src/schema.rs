@@ -7,6 +7,7 @@ use store::mirror::{MirrorError, State};
 use crate::Database;
 use crate::connect::Session;
 use crate::database::{Failure, Parameters};
+use crate::extents::KEEP_INLINE;
 use crate::mirror::state_name;
 
 /// The `head.version` of a new or upgraded schema. Version 2 allows store format 3 and gaps between extents.
@@ -47,7 +48,7 @@ impl Database {
         let created = self.run(async |session| {
             let row = session.client.query_one(template, parameters).await?;
             let (before, after): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
-            let script = [before, MIGRATIONS[0], after, &migrations_after(1)].join("\n");
+            let script = [before, MIGRATIONS[0], KEEP_INLINE, after, &migrations_after(1)].join("\n");
             Ok(session.client.batch_execute(&script).await?)
         });
         // Another node may have created it first.
@@ -73,6 +74,8 @@ impl Database {
     pub fn upgrade_schema(&self) -> Result<(), MirrorError> {
         self.migrate()?;
         self.require_durability()?;
+        // This is not a migration, because it may have to wait for autovacuum, which a step must not.
+        self.query(KEEP_INLINE, &[])?;
         let sql = "UPDATE head SET version = greatest(version, $1)";
         self.commit(sql, &[&SCHEMA_VERSION.cast_signed()], &mut || {})?;
         Ok(())

@@ -67,8 +67,16 @@ fn slow_link_is_reported_and_ends_no_term() {
 fn failed_large_step_is_withdrawn_and_sent_in_parts() {
     let Some(cluster) = Cluster::start(0) else { return };
     let nodes = start(&cluster, 1, LONG_LEASE);
-    cluster.sql(0, "ALTER TABLE mqe_gate1.extent ADD CHECK (length(bytes) <= 70000) NOT VALID");
+    // A sequence counts the refusals, because it is not rolled back.
+    cluster.sql(
+        0,
+        "CREATE SEQUENCE public.refusals; CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER \
+         AS $$ BEGIN RAISE 'refusal %', nextval('public.refusals'); END $$; \
+         CREATE TRIGGER refuse BEFORE UPDATE ON mqe_gate1.file_end FOR EACH ROW \
+         WHEN (NEW.length - OLD.length > 70000) EXECUTE FUNCTION refuse()",
+    );
     put(&nodes[0], &padded("large", 500_000));
+    assert_eq!(cluster.sql(0, "SELECT is_called FROM public.refusals"), "t");
     let mut nodes = Nodes(vec![node(&cluster, "b", LONG_LEASE)].into_iter().chain(nodes.0).collect());
     nodes[1].stop().assert_success();
     nodes[0].start();

@@ -42,6 +42,11 @@ pub(super) fn check_round_trips(cluster: &Cluster) {
     }
     let stored = "SELECT sum(length(bytes)) FROM padding.extent WHERE file <= 3 GROUP BY file ORDER BY file";
     assert_eq!(cluster.sql(0, stored), "160\n10760\n0");
+    let long = vec![(9, Change::Create { path: "long".into() }), (9, append(0, &[7; 20_000]))];
+    database.append(&step(long), &mut || {}).unwrap();
+    check_reads(&database, 9, &[7; 20_000]);
+    let toast = "SELECT pg_relation_size(reltoastrelid) FROM pg_class WHERE oid = 'padding.extent'::regclass";
+    assert_eq!(cluster.sql(0, toast), "0");
 
     // The gaps that garbage collection leaves must not read as zeros.
     database.append(&step(vec![(2, Change::Remove)]), &mut || {}).unwrap();
