@@ -94,6 +94,12 @@ impl DeadlineTimer {
     }
 }
 
+/// Reads only the monotonic clock.
+pub(crate) fn instant() -> Instant {
+    // Use tokio's clock, because tests can pause it.
+    tokio::time::Instant::now().into_std()
+}
+
 /// Reads both clocks. In the service, the wall-clock time ignores a recent jump (see [`guard`]).
 pub(crate) fn now() -> ClockReading {
     let moment = system_now();
@@ -152,8 +158,7 @@ pub(crate) fn accepted_jump_count() -> u64 {
 
 fn system_now() -> ClockReading {
     let wall_ms = u64::try_from(since_unix_epoch().as_millis()).unwrap_or(u64::MAX);
-    // Use tokio's clock, because tests can pause it.
-    ClockReading { wall_ms, instant: tokio::time::Instant::now().into_std() }
+    ClockReading { wall_ms, instant: instant() }
 }
 
 fn since_unix_epoch() -> Duration {

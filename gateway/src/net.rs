@@ -513,7 +513,7 @@ impl Pipe {
     /// Input is buffered meanwhile, up to a limit, because two ends that both write without reading would
     /// deadlock.
     pub(crate) async fn write(&mut self, mut bytes: Bytes, stall_max: Duration) -> io::Result<()> {
-        let mut deadline = clock::now().instant + stall_max;
+        let mut deadline = clock::instant() + stall_max;
         let (mut remaining_at_progress, mut stall) = (bytes.len(), StallDetector::default());
         while bytes.has_remaining() || self.tls().is_some_and(mqe_tls::Stream::has_buffered_output) {
             let may_read = !self.is_eof && self.buffer.len() < READ_WHILE_WRITING_BYTES_MAX;
@@ -524,7 +524,7 @@ impl Pipe {
                 if self.tolerates_slow_link
                     && stall.should_keep_waiting(self.stream.socket(), !self.buffer.is_empty())
                 {
-                    deadline = clock::now().instant + stall_max;
+                    deadline = clock::instant() + stall_max;
                     continue;
                 }
                 let text = format!("the remote end read almost nothing for {} s", stall_max.as_secs());
@@ -537,7 +537,7 @@ impl Pipe {
                     Ok(written) => {
                         bytes.advance(written);
                         if remaining_at_progress - bytes.len() >= WRITE_BYTES_MIN {
-                            deadline = clock::now().instant + stall_max;
+                            deadline = clock::instant() + stall_max;
                             (remaining_at_progress, stall) = (bytes.len(), StallDetector::default());
                         }
                     }
@@ -549,7 +549,7 @@ impl Pipe {
                 let before = self.buffer.len();
                 self.fill_buffer()?;
                 if self.input_extends_writes && self.buffer.len() > before {
-                    deadline = clock::now().instant + stall_max;
+                    deadline = clock::instant() + stall_max;
                 }
             }
         }

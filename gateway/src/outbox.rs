@@ -153,7 +153,7 @@ impl OutboxTask {
                 Interruption::Operator => continue,
                 Interruption::Retry(detail) => {
                     self.open = None;
-                    let at = clock::now().instant + self.backoff.next();
+                    let at = clock::instant() + self.backoff.next();
                     self.control.set(State::Retrying, Some(detail), Some(at));
                     Some(at)
                 }
@@ -204,7 +204,7 @@ impl OutboxTask {
             }
             self.control.set(State::Running, self.deferral_reason.clone(), None);
             if batch.entries.is_empty() {
-                let probe_at = clock::now().instant + PROBE_EVERY;
+                let probe_at = clock::instant() + PROBE_EVERY;
                 tokio::select! {
                     biased;
                     () = stop_or_pause_requested(desired) => return Ok(()),

@@ -468,7 +468,7 @@ impl Service {
                 changed: Notify::new(),
                 needs_restart: Default::default(),
             }),
-            started_at: clock::now().instant,
+            started_at: clock::instant(),
         });
         Ok(Self {
             core,

@@ -128,7 +128,7 @@ async fn read_until(pipe: &mut Pipe, refusal: impl Fn(&[u8]) -> Option<Bytes>) -
 /// Returns the response to the initial data of a client or a channel partner, or `None` if more data is
 /// needed. Malformed data gets the same response as on the active node.
 fn mq_refusal(config: &Arc<ServerConfig>, greeting: &[u8]) -> Option<Bytes> {
-    let now = clock::now().instant;
+    let now = clock::instant();
     let output: Vec<Bytes> = match FirstSegment::detect(greeting) {
         FirstSegment::Unclear => return None,
         FirstSegment::MessageChannel => {

@@ -27,7 +27,7 @@ pub(crate) async fn serve(server: &ChannelServer, pipe: Pipe, peer: SocketAddr, 
     let Ok(core) = server.core.live_connection().await else { return };
     let core = Arc::new(core);
     let (state_machine, link) = (
-        ChannelResponder::new(clock::now().instant, server.handshake_timeout),
+        ChannelResponder::new(clock::instant(), server.handshake_timeout),
         Link::new(pipe, server.write_stall),
     );
     let mut responder = Responder { server, core: Arc::clone(&core), peer, exposed, state_machine, link };
@@ -45,7 +45,7 @@ pub(crate) async fn serve(server: &ChannelServer, pipe: Pipe, peer: SocketAddr, 
             Err(error) => match error.status() {
                 Some(code) => {
                     tracing::warn!("{error}");
-                    responder.state_machine.refuse(clock::now().instant, code);
+                    responder.state_machine.refuse(clock::instant(), code);
                 }
                 None => tracing::info!("{error}"),
             },
@@ -78,7 +78,7 @@ impl Responder<'_> {
     /// Reads the partner's initial data, and accepts or refuses the channel. Returns `None` if the partner
     /// will be called back.
     async fn admit(&mut self, first: &[u8]) -> Result<Option<AcceptedChannel>, ChannelError> {
-        self.state_machine.handle_bytes(clock::now().instant, first)?;
+        self.state_machine.handle_bytes(clock::instant(), first)?;
         let ChannelStartRequest { channel: name, partner, requests, wrap, secures } =
             self.drive_until(|machine| machine.call()).await?;
         tracing::Span::current().record("name", tracing::field::display(name));
@@ -101,7 +101,7 @@ impl Responder<'_> {
         if kind != ObjectKind::Sender {
             self.link.start_exits(self.server, context, &attributes).await?;
             if secures {
-                self.state_machine.accept(clock::now().instant, self.server.terms(name, &attributes))?;
+                self.state_machine.accept(clock::instant(), self.server.terms(name, &attributes))?;
                 self.exchange_security().await?;
             }
             call.exit_user = self.link.exits.security_end().await?;
@@ -118,7 +118,7 @@ impl Responder<'_> {
             }
             PartnerConnectOutcome::CallsBack => {
                 tracing::info!(%partner, "the partner requested messages; calling it back");
-                self.state_machine.call_back(clock::now().instant);
+                self.state_machine.call_back(clock::instant());
                 Ok(None)
             }
             PartnerConnectOutcome::Refused(refusal) => Err(refusal.into()),
@@ -154,7 +154,7 @@ impl Responder<'_> {
         loop {
             let message = self.drive_until(ChannelResponder::poll_security).await?;
             let Some(reply) = self.link.exits.security_message(message).await? else { return Ok(()) };
-            self.state_machine.security_reply(clock::now().instant, &reply);
+            self.state_machine.security_reply(clock::instant(), &reply);
         }
     }
 
@@ -187,7 +187,7 @@ impl Responder<'_> {
     }
 
     async fn negotiate(&mut self, channel: &Channel<'_>) -> Result<(), ChannelError> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         // If the partner has a security exit, the terms were already agreed before the security exchange.
         match self.state_machine.call() {
             Some(_) => self.state_machine.accept(now, self.server.terms(channel.name, channel.attributes))?,
@@ -209,10 +209,10 @@ impl Responder<'_> {
             }
             tokio::select! {
                 read = link.read() => match read? {
-                    Some(bytes) => state_machine.handle_bytes(clock::now().instant, &bytes)?,
+                    Some(bytes) => state_machine.handle_bytes(clock::instant(), &bytes)?,
                     None => state_machine.handle_end_of_stream()?,
                 },
-                () = clock::sleep_until(state_machine.poll_timeout()) => state_machine.handle_timeout(clock::now().instant)?,
+                () = clock::sleep_until(state_machine.poll_timeout()) => state_machine.handle_timeout(clock::instant())?,
             }
         }
     }

@@ -168,12 +168,8 @@ impl Dialler<'_> {
 /// Negotiates until both ends agree, or the partner announces that it will call back.
 async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOutcome, ChannelError> {
     let Dialler { server, name, attributes, sends, .. } = *dialler;
-    let mut caller = ChannelCaller::new(
-        server.terms(name, attributes),
-        sends,
-        clock::now().instant,
-        server.handshake_timeout,
-    );
+    let mut caller =
+        ChannelCaller::new(server.terms(name, attributes), sends, clock::instant(), server.handshake_timeout);
     loop {
         link.flush(|| caller.poll_output()).await?;
         caller = match caller.outcome() {
@@ -187,7 +183,7 @@ async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOu
         };
         if let Err(error) = handle_input(&mut caller, link).await {
             if let Some(code) = error.status() {
-                caller.refuse(clock::now().instant, code);
+                caller.refuse(clock::instant(), code);
             }
             // Try to send any pending error status.
             let _ = link.flush(|| caller.poll_output()).await;
@@ -200,7 +196,7 @@ async fn negotiate(dialler: &Dialler<'_>, link: &mut Link) -> Result<HandshakeOu
 async fn handle_input(caller: &mut ChannelCaller, link: &mut Link) -> Result<(), ChannelError> {
     tokio::select! {
         read = link.read() => match read? {
-            Some(bytes) => caller.handle_bytes(clock::now().instant, &bytes)?,
+            Some(bytes) => caller.handle_bytes(clock::instant(), &bytes)?,
             None => {
                 caller.handle_end_of_stream()?;
                 // A sender that will call back may simply disconnect. Any other server may do the same, so
@@ -208,7 +204,7 @@ async fn handle_input(caller: &mut ChannelCaller, link: &mut Link) -> Result<(),
                 return Err(ChannelError::CallbackExpected);
             }
         },
-        () = clock::sleep_until(caller.poll_timeout()) => caller.handle_timeout(clock::now().instant)?,
+        () = clock::sleep_until(caller.poll_timeout()) => caller.handle_timeout(clock::instant())?,
     }
     let reply = match caller.poll_security() {
         Some(SecurityExitInput::Begin(partner)) => {
@@ -218,7 +214,7 @@ async fn handle_input(caller: &mut ChannelCaller, link: &mut Link) -> Result<(),
         Some(SecurityExitInput::Message(message)) => link.exits.security_message(message).await?,
         None => return Ok(()),
     };
-    caller.security_reply(clock::now().instant, &reply.unwrap_or_default());
+    caller.security_reply(clock::instant(), &reply.unwrap_or_default());
     Ok(())
 }
 
@@ -230,7 +226,7 @@ pub(super) async fn query_batch(
     attributes: &Attributes,
     batch: LastBatch,
 ) -> Result<(QMgrName, bool), ChannelError> {
-    let resolve = |end: &mut SendingEnd| end.resolve(clock::now().instant, batch);
+    let resolve = |end: &mut SendingEnd| end.resolve(clock::instant(), batch);
     let (partner, event) = request_once(server, name, attributes, resolve).await?;
     Ok((partner, event == SendingEvent::Resolved { committed: true }))
 }
@@ -242,7 +238,7 @@ pub(super) async fn ping(
     attributes: &Attributes,
     bytes: usize,
 ) -> Result<(), ChannelError> {
-    let ping = |end: &mut SendingEnd| end.ping(clock::now().instant, Bytes::from(vec![b'.'; bytes]));
+    let ping = |end: &mut SendingEnd| end.ping(clock::instant(), Bytes::from(vec![b'.'; bytes]));
     request_once(server, name, attributes, ping).await.map(drop)
 }
 
@@ -271,13 +267,13 @@ async fn request_once(
         link.flush(|| end.poll_output()).await?;
         tokio::select! {
             read = link.read() => match read? {
-                Some(bytes) => end.handle_bytes(clock::now().instant, &link.run_receive_exits(bytes).await?)?,
+                Some(bytes) => end.handle_bytes(clock::instant(), &link.run_receive_exits(bytes).await?)?,
                 None => end.handle_end_of_stream()?,
             },
-            () = clock::sleep_until(end.poll_timeout()) => end.handle_timeout(clock::now().instant)?,
+            () = clock::sleep_until(end.poll_timeout()) => end.handle_timeout(clock::instant())?,
         }
     };
-    end.close(clock::now().instant);
+    end.close(clock::instant());
     link.flush(|| end.poll_output()).await?;
     link.close().await;
     Ok((partner, reply))

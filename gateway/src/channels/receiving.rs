@@ -41,7 +41,7 @@ pub(super) async fn receive(
     let outcome = channel.stop_tokens.immediate.run_until_cancelled(async {
         let outcome = receiving.run().await;
         if let Some(code) = outcome.as_ref().err().and_then(ChannelError::status) {
-            receiving.protocol.refused(clock::now().instant, code);
+            receiving.protocol.refused(clock::instant(), code);
         }
         // Ignore a failure to send the status, because the original error is more informative.
         let _ = receiving.flush().await;
@@ -79,7 +79,7 @@ impl ChannelReceiver<'_> {
                 .may_read(PartialMessage { received: received + self.link.buffered(), expected }, true);
             // Heartbeats keep the partner from timing out while the channel waits for memory.
             let heartbeat_at = (!may_read)
-                .then(|| self.protocol.pause(clock::now().instant, self.channel.server.write_stall / 2));
+                .then(|| self.protocol.pause(clock::instant(), self.channel.server.write_stall / 2));
             self.flush().await?;
             if self.is_finished {
                 return Ok(());
@@ -95,12 +95,12 @@ impl ChannelReceiver<'_> {
                     self.protocol.stop();
                 }
                 read = self.link.read(), if may_read => match read? {
-                    Some(bytes) => self.protocol.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
+                    Some(bytes) => self.protocol.handle_bytes(clock::instant(), &self.link.run_receive_exits(bytes).await?)?,
                     None => self.protocol.handle_end_of_stream()?,
                 },
                 outcome = self.upload.watch() => outcome?,
                 () = alarm.sleep_until(heartbeat_at.or(self.protocol.poll_timeout())) => if may_read {
-                    self.protocol.handle_timeout(clock::now().instant)?;
+                    self.protocol.handle_timeout(clock::instant())?;
                 },
             }
         }
@@ -109,7 +109,7 @@ impl ChannelReceiver<'_> {
     fn send_stop_status(&mut self) {
         let is_quiescing = self.channel.server.quiesce.is_cancelled();
         self.protocol.refused(
-            clock::now().instant,
+            clock::instant(),
             if is_quiescing { StatusCode::QM_TERMINATING } else { StatusCode::USER_CLOSED },
         );
     }
@@ -228,9 +228,9 @@ impl ChannelReceiver<'_> {
             tracing::warn!(%queue, %reason, "channel PAUSED to retry a message; check that the destination queue accepts puts");
         }
         self.channel.notify_core(ChannelCommand::Pause { run: self.channel.run }).await?;
-        let until = clock::now().instant + wait;
+        let until = clock::instant() + wait;
         loop {
-            let heartbeat_at = self.protocol.pause(clock::now().instant, self.channel.server.write_stall / 2);
+            let heartbeat_at = self.protocol.pause(clock::instant(), self.channel.server.write_stall / 2);
             self.flush().await?;
             if self
                 .channel
@@ -286,7 +286,7 @@ impl ChannelReceiver<'_> {
         core.wait_durable(Some(after_durable))
             .await
             .map_err(|_| ChannelError::Core { with_in_doubt: false })?;
-        Ok(self.protocol.committed(clock::now().instant, batch.dead_letters > 0)?)
+        Ok(self.protocol.committed(clock::instant(), batch.dead_letters > 0)?)
     }
 }
 

@@ -56,14 +56,14 @@ pub(super) async fn send(
         batch: None,
         commit_unreported: false,
         closing: None,
-        idle_since: clock::now().instant,
+        idle_since: clock::instant(),
         is_finished: false,
     };
     let outcome = channel.stop_tokens.immediate.run_until_cancelled(async {
         let outcome = sending.run(sync_state).await;
         if let Err(error @ (ChannelError::Protocol { .. } | ChannelError::Exit { .. })) = &outcome {
             if let Some(code) = error.status() {
-                sending.protocol.refuse(clock::now().instant, code);
+                sending.protocol.refuse(clock::instant(), code);
             }
             // Ignore a failure to send the status, because the original error is more informative.
             let _ = sending.flush().await;
@@ -117,7 +117,7 @@ enum CloseReason {
 
 impl ChannelSender<'_> {
     async fn run(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         match sync_state.doubt {
             Some(in_doubt) => {
                 tracing::info!(luwid = %in_doubt.luwid, "batch in doubt; querying the partner for its outcome");
@@ -142,7 +142,7 @@ impl ChannelSender<'_> {
                 () = stop_tokens.quiesce.cancelled(), if self.closing.is_none() => self.begin_close(CloseReason::Stopped).await?,
                 result = wait_for_next(&mut self.next), if self.next.is_some() => self.handle_next(result).await?,
                 read = self.link.read() => match read? {
-                    Some(bytes) => self.protocol.handle_bytes(clock::now().instant, &self.link.run_receive_exits(bytes).await?)?,
+                    Some(bytes) => self.protocol.handle_bytes(clock::instant(), &self.link.run_receive_exits(bytes).await?)?,
                     None => self.protocol.handle_end_of_stream()?,
                 },
                 () = alarm.sleep_until(timeout) => self.handle_timeout().await?,
@@ -157,7 +157,7 @@ impl ChannelSender<'_> {
     /// Starts sending, once no batch is in doubt.
     async fn begin(&mut self, sync_state: ResyncInfo) -> Result<(), ChannelError> {
         if let Some(next) = sync_state.next {
-            self.protocol.reset(clock::now().instant, next);
+            self.protocol.reset(clock::instant(), next);
         }
         self.request_next().await
     }
@@ -204,7 +204,7 @@ impl ChannelSender<'_> {
                 }
                 self.channel.notify_core(ChannelCommand::Committed { run }).await?;
                 self.commit_unreported = false;
-                self.idle_since = clock::now().instant;
+                self.idle_since = clock::instant();
                 self.continue_or_close().await
             }
             SendingEvent::BackedOut { code } => {
@@ -221,7 +221,7 @@ impl ChannelSender<'_> {
         if self.closing.is_none() {
             return self.request_next().await;
         }
-        self.protocol.close(clock::now().instant);
+        self.protocol.close(clock::instant());
         self.is_finished = true;
         self.flush().await
     }
@@ -236,7 +236,7 @@ impl ChannelSender<'_> {
         };
         let (last, full) = (next.is_last, next.is_batch_full);
         self.send_messages(next).await?;
-        let now = clock::now().instant;
+        let now = clock::instant();
         self.idle_since = now;
         let Some(batch) = self.batch else { return self.continue_or_close().await };
         let keeps_filling =
@@ -249,7 +249,7 @@ impl ChannelSender<'_> {
         let bytes = messages.iter().map(|(locked, _)| locked.length).sum();
         let permit = self.channel.server.bodies.acquire(bytes).await;
         let terms = self.protocol.terms().clone();
-        let (mut unsent, now) = (0, clock::now().instant);
+        let (mut unsent, now) = (0, clock::instant());
         let entries: Vec<_> = messages
             .iter()
             .map(|(locked, persistent)| (locked.body.id(), *persistent || !terms.fast))
@@ -327,7 +327,7 @@ impl ChannelSender<'_> {
         let durable = self.channel.core.wait_durable(Some(batch.after_durable)).await;
         durable.map_err(|_| ChannelError::Core { with_in_doubt: false })?;
         self.channel.notify_core(ChannelCommand::AwaitingConfirm { run: self.channel.run }).await?;
-        self.protocol.confirm(clock::now().instant, self.batch_heartbeat);
+        self.protocol.confirm(clock::instant(), self.batch_heartbeat);
         self.flush().await
     }
 
@@ -347,7 +347,7 @@ impl ChannelSender<'_> {
     }
 
     async fn handle_timeout(&mut self) -> Result<(), ChannelError> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         self.protocol.handle_timeout(now)?;
         if self.wait_deadline().is_some_and(|at| at <= now) {
             if self.batch.is_some() {

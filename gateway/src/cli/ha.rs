@@ -222,8 +222,8 @@ fn wait_for(
     leases: u32,
     is_reached: impl Fn(&Head) -> bool,
 ) -> anyhow::Result<Option<Head>> {
-    let deadline = clock::now().instant + config.ha.lease() * leases;
-    while clock::now().instant < deadline {
+    let deadline = clock::instant() + config.ha.lease() * leases;
+    while clock::instant() < deadline {
         if let Some(head) = Some(database.head()?).filter(&is_reached) {
             return Ok(Some(head));
         }

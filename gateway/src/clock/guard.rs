@@ -85,7 +85,7 @@ mod tests {
 
     /// Feeds the guard readings of (second, system clock error in ms), and returns the error of each result.
     fn offsets(readings: &[(u64, i64)]) -> Vec<i64> {
-        let start = crate::clock::now().instant;
+        let start = crate::clock::instant();
         let mut guard = Guard::new(START, start);
         let read = |&(second, error_ms): &(u64, i64)| {
             let true_ms = START + second * 1_000;

@@ -275,7 +275,7 @@ impl Core {
             )
         });
         let retrying = retrying.iter().map(|(name, at)| {
-            let seconds = at.saturating_duration_since(clock::now().instant).as_secs();
+            let seconds = at.saturating_duration_since(clock::instant()).as_secs();
             format!("channel {name} is RETRYING, next attempt in {seconds} s; see the log for the cause")
         });
         report.problems.extend(stopped.chain(retrying).take(LISTED_CHANNELS_MAX));

@@ -192,7 +192,7 @@ impl Core {
             lease: context.lease.clone(),
             starts_services: queue_manager.starts_services(),
         });
-        let now = clock::now().instant;
+        let now = clock::instant();
         let process = process.unwrap_or_else(|| ProcessState {
             generations: watch::channel(Arc::clone(&generation)).0,
             started: now,
@@ -307,7 +307,7 @@ impl Core {
                 self.compact(&mut current);
             }
             if applied > 0 {
-                self.process.apply_us.add((clock::now().instant - current.now.instant).as_micros() as u64);
+                self.process.apply_us.add((clock::instant() - current.now.instant).as_micros() as u64);
             }
             turn = self.submit_if_ready(current);
             // Respond after the submit, so that sending overlaps with the write.

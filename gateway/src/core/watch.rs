@@ -92,6 +92,10 @@ impl<T> Receiver<T> {
 
     /// Waits until `check` returns `Some` for the current value. Cancel safe.
     pub(crate) async fn wait<R>(&self, check: impl Fn(&T) -> Option<R>) -> Result<R, Closed> {
+        // Most waits are already over, and registering a waiter takes a lock that all connections share.
+        if let Some(seen) = check(&self.get()) {
+            return Ok(seen);
+        }
         loop {
             let mut changed = pin!(self.0.changed.notified());
             // Register before checking the value, so that no change is missed.

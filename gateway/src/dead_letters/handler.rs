@@ -170,7 +170,7 @@ impl<W: Write> Handler<W> {
             self.initial_keys = Some(initial);
         }
         let retry_after = self.settings.table.control.retry_after;
-        let mut last_progress = clock::now().instant;
+        let mut last_progress = clock::instant();
         let mut next_pass = last_progress + retry_after;
         let mut first = true;
         loop {
@@ -186,7 +186,7 @@ impl<W: Write> Handler<W> {
                     first = true;
                     continue;
                 }
-                let Some(wait) = self.wait_time(clock::now().instant, last_progress, next_pass) else {
+                let Some(wait) = self.wait_time(clock::instant(), last_progress, next_pass) else {
                     return self.finish();
                 };
                 message = match self.browse(false, wait).await {
@@ -194,7 +194,7 @@ impl<W: Write> Handler<W> {
                     Err(error) if error.reason() == Reason::Q_MGR_QUIESCING => return self.finish(),
                     message => message?,
                 };
-                let now = clock::now().instant;
+                let now = clock::instant();
                 if now >= next_pass {
                     self.begin_pass();
                     (first, next_pass) = (true, now + retry_after);
@@ -204,7 +204,7 @@ impl<W: Write> Handler<W> {
                 let before = (self.totals, self.uncommitted_counts);
                 first |= self.handle(message).await? == ScanAction::Restart;
                 if (self.totals, self.uncommitted_counts) != before {
-                    last_progress = clock::now().instant;
+                    last_progress = clock::instant();
                 }
             }
         }

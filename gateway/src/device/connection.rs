@@ -63,8 +63,7 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnectio
             return;
         };
         let Ok(core_conn) = CoreConnection::open(&server, &core).await else { return };
-        let state_machine =
-            DeviceConnection::new(clock::now().instant, server.limits, server.handshake_timeout);
+        let state_machine = DeviceConnection::new(clock::instant(), server.limits, server.handshake_timeout);
         let mut connection = Connection {
             server: &server,
             core_conn,
@@ -216,16 +215,16 @@ impl<'a> Connection<'a> {
                 outcome = wait_for_puts(&mut self.put_task) => outcome?,
                 response = self.core_conn.next_response() => self.send_responses(response?).await?,
                 read = self.transport.pipe.read(), if may_read => match read {
-                    Ok(Some(bytes)) => self.transport.state_machine.handle_bytes(clock::now().instant, &bytes),
+                    Ok(Some(bytes)) => self.transport.state_machine.handle_bytes(clock::instant(), &bytes),
                     Ok(None) => return self.on_socket_closed(Failure::Closed).await,
                     Err(error) => return self.on_socket_closed(error.into()).await,
                 },
                 outcome = self.upload.watch() => {
                     outcome.map_err(Refusal::from)?;
-                    self.transport.state_machine.handle_bytes(clock::now().instant, &[]);
+                    self.transport.state_machine.handle_bytes(clock::instant(), &[]);
                 }
                 () = wait_for_eviction(&mut self.pending_login) => return Err(Failure::Evicted.into()),
-                () = alarm.sleep_until(timeout) => match (self.paused_until, clock::now().instant) {
+                () = alarm.sleep_until(timeout) => match (self.paused_until, clock::instant()) {
                     (None, now) => self.transport.state_machine.handle_timeout(now),
                     (Some(until), now) => self.paused_until = Some(until).filter(|until| *until > now),
                 },
@@ -238,7 +237,7 @@ impl<'a> Connection<'a> {
         if self.core_conn.backlog.is_empty() && self.next_pong_at.is_none() {
             return None;
         }
-        let now = clock::now().instant;
+        let now = clock::instant();
         self.transport.state_machine.handle_bytes(now, &[]);
         if self
             .next_pong_at
@@ -314,7 +313,7 @@ impl<'a> Connection<'a> {
         request: RequestId,
         mut frame: Frame,
     ) -> Result<Option<Frame>, CloseReason> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         match frame {
             // Boxed to keep the task small.
             Frame::Hello(hello) => return Box::pin(self.handle_hello(request, hello)).await.map(|()| None),
@@ -378,7 +377,7 @@ impl<'a> Connection<'a> {
         match frame {
             Frame::PutAnswer(_, PutOutcome::Busy(ms)) => {
                 self.last_put_was_busy = true;
-                *ms = self.server.traffic.put_retry_ms(clock::now().instant).max(*ms);
+                *ms = self.server.traffic.put_retry_ms(clock::instant()).max(*ms);
             }
             Frame::PutAnswer(..) => self.last_put_was_busy = false,
             Frame::End { waiting, .. } => self.core_conn.flow.set_waiting(*waiting),
@@ -426,7 +425,7 @@ impl<'a> Connection<'a> {
 
     /// Sends the responses that are ready, each once it is durable.
     async fn send_responses(&mut self, response: Box<DeviceOutput>) -> Result<(), CloseReason> {
-        let started = clock::now().instant;
+        let started = clock::instant();
         let mut next = Some(response);
         let mut bytes_buffered = 0;
         while let Some(response) = next {
@@ -450,12 +449,11 @@ impl<'a> Connection<'a> {
                 }
             }
             // Coalesce a window of messages into few writes.
-            let coalesces =
-                bytes_buffered < COALESCE_BYTES_MAX && clock::now().instant < started + SLOW_WRITE;
+            let coalesces = bytes_buffered < COALESCE_BYTES_MAX && clock::instant() < started + SLOW_WRITE;
             next = if coalesces { self.core_conn.try_next_response() } else { None };
         }
         self.flush().await?;
-        let now = clock::now().instant;
+        let now = clock::instant();
         if bytes_buffered > 0 && now >= started + SLOW_WRITE {
             self.core_conn.backlog.mark_slow(now);
         }

@@ -148,10 +148,10 @@ impl<'a> CoreConnection<'a> {
 
     /// Applies the limits on connections and logins, and passes the login to the core.
     pub(super) async fn log_in(&mut self, login: DeviceLogin) -> Result<(), Failure> {
-        match self.flow.admit(clock::now().instant) {
+        match self.flow.admit(clock::instant()) {
             Ok(delay) if delay.is_zero() => {}
             Ok(delay) => {
-                let wait = clock::sleep_until(Some(clock::now().instant + delay));
+                let wait = clock::sleep_until(Some(clock::instant() + delay));
                 self.server.quiesce.run_until_cancelled(wait).await.ok_or(Stopped)?;
             }
             Err(RetryLater { detail, retry_after }) => {

@@ -27,7 +27,7 @@ pub(super) async fn run(server: Arc<DeviceServer>, mut peer: Peer) {
         // Reconnect to the core after each journal recovery.
         while let Ok(core) = server.core.live_connection().await {
             let Err(Stopped) = maintain_link(&server, &core, &mut peer).await;
-            clock::sleep_until(Some(clock::now().instant + RETRY_FIRST)).await;
+            clock::sleep_until(Some(clock::instant() + RETRY_FIRST)).await;
         }
     };
     server.quiesce.run_until_cancelled(work).await;
@@ -93,7 +93,7 @@ async fn maintain_link(
             Command::Peer(PeerCommand::Closed { peer: peer.name, error: last_error }),
         )
         .await?;
-        clock::sleep_until(Some(clock::now().instant + retry)).await;
+        clock::sleep_until(Some(clock::instant() + retry)).await;
         retry = RETRY_MAX.min(retry * 2);
     }
 }
@@ -132,7 +132,7 @@ async fn send_request_batches(
     mut pipe: Pipe,
     retry: &mut Duration,
 ) -> anyhow::Result<()> {
-    let mut last_used = clock::now().instant;
+    let mut last_used = clock::instant();
     // Close an idle link before the peer times it out.
     while let Ok(woken) =
         tokio::time::timeout_at((last_used + IDLE_TIMEOUT / 2).into(), wait_for_work(core, peer)).await
@@ -164,7 +164,7 @@ async fn send_request_batches(
             let (received, sent) = (responses.len(), requests.len());
             anyhow::ensure!(received == sent, "the peer sent {received} responses to {sent} requests");
             results.extend(requests.into_iter().map(|(device, _)| device).zip(responses));
-            (last_used, *retry) = (clock::now().instant, RETRY_FIRST);
+            (last_used, *retry) = (clock::instant(), RETRY_FIRST);
         }
         core.send(
             Lane::Completion,

@@ -184,7 +184,7 @@ async fn await_connect(
     wire: &mut PacketStream,
     mut pending_login: PendingLogin<'_>,
 ) -> Result<Box<Connect>, CloseReason> {
-    let deadline = Some(clock::now().instant + server.handshake_timeout);
+    let deadline = Some(clock::instant() + server.handshake_timeout);
     loop {
         if let Some(Packet::Connect(connect)) = wire.next_packet()? {
             return Ok(connect);

@@ -98,7 +98,7 @@ impl CoreConnection<'_> {
         let response = self.backlog.deferred.pop_front();
         if self.backlog.deferred.is_empty() {
             self.backlog.deferred = VecDeque::new();
-            self.backlog.mark_slow(clock::now().instant);
+            self.backlog.mark_slow(clock::instant());
         }
         response
     }
@@ -106,7 +106,7 @@ impl CoreConnection<'_> {
     fn forward_or_defer(&mut self, response: Box<DeviceOutput>) -> Option<Box<DeviceOutput>> {
         let Backlog { deferred, slow_until, .. } = &self.backlog;
         if is_resend(&response)
-            && (!deferred.is_empty() || slow_until.is_some_and(|until| clock::now().instant < until))
+            && (!deferred.is_empty() || slow_until.is_some_and(|until| clock::instant() < until))
         {
             return None;
         }
@@ -134,7 +134,7 @@ impl CoreConnection<'_> {
                 return true;
             }
         }
-        let (now, messages) = (clock::now().instant, self.backlog.deferred.len() + self.responses.len());
+        let (now, messages) = (clock::instant(), self.backlog.deferred.len() + self.responses.len());
         while let Some(wait) = self.flow.charge(now, bytes.into(), messages as u64) {
             if !wait.is_zero() {
                 self.backlog.gate = SendGate::Rate(now + wait);

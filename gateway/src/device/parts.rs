@@ -47,7 +47,7 @@ impl MultipartPuts {
         part: Put,
     ) -> Result<Option<Put>, PartError> {
         let mut state = self.lock();
-        let added = state.uploads.add(clock::now().instant, uploader, span, part);
+        let added = state.uploads.add(clock::instant(), uploader, span, part);
         if added.is_ok() || state.uploads.received(&uploader.device()).is_none() {
             state.interrupted.remove(&uploader.device());
         }
@@ -59,20 +59,18 @@ impl MultipartPuts {
     pub(super) fn interrupt(&self, uploader: Uploader, received: usize) {
         let mut state = self.lock();
         if state.uploads.received(&uploader.device()) == Some(received) {
-            state
-                .interrupted
-                .insert(uploader.device(), (clock::now().instant, self.budget.reserve(received)));
+            state.interrupted.insert(uploader.device(), (clock::instant(), self.budget.reserve(received)));
         }
     }
 
     /// Drops interrupted puts whenever other uploads wait for memory. Never returns.
     pub(super) async fn sweep(&self) {
         loop {
-            clock::sleep_until(Some(clock::now().instant + SWEEP_INTERVAL)).await;
+            clock::sleep_until(Some(clock::instant() + SWEEP_INTERVAL)).await;
             if !self.budget.is_contended() {
                 continue;
             }
-            let (now, idle_max) = (clock::now().instant, SenderKind::Device.contended_stall_max());
+            let (now, idle_max) = (clock::instant(), SenderKind::Device.contended_stall_max());
             let State { uploads, interrupted } = &mut *self.lock();
             for (device, _) in interrupted.extract_if(.., |_, (since, _)| *since + idle_max <= now) {
                 uploads.discard(&device);

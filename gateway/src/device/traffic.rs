@@ -189,7 +189,7 @@ mod tests {
     /// Returns the bytes that each device receives in `seconds`, given an endless backlog of messages of its
     /// size in `sizes`.
     fn bytes_served(limits: &Limits, sizes: &[u64], seconds: u64) -> Vec<u64> {
-        let (traffic, start) = (TrafficLimiter::new(limits), clock::now().instant);
+        let (traffic, start) = (TrafficLimiter::new(limits), clock::instant());
         let mut flows: Vec<_> = sizes.iter().map(|_| (traffic.new_flow_control(), 0)).collect();
         let mut turns: BTreeSet<_> = (0..sizes.len()).map(|device| (Duration::ZERO, device)).collect();
         while let Some((at, device)) = turns.pop_first().filter(|(at, _)| at.as_secs() < seconds) {
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn login_storm_needs_at_most_one_retry() {
         let traffic = TrafficLimiter::new(&Limits { hellos_per_second_max: 500, ..Limits::default() });
-        let start = clock::now().instant;
+        let start = clock::instant();
         let first: Vec<_> = (0..10_000).map(|_| traffic.new_flow_control().admit(start)).collect();
         assert_eq!(first.iter().flatten().count(), 3_000, "the burst, and five seconds");
         let mut in_second = BTreeMap::<u64, u32>::new();
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn put_retries_are_spread_only_under_load() {
-        let (traffic, now) = (TrafficLimiter::new(&Limits::default()), clock::now().instant);
+        let (traffic, now) = (TrafficLimiter::new(&Limits::default()), clock::instant());
         let seconds: Vec<u32> = (0..300_000).map(|_| traffic.put_retry_ms(now) / 1_000).collect();
         assert_eq!([seconds[3_000], seconds[46_000], seconds[299_999]], [0, 10, 50]);
     }
@@ -263,7 +263,7 @@ mod tests {
     fn request_flood_pauses_only_its_connection() {
         let traffic =
             TrafficLimiter::new(&Limits { device_requests_per_second_max: 100, ..Limits::default() });
-        let (mut flood, now) = (traffic.new_flow_control(), clock::now().instant);
+        let (mut flood, now) = (traffic.new_flow_control(), clock::instant());
         assert_eq!((0..300).map(|_| flood.count_request(now)).max(), Some(Duration::from_secs(2)));
         assert_eq!(traffic.new_flow_control().count_request(now), Duration::ZERO);
     }

@@ -120,8 +120,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
         // The channel is unbounded because the core never waits for a connection. The state machine limits
         // the outstanding calls, and thus the queued responses.
         let (out, responses) = mpsc::unbounded_channel();
-        let state_machine =
-            ServerConnection::new(Arc::clone(&server.config), clock::now().instant).with_jms();
+        let state_machine = ServerConnection::new(Arc::clone(&server.config), clock::instant()).with_jms();
         let mut socket = Socket {
             server: &server,
             core: &core,
@@ -142,7 +141,7 @@ pub(crate) async fn serve(server: Arc<MqServer>, accepted: AcceptedConnection) {
             reservations: Vec::new(),
             pending_ops: PendingOps::new(),
             next_call: 1,
-            idle_since: clock::now().instant,
+            idle_since: clock::instant(),
             ended: false,
             is_stopped: false,
         };
@@ -312,7 +311,7 @@ impl Socket<'_> {
                 () = clock::sleep_until(close_at), if close_at.is_some() => return self.stop().await,
                 () = &mut quiesced, if !quiescing => {
                     quiescing = true;
-                    self.idle_since = clock::now().instant;
+                    self.idle_since = clock::instant();
                 }
                 completion = self.pending_ops.next() => self.on_completion(completion).await?,
                 Some(response) = self.responses.recv() => {
@@ -328,7 +327,7 @@ impl Socket<'_> {
                         if let Some(exits) = &mut self.exits {
                             bytes = exits.run_receive_exits(bytes, self.state_machine.segment_bytes_max()).await?;
                         }
-                        let outcome = self.state_machine.handle_bytes(clock::now().instant, &bytes);
+                        let outcome = self.state_machine.handle_bytes(clock::instant(), &bytes);
                         if let Some(Channel { status, .. }) = &self.channel {
                             status.bytes_received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                             status.segments_received.store(self.state_machine.segments_received(), Ordering::Relaxed);
@@ -355,9 +354,9 @@ impl Socket<'_> {
                 () = alarm.sleep_until(timeout) => {
                     if self.upload.is_waiting() {
                         // The client's heartbeat response cannot be read while reads are paused.
-                        self.state_machine.handle_bytes(clock::now().instant, &[])?;
+                        self.state_machine.handle_bytes(clock::instant(), &[])?;
                     }
-                    if let Err(error) = self.state_machine.handle_timeout(clock::now().instant) {
+                    if let Err(error) = self.state_machine.handle_timeout(clock::instant()) {
                         self.flush().await?;
                         return Err(error.into());
                     }
@@ -671,7 +670,7 @@ impl Socket<'_> {
     }
 
     fn reply(&mut self, call: mq_channel::CallId, reply: Reply) -> Result<(), CloseReason> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         self.idle_since = now;
         Ok(self.state_machine.reply(now, call, reply)?)
     }

@@ -208,13 +208,13 @@ impl Upload {
         let state = match self.state {
             _ if partial.received == 0 || !wants_input => State::Idle,
             State::Waiting { since, .. } if !is_counted => State::Waiting { since, partial },
-            _ if !is_counted => State::Waiting { since: clock::now().instant, partial },
+            _ if !is_counted => State::Waiting { since: clock::instant(), partial },
             State::Receiving { received, .. }
                 if (received..received + PROGRESS_BYTES).contains(&partial.received) =>
             {
                 return true;
             }
-            _ => State::Receiving { last_progress: clock::now().instant, received: partial.received },
+            _ => State::Receiving { last_progress: clock::instant(), received: partial.received },
         };
         self.set_state(state);
         wants_input && is_counted
@@ -284,7 +284,7 @@ impl Upload {
         };
         loop {
             clock::sleep_until(Some(check_at.min(deadline))).await;
-            let now = clock::now().instant;
+            let now = clock::instant();
             if now >= deadline || budget.is_contended() {
                 budget.usage().stalled += 1;
                 return UploadError::Stalled((now - last_progress).as_secs());
@@ -300,7 +300,7 @@ impl Upload {
             if self.reservation.try_set(partial) {
                 return Ok(());
             }
-            let now = clock::now().instant;
+            let now = clock::instant();
             if now >= deadline {
                 budget.usage().refused += 1;
                 return Err(UploadError::NoMemory);

@@ -97,7 +97,7 @@ impl SourceControl {
             kind,
             desired: watch::channel(desired).0,
             report: Mutex::new(report),
-            last_step: Mutex::new((clock::now().instant, Duration::ZERO)),
+            last_step: Mutex::new((clock::instant(), Duration::ZERO)),
             remote_dead_letters: AtomicU64::new(0),
         })
     }
@@ -105,14 +105,14 @@ impl SourceControl {
     /// Records that the task is alive, and that its next step may wait this long for work. An idle task calls
     /// it periodically.
     pub(crate) fn record_progress(&self, wait: Duration) {
-        *self.last_step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::now().instant, wait);
+        *self.last_step.lock().unwrap_or_else(PoisonError::into_inner) = (clock::instant(), wait);
     }
 
     /// Returns the time since the task's last step, if the task has stalled. A retrying, paused or stopped
     /// task never counts as stalled, because its reason is reported instead.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
         let (at, wait) = *self.last_step.lock().unwrap_or_else(PoisonError::into_inner);
-        let idle = clock::now().instant.saturating_duration_since(at);
+        let idle = clock::instant().saturating_duration_since(at);
         let working = [State::Starting, State::Running, State::Stopping].map(State::name);
         let is_working = self.edit(|report| working.contains(&report.state.as_str()));
         (is_working && idle >= wait + STALLED_AFTER).then_some(idle)
@@ -270,7 +270,7 @@ mod tests {
     fn report_reflects_state() {
         let control =
             SourceControl::new("local", &QName::new("GATE1").unwrap(), SourceKind::Local, DesiredState::Run);
-        let at = clock::now().instant + Duration::from_secs(5);
+        let at = clock::instant() + Duration::from_secs(5);
         control.set(State::Retrying, Some("no room".to_owned()), Some(at));
         let report = control.report();
         assert_eq!((report.state.as_str(), report.reason.as_deref()), ("RETRYING", Some("no room")));

@@ -172,7 +172,7 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 }
                 Interruption::Operator | Interruption::DiskFull => continue,
                 Interruption::Retry { detail, after } => {
-                    let at = clock::now().instant + after;
+                    let at = clock::instant() + after;
                     self.control.set(State::Retrying, Some(detail), Some(at));
                     Some(at)
                 }

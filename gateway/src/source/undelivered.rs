@@ -210,7 +210,7 @@ impl UndeliveredHandler {
 
     /// Counts an attempt, and returns its number and how long the message has waited.
     fn record_attempt(&mut self, id: MsgId) -> (u32, Duration) {
-        let now = clock::now().instant;
+        let now = clock::instant();
         let retry = self.retries.entry(id).or_insert(RetryState { attempts: 0, since: now });
         retry.attempts = retry.attempts.saturating_add(1);
         (retry.attempts, now.duration_since(retry.since))

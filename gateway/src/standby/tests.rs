@@ -110,7 +110,7 @@ async fn channel_partners_get_standby_status() {
         secures: false,
     };
     for standby in Standby::start_plain_and_tls() {
-        let now = clock::now().instant;
+        let now = clock::instant();
         let mut caller = ChannelCaller::new(terms.clone(), true, now, LIMIT);
         let proposal = std::iter::from_fn(|| caller.poll_output()).collect::<Vec<_>>().concat();
         let refused = caller.handle_bytes(now, &standby.request(standby.mq, &proposal).await);

@@ -32,7 +32,7 @@ impl Sample {
     fn from_status(status: &StatusReport) -> Self {
         let count = |name: &str| status.area.ends.get(name).copied().unwrap_or(0);
         Self {
-            at: clock::now().instant,
+            at: clock::instant(),
             backlog: status.area.messages,
             connected: status.device_connections,
             exit_calls: status.exits.first().map_or(0, |exit| exit.calls),

@@ -49,7 +49,7 @@ impl Sessions {
 
     /// Starts a session, and returns its `Set-Cookie` value.
     pub(super) fn create(&self, token: &str) -> io::Result<String> {
-        let (id, csrf, now) = (new_token()?, new_token()?, clock::now().instant);
+        let (id, csrf, now) = (new_token()?, new_token()?, clock::instant());
         let mut sessions = lock(&self.by_id);
         sessions.retain(|_, session| session.expires_at > now);
         let token_sessions = || sessions.iter().filter(|(_, session)| session.token == token);
@@ -67,7 +67,7 @@ impl Sessions {
 
     pub(super) fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
         let session = lock(&self.by_id).get(self.id(headers)?).cloned();
-        session.filter(|session| session.expires_at > clock::now().instant)
+        session.filter(|session| session.expires_at > clock::instant())
     }
 
     /// Ends the request's session, and returns the `Set-Cookie` value that deletes the cookie.

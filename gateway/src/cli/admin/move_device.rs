@@ -90,7 +90,7 @@ pub(in crate::cli) fn describe_move(MoveReport { state, gateway, trouble }: &Mov
 fn wait_for_move(
     MoveArgs { device, output, wait, abandon, .. }: &MoveArgs,
 ) -> anyhow::Result<Option<String>> {
-    let deadline = clock::now().instant + Duration::from_secs((*wait).into());
+    let deadline = clock::instant() + Duration::from_secs((*wait).into());
     let mut last_reported = None;
     loop {
         let text = output.result.service.get_json(&format!("/devices/{}", percent_encode(device)))?;
@@ -100,7 +100,7 @@ fn wait_for_move(
             return Ok(Some(moving.gateway));
         }
         anyhow::ensure!(
-            clock::now().instant < deadline,
+            clock::instant() < deadline,
             "device {device} is still {}; the move continues in the background: check `devices show \
              {device}` at both gateways{}",
             describe_move(&moving),

@@ -131,9 +131,9 @@ pub(crate) async fn run(options: DemoOptions) -> anyhow::Result<bool> {
         "  {puts} messages put and not committed, {confirms} messages stored by devices and not yet confirmed."
     ));
 
-    let started_at = clock::now().instant;
+    let started_at = clock::instant();
     service = service.restart().await?;
-    let elapsed_ms = clock::now().instant.duration_since(started_at).as_millis();
+    let elapsed_ms = clock::instant().duration_since(started_at).as_millis();
     narrate(format!("The service restarted on the same data directory and was ready after {elapsed_ms} ms."));
     narrate(
         "The application reads its state message to find the last committed unit of work, and resumes \

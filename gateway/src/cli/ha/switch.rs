@@ -49,9 +49,9 @@ fn wait_until_serving(
     successor: &str,
     taken: &Head,
 ) -> anyhow::Result<NodeReport> {
-    let (mut seq, mut renewed_at) = (taken.seq, clock::now().instant);
+    let (mut seq, mut renewed_at) = (taken.seq, clock::instant());
     loop {
-        let (head, now) = (database.head()?, clock::now().instant);
+        let (head, now) = (database.head()?, clock::instant());
         let has_lease = head.epoch == taken.epoch && head.holder.is_some() && head.node == successor;
         if has_lease && head.seq != seq {
             (seq, renewed_at) = (head.seq, now);

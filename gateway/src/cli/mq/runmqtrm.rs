@@ -89,7 +89,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
     let first = connect().await.map_err(|error| destination.explain(error));
     let mut monitor = first.with_context(|| format!("cannot wait on {}", args.queue))?;
     loop {
-        let connected_at = clock::now().instant;
+        let connected_at = clock::instant();
         let Err(error) = monitor.serve(&stop).await else {
             tracing::info!(queue = %args.queue, "trigger monitor stopping; started programs keep running");
             return Ok(ExitCode::SUCCESS);
@@ -101,7 +101,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
             tracing::error!(queue = %args.queue, %error, "trigger monitor failed");
             return Ok(ExitCode::from(EXIT_INTERRUPTED));
         }
-        if clock::now().instant.duration_since(connected_at) > STABLE_CONNECTION_TIME {
+        if clock::instant().duration_since(connected_at) > STABLE_CONNECTION_TIME {
             backoff.reset();
         }
         let mut cause = error;

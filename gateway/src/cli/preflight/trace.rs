@@ -33,7 +33,7 @@ pub(super) struct Trace {
 impl Trace {
     pub(super) fn create(path: &Path) -> anyhow::Result<Self> {
         let file = File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
-        let trace = Self { file: Arc::new(Mutex::new(Ok(file))), started_at: clock::now().instant };
+        let trace = Self { file: Arc::new(Mutex::new(Ok(file))), started_at: clock::instant() };
         trace.note(&format!(
             "mqe-gateway {}\nThis trace has the names of hosts, users and objects, but no password, key or application message.",
             env!("CARGO_PKG_VERSION")
@@ -104,7 +104,7 @@ impl DirectionRecorder {
     }
 
     fn write_entry(&self, label: &str, bytes: &[u8]) {
-        let seconds = clock::now().instant.duration_since(self.trace.started_at).as_secs_f64();
+        let seconds = clock::instant().duration_since(self.trace.started_at).as_secs_f64();
         let mut text = format!("{seconds:.3} {} {label}\n", self.direction);
         for line in bytes.chunks(LINE_BYTES) {
             let printable =

@@ -118,7 +118,7 @@ impl Core {
         }));
         report.problems.extend(self.unroutable_parked_problem());
         self.add_channel_status(&mut report);
-        let unsynced = crate::clock::now().instant.saturating_duration_since(self.last_sync_progress.1);
+        let unsynced = crate::clock::instant().saturating_duration_since(self.last_sync_progress.1);
         if unsynced >= STALLED_AFTER {
             let seconds = unsynced.as_secs();
             report

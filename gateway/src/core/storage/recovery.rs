@@ -188,10 +188,10 @@ pub(in crate::core) struct RecoveryStats {
 impl RecoveryStats {
     async fn begin(&mut self) {
         clock::sleep_until(Some(
-            self.last_started.map_or_else(|| clock::now().instant, |started| started + RECOVERY_EVERY),
+            self.last_started.map_or_else(clock::instant, |started| started + RECOVERY_EVERY),
         ))
         .await;
-        self.last_started = Some(clock::now().instant);
+        self.last_started = Some(clock::instant());
     }
 }
 
@@ -269,6 +269,6 @@ async fn wait_for_descriptors(segments: u64) {
             Some(Errno::MFILE | Errno::NFILE) => {}
             _ => return,
         }
-        clock::sleep_until(Some(clock::now().instant + RECOVERY_EVERY)).await;
+        clock::sleep_until(Some(clock::instant() + RECOVERY_EVERY)).await;
     }
 }

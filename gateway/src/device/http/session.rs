@@ -232,7 +232,7 @@ impl Session<'_> {
             let _ = responder.send(Err(too_many_requests()));
             return Ok(());
         }
-        let now = clock::now().instant;
+        let now = clock::instant();
         let (conn, pause) = (core_conn.conn, core_conn.flow.count_request(now));
         if !pause.is_zero() {
             clock::sleep_until(Some(now + pause)).await;
@@ -347,7 +347,7 @@ impl Session<'_> {
             }
             Frame::PutAnswer(_, mut outcome) => {
                 if let PutOutcome::Busy(ms) = &mut outcome {
-                    *ms = core_conn.server.traffic.put_retry_ms(clock::now().instant).max(*ms);
+                    *ms = core_conn.server.traffic.put_retry_ms(clock::instant()).max(*ms);
                 }
                 self.requests.is_putting = false;
                 self.requests.respond(request, Reply::Put(outcome));

@@ -137,7 +137,7 @@ mod tests {
         for (bytes, deliveries, seconds) in
             [(100, 1, 60), (200 << 10, 1, 260), (200 << 10, 3, 860), (1024, 7, 92)]
         {
-            let now = clock::now().instant;
+            let now = clock::instant();
             let mut in_flight = InFlight::new(vec![slot(1)], now);
             assert_eq!(
                 in_flight.ack_time_limit(Duration::from_secs(60)),
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn only_shrinking_send_queue_counts_as_progress() {
-        let now = clock::now().instant;
+        let now = clock::instant();
         let mut in_flight = InFlight::new(vec![slot(1)], now);
         in_flight.record_sent(1, 9_000, 1, now);
         assert_eq!(
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn pending_resend_is_dropped_once_acknowledged() {
-        let ((slot, uid), now) = (slot(1), clock::now().instant);
+        let ((slot, uid), now) = (slot(1), clock::instant());
         let mut in_flight = InFlight::new(vec![(slot, uid)], now);
         assert_eq!(in_flight.remove(1, now), Some(uid));
         assert_eq!(in_flight.add(slot, uid), None);

@@ -91,7 +91,7 @@ impl<'a> Session<'a> {
         }
         let mut correlations = CorrelationCache::default();
         joined.correlations.into_iter().for_each(|data| correlations.add(data));
-        let now = clock::now().instant;
+        let now = clock::instant();
         let refusal_mode = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
             (true, _) => RefusalMode::ReasonCode,
             (false, false) => RefusalMode::DisconnectIfNoDeadLetter,
@@ -207,8 +207,7 @@ impl<'a> Session<'a> {
             let catch_up_at = catch_up_at.map(|(_, since)| self.last_input.max(*since) + QUIET_TIME);
             if !may_read {
                 // Do not time out a client while its reads are paused.
-                (self.last_input, self.in_flight.last_progress) =
-                    (clock::now().instant, clock::now().instant);
+                (self.last_input, self.in_flight.last_progress) = (clock::instant(), clock::instant());
             }
             let retry_at = self.inbound.retry_at().filter(|_| self.put_task.is_none());
             let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| may_read));
@@ -227,7 +226,7 @@ impl<'a> Session<'a> {
                     Box::pin(self.handle_responses(response?, core_conn, wire)).await?;
                 }
                 read = wire.read(), if may_read => match read {
-                    Ok(true) => self.last_input = clock::now().instant,
+                    Ok(true) => self.last_input = clock::instant(),
                     Ok(false) => {}
                     Err(failure) => {
                         if let Some(uid) = self.in_flight.single_message().filter(|_| wire.peer_read_all_output(&failure)) {
@@ -237,7 +236,7 @@ impl<'a> Session<'a> {
                     }
                 },
                 outcome = self.upload.watch() => match outcome {
-                    Ok(()) => (self.last_input, self.in_flight.last_progress) = (clock::now().instant, clock::now().instant),
+                    Ok(()) => (self.last_input, self.in_flight.last_progress) = (clock::instant(), clock::instant()),
                     Err(error) => {
                         wire.discard_input();
                         let code = if error == UploadError::NoMemory { reason::SERVER_BUSY } else { reason::UNSPECIFIED };
@@ -248,7 +247,7 @@ impl<'a> Session<'a> {
                     let mut successors = self.takeover_waiters.take().map(|(earlier, _)| earlier).unwrap_or_default();
                     successors.retain(|successor| !successor.is_closed());
                     successors.extend(ticket.take_waiters());
-                    self.takeover_waiters = Some((successors, clock::now().instant));
+                    self.takeover_waiters = Some((successors, clock::instant()));
                 }
                 () = alarm.sleep_until(timeout) => {
                     Box::pin(self.handle_timeout(deadlines, catch_up_at, core_conn, wire)).await?;
@@ -273,9 +272,9 @@ impl<'a> Session<'a> {
         core_conn: &mut CoreConnection<'a>,
         wire: &mut PacketStream,
     ) -> Result<(), CloseReason> {
-        let started = clock::now().instant;
+        let started = clock::instant();
         core_conn.flush(wire).await?;
-        let elapsed = clock::now().instant - started;
+        let elapsed = clock::instant() - started;
         self.last_input += elapsed;
         self.in_flight.last_progress += elapsed;
         Ok(())
@@ -286,7 +285,7 @@ impl<'a> Session<'a> {
         let diverted =
             self.inbound.take_blocked_qos_0(self.closing.is_some() || self.takeover_waiters.is_some());
         if diverted.is_empty() {
-            let puts = self.inbound.take_ready(clock::now().instant);
+            let puts = self.inbound.take_ready(clock::instant());
             self.put_task = (!puts.is_empty()).then(|| Box::pin(puts::submit(core, conn, server, puts)) as _);
             return;
         }
@@ -322,7 +321,7 @@ impl<'a> Session<'a> {
         core_conn: &mut CoreConnection<'a>,
         wire: &mut PacketStream,
     ) -> Result<(), Stopped> {
-        let now = clock::now().instant;
+        let now = clock::instant();
         self.paused_until.take_if(|until| *until <= now);
         if catch_up_at.is_some_and(|at| at <= now) {
             core_conn.barrier().await?;
@@ -383,7 +382,7 @@ impl<'a> Session<'a> {
         }
         let request = if is_awaited { AWAITED_REQUEST } else { RequestId(0) };
         self.awaiting_durable.extend(is_awaited.then(|| std::mem::take(&mut self.replies)));
-        let now = clock::now().instant;
+        let now = clock::instant();
         let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
         let steps = std::mem::take(&mut self.pending_updates);
@@ -489,7 +488,7 @@ impl<'a> Session<'a> {
         } else {
             // Delete the message only at PUBCOMP, because some clients deliver it at PUBREL.
             slot.received = true;
-            self.in_flight.last_progress = clock::now().instant;
+            self.in_flight.last_progress = clock::instant();
             self.pending_updates.push(SessionAction::Received(packet));
             self.replies.push(Packet::PublishRelease(release_ack(ack.packet_id, true)));
         }
@@ -505,7 +504,7 @@ impl<'a> Session<'a> {
     }
 
     fn complete_delivery(&mut self, packet: u16, refusal: Option<frame::Refusal>) {
-        if let Some(uid) = self.in_flight.remove(packet, clock::now().instant) {
+        if let Some(uid) = self.in_flight.remove(packet, clock::instant()) {
             self.pending_updates.push(SessionAction::Settle { uid, packet: Some(packet), refusal });
         }
     }
@@ -622,7 +621,7 @@ impl<'a> Session<'a> {
                 self.is_get_due = true;
             }
             Frame::PutAnswer(sequence, mut outcome) => {
-                let now = clock::now().instant;
+                let now = clock::instant();
                 if let PutOutcome::Busy(ms) = &mut outcome {
                     if self.inbound.busy_for(now) > BUSY_TIME_MAX {
                         let text = "the queue is full or not accepting messages; publish again later";
@@ -669,7 +668,7 @@ impl<'a> Session<'a> {
             slot.packet,
             wire.output_bytes() - before,
             head.deliveries,
-            clock::now().instant,
+            clock::instant(),
         );
         if !is_sent {
             let text = format!(

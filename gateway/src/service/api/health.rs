@@ -202,7 +202,7 @@ impl HealthMonitor {
                 "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
                  run `mqe-gateway accept-clock` if it is right",
                 report.clock_jump_s,
-                jump.hold_until.saturating_duration_since(clock::now().instant).as_secs()
+                jump.hold_until.saturating_duration_since(clock::instant()).as_secs()
             ));
         }
     }
@@ -251,7 +251,7 @@ impl HealthMonitor {
 
     /// Returns whether a counter was seen to increase within the last [`RECENT`].
     fn recently_increased(&self, counter: &str, value: u64) -> bool {
-        let now = clock::now().instant;
+        let now = clock::instant();
         let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = counters.entry(counter.to_owned()).or_insert((value, now));
         if seen.0 != value {

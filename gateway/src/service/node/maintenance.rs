@@ -143,8 +143,8 @@ fn run_maintenance(state: &NodeState, database: &Database) -> anyhow::Result<()>
     if let Err(error) = updated {
         tracing::warn!("cannot update the users and operators: {error:#}");
     }
-    let deadline = clock::now().instant + state.lease_time() / 2;
+    let deadline = clock::instant() + state.lease_time() / 2;
     let warn = |error: &_| tracing::warn!(%error, "cannot delete the rows of removed files; retrying");
-    while database.collect_garbage().inspect_err(warn)? && clock::now().instant < deadline {}
+    while database.collect_garbage().inspect_err(warn)? && clock::instant() < deadline {}
     Ok(())
 }

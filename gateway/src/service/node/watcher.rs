@@ -38,7 +38,7 @@ struct ConfigMismatch(anyhow::Error);
 impl Watcher {
     pub(super) fn new(state: Arc<NodeState>) -> anyhow::Result<Self> {
         let database = Arc::new(state.database()?);
-        let not_before = clock::now().instant;
+        let not_before = clock::instant();
         let mut watcher = Self {
             state,
             database,
@@ -75,7 +75,7 @@ impl Watcher {
 
     /// Lets the other nodes take over first.
     pub(super) fn defer_takeover(&mut self) {
-        self.not_before = clock::now().instant + self.state.lease_time();
+        self.not_before = clock::instant() + self.state.lease_time();
     }
 
     /// Follows the database until this node takes the lease, and returns the lease. Returns `None` when
@@ -111,7 +111,7 @@ impl Watcher {
     }
 
     fn poll_once(&mut self, stop: &CancellationToken) -> anyhow::Result<Option<ActiveReplica>> {
-        let (started, before) = (clock::now().instant, self.last_head.take());
+        let (started, before) = (clock::instant(), self.last_head.take());
         let (head, is_complete) = self.follow(stop)?;
         let since = before.filter(|(earlier, _)| *earlier == head).map_or(started, |(_, since)| since);
         self.last_head = Some((head.clone(), since));
@@ -119,7 +119,7 @@ impl Watcher {
             is_complete || since == started || stop.is_cancelled(),
             "a file in the database is incomplete"
         );
-        let (config, now) = (self.state.config(), clock::now().instant);
+        let (config, now) = (self.state.config(), clock::instant());
         let may_be_successor = head.successor.as_ref().is_none_or(|node| *node == ha::node_name(&config));
         let is_free = head.holder.is_none() || self.open_directory()?.holds_lease(&head);
         let has_expired = started - since >= self.state.lease_time();
@@ -188,7 +188,7 @@ impl Watcher {
         accounts::download(database, &config.store.directory, &is_current)?;
         // Check the configuration again. Whether the MQ listener may be exposed depends on the users, which a
         // new node has only just downloaded.
-        if self.accounts_read_at.replace(clock::now().instant).is_none() {
+        if self.accounts_read_at.replace(clock::instant()).is_none() {
             self.state.check(&config).map_err(ConfigMismatch)?;
         }
         Ok(())

@@ -109,7 +109,7 @@ impl CommandServer {
                 Ok(_) => None,
                 Err(reason) => {
                     tracing::warn!(%reason, "cannot read the command queue {}", QueueManager::command_queue());
-                    Some(clock::now().instant + RETRY_DELAY)
+                    Some(clock::instant() + RETRY_DELAY)
                 }
             };
             tokio::select! {
@@ -307,12 +307,12 @@ impl Responder<'_> {
         };
         let puts: Vec<_> = responses.iter().map(put).collect();
         let to_delete = if is_last { vec![self.request.id] } else { Vec::new() };
-        let deadline = clock::now().instant + QUEUE_FULL_WAIT_MAX;
+        let deadline = clock::instant() + QUEUE_FULL_WAIT_MAX;
         loop {
             match self.exchange(to_delete.clone(), puts.clone(), false).await? {
                 Ok(_) => return Ok(true),
-                Err(Reason::Q_FULL) if clock::now().instant < deadline && !self.stop.is_cancelled() => {
-                    clock::sleep_until(Some(clock::now().instant + QUEUE_FULL_POLL_INTERVAL)).await;
+                Err(Reason::Q_FULL) if clock::instant() < deadline && !self.stop.is_cancelled() => {
+                    clock::sleep_until(Some(clock::instant() + QUEUE_FULL_POLL_INTERVAL)).await;
                 }
                 Err(reason) => {
                     tracing::warn!(%reason, %queue, %q_mgr, "the reply-to queue refused a command response");

@@ -52,7 +52,7 @@ struct Sender {
 impl Sender {
     /// Connects, and asks the receiver whether `batch` was committed.
     async fn connect_and_resolve(fixture: &TestService, batch: LastBatch) -> Self {
-        let now = clock::now().instant;
+        let now = clock::instant();
         let mut pipe = net::dial(fixture.service.backend.listeners.mq.parse().unwrap(), &[]).await.unwrap();
         let mut caller = ChannelCaller::new(channel_params(), true, now, TIMEOUT);
         let mut end = loop {
@@ -73,7 +73,7 @@ impl Sender {
     async fn next_event(&mut self) -> Option<SendingEvent> {
         loop {
             let bytes = tokio::time::timeout(TIMEOUT, self.pipe.read()).await.unwrap().ok()??;
-            let outcome = self.end.handle_bytes(clock::now().instant, &bytes);
+            let outcome = self.end.handle_bytes(clock::instant(), &bytes);
             if let Some(event) = self.end.poll_event() {
                 return Some(event);
             }
@@ -98,8 +98,8 @@ async fn batch_resolution_waits_for_durability() {
     let header = Mqxqh { remote_q_name: "DEV.QUEUE.1".parse().unwrap(), msg_desc, ..Mqxqh::default() };
     let mut message = bytes::BytesMut::new();
     header.encode(&mut Writer::new(&mut message, Coding::NATIVE));
-    first.end.send(clock::now().instant, batch.luwid, 1, message.freeze());
-    first.end.confirm(clock::now().instant, None);
+    first.end.send(clock::instant(), batch.luwid, 1, message.freeze());
+    first.end.confirm(clock::instant(), None);
     first.pipe.write_from(|| first.end.poll_output(), TIMEOUT).await.unwrap();
     wait_for_status("LSTSEQNO(1)").await;
 
@@ -131,7 +131,7 @@ async fn stalled_receiver_does_not_hold_memory_budget() {
         mqsc(&fixture, command).await;
     }
     let mut pipe = Pipe::new(Stream::Tcp(listener.accept().await.unwrap().0));
-    let now = clock::now().instant;
+    let now = clock::instant();
     let mut responder = ChannelResponder::new(now, TIMEOUT);
     while responder.call().is_none() {
         responder.handle_bytes(now, &read(&mut pipe).await).unwrap();

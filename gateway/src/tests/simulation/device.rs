@@ -210,5 +210,5 @@ impl Link {
 }
 
 fn now() -> Instant {
-    clock::now().instant
+    clock::instant()
 }

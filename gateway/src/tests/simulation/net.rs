@@ -240,7 +240,7 @@ impl Stream {
             if context::link_break_count(self.local.ip(), self.peer.ip()) > self.link_breaks {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "no probe was answered"));
             }
-            self.probe.as_mut().reset((clock::now().instant + PROBE_INTERVAL).into());
+            self.probe.as_mut().reset((clock::instant() + PROBE_INTERVAL).into());
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ impl Files for RealFiles {
         // Restrict the file's mode too, because an existing directory may have wider permissions.
         let file =
             OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path(path))?;
-        let file = RealFile(file);
+        let file = RealFile::new(file);
         if reserve > 0
             && let Err(error) = file.reserve(reserve)
         {
@@ -70,7 +70,7 @@ impl Files for RealFiles {
     fn open(&self, path: &str) -> io::Result<Option<Arc<dyn File>>> {
         // Open for writing, because some systems do not sync through a read-only handle.
         match OpenOptions::new().read(true).write(true).open(self.path(path)) {
-            Ok(file) => Ok(Some(Arc::new(RealFile(file)))),
+            Ok(file) => Ok(Some(Arc::new(RealFile::new(file)))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -141,6 +141,16 @@ impl Lock for RealLock {
 
 #[derive(Debug)]
 pub(super) struct RealFile(pub(super) fs::File);
+
+impl RealFile {
+    /// Turns off access times. Even with `relatime`, each read after a write would update the inode.
+    fn new(file: fs::File) -> Self {
+        // This fails for another user's file, which is then only a little slower to read.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::NOATIME);
+        Self(file)
+    }
+}
 
 impl File for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -36,7 +36,7 @@ pub(super) async fn put_messages(service: &Service) -> anyhow::Result<u64> {
             if status.area.evicted_devices > 0 && index.buffered_entries == 0 {
                 return Ok(index.entries);
             }
-            clock::sleep_until(Some(clock::now().instant + Duration::from_millis(100))).await;
+            clock::sleep_until(Some(clock::instant() + Duration::from_millis(100))).await;
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, flushed).await.context("the write buffer was not flushed")?
