@@ -53,6 +53,7 @@ pub(crate) async fn run(table: &mut Table) {
     }
 
     let mut client = java.start_for_benchmark(&["-Dport=0"], "Throughput", &[], folder.path());
+    let client_id = client.id();
     let mut round = async |server: &mut Server| {
         let (mut samples, messages) = (Vec::new(), scaled(MESSAGES));
         for command in server.commands {
@@ -60,7 +61,8 @@ pub(crate) async fn run(table: &mut Table) {
                 client.write_line(&format!("{command} {} {messages}", server.address));
                 while client.line(TIMEOUT).unwrap() != "done" {}
             };
-            let groups = Vec::from_iter(server.process_id.iter().map(std::slice::from_ref));
+            let groups =
+                Vec::from_iter(server.process_id.iter().chain([&client_id]).map(std::slice::from_ref));
             samples.push(Sample::time(&groups, messages, work).await);
         }
         samples

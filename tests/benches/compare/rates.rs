@@ -8,7 +8,7 @@ use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice, Payload};
 
 use crate::table::{Measure, RATE, Sample, Side, Table};
-use crate::{BYTES, CONCURRENCY, DEVICES, MESSAGES, gateways, register, scaled};
+use crate::{BYTES, CONCURRENCY, DEVICES, MESSAGES, gateways, register, scaled, space};
 
 /// The number of devices that publish at once, each `PUBLISHED` messages in a round.
 const PUBLISHERS: usize = 200;
@@ -119,7 +119,10 @@ pub(crate) async fn mirrored(table: &mut Table) {
         (1..=2).for_each(|replica| cluster.wait_until_replayed(replica));
         let (id, total) = (node.process().id(), numbers.len() * MESSAGES);
         let work = swarm::put_backlog(node, &numbers, MESSAGES, BYTES);
-        vec![Sample::time(&[&[id], &cluster.process_ids()], total, work).await]
+        let sample = Sample::time(&[&[id], &cluster.process_ids()], total, work).await;
+        // Compaction starts late, and would load the database during the other side's round.
+        space::settle(|| space::journal_bytes(node));
+        vec![sample]
     };
     table.rotate(&[Measure("Mirrored ingest", RATE)], &mut sides, round).await;
 }

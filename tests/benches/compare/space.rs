@@ -27,17 +27,17 @@ fn all_bytes(service: &mut Service) -> f64 {
 
 /// Returns the bytes written to the journal, including padding and compaction. The response to this request
 /// adds to `all_bytes`.
-fn journal_bytes(service: &Service) -> f64 {
+pub(crate) fn journal_bytes(service: &Service) -> f64 {
     service.metric("mqe_store_written_bytes_total")
 }
 
-/// Waits until the store has stopped writing, and returns `all_bytes`. The wait is limited, because sled can keep
+/// Waits until a count of written bytes stops growing, and returns it. The wait is limited, because sled can keep
 /// rewriting its files.
-fn settle(service: &mut Service) -> f64 {
-    let (mut last, started, mut changed_at) = (all_bytes(service), Instant::now(), Instant::now());
+pub(crate) fn settle(mut written: impl FnMut() -> f64) -> f64 {
+    let (mut last, started, mut changed_at) = (written(), Instant::now(), Instant::now());
     while changed_at.elapsed() < QUIET_TIME && started.elapsed() < 4 * QUIET_TIME {
         wait::pause(Duration::from_millis(200));
-        let now = all_bytes(service);
+        let now = written();
         // Waking a thread writes a few bytes too.
         if now - std::mem::replace(&mut last, now) >= 4096.0 {
             changed_at = Instant::now();
@@ -60,7 +60,7 @@ pub(crate) async fn put_to_confirm(table: &mut Table) {
                 devices = swarm::drain(devices, CONCURRENCY, MESSAGES).await;
                 first_pass.get_or_insert((all_bytes(service) - before) / first as f64);
             }
-            let [all, journal] = [settle(service) - before, journal_bytes(service) - journal];
+            let [all, journal] = [settle(|| all_bytes(service)) - before, journal_bytes(service) - journal];
             vec![first_pass.unwrap(), all / total as f64, journal / total as f64]
         };
         let titles = [
@@ -93,7 +93,7 @@ pub(crate) async fn class(table: &mut Table) {
         std::thread::spawn(put).join().unwrap().unwrap();
         service.wait_until_transferred();
         swarm::drain(devices, CONCURRENCY, 1).await;
-        vec![(settle(service) - before) / 1e6]
+        vec![(settle(|| all_bytes(service)) - before) / 1e6]
     };
     let title = format!("Written for 200 KB to a class of {}", numbers.len());
     table.once(&[Measure(&title, "MB")], &mut sides, run).await;
@@ -110,7 +110,7 @@ pub(crate) async fn backlog(table: &mut Table) {
         for _ in 0..PASSES {
             swarm::put_backlog(service, &numbers, MESSAGES, BYTES).await;
         }
-        settle(service);
+        settle(|| all_bytes(service));
         vec![(journal_bytes(service) - before) / total as f64, resident_mib(service)]
     };
     let title = format!("Journal for each of {total} waiting messages, with compaction");

@@ -20,7 +20,7 @@ pub(crate) struct Side<S> {
 #[derive(Clone)]
 pub(crate) struct Sample {
     value: f64,
-    /// The processor time for each message in microseconds: the server's, and then its database's.
+    /// The processor time for each message in microseconds: the server's, and then its database's or JMS client's.
     micros: Vec<f64>,
 }
 
@@ -100,7 +100,9 @@ impl Table {
     /// Prints the heading.
     pub(crate) fn start() -> Self {
         println!("Medians, with quartiles in parentheses. A ratio is mqe-gateway's result divided by the");
-        println!("other server's in the same round.\n");
+        println!(
+            "other server's in the same round. A second CPU time is that of the database or JMS client.\n"
+        );
         println!("| Measure | Server | Result | CPU µs per message | Ratio |\n|---|---|---|---|---|");
         Self { rows: Vec::new() }
     }
@@ -147,7 +149,7 @@ impl Table {
                 let micros = (0..rounds[0][index].micros.len()).map(|group| {
                     format!("{:.1}", Quartiles::of(column().map(|sample| sample.micros[group])).median)
                 });
-                let micros = Vec::from_iter(micros).join(" + database ");
+                let micros = Vec::from_iter(micros).join(" + ");
                 let ratios =
                     samples[0].iter().zip(column()).map(|(own, other)| own[index].value / other.value);
                 let (label, ratio) = match row.sides.is_empty() {
