@@ -12,9 +12,9 @@ use integration_tests::peers::Peers;
 use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
-use mq_wire::{OpenOptions, PutOptions};
+use mq_wire::{OpenOptions, PutOptions, Reason};
 
-use crate::{DEVICE_SIM, GATEWAY, http, run_tool};
+use crate::{DEVICE_SIM, GATEWAY, http, mqtt, run_tool};
 
 const MEMBERS: u64 = 500;
 const PRICES_BYTES: u64 = 200_000;
@@ -149,4 +149,41 @@ fn moved_devices_share_bodies_again() {
     assert!(written < 150_000, "{written}");
     assert_eq!(new.status()["store"]["body_files"], 1);
     assert!(devices.iter().all(|device| pull(new, device, 3) == bodies));
+}
+
+/// The copies hold twice the limit by their own lengths.
+#[test]
+fn moved_class_fits_same_limit() {
+    let config = "[devices]\ntotal_bytes_max = 600000\n[[class]]\nname = 'all'\npattern = 'DEV*'";
+    let peers = Peers::start_with(GATEWAY, config);
+    let [old, new] = &peers.gateways;
+    let devices = ["DEV1", "DEV2", "DEV3", "DEV4", "DEV5", "DEV6"];
+    for device in devices {
+        app(old).put_one(&format!("ORDERS%{device}"), "GATE1", "first").unwrap();
+    }
+    written_by(old, 12, || app(old).put_one("ORDERS%/all", "GATE1", prices()).unwrap());
+    for device in devices {
+        peers.move_device(0, &format!("{device} --to GATE2")).assert_success();
+    }
+    written_by(new, 13, || app(new).put_one("ORDERS%DEV7", "GATE2", "more").unwrap());
+    assert!(devices.iter().all(|device| pull(new, device, 2) == ["first".to_owned(), prices()]));
+}
+
+/// The first copy is refused and deleted, and the others must not depend on it.
+#[test]
+fn full_member_does_not_affect_shared_body() {
+    let config = format!("{}\nmessages_max = 1", shops(MEMBERS));
+    let mut gateway = Service::prepare(GATEWAY).with_config(&config);
+    gateway.restart();
+    app(&gateway).put_one("ORDERS%SHOP0", "GATE1", "first").unwrap();
+    let put = || {
+        app(&gateway).put_one("PRICES%/shops", "GATE1", prices()).unwrap();
+        assert!(mqtt::dead_letters(&gateway, 1) == [(Reason::Q_FULL, prices().into())]);
+    };
+    let written = written_by(&gateway, MEMBERS, put);
+    assert!(written < 2 * PRICES_BYTES + MEMBERS * 500, "{written}");
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(pull(&gateway, "SHOP0", 1), ["first"]);
+    assert!(pull(&gateway, "SHOP1", 1) == [prices()]);
 }
