@@ -20,6 +20,7 @@ mod devices;
 mod evict;
 mod expire;
 mod fan_out;
+mod groups;
 mod history;
 mod hosted;
 mod identity;
@@ -68,6 +69,8 @@ pub use clear::PurgeSummary;
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{owner as owner_of, owner_device_number as device_of_owner};
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
+#[doc(hidden)]
+pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
 pub use hosted::{
     CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, SessionAction, SessionParams,
@@ -265,6 +268,7 @@ pub struct Area {
     /// The unsuccessful deliveries of each message that has had any.
     attempts: BTreeMap<(u32, Id), poison::DeliveryAttempts>,
     fan_outs: fan_out::FanOuts,
+    groups: groups::Groups,
     notices: notices::Notices,
     links: BTreeMap<ConnId, u32>,
     open_units: BTreeMap<UnitId, intake::OpenUnit>,

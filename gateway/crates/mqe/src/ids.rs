@@ -51,9 +51,15 @@ impl DeviceName {
         Self::parse_name_or_class(std::str::from_utf8(bytes).ok()?).ok()
     }
 
-    /// Returns whether this is a class address.
+    /// Returns whether this is the address of a group or class.
     pub fn is_class(&self) -> bool {
         self.0[0] == b'/'
+    }
+
+    /// Returns the name of the group or class that has this address.
+    #[doc(hidden)]
+    pub fn group_name(&self) -> &str {
+        self.as_str().trim_start_matches('/')
     }
 
     /// Returns the name as a queue manager name.

@@ -79,7 +79,7 @@ pub struct Handover {
     pub(crate) access_state: Vec<u8>,
     /// The time at which the device was last seen, or 0 if it never was.
     pub(crate) last_seen_ms: u64,
-    /// The encoded device id and MQTT or HTTP session. If not empty, it is appended to END under a separate
+    /// The encoded device id, MQTT or HTTP session and groups. If not empty, it is appended to END under a separate
     /// request type, so that other devices can still move to gateways that do not support it.
     pub(crate) encoded_session: Vec<u8>,
 }

@@ -12,6 +12,7 @@ mod files;
 mod frames;
 mod from_device;
 mod general;
+mod groups;
 mod hosted;
 mod in_doubt_limit;
 mod intake;

@@ -104,7 +104,7 @@ impl Area {
         self.continue_purges(batch);
         self.continue_dropping_oldest(batch);
         self.continue_removals(now, batch, out);
-        self.begin_fan_outs(now, batch);
+        self.begin_fan_out(now, batch);
         self.remove_obsolete_delivery_marks(batch);
         self.save_disconnect_times(batch);
         self.evict_idle_devices(now);

@@ -1,9 +1,9 @@
-//! Copies a message that is addressed to a class to each member, in bounded steps.
+//! Copies a message that is addressed to a group or class to each member, in bounded steps.
 //!
-//! The original is accepted like any other message, into the queue of a hidden record under the class's
-//! address. A source therefore transfers one message, however large the class is.
+//! The original is accepted like any other message, into the queue of a hidden record under the group's
+//! address. A source therefore transfers one message, however large the group is.
 //!
-//! The oldest original of each class then becomes a pending action ([`PendingReport::Copies`]). The caller
+//! The oldest original of all groups then becomes a pending action ([`PendingReport::Copies`]). The caller
 //! reads it and calls [`Area::fan_out`] until all copies are made. Each step commits its copies in one unit
 //! with the name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
@@ -14,19 +14,19 @@ use mq_wire::{QName, Reason};
 use store::{Batch, Commit, Id, UnitId};
 
 use super::counters::Counter;
-use super::device::Flags;
+use super::device::{Device, Flags};
 use super::history::TraceEventKind;
 use super::intake::Recipient;
 use super::{Area, AreaEffect, EnqueueError, PendingReport, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
 
-/// The maximum number of devices examined in one step.
-const STEP_DEVICES_MAX: usize = 500;
+/// The maximum number of copies in one step.
+const STEP_COPIES_MAX: usize = 500;
 /// The number of bytes written at which a step stops, not counting the first copy.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// The progress of the message that is being copied, by the number of each class's hidden record.
+/// The numbers of the hidden records that may have messages, each with the progress of the one being copied.
 pub(super) type FanOuts = BTreeMap<u32, Option<FanOutProgress>>;
 
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +36,8 @@ pub(super) struct FanOutProgress {
     first_excluded: u32,
     copies: u32,
     last: Option<DeviceName>,
+    /// Whether the last step stopped at a limit. This is not stored.
+    waits_for_space: bool,
 }
 
 impl FanOutProgress {
@@ -57,7 +59,7 @@ impl FanOutProgress {
             [] => None,
             name => Some(DeviceName::from_stored(name)?),
         };
-        Some(Self { id, first_excluded, copies, last })
+        Some(Self { id, first_excluded, copies, last, waits_for_space: false })
     }
 }
 
@@ -67,6 +69,9 @@ struct Step {
     commit: Commit,
     /// The number of bytes written after the first copy, or `None` before it.
     bytes: Option<usize>,
+    /// The queued originals. They do not count towards the limits, or they could use up the capacity that their
+    /// own copies need.
+    originals: Usage,
 }
 
 impl Area {
@@ -83,33 +88,42 @@ impl Area {
         let Some(number) = self.devices.number(&address) else { return };
         let progress = self.fan_outs.get(&number).copied().flatten();
         let Some(mut progress) = progress.filter(|progress| progress.id == id) else { return };
-        let class = self.classes().index_of_address(&address);
-        let next = class.map(|class| self.next_members(class, &progress)).unwrap_or_default();
+        let group = self.group(&address);
+        let page = group.map(|group| self.members_for(&group, Some(id), progress.last, STEP_COPIES_MAX));
+        let (group_exists, page) = (page.is_some(), page.unwrap_or_default());
         let unit = batch.new_unit();
-        let (mut more, mut waits) = (next.len() == STEP_DEVICES_MAX, false);
-        let mut step = Step { unit, commit: Commit { unit: Some(unit), ..Commit::default() }, bytes: None };
-        for (name, member) in next {
-            if step.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX) {
-                more = true;
+        let commit = Commit { unit: Some(unit), ..Commit::default() };
+        let mut step = Step { unit, commit, bytes: None, originals: self.queued_originals() };
+        let (mut is_full, mut waits) = (false, false);
+        for (name, member) in page.members {
+            is_full = step.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX);
+            if is_full {
                 break;
             }
-            if let Some(member) = member {
+            let is_retiring = self.devices.get(member).is_some_and(|device| device.access.is_retiring());
+            if member < progress.first_excluded && !is_retiring {
                 let copy = copy_for_device(message, &address, &name);
                 let to = Recipient { number: member, device: &name };
-                if !self.write_copy(now, to, &copy, &mut step, batch) {
-                    (more, waits) = (true, true);
+                waits = !self.write_copy(now, to, &copy, &mut step, batch);
+                if waits {
                     break;
                 }
                 progress.copies += 1;
             }
             progress.last = Some(name);
         }
+        if !is_full && !waits {
+            progress.last = page.next;
+        }
+        progress.waits_for_space = waits;
+        let more = is_full || waits || page.next.is_some();
         let Step { mut commit, bytes, .. } = step;
         self.fan_outs.insert(number, more.then_some(progress));
         if more {
             commit.set(keys::fan_out(number), progress.to_bytes());
         } else {
             commit.remove(keys::fan_out(number));
+            self.groups.on_copied(address, &mut commit);
         }
         if waits {
             if bytes.is_some() {
@@ -118,10 +132,10 @@ impl Area {
             self.report_failed(id, now.instant);
         } else if more {
             self.pending_reports.renew(id, PendingReport::Copies, now.instant, &mut commit);
-        } else if progress.copies > 0 && class.is_some() {
+        } else if progress.copies > 0 && group_exists {
             self.report_sent(id, &mut commit);
         } else if let Some(record) = self.devices.get_mut(number) {
-            // The class has no members, or has been removed from the configuration.
+            // The group has no members, or has been removed from the configuration.
             self.pending_reports.renew(
                 id,
                 PendingReport::DeadLetter(Reason::UNKNOWN_OBJECT_Q_MGR),
@@ -136,14 +150,14 @@ impl Area {
         self.on_commit(now, unit, batch, out);
     }
 
-    /// Returns the number of messages to a class that have not been copied to all members yet.
+    /// Returns the number of messages to a group or class that have not been copied to all members yet.
     pub fn pending_fan_outs(&self, class: &str) -> usize {
         let number = DeviceName::of_class(class).ok().and_then(|address| self.devices.number(&address));
         let Some(record) = number.and_then(|number| self.devices.get(number)) else { return 0 };
-        record.queue.len() + usize::from(self.is_copying(record.number))
+        record.queue.len() + usize::from(self.message_being_copied(record.number).is_some())
     }
 
-    /// Returns the address of each class whose copying waits for space, with the number of copies made so
+    /// Returns the address of each group whose copying waits for space, with the number of copies made so
     /// far.
     #[doc(hidden)]
     pub fn blocked_fan_outs(&self) -> impl Iterator<Item = (DeviceName, u32)> {
@@ -153,33 +167,46 @@ impl Area {
         })
     }
 
-    /// Returns the number of a class's hidden record, creating the record for the first message.
-    pub(super) fn class_record(
+    /// Returns the number of a group's hidden record, creating the record for the first message.
+    pub(super) fn group_record(
         &mut self,
         address: DeviceName,
         batch: &mut Batch,
     ) -> Result<u32, EnqueueError> {
-        self.classes().index_of_address(&address).ok_or(EnqueueError::UnknownClass { address })?;
+        self.group(&address).ok_or(EnqueueError::UnknownClass { address })?;
         let number =
             self.devices.number(&address).unwrap_or_else(|| self.create_with(address, Flags::LISTED, batch));
+        self.groups.records.insert(number);
         self.fan_outs.entry(number).or_default();
         Ok(number)
     }
 
-    /// Returns a class record whose next message is ready to be copied. Messages are copied one at a time, so
-    /// that each member gets them in order.
+    /// Returns the hidden record with the oldest message, unless one is being copied. Messages are copied one at a
+    /// time, so that a member of several groups gets them in order.
     pub(super) fn next_fan_out(&self) -> Option<u32> {
-        let waits = |number: u32| self.devices.get(number).is_some_and(|record| !record.queue.is_empty());
-        self.fan_outs.keys().copied().find(|number| waits(*number) && !self.is_copying(*number))
+        // Any other delay means that the original is unreadable, which must not block the other groups.
+        let is_active = |FanOutProgress { id, waits_for_space, .. }: &FanOutProgress| {
+            self.pending_reports.contains(*id) && (*waits_for_space || !self.pending_reports.is_delayed(*id))
+        };
+        if self.fan_outs.values().flatten().any(is_active) {
+            return None;
+        }
+        let idle = self.group_records().filter(|record| self.message_being_copied(record.number).is_none());
+        let oldest = idle.filter_map(|record| Some((record.queue.first_id()?, record.number)));
+        oldest.min().map(|(_, number)| number)
     }
 
-    pub(super) fn begin_fan_outs(&mut self, now: Now, batch: &mut Batch) {
-        while let Some(number) = self.next_fan_out() {
+    pub(super) fn begin_fan_out(&mut self, now: Now, batch: &mut Batch) {
+        // Forget idle records, because every turn visits the others.
+        self.fan_outs.retain(|number, progress| {
+            progress.is_some() || self.devices.get(*number).is_some_and(|record| record.message_count() > 0)
+        });
+        if let Some(number) = self.next_fan_out() {
             let Some(record) = self.devices.get_mut(number) else { return };
             let (before, mut commit) = (record.queue.bytes(), Commit::default());
             let Some(entry) = record.queue.pop_first() else { return };
             self.index.on_dequeue(record, before);
-            // No outcome is counted for the original of a class message, because each copy has its own.
+            // No outcome is counted for the original, because each copy has its own.
             record.bytes -= u64::from(entry.length());
             self.bytes -= u64::from(entry.length());
             self.pending_reports.add(
@@ -190,49 +217,42 @@ impl Area {
                 now.instant,
                 &mut commit,
             );
-            let progress =
-                FanOutProgress { id: entry.id, first_excluded: self.next_number, copies: 0, last: None };
+            let progress = FanOutProgress {
+                id: entry.id,
+                first_excluded: self.next_number,
+                copies: 0,
+                last: None,
+                waits_for_space: false,
+            };
             commit.set(keys::fan_out(number), progress.to_bytes());
             self.fan_outs.insert(number, Some(progress));
             self.commit(commit, batch);
         }
     }
 
-    /// Returns whether a message is being copied. This checks for the pending action, because a salvaged
-    /// store may have lost the original.
-    fn is_copying(&self, number: u32) -> bool {
-        self.fan_outs
-            .get(&number)
-            .copied()
-            .flatten()
-            .is_some_and(|progress| self.pending_reports.contains(progress.id))
+    /// Returns the message of a hidden record that is being copied. This checks for the pending action, because a
+    /// salvaged store may have lost the original.
+    pub(super) fn message_being_copied(&self, number: u32) -> Option<Id> {
+        Some(self.fan_outs.get(&number)?.as_ref()?.id).filter(|id| self.pending_reports.contains(*id))
     }
 
-    /// Returns the next names that start with the literal prefix of the class's pattern, each with its device
-    /// number if it gets a copy.
-    fn next_members(&self, class: usize, progress: &FanOutProgress) -> Vec<(DeviceName, Option<u32>)> {
-        let prefix = self.classes().named[class].pattern.split('*').next().unwrap_or_default();
-        let first = DeviceName::new(prefix).ok().filter(|first| Some(*first) > progress.last);
-        let exact = first.and_then(|first| self.devices.get(self.devices.number(&first)?));
-        let names = exact.into_iter().chain(self.devices.iter_after(first.or(progress.last).as_ref()));
-        names
-            .take_while(|device| device.name.trimmed().starts_with(prefix.as_bytes()))
-            .take(STEP_DEVICES_MAX)
-            .map(|device| {
-                let member = device.is_known()
-                    && device.number < progress.first_excluded
-                    && !self.moves.role(device.number).belongs_to_peer()
-                    && !device.access.is_retiring()
-                    && self.classes().index_of(&device.name) == Some(class);
-                (device.name, member.then_some(device.number))
-            })
-            .collect()
+    fn group_records(&self) -> impl Iterator<Item = &Device> {
+        self.fan_outs.keys().filter_map(|number| self.devices.get(*number))
+    }
+
+    fn queued_originals(&self) -> Usage {
+        let mut originals = Usage::default();
+        for record in self.group_records() {
+            originals.messages += record.message_count() as u64;
+            originals.bytes += record.bytes;
+        }
+        originals
     }
 
     /// Writes a copy for one member. Returns `false` if it must be retried later.
     ///
     /// A copy that the member refuses is completed in the same unit, with a pending dead letter. Thus neither
-    /// a full device nor a full dead-letter queue blocks the rest of the class.
+    /// a full device nor a full dead-letter queue blocks the rest of the group.
     fn write_copy(
         &mut self,
         now: Now,
@@ -242,18 +262,11 @@ impl Area {
         batch: &mut Batch,
     ) -> bool {
         let Recipient { number, device: name } = to;
-        // Exclude queued originals from the limits, or they could use up the capacity that their own copies
-        // need.
-        let mut originals = Usage::default();
-        for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
-            originals.messages += record.message_count() as u64;
-            originals.bytes += record.bytes;
-        }
         let checked = self.check_message(name, copy);
         let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
         let capacity = checked
-            .and_then(|_| self.check_total_capacity(length as u64, originals))
+            .and_then(|_| self.check_total_capacity(length as u64, step.originals))
             .and_then(|()| self.ensure_capacity(number, now, length as u64, *name, batch));
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
@@ -298,7 +311,7 @@ impl Area {
 }
 
 /// Returns a copy that is addressed to one device, so that re-driving it from the dead-letter queue does not
-/// reach the whole class.
+/// reach the whole group.
 fn copy_for_device(message: &DeviceMessage, address: &DeviceName, device: &DeviceName) -> DeviceMessage {
     let via = message.via_queue.to_string().replace('@', "/");
     let device_queue =

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mq_wire::{Reason, ReportOptions};
+use mq_wire::{Reason, ReportOptions, UserId};
 use store::{Batch, Commit, Deletion, NewMessage, UnitId};
 
 use super::counters::Counter;
@@ -67,8 +67,8 @@ pub enum EnqueueError {
         /// The total size of the class's messages.
         bytes: u64,
     },
-    /// The message is addressed to a class that is not configured.
-    #[error("{address} is not the address of a class")]
+    /// The message is addressed to a group or class that does not exist.
+    #[error("{address} is not the address of a group or class")]
     UnknownClass {
         /// The address.
         address: DeviceName,
@@ -126,6 +126,15 @@ pub enum EnqueueError {
         /// The size limit that was exceeded.
         max: usize,
     },
+    /// The message's user is not one of the group's senders.
+    #[doc(hidden)]
+    #[error("user {user:?} may not send to {address} ([[group]] senders, [devices] group_senders)")]
+    SenderNotAllowed {
+        /// The address of the group or class.
+        address: DeviceName,
+        /// The user in the message's descriptor.
+        user: UserId,
+    },
 }
 
 impl EnqueueError {
@@ -136,6 +145,7 @@ impl EnqueueError {
             Self::BadQueueName { .. } => Reason::UNKNOWN_OBJECT_NAME,
             Self::Full { .. } | Self::ClassFull { .. } => Reason::Q_FULL,
             Self::UnknownClass { .. } => Reason::UNKNOWN_OBJECT_Q_MGR,
+            Self::SenderNotAllowed { .. } => Reason::NOT_AUTHORIZED,
             Self::Disabled { .. } => Reason::PUT_INHIBITED,
             Self::AllFull { .. } | Self::TooMany { .. } | Self::ParkFull { .. } => {
                 Reason::Q_SPACE_NOT_AVAILABLE
@@ -193,7 +203,8 @@ impl Area {
         let device = *device;
         let envelope = self.check_message(&device, message)?;
         if device.is_class() {
-            let number = self.class_record(device, batch)?;
+            self.check_sender(device, message.descriptor.user_identifier)?;
+            let number = self.group_record(device, batch)?;
             return self.write_ahead(
                 now,
                 Recipient { number, device: &device },

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `dD` name | device record: version, number, highest and active incarnation, session of the last RESUME, flags, and the access state unless it is the default |
 //! | `dA` number | digest of the previous token, during a rotation |
-//! | `dB` number | class fan-out: id of the message being copied, first device number that gets no copy, copies made, last name served |
+//! | `dB` number | fan-out: id of the message being copied, first device number that gets no copy, copies made, last name served |
+//! | `dF` chunk address | a bit for each of 64 devices that was added to the group; optionally the id of a message, and the bits when its copying began |
 //! | `dH` number id | release count of the message; optionally its count of received but unsettled deliveries, and 1 if the last release was made online |
 //! | `dM` number | delivery mark: time, then pairs of priority and order key; priority 255 marks an id below the mark that was never sent |
 //! | `dS` id | arrival time of the messages from this id on |
@@ -40,6 +41,7 @@ pub(super) const AREA: u8 = b'd';
 pub(super) const DEVICE: &[u8] = b"dD";
 pub(super) const PREVIOUS_TOKEN: &[u8] = b"dA";
 pub(super) const FAN_OUT: &[u8] = b"dB";
+pub(super) const GROUP_MEMBERS: &[u8] = b"dF";
 pub(super) const RELEASES: &[u8] = b"dH";
 pub(super) const MARK: &[u8] = b"dM";
 pub(super) const ARRIVAL: &[u8] = b"dS";
@@ -74,6 +76,10 @@ pub(super) fn previous_token(number: u32) -> Vec<u8> {
 
 pub(super) fn fan_out(number: u32) -> Vec<u8> {
     [FAN_OUT, &number.to_be_bytes()].concat()
+}
+
+pub(super) fn group_members(chunk: u32, group: &DeviceName) -> Vec<u8> {
+    [GROUP_MEMBERS, &chunk.to_be_bytes(), group.trimmed()].concat()
 }
 
 pub(super) fn release_count(number: u32, id: Id) -> Vec<u8> {

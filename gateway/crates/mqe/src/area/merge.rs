@@ -27,7 +27,7 @@ impl Area {
     ) -> Result<(), EnqueueError> {
         let envelope = self.check_message(device, message)?;
         let number = if device.is_class() {
-            self.class_record(*device, batch)?
+            self.group_record(*device, batch)?
         } else {
             let known = self.find_or_enrol(device, batch).ok().or_else(|| self.devices.number(device));
             known.unwrap_or_else(|| self.create_parked(*device, batch))

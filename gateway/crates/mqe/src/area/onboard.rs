@@ -160,6 +160,7 @@ impl Area {
         }
         self.prune_attempts(number, usize::MAX, &mut commit);
         self.set_id(number, None, &mut commit);
+        self.leave_all_groups(number, &mut commit);
         self.discard_hosted_session(number, &mut commit);
         self.hosted_sessions.wills.remove_all(number, &mut commit);
         self.moves.remove_device(number, device, &mut commit);

@@ -159,7 +159,7 @@ impl Area {
     /// counts move to its own counters.
     pub fn unknown_counters(&self) -> Counters {
         let mut all = self.orphan_counters.counts.clone();
-        for record in self.fan_outs.keys().filter_map(|number| self.devices.get(*number)) {
+        for record in self.groups.records.iter().filter_map(|number| self.devices.get(*number)) {
             all.add_all(&record.counts);
         }
         let devices = self.placeholder_numbers.iter().filter_map(|number| self.devices.get(*number));

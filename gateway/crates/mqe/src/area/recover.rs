@@ -95,6 +95,7 @@ impl Area {
             limit_state: Default::default(),
             attempts: BTreeMap::new(),
             fan_outs: BTreeMap::new(),
+            groups: Default::default(),
             notices: Default::default(),
             links: BTreeMap::new(),
             open_units: BTreeMap::new(),
@@ -267,6 +268,7 @@ impl Area {
         }
         if name.is_class() {
             self.fan_outs.insert(number, None);
+            self.groups.records.insert(number);
         }
         self.pending_removals.set(number, device.access.is_retiring());
         self.next_number = self.next_number.max(number + 1);
@@ -283,6 +285,7 @@ impl Area {
                 return Ok(());
             }
             Some(keys::ARRIVAL) => return self.arrivals.recover(key, value).ok_or_else(unknown),
+            Some(keys::GROUP_MEMBERS) => return self.groups.recover(key, value).ok_or_else(unknown),
             Some(keys::LAST_SEEN) => return self.last_seen.recover(key, value).ok_or_else(unknown),
             Some(keys::NEXT_NUMBER) => {
                 let number = value.try_into().map(u32::from_be_bytes).map_err(|_| unknown())?;

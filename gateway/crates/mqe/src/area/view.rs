@@ -97,7 +97,7 @@ pub struct MessageView {
 impl Area {
     /// Returns the number of known devices.
     pub fn device_count(&self) -> usize {
-        self.devices.len() - self.placeholder_numbers.len() - self.fan_outs.len()
+        self.devices.len() - self.placeholder_numbers.len() - self.groups.records.len()
     }
 
     /// Returns the total size of all messages.

@@ -8,7 +8,7 @@ use store::{Commit, Id};
 use crate::area::{Area, keys};
 use crate::peer::{put_length_prefixed, put_list, read_list};
 use crate::wire::Cursor;
-use crate::{DecodeError, DecodeErrorKind, DeviceId, Incarnation, RequestId, Sequence, Uid};
+use crate::{DecodeError, DecodeErrorKind, DeviceId, DeviceName, Incarnation, RequestId, Sequence, Uid};
 
 const WHAT: &str = "hosted session";
 
@@ -240,15 +240,21 @@ impl Session {
     }
 }
 
-/// A device's id and hosted session, as they arrive from another gateway.
-pub(in crate::area) struct ImportedSession(Option<DeviceId>, Option<Session>);
+/// A device's id, hosted session and groups, as they arrive from another gateway.
+#[derive(Default)]
+pub(in crate::area) struct ImportedSession {
+    id: Option<DeviceId>,
+    session: Option<Session>,
+    pub(in crate::area) groups: Vec<DeviceName>,
+}
 
 impl Area {
-    /// Encodes a device's id and hosted session for a move. The result is empty if it has neither.
+    /// Encodes a device's id, hosted session and groups for a move. The result is empty if it has none of them.
     pub(in crate::area) fn export_session(&self, number: u32) -> Vec<u8> {
         let (id, session, mut out) =
             (self.bound_ids.get(&number), self.hosted_sessions.sessions.get(&number), Vec::new());
-        if id.is_none() && session.is_none() {
+        let groups = self.groups.added_to(number);
+        if id.is_none() && session.is_none() && groups.is_empty() {
             return out;
         }
         put_list(id, &mut out, |id, out| put_length_prefixed(id.as_str().as_bytes(), out));
@@ -264,6 +270,10 @@ impl Area {
             });
             put_list(session.correlations.values(), out, |data, out| put_length_prefixed(data, out));
         });
+        // An empty list is omitted, because an older gateway refuses a device with further bytes.
+        if !groups.is_empty() {
+            put_list(groups, &mut out, |group, out| put_length_prefixed(group.trimmed(), out));
+        }
         out
     }
 
@@ -274,7 +284,7 @@ impl Area {
         bytes: &[u8],
     ) -> Result<ImportedSession, DecodeError> {
         if bytes.is_empty() {
-            return Ok(ImportedSession(None, None));
+            return Ok(ImportedSession::default());
         }
         let (local, cursor) = (self.local_uids(number), &mut Cursor::new(bytes));
         let mut id = read_list(cursor, |cursor| {
@@ -296,8 +306,13 @@ impl Area {
             session.correlations.extend((0..).zip(data));
             Ok(session)
         })?;
+        let group = |cursor: &mut Cursor<'_>| {
+            let group = DeviceName::from_stored(cursor.length_prefixed(WHAT, 48)?);
+            group.filter(DeviceName::is_class).ok_or_else(|| cursor.error(WHAT, DecodeErrorKind::Name))
+        };
+        let groups = if cursor.remaining() > 0 { read_list(cursor, group)? } else { Vec::new() };
         cursor.finish(WHAT)?;
-        Ok(ImportedSession(id.pop(), session.pop()))
+        Ok(ImportedSession { id: id.pop(), session: session.pop(), groups })
     }
 
     pub(in crate::area) fn import_session(
@@ -306,7 +321,8 @@ impl Area {
         imported: ImportedSession,
         commit: &mut Commit,
     ) {
-        let ImportedSession(id, session) = imported;
+        let ImportedSession { id, session, groups } = imported;
+        groups.into_iter().for_each(|group| self.set_members(group, &[number], true, commit));
         self.set_id(number, id, commit);
         let Some(session) = session else { return };
         session.save(number, commit);

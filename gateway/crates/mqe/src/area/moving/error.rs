@@ -3,7 +3,7 @@
 use mq_wire::QMgrName;
 
 use crate::DecodeError;
-use crate::area::{EnqueueError, OnboardError};
+use crate::area::{EnqueueError, GroupError, OnboardError};
 
 /// The reason why a move cannot hold a device yet.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +53,8 @@ pub(super) enum RequestError {
     Device(#[from] OnboardError),
     #[error(transparent)]
     Handover(#[from] DecodeError),
+    #[error(transparent)]
+    Group(#[from] GroupError),
     #[error("{0}")]
     Undelivered(EnqueueError),
 }

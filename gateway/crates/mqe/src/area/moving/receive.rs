@@ -12,7 +12,7 @@ use crate::area::device::{Flags, InDoubtMessage};
 use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
-use crate::area::{Area, AreaEffect, NoticeKind, Usage, keys};
+use crate::area::{Area, AreaEffect, GroupError, NoticeKind, Usage, keys};
 use crate::peer::{DeliveryState, Handover, MoveId, Request, Response};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
 
@@ -316,7 +316,7 @@ impl Area {
         number: u32,
         handover: Option<Box<Handover>>,
         batch: &mut Batch,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<(), RequestError> {
         let mut commit = Commit::default();
         if let Some(handover) = handover {
             self.import_handover(number, *handover, &mut commit, batch)?;
@@ -337,13 +337,16 @@ impl Area {
         handover: Handover,
         commit: &mut Commit,
         batch: &Batch,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<(), RequestError> {
         let histories = handover
             .put_histories
             .iter()
             .map(|(incarnation, history)| Ok((*incarnation, PutHistory::from_bytes(history)?)));
         let histories = histories.collect::<Result<Box<[_]>, DecodeError>>()?;
         let hosted = self.decode_session(number, &handover.encoded_session)?;
+        if self.groups.refuses_imports && !hosted.groups.is_empty() {
+            return Err(GroupError::StoreNotUpgraded.into());
+        }
         self.import_access_state(number, &handover.access_state, commit)?;
         self.import_session(number, hosted, commit);
         if handover.last_seen_ms > 0 {

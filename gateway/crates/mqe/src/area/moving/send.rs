@@ -341,6 +341,7 @@ impl Area {
         self.notices.push(device.name, NoticeKind::Moved, format!("gateway {} serves it now", state.peer));
         self.moves.retain_aliases(number, |_| false, &mut commit);
         self.discard_hosted_session(number, &mut commit);
+        self.leave_all_groups(number, &mut commit);
         self.set_role(now, number, Role::Away, commit, batch);
     }
 

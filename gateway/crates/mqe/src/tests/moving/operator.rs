@@ -43,6 +43,30 @@ fn move_transfers_last_seen_and_logs_notices() {
 }
 
 #[test]
+fn groups_follow_device_despite_crashes() {
+    let is_member = |world: &World, at: usize| {
+        world.gateways[at]
+            .area
+            .groups()
+            .any(|group| group.address.group_name() == "g" && group.added_count() == 1)
+    };
+    for (steps, abandons) in (0..ENDED).flat_map(|steps| [(steps, false), (steps, true)]) {
+        let mut world = move_after_steps(0);
+        crate::tests::groups::change(&mut world.gateways[A], "g", [0], true);
+        world.steps(A, B, steps);
+        [A, B].into_iter().for_each(|at| world.crash(at));
+        if abandons {
+            world.abandon(A).unwrap();
+        }
+        world.finish();
+        [A, B].into_iter().for_each(|at| world.crash(at));
+        let has_moved = world.role(A) == Role::Away;
+        assert!(has_moved || abandons);
+        assert_eq!([A, B].map(|at| is_member(&world, at)), [!has_moved, has_moved], "after {steps} steps");
+    }
+}
+
+#[test]
 fn tokenless_device_gets_new_gateways_token() {
     let (mut world, token) = (move_after_steps(0), TokenDigest::of(b"prepared"));
     world.gateways[B].turn(|area, _, batch, out| {

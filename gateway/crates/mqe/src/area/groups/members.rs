@@ -1,0 +1,118 @@
+//! The devices that were added to one group, as a bit for each device number.
+//!
+//! A message goes to the members at the time that its copying began. So the first change to a chunk during
+//! the copying keeps the chunk's earlier bits, with the id of that message.
+
+use std::collections::BTreeMap;
+
+use bytes::Buf;
+use store::{Commit, Id};
+
+use crate::DeviceName;
+use crate::area::keys;
+
+/// The number of devices that share one key.
+const CHUNK: u32 = u64::BITS;
+
+#[derive(Debug, Default)]
+pub(super) struct AddedMembers {
+    chunks: BTreeMap<u32, Chunk>,
+    count: u64,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Chunk {
+    bits: u64,
+    /// A message, and the bits when its copying began.
+    snapshot: Option<(Id, u64)>,
+}
+
+impl Chunk {
+    /// Returns the recipients of the message that is being copied, or without one, the current members.
+    fn bits_for(self, copying: Option<Id>) -> u64 {
+        self.snapshot.filter(|(id, _)| Some(*id) == copying).map_or(self.bits, |(_, bits)| bits)
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        let snapshot = self.snapshot.into_iter().flat_map(|(id, bits)| [id.as_u64(), bits]);
+        [self.bits].into_iter().chain(snapshot).flat_map(u64::to_be_bytes).collect()
+    }
+
+    fn from_bytes(mut bytes: &[u8]) -> Option<Self> {
+        let bits = bytes.try_get_u64().ok()?;
+        let snapshot = (bytes.len() == 16).then(|| (Id::from_u64(bytes.get_u64()), bytes.get_u64()));
+        bytes.is_empty().then_some(Self { bits, snapshot })
+    }
+}
+
+impl AddedMembers {
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Returns whether there are neither members nor recipients of a message that is being copied.
+    pub(super) fn is_unused(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub(super) fn contains(&self, number: u32, copying: Option<Id>) -> bool {
+        self.chunks.get(&(number / CHUNK)).is_some_and(|chunk| chunk.bits_for(copying) & bit(number) != 0)
+    }
+
+    pub(super) fn numbers(&self, copying: Option<Id>) -> impl Iterator<Item = u32> {
+        self.chunks.iter().flat_map(move |(index, chunk)| {
+            let bits = chunk.bits_for(copying);
+            (0..CHUNK).filter(move |at| bits & bit(*at) != 0).map(move |at| index * CHUNK + at)
+        })
+    }
+
+    /// Adds or removes devices. `copying` is the message to this group that is being copied.
+    pub(super) fn set(
+        &mut self,
+        group: &DeviceName,
+        numbers: &[u32],
+        is_member: bool,
+        copying: Option<Id>,
+        commit: &mut Commit,
+    ) {
+        let mut masks = BTreeMap::<u32, u64>::new();
+        numbers.iter().for_each(|number| *masks.entry(number / CHUNK).or_default() |= bit(*number));
+        for (index, mask) in masks {
+            let old = self.chunks.remove(&index).unwrap_or_default();
+            self.count -= u64::from(old.bits.count_ones());
+            let bits = if is_member { old.bits | mask } else { old.bits & !mask };
+            if bits == 0 && copying.is_none() {
+                commit.remove(keys::group_members(index, group));
+            } else {
+                let chunk = Chunk { bits, snapshot: copying.map(|id| (id, old.bits_for(copying))) };
+                commit.set(keys::group_members(index, group), chunk.to_bytes());
+                self.insert(index, chunk);
+            }
+        }
+    }
+
+    /// Removes the chunks that were kept only for a message whose copying has ended.
+    pub(super) fn remove_empty_chunks(&mut self, group: &DeviceName, commit: &mut Commit) {
+        self.chunks.retain(|index, chunk| {
+            if chunk.bits == 0 {
+                commit.remove(keys::group_members(*index, group));
+            }
+            chunk.bits != 0
+        });
+    }
+
+    /// Restores a chunk. Returns `None` if it is malformed.
+    pub(super) fn recover(&mut self, index: u32, value: &[u8]) -> Option<()> {
+        index.checked_mul(CHUNK)?;
+        Chunk::from_bytes(value).map(|chunk| self.insert(index, chunk))
+    }
+
+    fn insert(&mut self, index: u32, chunk: Chunk) {
+        self.count += u64::from(chunk.bits.count_ones());
+        self.chunks.insert(index, chunk);
+    }
+}
+
+fn bit(number: u32) -> u64 {
+    1 << (number % CHUNK)
+}
