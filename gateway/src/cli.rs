@@ -86,6 +86,8 @@ enum Command {
     Sources(admin::sources::SourcesArgs),
     /// Resolve an in-doubt batch on a message channel
     Channels(admin::channels::ChannelsArgs),
+    /// List groups of devices, and add or remove their members
+    Groups(admin::groups::GroupsArgs),
     /// List, release or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
     /// List or reload the receive exits
@@ -204,6 +206,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Trace(args) => admin::trace::run(&args),
         Command::Sources(args) => admin::sources::run(&args),
         Command::Channels(args) => admin::channels::run(&args),
+        Command::Groups(args) => admin::groups::run(&args),
         Command::Park(args) => admin::park::run(&args),
         Command::Exits(args) => admin::exits::run(&args),
         Command::Route(args) => admin::route::run(&args, &registry),

@@ -56,6 +56,7 @@ pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use merge::{MergeProgress, MergeReport, Merger, predict_merge};
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
+pub(crate) use operator::groups::{GroupSummary, MemberRequest, class_overlaps};
 pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};

@@ -6,6 +6,7 @@
 
 mod dead_letters;
 mod definitions;
+mod groups;
 mod ha;
 mod health;
 pub(crate) mod human;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
+pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, MemberQuery};
 pub(crate) use ha::node_problems;
 pub use ha::{HaReport, NodeReport, NodeRole};
 pub use health::{

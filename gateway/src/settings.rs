@@ -6,6 +6,7 @@
 mod admin;
 mod changes;
 mod class;
+mod group;
 mod ha;
 mod nearest;
 mod peer;
@@ -38,6 +39,7 @@ use toml::de::{DeTable, DeValue};
 
 pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
+pub(crate) use group::{GroupSection, InvalidGroupName, group_address};
 pub use ha::Ha;
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
@@ -90,6 +92,8 @@ pub struct Config {
     pub http: Http,
     /// `[[class]]`, in matching order.
     pub classes: Vec<DeviceClass>,
+    /// `[[group]]`
+    pub groups: Vec<GroupSection>,
     /// `[[peer]]`
     pub peers: Vec<PeerSection>,
     /// `[tls]`
@@ -121,6 +125,7 @@ impl Default for Config {
             mqtt: Mqtt::default(),
             http: Http::default(),
             classes: Vec::new(),
+            groups: Vec::new(),
             peers: Vec::new(),
             tls: Tls::default(),
             store: StoreSection::default(),
@@ -199,8 +204,10 @@ impl Config {
         }
         let mut config = Self::default();
         let mut tables: Vec<_> = table.get_ref().iter().collect();
-        // Read classes last, because they inherit their defaults from [devices].
-        tables.sort_by_key(|(key, _)| key.get_ref() == DeviceClass::NAME);
+        // Read classes and then groups last, because they inherit their defaults from [devices].
+        tables.sort_by_key(|(key, _)| {
+            [GroupSection::NAME, DeviceClass::NAME].map(|name| key.get_ref() == name)
+        });
         for (key, value) in tables {
             config.read_table(key, value, &mut source);
         }
@@ -296,6 +303,7 @@ impl Config {
             "exit" => self.exits = read_exits(value, source),
             SourceSection::NAME => self.sources = read_sources(value, source),
             DeviceClass::NAME => self.read_classes(value, source),
+            GroupSection::NAME => self.read_groups(value, source),
             PeerSection::NAME => self.read_peers(value, source),
             "auth" => source.problem(
                 key.span(),
@@ -316,7 +324,7 @@ impl Config {
         let known: Vec<&str> = sections()
             .iter()
             .map(|(name, _)| *name)
-            .chain(["exit", SourceSection::NAME, DeviceClass::NAME, PeerSection::NAME])
+            .chain(["exit", SourceSection::NAME, DeviceClass::NAME, GroupSection::NAME, PeerSection::NAME])
             .collect();
         if !known.contains(&name) {
             let hint = suggestion(name, known.iter().copied());

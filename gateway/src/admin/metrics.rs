@@ -13,8 +13,8 @@ use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::schema::{
-    CertificateHealth, ChannelHealth, ClassReport, ExitReport, HaReport, HealthReport, HistogramReport,
-    NodeRole, SourceReport, StatusReport,
+    CertificateHealth, ChannelHealth, ClassReport, ExitReport, GroupReport, HaReport, HealthReport,
+    HistogramReport, NodeRole, SourceReport, StatusReport,
 };
 
 /// The content type that OpenMetrics requires.
@@ -287,6 +287,12 @@ const CLASSES: &[Metric<ClassReport>] = &[
     ("mqe_class_messages_bytes", Gauge, "Bytes of messages for members of the class.", |c| c.bytes),
 ];
 
+/// Metrics for each address of a group or class, with the label `group`.
+const GROUPS: &[Metric<GroupReport>] = &[
+    ("mqe_group_devices", Gauge, "Members of the group or class.", |g| g.devices),
+    ("mqe_group_messages_copying", Gauge, "Messages not yet copied to all members.", |g| g.fanning_out),
+];
+
 /// Metrics for each exit in the chain, with the label `exit`.
 const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_calls", Counter, "Messages processed by the exit.", |e| e.calls),
@@ -437,6 +443,7 @@ impl Collector for StatusCollector {
         })?;
         encode_labelled(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
         encode_labelled(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
+        encode_labelled(GROUPS, &health.groups, out, |g| vec![("group", &g.name)])?;
         // Exported as gauges, because these counts can decrease and a histogram's buckets must not.
         let help = "Devices with at least the given number of messages.";
         let mut family = encode_descriptor("mqe_devices_with_backlog", Gauge, help, out)?;

@@ -32,6 +32,12 @@ pub(crate) struct DevicePath {
 }
 
 #[derive(Deserialize, JsonSchema)]
+pub(crate) struct GroupPath {
+    /// Name of a group or class.
+    pub(crate) group: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
 pub(crate) struct MessagePath {
     /// Device name.
     pub(crate) device: String,

@@ -69,6 +69,8 @@ pub(crate) struct Plan {
     pub(crate) removed_operators: BTreeSet<String>,
     /// Devices that were enrolled after the backup.
     pub(crate) to_enrol: Vec<String>,
+    /// Those of them that were added to a group, which cannot be repeated while they are unknown.
+    pub(crate) to_group: Vec<String>,
     /// Devices that were issued a new token after the backup.
     pub(crate) to_rotate: Vec<String>,
     /// Users that were added, or whose password changed.
@@ -103,6 +105,8 @@ struct DeviceChanges {
     is_paused: Option<bool>,
     is_added: bool,
     is_moved: bool,
+    /// Whether the device was last added to each group or removed from it.
+    groups: BTreeMap<String, bool>,
 }
 
 impl History {
@@ -351,7 +355,7 @@ impl Plan {
 }
 
 impl DeviceChanges {
-    fn apply(&mut self, change: DeviceChange) {
+    fn apply(&mut self, change: DeviceChange<'_>) {
         match change {
             DeviceChange::Revoked => (self.is_locked_out, self.has_new_token) = (true, false),
             DeviceChange::Rotated { at_once } => {
@@ -361,6 +365,7 @@ impl DeviceChanges {
             DeviceChange::Removed => (self.is_removed, self.access, self.is_paused) = (true, None, None),
             DeviceChange::Enrolled | DeviceChange::Added if self.is_removed => {
                 (self.is_removed, self.is_locked_out, self.has_new_token) = (false, true, true);
+                self.groups.values_mut().for_each(|is_member| *is_member = false);
             }
             DeviceChange::Enrolled => (self.is_enrolled, self.has_new_token) = (true, true),
             DeviceChange::Added => self.is_added = true,
@@ -369,6 +374,9 @@ impl DeviceChanges {
             // Enabling a device also cancels a removal in progress.
             DeviceChange::Enabled => (self.is_removed, self.access) = (false, Some(None)),
             DeviceChange::Moved(is_moved) => self.is_moved = is_moved,
+            DeviceChange::Membership { group, is_member } => {
+                self.groups.insert(group.to_owned(), is_member);
+            }
         }
     }
 
@@ -395,6 +403,12 @@ impl DeviceChanges {
             true => Operation::PauseDevice { device: device() },
             false => Operation::ResumeDevice { device: device() },
         }));
+        if self.is_enrolled && self.groups.values().any(|is_member| *is_member) {
+            plan.to_group.push(device());
+        }
+        for (group, is_member) in self.groups {
+            plan.operations.push(Operation::change_members(group, vec![device()], is_member));
+        }
         match (self.has_new_token, self.is_enrolled && !self.is_locked_out) {
             (true, true) => plan.to_enrol.push(name),
             (true, false) => plan.to_rotate.push(name),
@@ -412,6 +426,9 @@ pub(crate) fn target_device(operation: &Operation) -> &str {
         | Operation::PauseDevice { device }
         | Operation::ResumeDevice { device }
         | Operation::EnableDevice { device } => device,
+        Operation::AddToGroup { devices, .. } | Operation::RemoveFromGroup { devices, .. } => {
+            devices.first().map_or("", String::as_str)
+        }
         _ => "",
     }
 }

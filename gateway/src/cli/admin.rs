@@ -6,6 +6,7 @@ mod device_list;
 pub(super) mod devices;
 pub(super) mod exits;
 pub(super) mod explain_trigger;
+pub(super) mod groups;
 pub(super) mod messages;
 pub(super) mod move_device;
 pub(super) mod pages;

@@ -20,7 +20,7 @@ use super::http::ServiceArgs;
 use super::mq::runmqsc::Target;
 use super::run::{Settings, ensure_not_exposed, insecure_flag_warnings};
 use super::{AlreadyReported, PROGRAM, owner};
-use crate::core::{DEVELOPER_CHANNELS, developer_warning};
+use crate::core::{DEVELOPER_CHANNELS, class_overlaps, developer_warning};
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
 use crate::service::{Offline, read_script_file};
@@ -81,6 +81,9 @@ fn check(args: &CheckArgs, registry: &Registry) -> Findings {
     problems.extend(startup_errors(&config, registry).into_iter().map(Problem::without_location));
     let mut findings = Findings { problems, ..Findings::default() };
     let mut warnings = warnings(&args.settings, &config);
+    for classes in crate::device::fleet_rules(&config).iter().map(|rules| &rules.classes) {
+        warnings.extend((0..classes.named.len()).flat_map(|index| class_overlaps(classes, index)));
+    }
     check_certificates(&config, &mut findings, &mut warnings);
     if findings.problems.is_empty() {
         warnings.extend(startup_errors_for_service_user(&config, registry));

@@ -2,6 +2,7 @@
 
 pub(super) mod diagnose;
 pub(super) mod exposure;
+pub(super) mod groups;
 pub(super) mod inspect;
 pub(super) mod listing;
 mod name_suggestion;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mqe::DeviceName;
-use mqe::area::{Classes, FleetRules, OnboardError, Role};
+use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, Role};
 use store::DiskSpace;
 
 use super::event_loop::{Core, Turn};
@@ -17,6 +17,7 @@ use crate::schema::RemoveMode;
 #[derive(Debug)]
 pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
+    pub(crate) groups: GroupRules,
     pub(crate) rights: DeviceRights,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
     pub(crate) state_factory: Arc<dyn StateFactory>,
@@ -44,6 +45,7 @@ impl Core {
             .filter_map(|device| self.check_unlisted_removal(device, new.remove).err())
             .collect();
         problems.extend(self.check_class_changes(&new.rules.classes).err());
+        problems.extend(self.check_group_changes(&new).err());
         for device in new.configured_devices.difference(&new.previous_devices) {
             if self.area.device(device).is_some_and(|view| view.standing.access.is_retiring()) {
                 problems.push(OperationError::ListedWhileRemoving(*device));
@@ -76,6 +78,7 @@ impl Core {
             )?);
         }
         self.area.set_rules(new.rules);
+        self.area.set_group_rules(new.groups);
         (self.context.device_rights, self.context.state_factory) = (new.rights, new.state_factory);
         Ok(lines)
     }
@@ -100,6 +103,19 @@ impl Core {
             Some(class) if before.ne(after) => Err(OperationError::FanOutInProgress(class.name.clone())),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses to change the pattern of a group, or to make it a class, while a message to it is being copied.
+    fn check_group_changes(&self, new: &Reconfiguration) -> Result<(), OperationError> {
+        for group in self.area.groups().filter(|group| group.class.is_none()) {
+            let pattern = new.groups.groups.get(&group.address).and_then(|rule| rule.pattern.as_deref());
+            let changes = pattern != group.pattern && !group.is_all_devices()
+                || new.rules.classes.index_of_address(&group.address).is_some();
+            if changes && self.area.pending_fan_outs(group.address.group_name()) > 0 {
+                return Err(OperationError::GroupInUse(group.address));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether taking a device off the list removes it. A device that is already being removed is

@@ -43,6 +43,9 @@ pub struct HealthReport {
     pub tls_handshakes_failed: u64,
     /// Memory used by messages that are being received.
     pub incoming: IncomingReport,
+    /// The groups, which only the metrics use.
+    #[serde(skip)]
+    pub(crate) groups: Vec<super::GroupReport>,
     /// Every open listener.
     pub listening: Vec<ListenerReport>,
     /// The last successful backup, if one is known.

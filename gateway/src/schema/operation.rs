@@ -154,12 +154,30 @@ pub(crate) enum Operation {
         /// Device name.
         device: String,
     },
+    /// Atomically adds known devices to a group, and creates the group if it is new.
+    AddToGroup {
+        /// Group name.
+        group: String,
+        /// Up to 1,000 device names. Those that were added before are skipped.
+        devices: Vec<String>,
+    },
+    /// Atomically removes devices that were added to a group.
+    RemoveFromGroup {
+        /// Group name.
+        group: String,
+        /// Up to 1,000 device names. Those that are not members are skipped.
+        devices: Vec<String>,
+    },
 }
 
 impl Operation {
+    pub(crate) fn change_members(group: String, devices: Vec<String>, is_member: bool) -> Self {
+        if is_member { Self::AddToGroup { group, devices } } else { Self::RemoveFromGroup { group, devices } }
+    }
+
     /// Returns how `store replay` treats this operation when it finds it in the audit trail.
     pub(crate) fn replay(&self) -> ReplayAction<'_> {
-        fn replay_for_devices(devices: &[DeviceToken], change: DeviceChange) -> ReplayAction<'_> {
+        fn replay_for_devices<'a>(devices: &'a [DeviceToken], change: DeviceChange<'a>) -> ReplayAction<'a> {
             ReplayAction::Devices(devices.iter().map(|token| token.device.as_str()).collect(), change)
         }
         match self {
@@ -175,6 +193,12 @@ impl Operation {
             }
             Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
             Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),
+            Self::AddToGroup { group, devices } | Self::RemoveFromGroup { group, devices } => {
+                let (group, is_member) =
+                    (group.trim_start_matches('/'), matches!(self, Self::AddToGroup { .. }));
+                let devices = devices.iter().map(String::as_str).collect();
+                ReplayAction::Devices(devices, DeviceChange::Membership { group, is_member })
+            }
             Self::AddDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Added),
             Self::EnrolDevices { devices } => replay_for_devices(devices, DeviceChange::Enrolled),
             Self::RotateTokens { devices, at_once } => {
@@ -207,12 +231,12 @@ pub(crate) enum ReplayAction<'a> {
     /// reason for the restore.
     NotRepeated(Vec<&'a str>),
     /// The operation changed the registration of these devices.
-    Devices(Vec<&'a str>, DeviceChange),
+    Devices(Vec<&'a str>, DeviceChange<'a>),
 }
 
 /// A change to a device's registration.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum DeviceChange {
+pub(crate) enum DeviceChange<'a> {
     Added,
     Enrolled,
     Rotated {
@@ -225,6 +249,10 @@ pub(crate) enum DeviceChange {
     Removed,
     /// Whether the device now belongs to another gateway.
     Moved(bool),
+    Membership {
+        group: &'a str,
+        is_member: bool,
+    },
 }
 
 /// The destination of [`Operation::MoveDevice`].

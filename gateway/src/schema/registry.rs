@@ -87,6 +87,9 @@ pub struct DeviceIdentity {
     pub mq_address: String,
     /// `native`, `mqtt` or `http`; absent if the device has never connected.
     pub protocol: Option<String>,
+    /// The device's groups, without its class and `all`.
+    #[serde(default)]
+    pub groups: Vec<String>,
 }
 
 /// Returns a warning if a device's name leaves little or no space for the queue in an address.

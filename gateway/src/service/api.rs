@@ -4,6 +4,7 @@ pub(crate) mod backend;
 pub(crate) mod backup_target;
 mod dead_letters;
 pub(super) mod dry_run;
+mod groups;
 pub(super) mod health;
 pub(crate) mod messages;
 pub(super) mod operations;

@@ -192,6 +192,7 @@ impl Reloader {
         };
         let new = Box::new(Reconfiguration {
             rules: new.rules.clone(),
+            groups: new.config.group_rules(),
             rights: DeviceRights::from_config(&new.config),
             state_factory: Arc::new(new.clone()),
             configured_devices: listed(&new.config),

@@ -21,7 +21,7 @@ impl Config {
     pub(crate) fn with_reloadable_settings(&self, requested: &Self) -> Self {
         // Keep the listener settings, and the limits that WELCOME has already announced to connected devices.
         let fixed = self.devices.clone();
-        let Self { devices, classes, park, exits, .. } = requested.clone();
+        let Self { devices, classes, groups, park, exits, .. } = requested.clone();
         let devices = Devices {
             listen: fixed.listen,
             tls: fixed.tls,
@@ -36,7 +36,7 @@ impl Config {
             long_poll_seconds_max: fixed.long_poll_seconds_max,
             ..devices
         };
-        Self { devices, classes, park, exits, ..self.clone() }
+        Self { devices, classes, groups, park, exits, ..self.clone() }
     }
 
     /// Returns a line describing each setting that differs in `new`.
@@ -52,6 +52,7 @@ impl Config {
             mqtt,
             http,
             classes,
+            groups,
             peers,
             tls,
             store,
@@ -70,6 +71,7 @@ impl Config {
             diff_section(mqtt, &new.mqtt),
             diff_section(http, &new.http),
             diff_tables(classes, &new.classes),
+            diff_tables(groups, &new.groups),
             diff_tables(peers, &new.peers),
             diff_section(tls, &new.tls),
             diff_section(store, &new.store),

@@ -157,6 +157,8 @@ section! {
         may_put: Vec<Destinations> = vec![Destinations::any()];
         /// Reply-to queues that devices can specify besides their own, in the same form as may_put.
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
+        /// Users that may send to a group, a class or all devices; * matches any characters.
+        group_senders: Vec<UserId> = vec![UserId::truncated("*")];
         /// Whether each message from a device gets the property _device_id with the device's authenticated
         /// id.
         sender_property: bool = false;

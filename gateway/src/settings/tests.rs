@@ -66,6 +66,7 @@ fn annotated_template_lists_every_key() {
         ("exit", EXIT_KEYS),
         source_keys,
         ("peer", PeerSection::KEYS),
+        ("group", GroupSection::KEYS),
         ("class", &DeviceClass::KEYS[..2]),
     ]);
     let in_code =
@@ -113,7 +114,7 @@ fn reports_unknown_keys_and_sections() {
     check("[device]", "f.toml:1:2: unknown section `device`, did you mean `devices`?");
     check(
         "[zebra]",
-        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, admin, log, limits, exit, source, class, peer",
+        "f.toml:1:2: unknown section `zebra`; expected one of queue_manager, gateway, park, devices, mqtt, http, tls, store, ha, admin, log, limits, exit, source, class, group, peer",
     );
     check("gateway = 1", "f.toml:1:11: `gateway` is a section: write [gateway] above its keys");
 }

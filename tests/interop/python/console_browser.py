@@ -138,6 +138,21 @@ class Console(unittest.TestCase):
         self.assertIn("1 put, 0 discarded, 1 left", self.text("[role=status]"))
         self.assertNotIn("DEV.QUEUE.2", self.text("tbody"))
 
+    def test_group_members_are_added_and_removed(self):
+        self.log_in()
+        self.press("Groups")
+        self.find("input[name=group]").send_keys("pilot")
+        self.enter("devices", "MANY10, MANY11")
+        self.assertEqual(self.text("[role=status]"), "2 devices added to the new group pilot")
+        self.press("Remove", row="MANY10")
+        self.press("Confirm")
+        self.open("device?name=MANY11")
+        self.press("pilot")
+        self.assertEqual(self.text("tbody td"), "MANY11")
+        self.open("group?name=all")
+        self.press("Next page")
+        self.assertIn("STUCK", self.text("tbody"))
+
     def test_parked_messages_are_read_and_released(self):
         self.log_in()
         self.press("Parked")
@@ -173,7 +188,7 @@ class Console(unittest.TestCase):
 
     def test_a_read_only_operator_cannot_act(self):
         self.log_in("READER_TOKEN")
-        for page in ["devices", "device?name=MARKUP", "dead-letters", "parked", "queues", "channels", "sources"]:
+        for page in ["devices", "device?name=MARKUP", "groups", "dead-letters", "parked", "queues", "channels", "sources"]:
             self.open(page)
             self.assertEqual(self.browser.find_elements(By.CSS_SELECTOR, "form[action=act], [role=alert]"), [], page)
         # The logout form has a valid CSRF token, so only the role stands in the way.
@@ -203,7 +218,7 @@ class Console(unittest.TestCase):
     def test_every_page_has_both_themes_and_loads_only_its_own_files(self):
         self.log_in()
         for page in ["", "devices", "device?name=MARKUP", "dead-letters", "parked", "queues", "channels", "sources",
-                     "trace", "route", "login", "nothing"]:
+                     "groups", "group?name=all", "trace", "route", "login", "nothing"]:
             self.open(page)
             backgrounds = set()
             for theme in ["dark", "light"]:

@@ -90,6 +90,13 @@ fn file_commands() -> (Service, Vec<FileCommand>) {
         ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run -f f", "0 dead letters"),
         ("f", rules.into(), "MQSERVER= gw runmqdlq --dry-run < f", "0 dead letters"),
         ("f", list.clone(), "gw devices enrol --dry-run --file f", "1 of 1 tokens"),
+        ("f", list.clone(), "gw groups add g --dry-run --file f", "1 device would be added"),
+        (
+            "f",
+            "name,Région\nPUMP1,north\n".into(),
+            "gw groups import --dry-run --file f --group-column région",
+            "group north",
+        ),
         ("f", list.clone(), "gw devices pause --dry-run --file - < f", "\nPUMP1\n"),
         ("f", lines.into(), "gw amqsput DEV.QUEUE.1 < f && gw amqsget DEV.QUEUE.1 --wait 0 | od -c", "t   h"),
         (

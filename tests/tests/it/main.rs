@@ -36,6 +36,7 @@ mod escalation;
 mod failover;
 mod first_contact;
 mod graceful_stop;
+mod groups;
 mod ha;
 mod http;
 mod ibm_dump;

@@ -26,6 +26,14 @@ fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/release-0.1").join(name)
 }
 
+/// Extracts the `data.tar.gz` of a fixture.
+pub(crate) fn extract_fixture(name: &str, to: &Path) {
+    let archive = format!("{}/fixtures/{name}/data.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    fs::create_dir_all(to).unwrap();
+    let mut tar = std::process::Command::new("tar");
+    assert!(tar.args(["--no-same-owner", "-xzf", &archive, "-C"]).arg(to).status().unwrap().success());
+}
+
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {

@@ -52,7 +52,7 @@ fn send_prices(queue_manager: &Service, gateway: &Service) {
     assert!(written < PRICES_BYTES + MEMBERS * 500, "{written}");
 }
 
-fn pull(gateway: &Service, device: &str, count: usize) -> Vec<String> {
+pub(crate) fn pull(gateway: &Service, device: &str, count: usize) -> Vec<String> {
     let messages = Device::new(DEVICE_SIM, gateway.devices(), device, gateway.folder()).pull(count);
     messages.iter().map(|message| message["payload"].as_str().unwrap().to_owned()).collect()
 }

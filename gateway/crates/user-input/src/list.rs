@@ -73,6 +73,19 @@ pub fn parse<D: Hash + Eq>(
     device: impl Fn(&str) -> Option<D>,
     check_token: impl Fn(&str) -> Result<(), String>,
 ) -> Result<List, CappedErrors> {
+    parse_with_columns(file, text, device, check_token, |_, _| {})
+}
+
+/// Like [`parse`], but also calls `on_row` for each device of a list with a header. It gets the heading and the
+/// cell of each column other than the name and the token.
+#[doc(hidden)]
+pub fn parse_with_columns<D: Hash + Eq>(
+    file: impl Display,
+    text: &str,
+    device: impl Fn(&str) -> Option<D>,
+    check_token: impl Fn(&str) -> Result<(), String>,
+    mut on_row: impl FnMut(&Entry, Vec<(&str, &str)>),
+) -> Result<List, CappedErrors> {
     let at = |line: usize, problem: &str| format!("{file}:{line}: {problem}");
     let fail =
         |(line, problem): (usize, ListError)| CappedErrors::from_iter([at(line, &problem.to_string())]);
@@ -116,7 +129,10 @@ pub fn parse<D: Hash + Eq>(
             }
         });
         match entry {
-            Ok(entry) => entries.push(entry),
+            Ok(entry) => {
+                header.iter().for_each(|header| on_row(&entry, header.other_cells(&row)));
+                entries.push(entry);
+            }
             Err(problem) => problems.push(at(line, &problem.to_string())),
         }
         if seen.len() > DEVICES_MAX {
@@ -372,6 +388,11 @@ fn find_header(
 }
 
 impl Header {
+    fn other_cells<'a>(&'a self, row: &'a Row) -> Vec<(&'a str, &'a str)> {
+        let others = (0..).zip(&self.row.cells).filter(|(at, _)| *at != self.name && Some(*at) != self.token);
+        others.map(|(at, heading)| (heading.as_str(), row.cell(at).unwrap_or_default())).collect()
+    }
+
     fn name_and_token<'a>(&self, row: &'a Row) -> Result<(&'a str, Option<&'a str>), ListError> {
         if row.cells.len() > self.row.cells.len() {
             return Err(ListError::TooManyColumns);

@@ -27,6 +27,8 @@ enum Action {
     EnrolDevices { device: String },
     RotateTokens { device: String },
     RemoveMessage { device: String, id: String },
+    AddToGroup { group: String, devices: String },
+    RemoveFromGroup { group: String, devices: String },
     ReleaseParked { device: String },
     PurgeParked { device: String },
     ReDrive { id: Option<String>, patterns: Option<String> },
@@ -119,6 +121,14 @@ fn plan(action: &Action, operation: &str) -> Result<ActionPlan, Problem> {
             ..operate(device, json!({ "do": operation, "devices": [digest] }))
         })
     };
+    let for_members = |group: &str, devices: &str, next: &str| {
+        let devices = Vec::from_iter(devices.split([' ', ',']).filter(|device| !device.is_empty()));
+        ActionPlan::new(
+            "/operate",
+            json!({ "do": operation, "group": group.trim(), "devices": devices }),
+            next,
+        )
+    };
     let park = |device, act| {
         ActionPlan::new("/operate", json!({ "do": "park", "act": act, "device": device }), "parked")
     };
@@ -155,6 +165,14 @@ fn plan(action: &Action, operation: &str) -> Result<ActionPlan, Problem> {
             operate(device, json!({ "do": operation, "device": device, "id": id }))
                 .with_confirmation(format!("Delete message {id} of {device}"), "This cannot be undone.")
         }
+        Action::AddToGroup { group, devices } => {
+            for_members(group, devices, &format!("group?name={}", encode(group.trim())))
+        }
+        // The group has no page once its last member is gone.
+        Action::RemoveFromGroup { group, devices } => for_members(group, devices, "groups").with_confirmation(
+            format!("Remove {devices} from group {group}"),
+            "It gets no copy of later messages to the group. The messages that wait for it stay.",
+        ),
         Action::ReleaseParked { device } => park(device, "release").with_confirmation(
             format!("Release the messages parked for {device}"),
             "The device is added, and the messages are queued for it.",

@@ -61,6 +61,14 @@ pub(super) async fn page_data(
                 "trace": page_section(api.get(&["trace", name], &[]).await),
             })
         }
+        "groups" => json!({ "groups": api.get(&["groups"], &[]).await? }),
+        "group" => {
+            let name = required("name")?;
+            json!({
+                "group": api.get(&["groups", name], &[]).await?,
+                "members": api.get(&["groups", name, "members"], &paging).await?,
+            })
+        }
         "message" => {
             let collection = if field("parked").is_empty() { "devices" } else { "park" };
             message_page_data(

@@ -32,6 +32,8 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "message",
     "dead-letters",
     "dead-letter",
+    "groups",
+    "group",
     "parked",
     "parked-device",
     "queues",

@@ -1,8 +1,11 @@
 //! Parses the device list file of a `devices` command: plain text, CSV, or JSON as exported by this program
 //! or other platforms.
 
+mod group_columns;
+
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::path::Path;
 
 use anyhow::Context;
 use mqe::DeviceId;
@@ -11,6 +14,8 @@ use user_input::CappedErrors;
 use user_input::list::{self, Entry};
 
 use crate::device::token_digest;
+use group_columns::GroupColumns;
+pub(super) use group_columns::GroupLists;
 
 /// The JSON keys that other platforms use to indicate that a list has more pages.
 const NEXT_PAGE_KEYS: [&str; 5] = ["nextToken", "nextLink", "nextPageToken", "continuationToken", "hasNext"];
@@ -27,19 +32,48 @@ pub(super) enum ListPurpose {
     SetTokens,
 }
 
+/// The content of a device list.
+pub(super) struct DeviceList {
+    pub(super) devices: Vec<ListedDevice>,
+    pub(super) groups: GroupLists,
+}
+
+/// Reads a device list, with the groups in the columns that have these headings.
+pub(super) fn read(
+    file: &Path,
+    purpose: ListPurpose,
+    group_columns: &[String],
+) -> anyhow::Result<DeviceList> {
+    let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
+    let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+    let mut columns = GroupColumns::new(group_columns);
+    let devices = parse(file.display(), &text, purpose, &mut columns).context("no changes were made")?;
+    if let Some(heading) = columns.unused_heading().filter(|_| purpose == ListPurpose::SetTokens) {
+        let file = file.display();
+        eprintln!(
+            "{file}: the column `{heading}` is not used; `groups import` or `devices enrol` reads it with --group-column {heading}"
+        );
+    }
+    Ok(DeviceList { devices, groups: columns.finish(file.display()).context("no changes were made")? })
+}
+
 /// Parses a device list. On failure, the error lists every problem found.
-pub(super) fn parse(
+fn parse(
     file: impl Display,
     text: &str,
     purpose: ListPurpose,
+    columns: &mut GroupColumns<'_>,
 ) -> anyhow::Result<Vec<ListedDevice>> {
     let sets_tokens = purpose == ListPurpose::SetTokens;
     let is_json = text.trim_start().starts_with(['[', '{']);
     let entries = if is_json {
-        parse_json(&file, text)?
+        parse_json(&file, text, columns)?
     } else {
         let check_token = |token: &str| token_digest(token).map(drop).map_err(|error| error.to_string());
-        let list = list::parse(&file, text, |name| Some(DeviceId::new(name).ok()?.name()), check_token)?;
+        let device = |name: &str| Some(DeviceId::new(name).ok()?.name());
+        let list = list::parse_with_columns(&file, text, device, check_token, |entry, cells| {
+            columns.add_row(format_args!("{file}:{}", entry.line), &entry.name, cells);
+        })?;
         list.note.iter().for_each(|note| eprintln!("{note}"));
         if let Some((line, problem)) =
             list::find_unusual_first_row(&list.entries).filter(|_| sets_tokens && list.note.is_none())
@@ -72,7 +106,7 @@ pub(super) fn parse(
 
 /// Parses one or more JSON documents, each of which is a device, an array of devices, or an object that wraps
 /// such an array. The `line` of an entry is its position in the list.
-fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
+fn parse_json(file: impl Display, text: &str, columns: &mut GroupColumns<'_>) -> anyhow::Result<Vec<Entry>> {
     let (mut devices, mut has_next_page) = (Vec::new(), false);
     for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         // Omit the parser's message, because it may quote a value from the file.
@@ -104,7 +138,10 @@ fn parse_json(file: impl Display, text: &str) -> anyhow::Result<Vec<Entry>> {
             }
         });
         match entry {
-            Ok(entry) => entries.push(entry),
+            Ok(entry) => {
+                columns.add_object(format_args!("{file}: entry {position}"), &entry.name, device);
+                entries.push(entry);
+            }
             Err(problem) => problems.push(format!("{file}: entry {position}: {problem}")),
         }
     }
@@ -182,7 +219,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> anyhow::Result<String> {
-        let lines = parse("f", text, ListPurpose::SetTokens)?;
+        let lines = parse("f", text, ListPurpose::SetTokens, &mut GroupColumns::new(&[]))?;
         Ok(lines.into_iter().map(|(name, token)| format!("{name}={} ", token.unwrap_or_default())).collect())
     }
 
@@ -191,8 +228,8 @@ mod tests {
         assert_eq!(read("# depot\nA\n\nB,0123456789abcdef\n").unwrap(), "A= B=0123456789abcdef ");
         let shared = "A 0123456789abcdef\nB 0123456789abcdef\n";
         assert!(read(shared).unwrap_err().to_string().starts_with("f:2: the same token"));
-        assert!(parse("f", shared, ListPurpose::Select).is_ok());
-        assert!(parse("f", "SPARE\nPUMP2", ListPurpose::Select).is_ok());
+        assert!(parse("f", shared, ListPurpose::Select, &mut GroupColumns::new(&[])).is_ok());
+        assert!(parse("f", "SPARE\nPUMP2", ListPurpose::Select, &mut GroupColumns::new(&[])).is_ok());
         let errors = read("A_1\nA-1\nB secret\nC;secret\nD x y\n").unwrap_err().to_string();
         assert_eq!(errors.lines().map(|line| &line[..3]).collect::<Vec<_>>(), ["f:2", "f:3", "f:4", "f:5"]);
         assert!(!errors.contains("secret"), "{errors}");

@@ -14,7 +14,8 @@ use clap::{Args, Subcommand};
 use mqe::DeviceId;
 use user_input::CappedErrors;
 
-use super::device_list::{self, ListPurpose, ListedDevice};
+use super::device_list::{self, DeviceList, GroupLists, ListPurpose};
+use super::groups;
 use crate::cli::destructive;
 use crate::cli::http::OperationError;
 use crate::cli::response::ResultArgs;
@@ -34,7 +35,13 @@ pub(in crate::cli) enum RegistryCommand {
         alias = "enroll",
         after_help = "Example:\n  mqe-gateway devices enrol PUMP7 --out pump7.token\n  mqe-gateway devices enrol --file names.txt --out tokens.txt"
     )]
-    Enrol(TokenArgs),
+    Enrol {
+        #[command(flatten)]
+        tokens: TokenArgs,
+        /// Add each device to the groups in this column of the file, separated by ; , or |. Can be repeated
+        #[arg(long, value_name = "HEADING", conflicts_with = "names")]
+        group_column: Vec<String>,
+    },
     /// Issue new tokens; each old token stays valid until its replacement is first used
     #[command(after_help = "Example:\n  mqe-gateway devices rotate --file names.txt --out new-tokens.txt")]
     Rotate {
@@ -117,11 +124,11 @@ pub(in crate::cli) struct TokenArgs {
 
 pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
     match *command {
-        RegistryCommand::Enrol(ref tokens) => {
-            tokens.issue("are enrolled", |devices| Operation::EnrolDevices { devices })
+        RegistryCommand::Enrol { ref tokens, ref group_column } => {
+            tokens.issue("are enrolled", group_column, |devices| Operation::EnrolDevices { devices })
         }
         RegistryCommand::Rotate { ref tokens, at_once } => {
-            tokens.issue("have new tokens", |devices| Operation::RotateTokens { devices, at_once })
+            tokens.issue("have new tokens", &[], |devices| Operation::RotateTokens { devices, at_once })
         }
         RegistryCommand::Revoke(ref devices) => {
             devices.apply_to_each(|device| Operation::RevokeDevice { device })
@@ -150,33 +157,36 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
 impl Selection {
     /// Returns the selected devices, or `None` if this is a dry run that can only list them because the
     /// service cannot predict the outcome.
-    fn read_devices(&self, purpose: ListPurpose) -> anyhow::Result<Option<Vec<ListedDevice>>> {
-        let lines = match &self.file {
-            Some(file) => {
-                let text = user_input::read_or_stdin(Some(file), user_input::Kind::LIST);
-                let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-                device_list::parse(file.display(), &text, purpose).context("no changes were made")?
-            }
-            None => self.names.iter().map(|name| (name.to_string(), None)).collect(),
+    fn read_devices(
+        &self,
+        purpose: ListPurpose,
+        group_columns: &[String],
+    ) -> anyhow::Result<Option<DeviceList>> {
+        let list = match &self.file {
+            Some(file) => device_list::read(file, purpose, group_columns)?,
+            None => DeviceList {
+                devices: self.names.iter().map(|name| (name.to_string(), None)).collect(),
+                groups: GroupLists::new(),
+            },
         };
         // Check the service first, so that an unreachable one is reported only once and before any token is
         // generated.
         let health_check = self.output.service.get("/healthz");
         if !self.dry_run {
-            return health_check.map(|_| Some(lines));
+            return health_check.map(|_| Some(list));
         }
         let probe = Operation::EnrolDevices { devices: Vec::new() };
         let can_predict = health_check.and_then(|_| destructive::predict(&self.output.service, &probe));
         // Print the names for scripts that read standard output, and so that a list can be checked without a
         // service.
         if can_predict.is_err() || !(self.output.json || io::stdout().is_terminal()) {
-            lines.iter().try_for_each(|(name, _)| writeln!(io::stdout(), "{name}"))?;
+            list.devices.iter().try_for_each(|(name, _)| writeln!(io::stdout(), "{name}"))?;
         }
         if let Err(error) = can_predict {
             eprintln!("warning: only the list was checked, and the outcome was not predicted: {error:#}");
             return Ok(None);
         }
-        Ok(Some(lines))
+        Ok(Some(list))
     }
 
     /// Performs an operation, or predicts it in a dry run.
@@ -191,7 +201,9 @@ impl Selection {
 
     /// Applies `operation` to each selected device. A failure for one device does not stop the others.
     pub(super) fn apply_to_each(&self, operation: impl Fn(String) -> Operation) -> anyhow::Result<()> {
-        let Some(lines) = self.read_devices(ListPurpose::Select)? else { return Ok(()) };
+        let Some(DeviceList { devices: lines, .. }) = self.read_devices(ListPurpose::Select, &[])? else {
+            return Ok(());
+        };
         let (count, mut report, mut failed) =
             (lines.len(), OperationReport::default(), CappedErrors::default());
         for (device, _) in lines {
@@ -237,9 +249,18 @@ impl TokenArgs {
     fn issue(
         &self,
         outcome_text: &str,
+        group_columns: &[String],
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
-        let Some(lines) = self.devices.read_devices(ListPurpose::SetTokens)? else { return Ok(()) };
+        let Some(list) = self.devices.read_devices(ListPurpose::SetTokens, group_columns)? else {
+            return Ok(());
+        };
+        let (DeviceList { devices: lines, groups }, service) = (list, &self.devices.output.service);
+        // Check the groups without their devices, which may not exist yet.
+        for group in groups.keys() {
+            let operation = Operation::AddToGroup { group: group.to_string(), devices: Vec::new() };
+            destructive::predict(service, &operation).context("no changes were made")?;
+        }
         let prints_tokens =
             !self.devices.dry_run && self.out.is_none() && lines.iter().any(|(_, token)| token.is_none());
         anyhow::ensure!(
@@ -253,7 +274,7 @@ impl TokenArgs {
             devices.push(DeviceToken { device, token_sha256: token_digest(&token)?.to_hex() });
         }
         if self.devices.dry_run {
-            return self.predict(&devices, operation);
+            return self.predict(&devices, &groups, operation);
         }
         if let Some(file) = &self.out {
             save_tokens(file, secrets.concat().as_bytes())
@@ -261,7 +282,7 @@ impl TokenArgs {
         }
         let (mut report, mut applied) = (OperationReport::default(), 0);
         for (chunk, secrets) in devices.chunks(REQUEST_DEVICES_MAX).zip(secrets.chunks(REQUEST_DEVICES_MAX)) {
-            let result = self.devices.output.service.post_operation(&operation(chunk.to_vec()));
+            let result = service.post_operation(&operation(chunk.to_vec()));
             let is_refused =
                 |error: &anyhow::Error| error.downcast_ref().is_some_and(OperationError::is_refusal);
             let is_unused = applied == 0 && result.as_ref().is_err_and(is_refused);
@@ -296,12 +317,17 @@ impl TokenArgs {
                 );
             }
         }
+        let added = groups::perform(service, &groups::operations(&groups, true));
+        let added =
+            added.context("the devices are enrolled; add them to their groups with `groups import`")?;
+        self.devices.report_result(added, &mut report, &mut io::stderr())?;
         self.devices.print_json_report(&report)
     }
 
     fn predict(
         &self,
         devices: &[DeviceToken],
+        groups: &GroupLists,
         operation: impl Fn(Vec<DeviceToken>) -> Operation,
     ) -> anyhow::Result<()> {
         if let Some(file) = &self.out {
@@ -318,6 +344,14 @@ impl TokenArgs {
             })?;
             self.devices.report_result(result, &mut report, &mut io::stderr())?;
         }
+        let done = groups.iter().map(|(group, devices)| {
+            format!("{} of them would be in group {}", devices.len(), group.group_name())
+        });
+        self.devices.report_result(
+            OperationReport { done: done.collect() },
+            &mut report,
+            &mut io::stderr(),
+        )?;
         self.devices.print_json_report(&report)
     }
 }

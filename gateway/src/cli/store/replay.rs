@@ -131,7 +131,7 @@ fn change_accounts(plan: &Plan, location: &LocationArgs) -> anyhow::Result<()> {
 
 fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
     let [mut revoked, mut disabled, mut enabled, mut removed, mut regrouped] = [const { Vec::new() }; 5];
-    let [mut added, mut paused, mut resumed] = [const { Vec::new() }; 3];
+    let [mut added, mut paused, mut resumed, mut grouped] = [const { Vec::new() }; 4];
     for operation in &plan.operations {
         match operation {
             Operation::RevokeDevice { device } => revoked.push(device),
@@ -140,11 +140,15 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
             Operation::AddDevice { device } => added.push(device),
             Operation::PauseDevice { device } => paused.push(device),
             Operation::ResumeDevice { device } => resumed.push(device),
+            Operation::AddToGroup { devices, .. } | Operation::RemoveFromGroup { devices, .. } => {
+                grouped.extend(devices);
+            }
             _ => {}
         }
     }
     let restricted: std::collections::BTreeSet<_> =
         revoked.iter().chain(&disabled).chain(&paused).copied().collect();
+    grouped.dedup();
     added.retain(|device| !restricted.contains(device));
     for (user, groups) in &plan.users {
         if groups.is_some() { &mut regrouped } else { &mut removed }.push(user);
@@ -156,12 +160,17 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
         (&format!("Devices paused {when}"), paused),
         (&format!("Devices resumed {when}"), resumed),
         (&format!("Devices added {when}"), added),
+        (&format!("Devices whose groups are changed {when}"), grouped),
         ("Users removed", removed),
         ("Operators removed", plan.removed_operators.iter().collect()),
         ("Users whose groups were set", regrouped),
         (
             "Enrol these devices again with their tokens (`devices enrol --file TOKENS`)",
             plan.to_enrol.iter().collect(),
+        ),
+        (
+            "Then add these to their groups again (`groups import`, `groups add`)",
+            plan.to_group.iter().collect(),
         ),
         (
             "Set the current tokens of these devices again (`devices rotate --at-once --file TOKENS`)",

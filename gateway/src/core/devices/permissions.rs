@@ -100,7 +100,7 @@ pub(crate) struct ForbiddenDestination {
 enum Restriction {
     #[error("devices cannot use SYSTEM queues")]
     SystemQueue,
-    #[error("a device cannot address a whole class")]
+    #[error("a device cannot address a whole class or group")]
     Class,
     #[error("no pattern in {0} matches")]
     NoPattern(&'static str),

@@ -88,11 +88,14 @@ impl Core {
             Some(_) => Some("mqtt"),
             None => (view.incarnation.0 > 0).then_some("native"),
         };
+        let groups =
+            self.area.groups_of(&name).filter(|group| group.class.is_none() && !group.is_all_devices());
         Ok(DeviceIdentity {
             id: self.area.id_of(&name).unwrap_or(name.into()).to_string(),
             name: name.to_string(),
             mq_address: self.mq_address(&name),
             protocol: protocol.map(str::to_owned),
+            groups: groups.map(|group| group.address.group_name().to_owned()).collect(),
         })
     }
 

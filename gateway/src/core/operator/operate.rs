@@ -1,13 +1,15 @@
 //! An operator's operations on the core's state, and the reasons why one is refused.
 
 use mq_wire::{NameError, Reason};
-use mqe::area::{AdoptError, MoveError, OnboardError};
+use mqe::area::{AdoptError, GroupError, MoveError, OnboardError};
 use mqe::{DeviceId, DeviceName, InvalidDeviceId};
 use store::{Id, IdError};
+use user_input::CappedErrors;
 
 use crate::core::command::StateMutation;
 use crate::core::event_loop::{Core, Turn};
-use crate::schema::{ParkAct, ParkedReport, Problem};
+use crate::schema::{GROUP_CHANGE_DEVICES_MAX, ParkAct, ParkedReport, Problem};
+use crate::settings::InvalidGroupName;
 
 /// The maximum number of parked messages that one command purges or retries.
 pub(super) const PURGE_MAX: u64 = 10_000;
@@ -56,6 +58,18 @@ pub(crate) enum OperationError {
          copying has finished"
     )]
     FanOutInProgress(String),
+    #[error(
+        "a message to {0} is being copied; change its pattern after `groups list` shows that copying has finished"
+    )]
+    GroupInUse(DeviceName),
+    #[error(transparent)]
+    InvalidGroup(#[from] InvalidGroupName),
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    #[error(transparent)]
+    Members(#[from] CappedErrors),
+    #[error("one operation on a group can list at most {GROUP_CHANGE_DEVICES_MAX} devices")]
+    TooManyDevices,
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Several(Vec<OperationError>),
 }

@@ -10,19 +10,6 @@ use crate::core::event_loop::Core;
 impl Core {
     /// Describes what would happen to a message for a device.
     pub(crate) fn describe_device_route(&self, device: &DeviceName) -> String {
-        if device.is_class() {
-            return match self
-                .area
-                .classes()
-                .index_of_address(device)
-                .and_then(|at| self.area.class_usage().nth(at))
-            {
-                Some((class, usage)) => {
-                    format!("class {} has {} devices; each gets a copy", class.name, usage.devices)
-                }
-                None => format!("{device} does not match any class: undelivered"),
-            };
-        }
         match self.area.device(device) {
             Some(DeviceView { moving: Some(MoveView { role: Role::Away, peer, .. }), .. }) => {
                 format!("device {device} was moved to gateway {peer}: the message is forwarded there")

@@ -115,6 +115,7 @@ impl AdminService for Backend {
         let incoming = self.mq_server.incoming.report();
         let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));
         let health = HealthReport {
+            groups: super::groups::reports(&self.core).await?,
             ha: self.ha(),
             listening,
             last_backup,

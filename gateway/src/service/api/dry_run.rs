@@ -100,11 +100,18 @@ impl RouteContext {
         let addressing =
             AddressSettings { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
         let destination = match resolve_delivery(passed, &addressing, &message, 0) {
+            Delivery::Device { device, message } if device.is_class() => {
+                let (route, is_delivered) = super::groups::describe_route(&self.core, device).await?;
+                steps.extend(route);
+                match is_delivered {
+                    true => format!("queue {} at each member of {device}", message.queue),
+                    false => "undelivered: no device would get a copy".to_owned(),
+                }
+            }
             Delivery::Device { device, message } => {
                 let route = self.core.query(move |core| core.describe_device_route(&device)).await?;
                 steps.push(format!("{route}."));
-                let recipient = if device.is_class() { "each member of" } else { "device" };
-                format!("queue {} at {recipient} {device}", message.queue)
+                format!("queue {} at device {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;

@@ -9,7 +9,8 @@ use super::backend::Backend;
 use super::messages;
 use crate::channels::{self, ResolveRequest};
 use crate::core::{
-    AdminCommand, Command, Core, CoreHandle, Lane, OperationResult, OutboxCommand, StateMutation,
+    AdminCommand, Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand,
+    StateMutation,
 };
 use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
 use crate::source::{DesiredState, SourceControl, SourceKind};
@@ -83,6 +84,14 @@ pub(in crate::service) async fn apply_to(
         Operation::PurgeDevice { device } => {
             StateMutation::new(move |core, turn| core.purge_device(&device, turn))
         }
+        Operation::AddToGroup { group, devices } => {
+            let request = MemberRequest { group, devices, is_member: true };
+            StateMutation::new(move |core, turn| core.change_members(&request, turn))
+        }
+        Operation::RemoveFromGroup { group, devices } => {
+            let request = MemberRequest { group, devices, is_member: false };
+            StateMutation::new(move |core, turn| core.change_members(&request, turn))
+        }
         Operation::AddDevice { device } => {
             StateMutation::new(move |core, turn| core.add_device(&device, turn))
         }
@@ -154,6 +163,14 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),
         Operation::Park { act, device } => Arc::new(move |core| core.predict_park(act, device.as_deref())),
         Operation::PurgeDevice { device } => Arc::new(move |core| core.predict_purge(&device)),
+        Operation::AddToGroup { group, devices } => {
+            let request = MemberRequest { group, devices, is_member: true };
+            Arc::new(move |core| core.predict_member_change(&request))
+        }
+        Operation::RemoveFromGroup { group, devices } => {
+            let request = MemberRequest { group, devices, is_member: false };
+            Arc::new(move |core| core.predict_member_change(&request))
+        }
         Operation::AddDevice { device } => Arc::new(move |core| core.predict_addition(&device)),
         Operation::EnrolDevices { devices } => Arc::new(move |core| core.predict_enrolment(&devices)),
         Operation::RotateTokens { devices, at_once } => {

@@ -61,6 +61,9 @@ impl Application {
     }
 
     pub(super) async fn send(self: Rc<Self>) {
+        while self.run.awaits_group() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         while let Err(error) = self.send_units().await {
             tracing::debug!(%error, "the sender reconnects");
             tokio::time::sleep(random_duration(RECONNECT_MS_MAX)).await;
@@ -228,8 +231,11 @@ fn is_complete_data(message: &Message, data: &[u8]) -> bool {
 }
 
 fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
-    let address =
-        if let Route::ToDevice(device) = message.route { device_name(device) } else { "/shops".to_owned() };
+    let address = match message.route {
+        Route::ToDevice(device) => device_name(device),
+        Route::ToGroup => "/north".to_owned(),
+        _ => "/shops".to_owned(),
+    };
     let od = Mqod {
         object_q_mgr_name: "GATE1".parse().unwrap(),
         ..queue_descriptor(&format!("ORDERS%{address}"))

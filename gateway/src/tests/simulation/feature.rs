@@ -21,7 +21,7 @@ macro_rules! features {
 
 features! {
     main: LocalSource RemoteSource FleetRule CompatRule DlqRule CustomRule ExitRefuses ExitFails ExitStalls ExitChanges
-        Priorities Expiry Reports Properties Groups LargeMessages ClassMessages DeviceLimit GatewayLimit
+        Priorities Expiry Reports Properties Groups LargeMessages ClassMessages GroupMessages DeviceLimit GatewayLimit
         BlockedReplyQueue BlockedDeadLetterQueue ByteRate SlowLink Native Mqtt Http TwoProtocols PoisonMessages
         Reloads OperatorActions Crashes BrokenLinks;
     other: ExitStopsSource WhenFullReject WhenFullExpiredFirst WhenFullDropOldest ClassLimit AgeLimit InDoubtLimit Fifo

@@ -68,6 +68,8 @@ pub(super) enum Event {
     },
     /// The operator released the messages that were parked under the gateway's name, so they are put again.
     ParkedReleased,
+    /// The gateway acknowledged the addition of the members to the group.
+    GroupFilled,
     Note(String),
     Violation(String),
 }

@@ -11,7 +11,7 @@ use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
 use super::run::Status;
-use super::scenario::{REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
+use super::scenario::{GROUP_MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::Core;
@@ -31,6 +31,13 @@ pub(super) struct Operator<'a> {
 impl Operator<'_> {
     pub(super) async fn run(&self) -> Infallible {
         let run = &self.host.run;
+        while self.host.is_gateway() && run.awaits_group() {
+            let devices = GROUP_MEMBERS.skip(1).map(device_name).collect();
+            match self.admin.operate(Operation::AddToGroup { group: "north".to_owned(), devices }).await {
+                Ok(_) => run.record_global(Event::GroupFilled),
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
         while !run.faults_have_stopped() {
             self.block_or_unblock_queues().await;
             if self.host.is_gateway() {

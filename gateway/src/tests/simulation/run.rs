@@ -28,6 +28,12 @@ pub(super) struct Status {
 }
 
 impl Run {
+    /// Returns whether the operator has yet to add the members that messages to the group need.
+    pub(super) fn awaits_group(&self) -> bool {
+        self.scenario.has(super::feature::Feature::GroupMessages)
+            && !self.history().entries.iter().any(|entry| entry.event == Event::GroupFilled)
+    }
+
     pub(super) fn new(scenario: Scenario) -> Self {
         Self { scenario, history: Mutex::default(), status: Mutex::default() }
     }

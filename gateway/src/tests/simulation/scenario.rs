@@ -13,6 +13,8 @@ use super::workload::{self, Message};
 
 /// The number of class members, which are the first devices.
 pub(super) const MEMBERS: usize = 3;
+/// The members of a group that overlaps the class. The first matches its pattern, and the operator adds the others.
+pub(super) const GROUP_MEMBERS: std::ops::Range<usize> = 1..5;
 /// A device that the gateway does not know until the operator adds it.
 pub(super) const UNKNOWN_DEVICE: usize = 6;
 /// A device that never connects, and that the operator removes.
@@ -139,6 +141,7 @@ impl Scenario {
         format!(
             "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}{last_resort}\
+             [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
             service_config("QM1", folder),
             self.settings
@@ -160,6 +163,7 @@ impl Scenario {
             Groups,
             LargeMessages,
             ClassMessages,
+            GroupMessages,
             DeviceLimit,
             GatewayLimit,
             BlockedReplyQueue,

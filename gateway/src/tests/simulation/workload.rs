@@ -7,7 +7,7 @@ use mq_wire::ReportOptions;
 
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
-use super::scenario::{MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp};
+use super::scenario::{GROUP_MEMBERS, MEMBERS, Protocol, REMOVED_DEVICE, Scenario, SecondaryHttp};
 use super::world::FAULT_PERIOD;
 
 const TAG: &[u8] = b"<message ";
@@ -24,6 +24,7 @@ pub(super) enum Route {
     ToDevice(usize),
     #[default]
     ToClass,
+    ToGroup,
     FromDevice {
         device: usize,
         over_http: bool,
@@ -101,6 +102,7 @@ impl Message {
             (Route::FromDevice { .. }, _) => 0..0,
             (_, ExitAction::Redirect(device)) | (Route::ToDevice(device), _) => device..device + 1,
             (Route::ToClass, _) => 0..MEMBERS,
+            (Route::ToGroup, _) => GROUP_MEMBERS,
         }
     }
 }
@@ -168,6 +170,7 @@ fn recipient(scenario: &Scenario) -> Route {
     match random_below(8) {
         0 if scenario.has(ClassMessages) => Route::ToClass,
         1 if scenario.has(RemovedDevice) => Route::ToDevice(REMOVED_DEVICE),
+        2 if scenario.has(GroupMessages) => Route::ToGroup,
         _ => Route::ToDevice(random_below(scenario.devices.len() as u64) as usize),
     }
 }

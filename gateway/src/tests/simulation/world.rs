@@ -299,16 +299,16 @@ impl World<'_> {
     }
 }
 
-fn backlog(Status { report, .. }: &Status) -> Option<String> {
+fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
     let area = &report.area;
     let is_permanent =
         |name: &str| name.ends_with(".UNITS") || name.ends_with(".EVENT") || name == "MQE.SYNCQ";
     let queue = report.queues.iter().find(|queue| queue.depth > 0 && !is_permanent(&queue.name));
     let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
-    let fanning_out: u64 = area.classes.iter().map(|class| class.fanning_out).sum();
+    let fanning_out: u64 = health.groups.iter().map(|group| group.fanning_out).sum();
     match () {
         () if area.messages + area.parked + area.owed + fanning_out > 0 => Some(format!(
-            "{} messages for devices, {} parked, {} pending reports, {fanning_out} for classes",
+            "{} messages for devices, {} parked, {} pending reports, {fanning_out} for groups",
             area.messages, area.parked, area.owed
         )),
         () => queue.map(|queue| format!("{queue:?}")).or_else(|| source.map(|source| format!("{source:?}"))),

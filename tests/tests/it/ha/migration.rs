@@ -56,6 +56,9 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     wait_for_status(&new, "ha upgrade`, which is possible now");
     assert!(new.ha(&["upgrade", "--dry-run"]).assert_success().stdout.contains("would be upgraded"));
     assert_eq!([sql("SELECT version FROM head"), sql(gaps), format(&new)], ["1", "f", "2\n"]);
+    let add_member = ["groups", "add", "north", "SHOP1"];
+    run_tool(&new, &["devices", "add", "SHOP1"]);
+    assert!(crate::expect_refusal(&new, &add_member).contains("run `ha upgrade`"));
 
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("a node that is down must"));
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("already"));
@@ -63,6 +66,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     // The active node learns of the upgrade from a step, at the latest that of the first put.
     put(&new, "first");
     put(&new, "second");
+    run_tool(&new, &add_member);
     assert_eq!([sql("SELECT version FROM head"), sql(gaps), format(&new)], ["2", "t", "3\n"]);
     new.stop().assert_success();
     std::fs::remove_dir_all(new.data()).unwrap();
@@ -76,16 +80,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
 fn older_node_directory_recovers_a_restored_dump() {
     let Some(cluster) = cluster_with_version_1() else { return };
     let mut node = node(&cluster, "a", "");
-    std::fs::create_dir_all(node.data()).unwrap();
-    let archive = format!("{FIXTURES}/mirror-1-node/data.tar.gz");
-    assert!(
-        Command::new("tar")
-            .args(["--no-same-owner", "-xzf", &archive, "-C"])
-            .arg(node.data())
-            .status()
-            .unwrap()
-            .success()
-    );
+    crate::upgrade::extract_fixture("mirror-1-node", &node.data());
     node.start();
     assert_failed(&node.wait_for_exit(), "the database has lost acknowledged writes");
     node.ha(&["recover"]).assert_success();

@@ -195,6 +195,12 @@ impl Lease {
         self.step_finished.notify_all();
     }
 
+    /// Returns whether the mirror has been upgraded, so that no program of store format 2 can take over.
+    #[doc(hidden)]
+    pub fn is_upgraded(&self) -> bool {
+        self.store_format() > crate::format::PLAIN_VERSION
+    }
+
     pub(super) fn store_format(&self) -> u32 {
         self.mirror.store_format()
     }

@@ -22,9 +22,10 @@ fn format_device(
 ) -> String {
     let format_time = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
-    if let Some(DeviceIdentity { id, mq_address, protocol, .. }) = identity {
+    if let Some(DeviceIdentity { id, mq_address, protocol, groups, .. }) = identity {
         lines = vec![("device", id), ("MQ address", mq_address)];
         lines.extend(protocol.map(|protocol| ("protocol", protocol)));
+        lines.extend((!groups.is_empty()).then(|| ("groups", groups.join(", "))));
     }
     lines.extend(device.class.clone().map(|class| ("class", class)));
     lines.extend([

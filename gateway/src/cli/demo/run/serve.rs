@@ -26,9 +26,14 @@ pattern = "SHOP*"
 [[class]]
 name = "pumps"
 pattern = "PUMP*"
+[[group]]
+name = "north"
+pattern = "SHOP00*"
 "#;
 const REPLY_QUEUE: &str = "DEV.QUEUE.1";
 const PUT_INTERVAL: Duration = Duration::from_millis(25);
+/// One in this many orders goes to a group.
+const GROUP_ORDER_INTERVAL: u32 = 1_000;
 /// The time without a message after which a device disconnects.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -41,6 +46,9 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
     let token = Operators::update_file(&service.data(), |operators| operators.add("demo", Role::Admin))?;
     let mut application = Connection::connect(&service.connect_options()?).await?;
     inject_faults(&service, &mut application).await?;
+    service
+        .operate(Operation::AddToGroup { group: "pilot".to_owned(), devices: [2, 6].map(device_name).into() })
+        .await?;
 
     let mut tasks = JoinSet::new();
     tasks.spawn(put_orders(application, devices));
@@ -50,7 +58,7 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
         tasks.spawn(connect_periodically(service.devices.clone(), number, state));
     }
     println!(
-        "{devices} simulated devices connect from time to time, take their orders and reply.\n\
+        "{devices} simulated devices connect from time to time, take their orders and reply. Some orders go to the group north.\n\
          One device is stuck, and there are dead letters and parked messages to find.\n\
          MQ clients can connect to {}, and commands take --data {}\n\n\
          Console: http://{}/console/login#token={token}\n\n\
@@ -107,7 +115,10 @@ async fn put_order(application: &mut Connection, device: &str, order: u32) -> an
 /// Puts orders at a varying rate, so that the console's charts are not flat.
 async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result<()> {
     for order in (0..u32::MAX).cycle() {
-        match put_order(&mut application, &device_name(order.wrapping_mul(7_919) % devices), order).await {
+        let is_for_group = order % GROUP_ORDER_INTERVAL == GROUP_ORDER_INTERVAL - 1;
+        let recipient =
+            if is_for_group { "/north".to_owned() } else { device_name(order.wrapping_mul(7_919) % devices) };
+        match put_order(&mut application, &recipient, order).await {
             // Ignore errors that leave the connection usable, because an operator may have inhibited puts in
             // the console.
             Err(error) if !application.is_usable() => return Err(error),

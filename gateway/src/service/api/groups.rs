@@ -1,0 +1,97 @@
+//! The routes that list groups and their members. A large group takes many short queries, so that the core keeps
+//! serving devices.
+
+use mqe::DeviceName;
+
+use super::backend::Backend;
+use super::routes::Context;
+use crate::admin::ApiBuilder;
+use crate::admin::params::{GroupPath, NoParams};
+use crate::core::{Core, CoreHandle, GroupSummary};
+use crate::schema::{GroupMember, GroupReport, MemberQuery, Page, Problem};
+use crate::settings::InvalidGroupName;
+
+const PAGE_MEMBERS_MAX: usize = 1_000;
+
+pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
+    api.get("/groups", "groups", "List the groups and classes that a message can address", groups);
+    api.get("/groups/{group}", "group", "Get a group or class", group);
+    api.get("/groups/{group}/members", "group-members", "List the members of a group or class", members);
+}
+
+pub(super) async fn reports(core: &CoreHandle) -> Result<Vec<GroupReport>, Problem> {
+    let mut reports = Vec::new();
+    for summary in core.query(Core::group_summaries).await? {
+        reports.push(with_member_count(core, summary).await?);
+    }
+    Ok(reports)
+}
+
+/// Describes what would happen to a message for a group: the steps, and whether any device would get it.
+pub(super) async fn describe_route(
+    core: &CoreHandle,
+    address: DeviceName,
+) -> Result<(Vec<String>, bool), Problem> {
+    let group = match core.query(move |core| core.group_summary(&address)).await? {
+        Ok(summary) => with_member_count(core, summary).await?,
+        Err(unknown) => return Ok((vec![unknown.detail], false)),
+    };
+    let kind = if group.kind == "class" { "class" } else { "group" };
+    let mut steps = vec![
+        format!("{kind} {} has {} devices; each gets a copy.", group.name, group.devices),
+        format!("Users that may send to it: {}.", group.describe_senders()),
+    ];
+    steps.extend(group.warnings.iter().map(|warning| format!("Warning: {warning}.")));
+    Ok((steps, group.devices > 0 && !group.senders.is_empty()))
+}
+
+async fn groups(context: Context, _: NoParams, _: NoParams) -> Result<Vec<GroupReport>, Problem> {
+    reports(&context.backend.core).await
+}
+
+async fn group(context: Context, path: GroupPath, _: NoParams) -> Result<GroupReport, Problem> {
+    let (core, address) = (&context.backend.core, address(&path)?);
+    with_member_count(core, core.query(move |core| core.group_summary(&address)).await??).await
+}
+
+async fn members(
+    context: Context,
+    path: GroupPath,
+    query: MemberQuery,
+) -> Result<Page<GroupMember>, Problem> {
+    let (address, limit) =
+        (address(&path)?, query.limit.unwrap_or(PAGE_MEMBERS_MAX).clamp(1, PAGE_MEMBERS_MAX));
+    let after = query.after.as_deref().map(DeviceName::parse_name_or_class).transpose();
+    let mut after = after.map_err(|error| Problem::malformed(format!("`after`: {error}")))?;
+    let mut items = Vec::new();
+    loop {
+        let max = limit - items.len();
+        let (found, next) =
+            context.backend.core.query(move |core| core.member_reports(&address, after, max)).await??;
+        items.extend(found);
+        if next.is_none() || items.len() == limit {
+            return Ok(Page { items, next: next.map(|name| name.to_string()) });
+        }
+        after = next;
+    }
+}
+
+/// Parses a name by the rules for classes, which allow more than those for groups.
+fn address(GroupPath { group }: &GroupPath) -> Result<DeviceName, Problem> {
+    DeviceName::of_class(group.strip_prefix('/').unwrap_or(group))
+        .map_err(|_| Problem::malformed(InvalidGroupName))
+}
+
+async fn with_member_count(core: &CoreHandle, summary: GroupSummary) -> Result<GroupReport, Problem> {
+    let GroupSummary { mut report, uncounted } = summary;
+    let Some(address) = uncounted else { return Ok(report) };
+    let mut after = None;
+    loop {
+        let page = core.query(move |core| core.member_names(&address, after)).await?;
+        report.devices += page.members.len() as u64;
+        after = page.next;
+        if after.is_none() {
+            return Ok(report);
+        }
+    }
+}
