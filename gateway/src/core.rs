@@ -43,7 +43,7 @@ pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
-pub(crate) use delivery::reports::FALLBACK_EXPIRY;
+pub(crate) use delivery::reports::{FALLBACK_EXPIRY, entry_reporter, reporter};
 pub(crate) use delivery::tokens::reply_token;
 pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name};
 pub(crate) use devices::hosted::SessionCommand;

@@ -212,6 +212,8 @@ pub(crate) struct Transfer {
     /// The data as the store has it, which the message's next record can share.
     pub(crate) shared_body: Option<SharedBody>,
     pub(crate) delivery: Delivery,
+    /// The device that the message was for, which an exception report names.
+    pub(crate) reporter: Option<QMgrName>,
 }
 
 /// Identifies a message while its source is processing it.

@@ -183,7 +183,7 @@ impl Core {
             dead_letter_reason = Some(reason);
             let dead_letter = self.dead_letter_for(device, letter, reason, options, turn);
             outcome = dead_letter
-                .and_then(|dead_letter| self.put_dead_letter(dead_letter, &mut commit, turn))
+                .and_then(|dead_letter| self.put_dead_letter(dead_letter, None, &mut commit, turn))
                 .map(|()| None);
         }
         UncommittedPut { unit, commit, msg_id, new_token, dead_letter_reason, outcome }
@@ -378,7 +378,7 @@ impl Core {
                     body,
                     file: message.file.clone(),
                 };
-                self.put_dead_letter(dead_letter, commit, turn)
+                self.put_dead_letter(dead_letter, super::reporter(target), commit, turn)
             }
             // The device is unknown only until the enrolment rate limit admits it.
             Err(EnqueueError::UnknownDevice { .. }) if self.area.may_enrol(target) => {

@@ -237,7 +237,7 @@ impl Harness {
             };
             let delivery = source::resolve_delivery(passed, &addressing, &original, locked.expiry_ms);
             let key = MessageKey(locked.body.id().as_u64());
-            Transfer { key, original, file: None, shared_body: None, delivery }
+            Transfer { key, original, file: None, shared_body: None, delivery, reporter: None }
         };
         locked.iter().map(deliver).collect()
     }

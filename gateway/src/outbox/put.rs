@@ -8,7 +8,7 @@ use qmgr::{ReportKind, ReportMessage, report_message};
 
 use super::OpenConnection;
 use crate::clock;
-use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome};
+use crate::core::{DeadLetter, FALLBACK_EXPIRY, LocalOutcome, entry_reporter};
 use crate::remote::{LinkError, Put, Refusal, RemoteSettings, is_temporary, qmgr_now};
 use crate::schema::SourceReport;
 use crate::settings::MessageContext;
@@ -124,7 +124,7 @@ impl OpenConnection {
         };
         let discarded = md.report.contains(ReportOptions::DISCARD_MSG);
         let letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
-        Ok(match self.dead_letters.put(&mut self.link, &letter, false).await? {
+        Ok(match self.dead_letters.put(&mut self.link, &letter, entry_reporter(entry), false).await? {
             None => {
                 PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })
             }
@@ -145,7 +145,8 @@ impl OpenConnection {
     async fn put_expiry_report(&mut self, entry: &OutboxEntry) -> Result<PutResult, LinkError> {
         let md = Mqmd { expiry: FALLBACK_EXPIRY, ..entry.message.descriptor.clone() };
         let (md, data) = entry.message.to_mq_with_descriptor(md);
-        let (reporting_q_mgr, kind) = (self.link.q_mgr, ReportKind::Expiration);
+        let (reporting_q_mgr, kind) =
+            (entry_reporter(entry).unwrap_or(self.link.q_mgr), ReportKind::Expiration);
         match report_message(qmgr_now(), reporting_q_mgr, kind, &md, &data, md.expiry) {
             Some(report) => self.put_report(report, EntryOutcome::Expired).await,
             None => Ok(PutResult::Done(EntryOutcome::Expired)),

@@ -3,7 +3,8 @@
 
 use mq_client::ClientError;
 use mq_wire::{
-    Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QName, Reason, ReportOptions,
+    Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
+    ReportOptions,
 };
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
 
@@ -15,6 +16,9 @@ use crate::core::{
     Command, CoreHandle, DeadLetter, Lane, OutboxCommand, RefusalSource, Stopped, dead_letter_message,
 };
 
+/// The number of reply-to queues that refuse a context, after which no other is tried.
+const CONTEXT_REFUSALS_MAX: usize = 100;
+
 /// Puts dead letters and reports. Opens the dead-letter queue on first use.
 #[derive(Debug)]
 pub(crate) struct DeadLetterWriter {
@@ -23,6 +27,9 @@ pub(crate) struct DeadLetterWriter {
     handle: Option<(i32, bool)>,
     /// The reports dropped in the open unit of work.
     dropped: Vec<DroppedReport>,
+    /// The reply-to queues on which the gateway may not set the context. Each refusal is an entry in the queue
+    /// manager's error log, so they are not tried again on this connection.
+    without_context: Vec<(QName, QMgrName)>,
 }
 
 /// The reason a dead letter or report was not put.
@@ -40,7 +47,7 @@ pub(crate) fn qmgr_now() -> qmgr::Now {
 
 impl DeadLetterWriter {
     pub(crate) fn new(queue: Option<QName>) -> Self {
-        Self { queue, handle: None, dropped: Vec::new() }
+        Self { queue, handle: None, dropped: Vec::new(), without_context: Vec::new() }
     }
 
     /// Counts the dropped reports durably. This precedes MQCMIT, so a crash can count a report twice but
@@ -67,12 +74,14 @@ impl DeadLetterWriter {
         &mut self,
         link: &mut Link,
         dead_letter: &DeadLetter,
+        reporter: Option<QMgrName>,
         discard: bool,
     ) -> Result<Option<Refusal>, LinkError> {
         let now = qmgr_now();
         let kind = ReportKind::Exception(Feedback(dead_letter.reason.0));
+        let reporter = reporter.unwrap_or(link.q_mgr);
         let report =
-            report_message(now, link.q_mgr, kind, &dead_letter.md, &dead_letter.body, dead_letter.md.expiry);
+            report_message(now, reporter, kind, &dead_letter.md, &dead_letter.body, dead_letter.md.expiry);
         if discard || dead_letter.md.report.contains(ReportOptions::DISCARD_MSG) {
             let Some(report) = report else { return Ok(None) };
             return self.try_put_report(link, &report).await;
@@ -112,14 +121,12 @@ impl DeadLetterWriter {
         link: &mut Link,
         report: &ReportMessage,
     ) -> Result<Option<Refusal>, LinkError> {
-        let ReportMessage { queue, q_mgr, md, body } = report.clone();
-        let od = Mqod { object_name: ObjectName::from(queue), object_q_mgr_name: q_mgr, ..Mqod::default() };
-        let put = Put { od, md: md.clone(), options: PutOptions::empty(), body: body.clone() };
-        let (reason, detail) = match link.put1(put).await {
-            Ok(_) => return Ok(None),
+        let (reason, detail) = match self.put_to_reply_queue(link, report).await {
+            Ok(()) => return Ok(None),
             Err(LinkError::Refused(reason, detail)) => (reason, detail),
             Err(link_error) => return Err(link_error),
         };
+        let ReportMessage { queue, q_mgr, md, body } = report.clone();
         let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
         let (md, body) = dead_letter_message(&dead_letter, clock::now().wall_ms);
         let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, md, body).await?
@@ -137,6 +144,25 @@ impl DeadLetterWriter {
         };
         let detail = format!("cannot put a report to {queue}: {detail}; {dead_letter_detail}");
         Ok(Some(Refusal { reason, detail, refused_by: RefusalSource::ReportQueues }))
+    }
+
+    /// Puts a report. One that names a device keeps its context if that is allowed, so that PutApplName names the
+    /// device too.
+    async fn put_to_reply_queue(&mut self, link: &mut Link, report: &ReportMessage) -> Result<(), LinkError> {
+        let ReportMessage { queue, q_mgr, md, body } = report;
+        let od = Mqod { object_name: ObjectName::from(*queue), object_q_mgr_name: *q_mgr, ..Mqod::default() };
+        let put = |options| Put { od: od.clone(), md: md.clone(), options, body: body.clone() };
+        let (refused, address) = (&mut self.without_context, (*queue, *q_mgr));
+        if md.reply_to_q_mgr != link.q_mgr
+            && refused.len() < CONTEXT_REFUSALS_MAX
+            && !refused.contains(&address)
+        {
+            match link.put1(put(PutOptions::SET_ALL_CONTEXT)).await {
+                Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => refused.push(address),
+                outcome => return outcome.map(drop),
+            }
+        }
+        link.put1(put(PutOptions::empty())).await.map(drop)
     }
 
     /// Puts a dead letter. Returns the reason if the dead-letter queue refuses it.

@@ -103,7 +103,11 @@ impl Exits {
                     },
                 };
             }
-            resolved.deliveries.push(Transfer { key, original, file, shared_body, delivery });
+            let reporter = match &delivery {
+                Delivery::Device { device, .. } => crate::core::reporter(device),
+                _ => None,
+            };
+            resolved.deliveries.push(Transfer { key, original, file, shared_body, delivery, reporter });
         }
         resolved
     }

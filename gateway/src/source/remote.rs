@@ -467,7 +467,7 @@ impl RemoteQueue {
                 continue;
             }
             let letter = crate::core::dead_letter(&transfer.original, None, reason);
-            match open.dead_letters.put(&mut open.link, &letter, discard).await? {
+            match open.dead_letters.put(&mut open.link, &letter, transfer.reporter, discard).await? {
                 None => {
                     open.handled.insert(transfer.key);
                 }

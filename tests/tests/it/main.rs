@@ -30,6 +30,7 @@ mod dead_letter_handler;
 mod dead_letters;
 mod defaults;
 mod device_protocol;
+mod device_reports;
 mod differential;
 mod dry_run;
 mod escalation;

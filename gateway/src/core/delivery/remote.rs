@@ -216,20 +216,21 @@ impl Core {
         reports: &mut Vec<ReportMessage>,
         turn: &mut Turn,
     ) -> Result<Disposition, Refusal> {
-        let mut report = |accepted: &EnqueueOutcome, message: &DeviceMessage, turn: &Turn| {
+        let mut report = |accepted: &EnqueueOutcome, device, message: &DeviceMessage, turn: &Turn| {
+            let reporter = super::reports::reporter(&device).unwrap_or(message.origin_qmgr);
             reports.extend(report_on_arrival(accepted, message, turn).and_then(|(kind, md, data)| {
-                report_message(turn.qmgr_now(), message.origin_qmgr, kind, &md, &data, md.expiry)
+                report_message(turn.qmgr_now(), reporter, kind, &md, &data, md.expiry)
             }));
         };
         let now = turn.mqe_now();
-        let (outcome, message) = match &transfer.delivery {
+        let (outcome, device, message) = match &transfer.delivery {
             Delivery::Device { device, message } => {
-                (self.area.accept(now, device, message, unit, &mut turn.batch), message)
+                (self.area.accept(now, device, message, unit, &mut turn.batch), *device, message)
             }
             Delivery::Park { device, message, detail } => {
                 let accepted = self.park(device, message, detail, unit, turn)?;
                 if self.parking_causes_report(device, &accepted) {
-                    report(&accepted, message, turn);
+                    report(&accepted, *device, message, turn);
                 }
                 return Ok(Disposition::Parked);
             }
@@ -251,7 +252,7 @@ impl Core {
                     ));
                 };
                 let addressed = DeviceMessage { queue, ..(**message).clone() };
-                (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), message)
+                (self.area.accept(now, &device, &addressed, unit, &mut turn.batch), device, message)
             }
             // The source task writes dead letters and discards messages in the remote unit of work.
             Delivery::DeadLetter(reason) => {
@@ -268,7 +269,7 @@ impl Core {
         };
         let accepted = outcome
             .map_err(|undelivered| Refusal::from_undelivered(&undelivered, RefusalSource::Destination))?;
-        report(&accepted, message, turn);
+        report(&accepted, device, message, turn);
         Ok(Disposition::Moved)
     }
 

@@ -46,6 +46,16 @@ impl PendingReportRecord {
 /// that the report does not expire immediately.
 pub(crate) const FALLBACK_EXPIRY: i32 = 600;
 
+/// Returns the queue manager that a report names: the device, unless the message is for a whole group.
+pub(crate) fn reporter(device: &DeviceName) -> Option<QMgrName> {
+    (!device.is_class()).then(|| device.queue_manager())
+}
+
+/// Like [`reporter`], for an outbox entry. Only a dead letter was a message for its device.
+pub(crate) fn entry_reporter(entry: &OutboxEntry) -> Option<QMgrName> {
+    entry.device.as_ref().filter(|_| matches!(entry.kind, EntryKind::DeadLetter(_))).and_then(reporter)
+}
+
 impl Core {
     /// Spawns a job that reads the message for a pending report.
     pub(in crate::core) fn read_for_pending_report(
@@ -139,8 +149,8 @@ impl Core {
         };
         if let (Some(source), Some(unit)) = (self.source_for(&message.origin_qmgr), commit.unit) {
             let origin_q_mgr = message.origin_qmgr;
-            let Some(report) = report_message(turn.qmgr_now(), origin_q_mgr, kind, &md, &data, md.expiry)
-            else {
+            let reporter = reporter(device).unwrap_or(origin_q_mgr);
+            let Some(report) = report_message(turn.qmgr_now(), reporter, kind, &md, &data, md.expiry) else {
                 return Ok(());
             };
             let ReportMessage { queue, q_mgr, md, body } = report;
@@ -148,9 +158,8 @@ impl Core {
             let entry = OutboxEntry { kind: EntryKind::Report, device: Some(*device), q_mgr, message };
             return self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop);
         }
-        let (now, expiry) = (turn.qmgr_now(), md.expiry);
-        match self.queue_manager.try_report_in_unit(now, kind, (&md, &data), expiry, commit, &mut turn.batch)
-        {
+        let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
+        match self.queue_manager.report_on_behalf(now, reporter(device), kind, (&md, &data), commit, batch) {
             // The report is the only trace of a displaced message, so it must not be dropped.
             Some(reason) if is_temporary(reason) || pending == PendingReport::Displaced => Err(reason),
             _ => Ok(()),
@@ -185,7 +194,7 @@ impl Core {
             Err(reason) if is_temporary(reason) => Err(reason),
             Err(reason) => {
                 let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file };
-                self.put_dead_letter(letter, commit, turn)
+                self.put_dead_letter(letter, None, commit, turn)
             }
         }
     }
@@ -200,7 +209,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
-            return self.put_dead_letter(letter, commit, turn);
+            return self.put_dead_letter(letter, reporter(device), commit, turn);
         };
         let DeadLetter { reason, queue, q_mgr, md, body, file } = letter;
         let message = DeviceMessage::from_mq(queue, origin, &md, body, turn.now.wall_ms);

@@ -12,7 +12,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome, TransactionalPut};
 use store::{Commit, Id, UnitId};
 
-use super::reports::FALLBACK_EXPIRY;
+use super::reports::{FALLBACK_EXPIRY, reporter};
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
 };
@@ -146,7 +146,7 @@ impl Core {
             Delivery::Park { device, message, detail } => {
                 let accepted = self.park(device, message, detail, unit, turn)?;
                 if self.parking_causes_report(device, &accepted) {
-                    self.report_accepted(&accepted, message, commit, turn);
+                    self.report_accepted(&accepted, reporter(device), message, commit, turn);
                 }
                 Ok(Disposition::Parked)
             }
@@ -165,14 +165,14 @@ impl Core {
                         Refusal::from_reason(reason, "its exception report", RefusalSource::ReportQueues)
                     };
                     return self
-                        .report_before_discard(&letter, commit, turn)
+                        .report_before_discard(&letter, transfer.reporter, commit, turn)
                         .map(|()| Disposition::Discarded)
                         .map_err(refused);
                 }
                 let refused = |reason| {
                     Refusal::from_reason(reason, "the dead-letter queue", RefusalSource::DeadLetterQueue)
                 };
-                self.put_dead_letter(letter, commit, turn)
+                self.put_dead_letter(letter, transfer.reporter, commit, turn)
                     .map(|()| Disposition::DeadLettered)
                     .map_err(refused)
             }
@@ -211,7 +211,7 @@ impl Core {
     ) -> Result<Disposition, Refusal> {
         match self.area.accept(turn.mqe_now(), device, message, unit, &mut turn.batch) {
             Ok(accepted) => {
-                self.report_accepted(&accepted, message, commit, turn);
+                self.report_accepted(&accepted, reporter(device), message, commit, turn);
                 Ok(Disposition::Moved)
             }
             Err(undelivered) => Err(Refusal::from_undelivered(&undelivered, RefusalSource::Destination)),
@@ -231,13 +231,14 @@ impl Core {
     fn report_accepted(
         &mut self,
         accepted: &EnqueueOutcome,
+        reporter: Option<QMgrName>,
         message: &DeviceMessage,
         commit: &mut Commit,
         turn: &mut Turn,
     ) {
         if let Some((kind, md, data)) = report_on_arrival(accepted, message, turn) {
             let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-            self.queue_manager.report_in_unit(now, kind, &md, &data, md.expiry, commit, batch);
+            self.queue_manager.report_on_behalf(now, reporter, kind, (&md, &data), commit, batch);
         }
     }
 
@@ -264,7 +265,7 @@ impl Core {
             _ => return Err(refused(Reason::UNKNOWN_OBJECT_NAME)),
         }
         let Some((md, body)) = message.to_mq_with_properties(turn.now.wall_ms) else {
-            self.report_accepted(&EnqueueOutcome::Expired, message, commit, turn);
+            self.report_accepted(&EnqueueOutcome::Expired, None, message, commit, turn);
             return Ok(Disposition::Discarded);
         };
         self.queue_manager
@@ -299,33 +300,36 @@ impl Core {
     pub(in crate::core) fn put_dead_letter(
         &mut self,
         letter: DeadLetter,
+        reporter: Option<QMgrName>,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         if letter.md.report.contains(ReportOptions::DISCARD_MSG) {
-            return self.report_before_discard(&letter, commit, turn);
+            return self.report_before_discard(&letter, reporter, commit, turn);
         }
         let (md, body, feedback) = (letter.md.clone(), letter.body.clone(), Feedback(letter.reason.0));
         self.put_dead_letter_only(letter, commit, turn)?;
         // Put the report second: if the dead letter is refused, the message stays and there is nothing to
         // report.
-        let now = turn.qmgr_now();
-        self.queue_manager.exception_report(now, &md, &body, feedback, commit, &mut turn.batch).map(drop)
+        let (now, kind) = (turn.qmgr_now(), ReportKind::Exception(feedback));
+        self.queue_manager.report_on_behalf(now, reporter, kind, (&md, &body), commit, &mut turn.batch);
+        Ok(())
     }
 
     /// Puts the exception report that a message requests, so that this transaction may discard the message.
     fn report_before_discard(
         &mut self,
         letter: &DeadLetter,
+        reporter: Option<QMgrName>,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (now, feedback) = (turn.qmgr_now(), Feedback(letter.reason.0));
         self.queue_manager.report_before_discarding(
             now,
-            &letter.md,
-            &letter.body,
+            reporter,
             feedback,
+            (&letter.md, &letter.body),
             commit,
             &mut turn.batch,
         )

@@ -197,8 +197,14 @@ impl CommandServer {
         let original = ExitMessage::new(origin, md, body);
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
             let key = MessageKey(id.as_u64());
-            let transfer =
-                Transfer { key, original: original.clone(), file: file.clone(), shared_body: None, delivery };
+            let transfer = Transfer {
+                key,
+                original: original.clone(),
+                file: file.clone(),
+                shared_body: None,
+                delivery,
+                reporter: None,
+            };
             let transfer_command = |responder| {
                 Command::Source(SourceCommand::Transfer {
                     lock_owner: LOCK_OWNER,

@@ -115,7 +115,13 @@ impl Application {
                     else {
                         break;
                     };
-                    events.push(self.interpret(message));
+                    let reporter = message.md.reply_to_q_mgr.to_string();
+                    let (number, event) = self.interpret(message);
+                    if event == Event::Report(ReportKind::Delivery) {
+                        let device = (0..=REMOVED_DEVICE).find(|device| device_name(*device) == reporter);
+                        events.push((number, Event::ReportedDelivered { device }));
+                    }
+                    events.push((number, event));
                 }
             }
             if !events.is_empty() {

@@ -43,6 +43,10 @@ pub(super) enum Event {
         reason: Reason,
     },
     Report(ReportKind),
+    /// A delivery report named this device, or no device.
+    ReportedDelivered {
+        device: Option<usize>,
+    },
     /// A record with the message's data became durable.
     Written {
         host: &'static str,

@@ -206,11 +206,7 @@ impl QueueManager {
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Option<Reason> {
-        let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
-        let mut held = Vec::new();
-        let failure = self.report(now, kind, md, body, expiry, Some(unit), batch, &mut held);
-        self.hold_until_commit(unit, held, commit);
-        failure
+        self.report_on_behalf(now, None, kind, (&Mqmd { expiry, ..md.clone() }, body), commit, batch)
     }
 
     /// Puts the exception report of an undeliverable message, if requested, in the unit of work of the
@@ -236,16 +232,34 @@ impl QueueManager {
         Ok(if discard { UndeliveredAction::Discard } else { UndeliveredAction::DeadLetter })
     }
 
+    /// Like [`Self::try_report_in_unit`], on behalf of the queue manager `reporter` if one is given.
+    #[doc(hidden)]
+    pub fn report_on_behalf(
+        &mut self,
+        now: Now,
+        reporter: Option<QMgrName>,
+        kind: ReportKind,
+        (md, body): (&Mqmd, &Bytes),
+        commit: &mut Commit,
+        batch: &mut Batch,
+    ) -> Option<Reason> {
+        let unit = commit.unit.filter(|_| kind.is_wanted(md))?;
+        let mut held = Vec::new();
+        let outcome = self.put_report(now, reporter, kind, md, body, md.expiry, Some(unit), batch, &mut held);
+        self.hold_until_commit(unit, held, commit);
+        self.count_dropped_report(md, Some(unit), outcome.err()?)
+    }
+
     /// Puts the exception report, if requested, of a message that the same unit of work is to discard. If no
     /// queue accepts the report and the report may not be discarded, this writes nothing and returns the
-    /// reason, and the message must be kept.
+    /// reason, and the message must be kept. The report names `reporter`, or else this queue manager.
     #[doc(hidden)]
     pub fn report_before_discarding(
         &mut self,
         now: Now,
-        md: &Mqmd,
-        body: &Bytes,
+        reporter: Option<QMgrName>,
         feedback: Feedback,
+        (md, body): (&Mqmd, &Bytes),
         commit: &mut Commit,
         batch: &mut Batch,
     ) -> Result<(), Reason> {
@@ -254,7 +268,7 @@ impl QueueManager {
             return Ok(());
         }
         let mut held = Vec::new();
-        match self.put_report(now, kind, md, body, md.expiry, Some(unit), batch, &mut held) {
+        match self.put_report(now, reporter, kind, md, body, md.expiry, Some(unit), batch, &mut held) {
             Err(failure) if !is_report_discardable(md) => return Err(failure.reason),
             Err(failure) => self.undelivered_counters.drop_report(Some(unit), failure),
             Ok(()) => self.hold_until_commit(unit, held, commit),
@@ -368,7 +382,16 @@ impl QueueManager {
         batch: &mut Batch,
         held: &mut Vec<HeldMessage>,
     ) -> Option<Reason> {
-        let failure = self.put_report(now, kind, md, data, expiry, unit, batch, held).err()?;
+        let failure = self.put_report(now, None, kind, md, data, expiry, unit, batch, held).err()?;
+        self.count_dropped_report(md, unit, failure)
+    }
+
+    fn count_dropped_report(
+        &mut self,
+        md: &Mqmd,
+        unit: Option<UnitId>,
+        failure: DroppedReport,
+    ) -> Option<Reason> {
         let reason = failure.reason;
         self.undelivered_counters.drop_report(unit, failure);
         (!is_report_discardable(md)).then_some(reason)
@@ -376,10 +399,11 @@ impl QueueManager {
 
     /// Puts a report to its reply-to queue, or else to the dead-letter queue.
     #[expect(clippy::too_many_arguments, reason = "takes the message, the report kind and the outputs")]
-    #[expect(clippy::result_large_err, reason = "both callers consume the error at once")]
+    #[expect(clippy::result_large_err, reason = "the callers consume the error at once")]
     fn put_report(
         &mut self,
         now: Now,
+        reporter: Option<QMgrName>,
         kind: ReportKind,
         md: &Mqmd,
         data: &Bytes,
@@ -390,7 +414,15 @@ impl QueueManager {
     ) -> Result<(), DroppedReport> {
         let report_data = kind.data(md, data);
         let msg_id = self.new_msg_id(batch.start());
-        let report = report_descriptor(now, self.settings.name, kind, md, data.len(), expiry, msg_id);
+        let report = report_descriptor(
+            now,
+            reporter.unwrap_or(self.settings.name),
+            kind,
+            md,
+            data.len(),
+            expiry,
+            msg_id,
+        );
         let (queue, q_mgr) = (md.reply_to_q, md.reply_to_q_mgr);
         // Without context there is no user to authorize, and without data the report contains nothing from
         // the sender.

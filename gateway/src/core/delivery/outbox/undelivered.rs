@@ -32,6 +32,7 @@ pub(crate) enum LocalOutcome {
 
 /// A message that could not be put, and the device that sent it.
 struct FailedPut<'a> {
+    reporter: Option<QMgrName>,
     device: Option<DeviceName>,
     md: &'a Mqmd,
     body: &'a bytes::Bytes,
@@ -93,6 +94,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         let (reason, (queue, q_mgr)) = self.targets.dead_letter_header(source, &entry, reason);
+        let reporter = crate::core::entry_reporter(&entry);
         let OutboxEntry { message, device, .. } = entry;
         let unexpired = message.to_mq(turn.now.wall_ms);
         let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
@@ -111,7 +113,7 @@ impl Core {
             }
         };
         // Put the report last, because there is nothing to report if the entry has to stay.
-        let failed = FailedPut { device, md: &md, body: &body };
+        let failed = FailedPut { device, reporter, md: &md, body: &body };
         self.report_exception(source, failed, Feedback(reason.0), commit, turn)?;
         Ok(outcome)
     }
@@ -137,24 +139,28 @@ impl Core {
     fn report_exception(
         &mut self,
         source: &str,
-        FailedPut { device, md, body }: FailedPut<'_>,
+        FailedPut { device, reporter, md, body }: FailedPut<'_>,
         feedback: Feedback,
         commit: &mut Commit,
         turn: &mut Turn,
     ) -> Result<(), Reason> {
         let (now, local_q_mgr) = (turn.qmgr_now(), self.queue_manager.name());
+        let kind = ReportKind::Exception(feedback);
         let reply_to = md.reply_to_q_mgr;
         let is_embedded = reply_to == local_q_mgr && self.source_for(&local_q_mgr).is_none();
         if reply_to.is_blank() || is_embedded || self.context.names.contains(&reply_to) {
             let (manager, batch) = (&mut self.queue_manager, &mut turn.batch);
             if md.report.contains(ReportOptions::DISCARD_MSG) {
-                return manager.report_before_discarding(now, md, body, feedback, commit, batch);
+                return manager.report_before_discarding(now, reporter, feedback, (md, body), commit, batch);
             }
-            return manager.exception_report(now, md, body, feedback, commit, batch).map(drop);
+            manager.report_on_behalf(now, reporter, kind, (md, body), commit, batch);
+            return Ok(());
         }
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
-        let kind = ReportKind::Exception(feedback);
-        let Some(report) = report_message(now, local_q_mgr, kind, md, body, md.expiry) else { return Ok(()) };
+        let Some(report) = report_message(now, reporter.unwrap_or(local_q_mgr), kind, md, body, md.expiry)
+        else {
+            return Ok(());
+        };
         let ReportMessage { queue, q_mgr, md, body } = report;
         let message = DeviceMessage::from_mq(queue, local_q_mgr, &md, body, turn.now.wall_ms);
         let entry = OutboxEntry { kind: EntryKind::Report, device, q_mgr, message };

@@ -1,6 +1,4 @@
 //! Accounts for each copy of each message for devices, and for its reports.
-//!
-//! Reports do not name their device, so the copies of a class message are only counted.
 
 use mq_wire::{Reason, ReportOptions};
 use mqe_exits::{STOPPED_BY_MSG_EXIT, UndeliveredAction};
@@ -103,8 +101,12 @@ impl Model<'_> {
             self.require(message, has_cause, format!("it became a dead letter without a cause: {reason}"));
         }
         let mut copies = CopyCounts { dead_letters: dead_letters.len(), ..CopyCounts::default() };
+        let anonymous = self.count(message, &Event::ReportedDelivered { device: None });
+        self.require(message, anonymous == 0, "a delivery report names no device");
         for device in 0..=REMOVED_DEVICE {
             let stored = self.count(message, &Event::Stored { device });
+            let reported = self.count(message, &Event::ReportedDelivered { device: Some(device) });
+            self.require(message, reported <= stored.min(1), "a delivery report names the wrong device");
             if !message.recipients().contains(&device) {
                 self.require(
                     message,

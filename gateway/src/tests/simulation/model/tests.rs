@@ -126,6 +126,11 @@ fn report_arrives_once_or_is_counted() {
     assert_violation(&message, &[], &[STORED, report.clone(), report.clone()], none, "2 Delivery reports");
     assert_violation(&device_message(), &[], &[STORED, report], none, "1 Delivery reports");
 
+    let naming = |device| [STORED, Event::Report(ReportKind::Delivery), Event::ReportedDelivered { device }];
+    for (device, expected) in [(Some(0), ""), (Some(1), "wrong device"), (None, "no device")] {
+        assert_violation(&message, &[], &naming(device), none, expected);
+    }
+
     let returned =
         Message { report: ReportOptions::EXCEPTION | ReportOptions::DISCARD_MSG, ..device_message() };
     assert_violation(&returned, &[Feature::DeviceLimit], &[Event::Report(ReportKind::Exception)], none, "");

@@ -1,0 +1,86 @@
+//! Reports about a message for a device name that device as the reporting queue manager.
+
+use std::time::Duration;
+
+use integration_tests::linked::app;
+use integration_tests::mq::persistent;
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use mq_wire::{Feedback, Mqmd, OpenOptions, Reason, ReportOptions};
+
+use crate::written_bytes::pull;
+use crate::{GATEWAY, run_tool};
+
+const CONFIG: &str = "[devices]\nlisted = ['SHOP1', 'SHOP2']\nmessages_max = 1\n";
+const FULL: Feedback = Feedback(Reason::Q_FULL.0);
+
+fn edit_config(gateway: &Service, old: &str, new: &str) {
+    let config = std::fs::read_to_string(gateway.config_file()).unwrap();
+    std::fs::write(gateway.config_file(), config.replace(old, new)).unwrap();
+}
+
+/// Causes each kind of report. `sets_context` is whether PutApplName can name the device too.
+fn check_reports(queue_manager: &Service, gateway: &Service, sets_context: bool) {
+    use ReportOptions as R;
+    let mut reader = app(queue_manager);
+    let reports = reader.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
+    let mut expect = |feedback, reporter: &str| {
+        let md = reader.get_one(reports, Duration::from_secs(90)).md;
+        assert_eq!((md.feedback, &*md.reply_to_q_mgr.to_string()), (feedback, reporter));
+        assert_eq!(md.put_appl_name.to_string() == reporter, sets_context);
+    };
+    let put = |address: &str, report| {
+        let md = Mqmd { report, reply_to_q: "DEV.QUEUE.1".parse().unwrap(), ..persistent() };
+        app(queue_manager).put_md(&format!("PRICES%{address}"), "GATE1", md, "prices").unwrap();
+    };
+    put("SHOP1", R::COA | R::COD);
+    expect(Feedback::COA, "SHOP1");
+    for (address, report) in [("SHOP1", R::empty()), ("SHOP1", R::DISCARD_MSG), ("/all", R::COD)] {
+        put(address, report | R::EXCEPTION);
+        expect(FULL, "SHOP1");
+    }
+    for device in ["SHOP2", "SHOP1"] {
+        pull(gateway, device, 1);
+        expect(Feedback::COD, device);
+    }
+
+    // The age limit applies only to the copies, so the original cannot expire on a slow machine.
+    edit_config(gateway, CONFIG, &format!("{CONFIG}age_seconds_max = 1\n"));
+    run_tool(gateway, &["reload"]);
+    put("/all", R::EXPIRATION);
+    wait::until("the copies", Duration::from_secs(60), || {
+        (gateway.status()["area"]["ends"]["accepted"] == 5).then_some(())
+    });
+    wait::pause(Duration::from_millis(1_100));
+    for device in ["SHOP1", "SHOP2"] {
+        // A full queue drops its expired messages.
+        put(device, R::empty());
+        expect(Feedback::EXPIRATION, device);
+    }
+}
+
+#[test]
+fn local_reports_name_device() {
+    let mut gateway = Service::prepare(GATEWAY).with_config(CONFIG);
+    gateway.restart();
+    check_reports(&gateway, &gateway, true);
+}
+
+#[test]
+fn remote_reports_name_device() {
+    for may_set_context in [true, false] {
+        let mut hq = remote::queue_manager(GATEWAY);
+        hq.restart();
+        let mut gateway = remote::gateway(GATEWAY, &hq, "", CONFIG);
+        if !may_set_context {
+            edit_config(&gateway, "DEV.ADMIN.SVRCONN", "GATE");
+            hq.mqsc("DEFINE CHANNEL(GATE) CHLTYPE(SVRCONN) MCAUSER('gate')");
+            hq.mqsc("SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('gate') AUTHADD(CONNECT, INQ)");
+            hq.mqsc(
+                "SET AUTHREC PROFILE('**') OBJTYPE(QUEUE) PRINCIPAL('gate') AUTHADD(GET, PUT, BROWSE, INQ)",
+            );
+        }
+        gateway.restart();
+        check_reports(&hq, &gateway, may_set_context);
+    }
+}
