@@ -24,6 +24,7 @@ mod jms;
 mod lanes;
 mod merge;
 mod operator;
+mod presence;
 mod reload;
 mod storage;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOper
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
+pub(crate) use presence::PresenceSettings;
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{
     BodyBudget, MemoryPermit, MessageRecords, has_same_tail, read, read_shareable, write_body_file,

@@ -25,6 +25,7 @@ pub(crate) use definitions::{definition_filter, full_type_name};
 pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, MemberQuery};
 pub(crate) use ha::node_problems;
 pub use ha::{HaReport, NodeReport, NodeRole};
+pub(crate) use health::PresenceReport;
 pub use health::{
     CertificateHealth, ChannelHealth, HealthReport, IncomingReport, LastBackup, ListenerReport, ListenerTls,
     StalledSource,

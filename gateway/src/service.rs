@@ -308,6 +308,7 @@ pub(crate) async fn start_core_with_store(
         names: config.gateway_names(),
         outboxes: outboxes.clone(),
         default_source: config.device_puts(),
+        presence: crate::core::PresenceSettings::from_config(config),
         device_rights: crate::core::DeviceRights::from_config(config),
         serving: Arc::clone(&serving),
         lease,

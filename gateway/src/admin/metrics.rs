@@ -148,6 +148,13 @@ const HEALTH: &[Metric<HealthReport>] = &[
         "Unix time of the last successful backup, or 0.",
         |h| h.last_backup.as_ref().map_or(0, |backup| backup.time_ms * 1_000),
     ),
+    ("mqe_presence_events", Counter, "Presence events put.", |h| h.presence.sent),
+    ("mqe_presence_events_merged", Counter, "Presence events superseded by later ones.", |h| {
+        h.presence.merged
+    }),
+    ("mqe_presence_devices_waiting", Gauge, "Devices with unsent presence events.", |h| {
+        h.presence.devices_waiting
+    }),
     ("mqe_sled_entries", Gauge, "Entries of the queue index in sled.", |h| h.index.entries),
     ("mqe_sled_runs", Gauge, "Sorted runs of the queue index.", |h| h.index.runs),
     ("mqe_sled_disk_bytes", Gauge, "Disk space of the queue index.", |h| h.index.disk_bytes),

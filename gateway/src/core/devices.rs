@@ -7,7 +7,7 @@ pub(super) mod permissions;
 pub(super) mod registry;
 
 use mq_wire::{ApplName, ApplType, Chars, MsgId, MsgType, QMgrName, QName, Reason, ReportOptions};
-use mqe::area::{Counter, EnqueueError, EnqueueOutcome, PutConflict};
+use mqe::area::{Counter, DisconnectReason, EnqueueError, EnqueueOutcome, PutConflict};
 use mqe::fields::Value;
 use mqe::frame::{FRAME_BYTES_MAX, Frame, PutOutcome};
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId, Uid};
@@ -118,7 +118,7 @@ impl Core {
                 if options.close_on_refusal {
                     // Close the session, because the device will repeat this put forever, and would also
                     // repeat any later put that was accepted.
-                    self.area.closed(conn);
+                    self.area.closed_because(conn, DisconnectReason::Error);
                 }
                 return true;
             }

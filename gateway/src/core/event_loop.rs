@@ -23,6 +23,7 @@ use super::devices::moving::PeerLinks;
 use super::handle::{CoreHandle, Generation};
 use super::lanes::{self, LaneSender, Lanes};
 use super::operator::scan::DeviceScans;
+use super::presence::Presence;
 use super::storage::downtime::LastWrite;
 use super::storage::durable::DurabilityWatcher;
 use super::storage::enrolment_times::EnrolmentTimes;
@@ -85,6 +86,7 @@ pub(crate) struct Core {
     pub(super) last_maintenance: Instant,
     last_write: LastWrite,
     pub(super) enrolment_times: EnrolmentTimes,
+    pub(super) presence: Presence,
     pub(super) uptime: Uptime,
     /// The durable position, and the last time that it advanced or no batch was in flight.
     pub(super) last_sync_progress: (Position, Instant),
@@ -176,6 +178,7 @@ impl Core {
             targets,
             last_write,
             enrolment_times,
+            presence,
             uptime,
             dropped_reports,
             ..
@@ -224,6 +227,7 @@ impl Core {
             last_maintenance: now,
             last_write,
             enrolment_times,
+            presence,
             uptime,
             last_sync_progress: (Position::default(), now),
             clock_jumps_seen: clock::accepted_jump_count(),
@@ -298,6 +302,7 @@ impl Core {
             }
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
+            self.step_presence(&mut current);
             self.dispatch_to_waiting_channels(&mut current);
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
@@ -427,7 +432,10 @@ impl Core {
 
     fn next_timeout(&self) -> Option<Instant> {
         let maintain = Some(self.last_maintenance + MAINTENANCE_INTERVAL);
-        [self.queue_manager.poll_timeout(), self.area.poll_timeout(), maintain].into_iter().flatten().min()
+        [self.queue_manager.poll_timeout(), self.area.poll_timeout(), self.presence.poll_timeout(), maintain]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Runs the timers that are due. Returns whether store maintenance ran.

@@ -236,6 +236,12 @@ impl DisconnectGuard {
         self.closed = None;
     }
 
+    /// Notifies the core with a command that has more detail than the guard's own.
+    pub(crate) fn notify_with(mut self, closed: Command) -> impl Future<Output = ()> {
+        self.closed = Some(closed);
+        self.notify()
+    }
+
     pub(crate) async fn notify(mut self) {
         if let Some(closed) = self.closed.take() {
             // A core that has stopped holds no state for the connection.

@@ -9,7 +9,7 @@ use store::DiskSpace;
 
 use super::event_loop::{Core, Turn};
 use super::storage::recovery::StateFactory;
-use crate::core::DeviceRights;
+use crate::core::{DeviceRights, PresenceSettings};
 use crate::core::{OperationError, OperationResult};
 use crate::schema::RemoveMode;
 
@@ -18,6 +18,7 @@ use crate::schema::RemoveMode;
 pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
     pub(crate) groups: GroupRules,
+    pub(crate) presence: PresenceSettings,
     pub(crate) rights: DeviceRights,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
     pub(crate) state_factory: Arc<dyn StateFactory>,
@@ -79,6 +80,7 @@ impl Core {
         }
         self.area.set_rules(new.rules);
         self.area.set_group_rules(new.groups);
+        self.context.presence = new.presence;
         (self.context.device_rights, self.context.state_factory) = (new.rights, new.state_factory);
         Ok(lines)
     }

@@ -87,6 +87,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
     CoreContext {
         lease: None,
         audit: crate::audit::Audit::default(),
+        presence: Default::default(),
         device_rights: crate::core::DeviceRights::from_config(&Default::default()),
         notifier,
         message_arrived: Arc::default(),

@@ -43,6 +43,7 @@ pub(crate) struct CoreContext {
     pub(crate) default_source: Option<String>,
     /// The destinations that devices may put to.
     pub(crate) device_rights: crate::core::DeviceRights,
+    pub(crate) presence: crate::core::PresenceSettings,
     /// Whether the service has started and is not yet stopping. A failed journal is recovered only in that
     /// state.
     pub(crate) serving: Arc<AtomicBool>,

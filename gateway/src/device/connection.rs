@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mq_wire::QMgrName;
+use mqe::area::DisconnectReason;
 use mqe::frame::{ErrorCode, Frame, Hello, Put, PutOutcome};
 use mqe::gateway_end::{DeviceConnection, DeviceEvent, EndReason};
 use mqe::parts::Uploader;
@@ -86,7 +87,13 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnectio
             outcome = connection.run() => outcome,
         };
         let (mut pipe, core_conn) = connection.into_parts();
-        core_conn.close().await;
+        let reason = match &outcome {
+            Ok(()) => DisconnectReason::Closed,
+            Err(CloseReason::Failure(failure)) => failure.disconnect_reason(),
+            Err(CloseReason::Protocol(EndReason::Silent)) => DisconnectReason::Timeout,
+            Err(_) => DisconnectReason::Error,
+        };
+        core_conn.close(reason).await;
         let is_empty = pipe.record_if_empty_connection();
         match outcome {
             Ok(()) | Err(CloseReason::Failure(Failure::Stopped(_) | Failure::Closed)) => {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mqe::area::{LoginClientInfo, SessionParams, SessionSnapshot};
+use mqe::area::{DisconnectReason, LoginClientInfo, SessionParams, SessionSnapshot};
 use mqe::frame::{ErrorCode, Frame, Hello};
 use mqe::{ConnId, DeviceId, DeviceName, RequestId, Uid};
 use mqe_tls::Certificate;
@@ -85,6 +85,18 @@ pub(super) enum Failure {
     Refused(#[from] Refusal),
 }
 
+impl Failure {
+    pub(super) fn disconnect_reason(&self) -> DisconnectReason {
+        match self {
+            Self::Closed => DisconnectReason::Closed,
+            Self::Socket(_) => DisconnectReason::Lost,
+            Self::Refused(refusal) if refusal.code == ErrorCode::TIMED_OUT => DisconnectReason::Timeout,
+            Self::Refused(_) | Self::Evicted => DisconnectReason::Error,
+            Self::Stopped(_) | Self::NotDurable | Self::Recovery => DisconnectReason::Restart,
+        }
+    }
+}
+
 /// The remote address and client certificate of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct ClientOrigin {
@@ -133,17 +145,21 @@ pub(super) struct CoreConnection<'a> {
 impl<'a> CoreConnection<'a> {
     pub(super) async fn open(server: &'a DeviceServer, core: &'a Arc<CoreHandle>) -> Result<Self, Stopped> {
         let (conn, (out, responses)) = (ConnId(core.conn().0), mpsc::unbounded_channel());
-        let disconnect_guard =
-            DisconnectGuard::new(Arc::clone(core), Command::Device(DeviceCommand::Closed { conn }));
+        let disconnect_guard = DisconnectGuard::new(
+            Arc::clone(core),
+            Command::Device(DeviceCommand::Closed { conn, reason: DisconnectReason::Error }),
+        );
         core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
         let (backlog, flow) = (Backlog::default(), server.traffic.new_flow_control());
         Ok(Self { server, core, conn, responses, backlog, flow, permits: Vec::new(), disconnect_guard })
     }
 
     /// Releases the connection's share of the rate and memory budgets, and notifies the core.
-    pub(super) async fn close(self) {
+    pub(super) async fn close(self, reason: DisconnectReason) {
         drop((self.backlog, self.flow, self.permits));
-        self.disconnect_guard.notify().await;
+        self.disconnect_guard
+            .notify_with(Command::Device(DeviceCommand::Closed { conn: self.conn, reason }))
+            .await;
     }
 
     /// Applies the limits on connections and logins, and passes the login to the core.

@@ -24,6 +24,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
+use mqe::area::DisconnectReason;
 use mqe::area::SessionParams;
 use mqe::frame::Hello;
 use mqe::{ConnId, DeviceId};
@@ -169,7 +170,15 @@ async fn run_connection(
         // The next connection must not overtake this one's last commands. If the core has stopped, none are
         // pending.
         let _ = core_conn.barrier().await;
-        core_conn.close().await;
+        let reason = match &outcome {
+            Ok(()) => DisconnectReason::Closed,
+            Err(CloseReason::Failure(failure)) => failure.disconnect_reason(),
+            Err(CloseReason::Fault(fault)) if fault.code == reason::KEEP_ALIVE_TIMEOUT => {
+                DisconnectReason::Timeout
+            }
+            Err(CloseReason::Fault(_)) => DisconnectReason::Error,
+        };
+        core_conn.close(reason).await;
         if has_will {
             server.wills.notify_one();
         }

@@ -43,6 +43,8 @@ pub struct HealthReport {
     pub tls_handshakes_failed: u64,
     /// Memory used by messages that are being received.
     pub incoming: IncomingReport,
+    /// The events for `[devices] events_queue`.
+    pub(crate) presence: PresenceReport,
     /// The groups, which only the metrics use.
     #[serde(skip)]
     pub(crate) groups: Vec<super::GroupReport>,
@@ -154,4 +156,15 @@ pub struct ChannelHealth {
     pub waiting: u64,
     /// Whether the channel has messages to transfer but makes no progress.
     pub stalled: bool,
+}
+
+/// Counts of presence events.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct PresenceReport {
+    /// Events put to the queue or to an outbox since the start.
+    pub(crate) sent: u64,
+    /// Events left out since the start, because later ones had superseded them.
+    pub(crate) merged: u64,
+    /// Devices whose events wait to be put.
+    pub(crate) devices_waiting: u64,
 }

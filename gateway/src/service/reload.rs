@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, Notify};
 use super::start_chain;
 use super::state_factory::ConfigStateFactory;
 use crate::audit::{Actor, Entry};
-use crate::core::{AdminCommand, Command, CoreHandle, DeviceRights, Lane, Reconfiguration};
+use crate::core::{AdminCommand, Command, CoreHandle, DeviceRights, Lane, PresenceSettings, Reconfiguration};
 use crate::device;
 use crate::net::Certificates;
 use crate::remote::RemoteSettings;
@@ -193,6 +193,7 @@ impl Reloader {
         let new = Box::new(Reconfiguration {
             rules: new.rules.clone(),
             groups: new.config.group_rules(),
+            presence: PresenceSettings::from_config(&new.config),
             rights: DeviceRights::from_config(&new.config),
             state_factory: Arc::new(new.clone()),
             configured_devices: listed(&new.config),

@@ -9,8 +9,8 @@ use pg_mirror::Servers;
 
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
-    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Replication,
-    Route, Section, Segments, Separator, TopicStyle, WhenFull,
+    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueueAddress, QueuePattern,
+    Replication, Route, Section, Segments, Separator, TopicStyle, WhenFull,
 };
 
 /// The maximum number of bytes shown of a value, because `listed` can hold thousands of names.
@@ -153,7 +153,7 @@ macro_rules! impl_display_setting {
 impl_display_setting! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
-    Replication Servers
+    Replication Servers QueueAddress
 }
 
 impl DisplaySetting for String {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 
+use super::QueueAddress;
 use super::class::Destinations;
 use super::protocols::Route;
 use super::section::section;
@@ -159,6 +160,10 @@ section! {
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
         /// Users that may send to a group, a class or all devices; * matches any characters.
         group_senders: Vec<UserId> = vec![UserId::truncated("*")];
+        /// Queue for presence events, as QUEUE or QUEUE@QMGR. If empty, there are none.
+        events_queue: Option<QueueAddress> = None;
+        /// Seconds without a request after which presence events report an HTTP device as disconnected.
+        events_http_idle_seconds: u32 = 60, in 0..=604_800;
         /// Whether each message from a device gets the property _device_id with the device's authenticated
         /// id.
         sender_property: bool = false;

@@ -191,6 +191,17 @@ impl Setting for Option<QName> {
     }
 }
 
+/// An empty string means `None`.
+impl Setting for Option<super::QueueAddress> {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        read_optional(value, || {
+            read_text("QUEUE or QUEUE@QMGR", value)?
+                .parse::<super::QueueAddress>()
+                .map_err(|error| error.to_string())
+        })
+    }
+}
+
 impl<T: Setting> Setting for Vec<T> {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let DeValue::Array(values) = value else { return Err(mismatch("a list", value).into()) };

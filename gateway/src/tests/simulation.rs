@@ -121,6 +121,7 @@ fn outcomes(run: &Run) -> Vec<String> {
     let name = |entry: &history::Entry| match &entry.event {
         Event::DeadLetter { reason, .. } => Some(format!("DeadLetter({reason})")),
         Event::Stored { .. } => Some("Stored".to_owned()),
+        Event::Presence { event, .. } => Some(format!("Presence({event})")),
         Event::Restart { .. } => Some("Restart".to_owned()),
         event @ (Event::Accepted
         | Event::Refused

@@ -59,6 +59,7 @@ mod operating;
 mod operators;
 mod outbox;
 mod preflight;
+mod presence;
 mod production;
 mod redrive;
 mod registry;

@@ -38,6 +38,7 @@ mod onboard;
 mod park;
 mod pending_reports;
 mod poison;
+mod presence;
 mod puts;
 mod queue;
 mod recover;
@@ -84,6 +85,8 @@ pub use offload::{OWNERS, unsettled_owners};
 pub use onboard::OnboardError;
 pub use park::{ParkLimits, ParkedView};
 pub use pending_reports::PendingReport;
+#[doc(hidden)]
+pub use presence::{DevicePresence, DisconnectReason};
 pub use puts::{PutCheck, PutConflict};
 pub use recover::RecoverError;
 pub use retire::RemovalMode;
@@ -270,6 +273,7 @@ pub struct Area {
     fan_outs: fan_out::FanOuts,
     groups: groups::Groups,
     notices: notices::Notices,
+    presence_changes: presence::PresenceChanges,
     links: BTreeMap<ConnId, u32>,
     open_units: BTreeMap<UnitId, intake::OpenUnit>,
     timers: BTreeSet<(Instant, u32)>,

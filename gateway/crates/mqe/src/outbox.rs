@@ -438,6 +438,15 @@ impl Outbox {
         })
     }
 
+    /// Returns how many more entries of this size a target would accept.
+    #[doc(hidden)]
+    pub fn free_entries(&self, target: &str, entry_bytes: u64) -> usize {
+        self.targets.get(target).map_or(0, |target| {
+            let messages = (target.settings.messages_max as usize).saturating_sub(target.entries.len());
+            messages.min((target.settings.bytes_max.saturating_sub(target.bytes) / entry_bytes) as usize)
+        })
+    }
+
     /// Returns the names of all targets.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         self.targets.keys().map(String::as_str)

@@ -223,7 +223,7 @@ fn source_user(source: &SourceSection) -> &str {
     if source.user.is_empty() { USER } else { &source.user }
 }
 
-/// Returns the authority profiles for the `may_put` patterns. A pattern is converted directly if it is a
+/// Returns the authority profiles for `events_queue` and `may_put`. A pattern is converted directly if it is a
 /// plain name or ends in `.*`. A broader pattern could cover transmission and command queues, so it is
 /// replaced with [`APPLICATION_QUEUES`].
 pub(in crate::cli) fn application_queues(config: &Config) -> BTreeSet<String> {
@@ -235,7 +235,12 @@ pub(in crate::cli) fn application_queues(config: &Config) -> BTreeSet<String> {
         stem if stem == pattern => pattern.to_owned(),
         stem => format!("{stem}.**"),
     };
-    classes.flat_map(|devices| &devices.may_put).map(|pattern| profile(&pattern.queue)).collect()
+    let events = config.devices.events_queue.map(|address| address.queue.to_string());
+    classes
+        .flat_map(|devices| &devices.may_put)
+        .map(|pattern| profile(&pattern.queue))
+        .chain(events)
+        .collect()
 }
 
 #[cfg(test)]

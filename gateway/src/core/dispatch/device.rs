@@ -1,6 +1,6 @@
 //! Applies the commands of device connections.
 
-use mqe::area::PutCheck;
+use mqe::area::{DisconnectReason, PutCheck};
 use mqe::frame::Frame;
 use mqe::{DeviceName, RequestId, Sequence};
 use tokio::sync::{mpsc, oneshot};
@@ -28,7 +28,7 @@ pub(crate) enum DeviceCommand {
     /// New puts from a device that have run through the exits.
     Puts { conn: mqe::ConnId, puts: Vec<DevicePut> },
     /// The device's socket has closed.
-    Closed { conn: mqe::ConnId },
+    Closed { conn: mqe::ConnId, reason: DisconnectReason },
     /// Carries the record of a message that a device rejected permanently.
     Rejected { rejected: Box<RejectedMessage> },
     /// Carries the record of a message that has a pending report.
@@ -57,9 +57,9 @@ impl Core {
                 };
                 reply(responder, puts.into_iter().map(check).collect());
             }
-            DeviceCommand::Closed { conn } => {
+            DeviceCommand::Closed { conn, reason } => {
                 self.devices.remove(&conn);
-                self.area.closed(conn);
+                self.area.closed_because(conn, reason);
             }
             DeviceCommand::Puts { conn, puts } => self.apply_device_puts(conn, puts, turn),
             DeviceCommand::Rejected { rejected } => self.dead_letter_rejected(*rejected, turn),

@@ -24,6 +24,7 @@ pub(crate) struct CoreHealth {
     pub(crate) outboxes: Vec<(String, u64)>,
     pub(crate) index: crate::schema::IndexReport,
     pub(crate) dropped_reports: DroppedReports,
+    pub(crate) presence: crate::schema::PresenceReport,
 }
 
 impl Core {
@@ -44,6 +45,7 @@ impl Core {
             outboxes: outboxes.collect(),
             index: self.index_report(),
             dropped_reports: self.dropped_reports.clone(),
+            presence: self.presence_report(),
         }
     }
 
@@ -117,6 +119,7 @@ impl Core {
             )
         }));
         report.problems.extend(self.unroutable_parked_problem());
+        report.problems.extend(self.presence_problem());
         self.add_channel_status(&mut report);
         let unsynced = crate::clock::instant().saturating_duration_since(self.last_sync_progress.1);
         if unsynced >= STALLED_AFTER {

@@ -33,6 +33,7 @@ use crate::core::delivery::remote::RemoteStates;
 use crate::core::delivery::tokens::ReplyTokens;
 use crate::core::event_loop::Core;
 use crate::core::handle::Generation;
+use crate::core::presence::Presence;
 use crate::core::watch;
 use crate::core::wiring::CoreContext;
 use crate::system;
@@ -73,6 +74,7 @@ pub(in crate::core) struct RecoveredState {
     pub(in crate::core) targets: OutboxTargets,
     pub(in crate::core) last_write: LastWrite,
     pub(in crate::core) enrolment_times: EnrolmentTimes,
+    pub(in crate::core) presence: Presence,
     pub(in crate::core) uptime: Uptime,
     pub(in crate::core) dropped_reports: DroppedReports,
     first_position: Position,
@@ -121,6 +123,7 @@ impl RecoveredState {
         let targets = OutboxTargets::recover(&recovered);
         let dropped_reports = DroppedReports::recover(&recovered);
         let uptime = Uptime::recover(&recovered, &mut batch);
+        let presence = Presence::recover(&recovered);
         let mut enrolment_times = EnrolmentTimes::recover(&recovered);
         enrolment_times.record(state_machines.area.next_device_number(), clock::now().wall_ms, &mut batch);
         drop(recovered);
@@ -133,6 +136,7 @@ impl RecoveredState {
             targets,
             last_write,
             enrolment_times,
+            presence,
             uptime,
             dropped_reports,
             first_position,

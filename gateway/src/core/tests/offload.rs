@@ -223,7 +223,13 @@ impl TestDevice {
 
     async fn close(self) {
         let conn = mqe::ConnId(self.core.conn().0);
-        self.core.send(Lane::Control, Command::Device(DeviceCommand::Closed { conn })).await.unwrap();
+        self.core
+            .send(
+                Lane::Control,
+                Command::Device(DeviceCommand::Closed { conn, reason: mqe::area::DisconnectReason::Closed }),
+            )
+            .await
+            .unwrap();
     }
 }
 

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mqe::area::{InFlightSlot, LoginClientInfo, Protocol, SessionAction, SessionParams};
+use mqe::area::{DisconnectReason, InFlightSlot, LoginClientInfo, Protocol, SessionAction, SessionParams};
 use mqe::frame::{self, ErrorCode, Frame, MessageHead, Put, PutOutcome};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, RequestId, Sequence, Uid};
 use sha2::{Digest, Sha256};
@@ -120,7 +120,7 @@ impl Sessions {
                 () = self.server.quiesce.cancelled() => Err(Refusal::stopping().into()),
                 outcome = session.run(&mut core_conn, &token, caller) => outcome,
             };
-            core_conn.close().await;
+            core_conn.close(DisconnectReason::Idle).await;
             outcome
         }
         .await;

@@ -33,7 +33,8 @@ const READ_INTERVAL_MS_MAX: u64 = 2_000;
 const UNIT_MESSAGES_MAX: u64 = 12;
 const BUFFER_BYTES: u32 = 2 << 20;
 
-type Events = Vec<(usize, Event)>;
+/// Events, each with the number of its message if it has one.
+type Events = Vec<(Option<usize>, Event)>;
 
 /// An application, with the state that survives its crashes.
 #[derive(Debug)]
@@ -89,7 +90,7 @@ impl Application {
             for message in unit.take(1 + random_below(UNIT_MESSAGES_MAX) as usize) {
                 let (od, md, data) = to_mq(message);
                 session.connection.put1(od, md, syncpoint_options(), data).await?;
-                events.push((message.number, Event::Accepted));
+                events.push((Some(message.number), Event::Accepted));
             }
             self.finish_unit(&mut session, events).await?;
         }
@@ -99,7 +100,7 @@ impl Application {
     async fn read_units(&self) -> Result<(), ClientError> {
         let mut session = self.connect("READER.UNITS").await?;
         let mut handles = Vec::new();
-        for queue in ["SALES", "REPORTS", DEAD_LETTER_QUEUE] {
+        for queue in ["SALES", "EVENTS", "REPORTS", DEAD_LETTER_QUEUE] {
             handles.push(
                 session.connection.open(queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE).await?.handle,
             );
@@ -115,13 +116,17 @@ impl Application {
                     else {
                         break;
                     };
+                    if let Some(event) = presence_event(&message.data) {
+                        events.push((None, event));
+                        continue;
+                    }
                     let reporter = message.md.reply_to_q_mgr.to_string();
                     let (number, event) = self.interpret(message);
                     if event == Event::Report(ReportKind::Delivery) {
                         let device = (0..=REMOVED_DEVICE).find(|device| device_name(*device) == reporter);
-                        events.push((number, Event::ReportedDelivered { device }));
+                        events.push((Some(number), Event::ReportedDelivered { device }));
                     }
-                    events.push((number, event));
+                    events.push((Some(number), event));
                 }
             }
             if !events.is_empty() {
@@ -171,7 +176,10 @@ impl Application {
 
     fn resolve(&self, is_committed: bool) {
         for (number, event) in self.in_doubt.take().filter(|_| is_committed).unwrap_or_default() {
-            self.run.record(number, event);
+            match number {
+                Some(number) => self.run.record(number, event),
+                None => self.run.record_global(event),
+            }
         }
     }
 
@@ -229,6 +237,16 @@ impl Application {
         self.run.require(message, has_data, "a report has the wrong data");
         (number, Event::Report(kind))
     }
+}
+
+fn presence_event(data: &[u8]) -> Option<Event> {
+    let json: serde_json::Value = serde_json::from_slice(data).ok()?;
+    let text = |key: &str| json[key].as_str().map(str::to_owned);
+    Some(Event::Presence {
+        device: text("device")?,
+        event: text("event")?,
+        sequence: json["sequence"].as_u64()?,
+    })
 }
 
 /// Returns `true` if `data` is the message's complete data, before or after the exits.

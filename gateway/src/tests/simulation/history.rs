@@ -74,6 +74,12 @@ pub(super) enum Event {
     ParkedReleased,
     /// The gateway acknowledged the addition of the members to the group.
     GroupFilled,
+    /// The application retrieved a presence event.
+    Presence {
+        device: String,
+        event: String,
+        sequence: u64,
+    },
     Note(String),
     Violation(String),
 }

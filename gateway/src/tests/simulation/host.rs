@@ -21,7 +21,7 @@ pub(super) const NATIVE_PORT: u16 = 7414;
 pub(super) const MQTT_PORT: u16 = 1883;
 pub(super) const HTTP_PORT: u16 = 8080;
 
-const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\n\
+const QUEUES: &str = "DEFINE QLOCAL(GATE1) USAGE(XMITQ)\nDEFINE QLOCAL(MQE.SYNCQ) DEFPSIST(YES)\nDEFINE QLOCAL(EVENTS)\n\
     DEFINE QLOCAL(REPORTS)\nDEFINE QLOCAL(SALES)\nDEFINE QLOCAL(SENDER.UNITS)\nDEFINE QLOCAL(READER.UNITS)\n";
 
 /// The maximum duration of a sync in milliseconds, and of a slow one. A third of the syncs are slow.

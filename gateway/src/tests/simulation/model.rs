@@ -5,12 +5,14 @@
 //! 2. Messages arrive in order.
 //! 3. Every requested report arrives once, or is counted as dropped.
 //! 4. Nothing is acknowledged before it is durable.
+//! 5. Each device's presence events form an unbroken chain.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
 
 mod order;
 mod outcome;
+mod presence;
 #[cfg(test)]
 mod tests;
 
@@ -71,6 +73,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     }
     model.check_durability();
     model.check_order();
+    model.check_presence();
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.
     if observed.is_empty() {

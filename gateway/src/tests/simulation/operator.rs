@@ -45,7 +45,7 @@ impl Operator<'_> {
             }
             tokio::time::sleep(random_duration(ACTION_INTERVAL_MS_MAX)).await;
         }
-        for queue in ["REPORTS", "SALES", DEAD_LETTER_QUEUE] {
+        for queue in ["REPORTS", "EVENTS", "SALES", DEAD_LETTER_QUEUE] {
             while !self.alter(queue, UNBLOCKED).await {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
@@ -65,6 +65,7 @@ impl Operator<'_> {
         let queues = [
             (BlockedReplyQueue, "REPORTS"),
             (BlockedPutQueue, "SALES"),
+            (Presence, "EVENTS"),
             (BlockedDeadLetterQueue, DEAD_LETTER_QUEUE),
         ];
         for (feature, queue) in queues {

@@ -137,9 +137,11 @@ impl Scenario {
         // count.
         let needs_limit = self.has(PoisonMessages) && !devices.contains("in_doubt_seconds_max");
         let last_resort = if needs_limit { "in_doubt_seconds_max = 240\n" } else { "" };
+        let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
         format!(
             "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
+             events_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}{last_resort}\
              [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
@@ -173,6 +175,7 @@ impl Scenario {
             SlowLink,
             PoisonMessages,
             Reloads,
+            Presence,
             OperatorActions,
             UnknownDevice,
             Rejections,
@@ -200,7 +203,7 @@ impl Scenario {
             (GroupsRefused, self.has(Groups) && (self.has(FleetRule) || self.has(DlqRule))),
         ];
         self.features.extend(
-            dependent.iter().filter(|(_, applies)| *applies && chance(30)).map(|(feature, _)| feature),
+            dependent.iter().filter(|(_, applies)| *applies && chance(50)).map(|(feature, _)| feature),
         );
         if self.has(BodyFiles) && chance(80) {
             self.features.insert(TightMemory);

@@ -311,6 +311,7 @@ fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
             "{} messages for devices, {} parked, {} pending reports, {fanning_out} for groups",
             area.messages, area.parked, area.owed
         )),
+        () if health.presence.devices_waiting > 0 => Some(format!("{:?}", health.presence)),
         () => queue.map(|queue| format!("{queue:?}")).or_else(|| source.map(|source| format!("{source:?}"))),
     }
 }

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use store::{Batch, Commit};
 
 use super::device::Device;
-use super::{Area, AreaEffect, OnboardError, keys};
+use super::{Area, AreaEffect, DisconnectReason, OnboardError, keys};
 use crate::frame::{ErrorCode, Frame};
 use crate::wire::Cursor;
 use crate::{DecodeError, DecodeErrorKind, DeviceName, Now, RequestId};
@@ -306,6 +306,13 @@ impl Area {
 
     /// Closes the device's connections, including authenticated ones that are still waiting for WELCOME.
     pub(super) fn disconnect(&mut self, number: u32, code: ErrorCode, text: &str, out: &mut Vec<AreaEffect>) {
+        let reason = match code {
+            ErrorCode::NOT_AUTHENTICATED => DisconnectReason::Revoked,
+            ErrorCode::DISABLED => DisconnectReason::Disabled,
+            _ => DisconnectReason::Moved,
+        };
+        // This also concerns an HTTP device between two requests, which has no connection.
+        self.presence_changes.push(number, Some(reason));
         let mut conns = self.offloaded.waiting_conns(number);
         conns.extend(self.devices.get(number).into_iter().flat_map(Device::links).map(|link| link.conn));
         for conn in conns {

@@ -273,6 +273,11 @@ impl Area {
         }
     }
 
+    /// Returns whether a record is an actual device of this gateway, rather than of a peer.
+    pub(super) fn belongs_here(&self, device: &super::device::Device) -> bool {
+        device.is_known() && !self.moves.role(device.number).belongs_to_peer()
+    }
+
     /// Like [`Self::served_device_number`], but also accepts a device that has moved away if no forwarded batch is
     /// unacknowledged. Its local messages can then be deleted safely.
     pub(super) fn deletable_device_number(&self, device: &DeviceName) -> Result<u32, OnboardError> {
@@ -386,6 +391,9 @@ impl Area {
         else {
             return;
         };
+        if state.role.belongs_to_peer() != role.belongs_to_peer() {
+            self.presence_changes.push(number, None);
+        }
         (state.role, state.progress.stall_reason) = (role, None);
         commit.set(keys::move_state(number), state.to_bytes());
         if device.flags.set(Flags::HELD, role.is_locked_by_move()) && !role.is_locked_by_move() {

@@ -168,6 +168,7 @@ impl Area {
         self.limit_state.last_notice.remove(&number);
         self.notices.push(*device, NoticeKind::Removed, "it has no messages left and was removed");
         self.devices.remove(number);
+        self.presence_changes.push(number, None);
         self.last_seen.remove(number);
         self.last_change = batch.position();
         batch.commit(commit);
@@ -280,6 +281,7 @@ impl Area {
         device.save_record(&mut commit);
         device.commit(commit, batch, &mut self.last_change);
         self.devices.insert(device);
+        self.presence_changes.push(number, None);
         number
     }
 }

@@ -270,6 +270,7 @@ impl Area {
         let mut commit = Commit::default();
         self.parked.remove_device(number, &mut commit);
         self.placeholder_numbers.remove(&number);
+        self.presence_changes.push(number, None);
         self.orphan_counters.transfer_count += 1;
         if !listed {
             self.auto_enrolled_count += 1;

@@ -97,6 +97,7 @@ impl Area {
             fan_outs: BTreeMap::new(),
             groups: Default::default(),
             notices: Default::default(),
+            presence_changes: Default::default(),
             links: BTreeMap::new(),
             open_units: BTreeMap::new(),
             timers: BTreeSet::new(),

@@ -9,7 +9,7 @@ use super::counters::Counter;
 use super::device::{Flags, InDoubtMessage, Link};
 use super::history::TraceEventKind;
 use super::onboard::EnrolError;
-use super::{Area, AreaEffect, Credential, NoticeKind, keys};
+use super::{Area, AreaEffect, Credential, DisconnectReason, NoticeKind, keys};
 use crate::frame::{ErrorCode, Frame, Hello, Refusal, RejectOutcome, VERSION, VERSION_MIN, Welcome};
 use crate::{ConnId, Incarnation, RequestId, SessionId, Uid};
 
@@ -181,6 +181,7 @@ impl Area {
             needs = Some(self.last_change);
         }
         self.links.insert(conn, number);
+        self.presence_changes.push(number, None);
         self.last_seen.record(number, self.history.now_ms);
         let frame = Frame::Welcome(Welcome {
             version,
@@ -380,7 +381,7 @@ impl Area {
         out: &mut Vec<AreaEffect>,
     ) {
         refuse(conn, request, code, text, out);
-        self.closed(conn);
+        self.closed_because(conn, DisconnectReason::Error);
     }
 }
 

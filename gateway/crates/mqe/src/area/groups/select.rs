@@ -93,7 +93,7 @@ impl Area {
     #[doc(hidden)]
     pub fn groups_of(&self, device: &DeviceName) -> impl Iterator<Item = GroupView<'_>> {
         let device = self.devices.number(device).and_then(|number| self.devices.get(number));
-        let device = device.filter(|device| self.can_be_member(device));
+        let device = device.filter(|device| self.belongs_here(device));
         self.groups().filter(move |group| device.is_some_and(|device| group.contains(device, None)))
     }
 
@@ -130,7 +130,7 @@ impl Area {
         let mut page = MemberPage::default();
         let scanned = prefix.into_iter().flat_map(|prefix| self.devices_with_prefix(prefix, after));
         for (examined, device) in (1..).zip(scanned) {
-            if group.contains(device, copying) && self.can_be_member(device) {
+            if group.contains(device, copying) && self.belongs_here(device) {
                 page.members.push((device.name, device.number));
             }
             if examined == EXAMINED_MAX || page.members.len() > max {
@@ -140,7 +140,7 @@ impl Area {
         }
         for device in added.into_iter().filter_map(|number| self.devices.get(number)) {
             let is_in_page = Some(device.name) > after && page.next.is_none_or(|last| device.name <= last);
-            if is_in_page && self.can_be_member(device) {
+            if is_in_page && self.belongs_here(device) {
                 page.members.push((device.name, device.number));
             }
         }
@@ -151,10 +151,6 @@ impl Area {
             page.next = page.members.last().map(|(name, _)| *name);
         }
         page
-    }
-
-    fn can_be_member(&self, device: &Device) -> bool {
-        device.is_known() && !self.moves.role(device.number).belongs_to_peer()
     }
 
     fn devices_with_prefix(&self, prefix: &str, after: Option<DeviceName>) -> impl Iterator<Item = &Device> {

@@ -1,0 +1,240 @@
+//! Puts presence events to `[devices] events_queue`, in bounded steps (devices.md#presence).
+
+mod backlog;
+mod message;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use mq_wire::{Mqmd, QMgrName, Reason};
+use mqe::area::DisconnectReason;
+use mqe::outbox::{EntryKind, OutboxEntry};
+use mqe::{DeviceMessage, DeviceName};
+use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
+use store::{Commit, DiskSpace, Id, Recovered};
+
+use super::delivery::transfer::gateway_put_identity;
+use super::event_loop::{Core, Turn};
+use crate::schema::PresenceReport;
+use crate::settings::{Config, QueueAddress};
+use backlog::{Backlog, Observation, State};
+
+/// The maximum number of events in one step. With the interval, it limits their share of the core's time.
+const STEP_EVENTS_MAX: usize = 100;
+const STEP_INTERVAL: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// An upper bound on the size of an event's outbox entry.
+const ENTRY_BYTES_MAX: u64 = 1_024;
+/// Events use at most one in this many of an outbox's free places, so that devices can still put.
+const OUTBOX_SHARE: usize = 4;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PresenceSettings {
+    queue: Option<QueueAddress>,
+    http_idle: Duration,
+}
+
+impl PresenceSettings {
+    pub(crate) fn from_config(Config { devices, .. }: &Config) -> Self {
+        Self {
+            queue: devices.events_queue,
+            http_idle: Duration::from_secs(devices.events_http_idle_seconds.into()),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Presence {
+    backlog: Backlog,
+    /// The queue for which the backlog is up to date.
+    queue: Option<QueueAddress>,
+    idle: IdleDevices,
+    next_step: Option<Instant>,
+    /// The last event in an outbox. The next ones wait for it here, where they can be merged.
+    last_entry: Option<Id>,
+    /// Why the last step failed.
+    refusal: Option<Reason>,
+    sent: u64,
+}
+
+impl Presence {
+    pub(super) fn recover(recovered: &Recovered) -> Self {
+        let mut presence = Self::default();
+        for (key, value) in &recovered.keyed {
+            presence.backlog.recover(key, value);
+        }
+        presence
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_step.filter(|_| self.backlog.device_count() > 0)
+    }
+}
+
+/// The HTTP devices that still count as connected between their requests.
+#[derive(Debug, Default)]
+struct IdleDevices {
+    deadlines: BTreeMap<u32, Instant>,
+    by_deadline: BTreeSet<(Instant, u32)>,
+}
+
+impl IdleDevices {
+    fn insert(&mut self, number: u32, deadline: Instant) {
+        self.remove(number);
+        self.deadlines.insert(number, deadline);
+        self.by_deadline.insert((deadline, number));
+    }
+
+    fn remove(&mut self, number: u32) {
+        if let Some(deadline) = self.deadlines.remove(&number) {
+            self.by_deadline.remove(&(deadline, number));
+        }
+    }
+
+    fn first_due(&self, now: Instant) -> Option<u32> {
+        self.by_deadline.first().filter(|(deadline, _)| *deadline <= now).map(|(_, number)| *number)
+    }
+}
+
+impl Core {
+    /// Turns the changes of this iteration into events, and puts some if a step is due.
+    pub(super) fn step_presence(&mut self, turn: &mut Turn) {
+        let (settings, now, at_ms) = (self.context.presence, turn.now.instant, turn.now.wall_ms);
+        // A tool that opens a stopped store sends nothing, and neither does a service that is closing its
+        // connections. The next start reports the difference.
+        let queue = settings.queue.filter(|_| self.context.serving.load(Ordering::Acquire));
+        if queue != self.presence.queue {
+            self.restart_presence(queue, at_ms);
+        }
+        let Some(queue) = queue else { return };
+        for (number, reason) in self.area.take_presence_changes() {
+            match reason {
+                Some(DisconnectReason::Idle) => self.presence.idle.insert(number, now + settings.http_idle),
+                _ => self.observe_presence(number, reason, at_ms),
+            }
+        }
+        while let Some(number) = self.presence.idle.first_due(now) {
+            self.observe_presence(number, Some(DisconnectReason::Idle), at_ms);
+        }
+        if self.presence.backlog.device_count() > 0 && self.presence.next_step.is_none_or(|at| at <= now) {
+            let refusal = self.put_events(queue, turn).err();
+            if let Some(reason) = refusal.filter(|_| refusal != self.presence.refusal) {
+                tracing::warn!(%queue, %reason, "cannot put presence events yet");
+            }
+            self.presence.refusal = refusal;
+            self.presence.next_step = Some(now + refusal.map_or(STEP_INTERVAL, |_| RETRY_DELAY));
+        }
+    }
+
+    pub(super) fn presence_report(&self) -> PresenceReport {
+        let Presence { backlog, sent, .. } = &self.presence;
+        PresenceReport { sent: *sent, merged: backlog.merged, devices_waiting: backlog.device_count() as u64 }
+    }
+
+    pub(super) fn presence_problem(&self) -> Option<String> {
+        let (queue, reason) = self.presence.queue.zip(self.presence.refusal)?;
+        Some(format!(
+            "the presence events of {} devices wait, because the put to {queue} fails with {reason}: define that \
+             queue, free space on it, or correct [devices] events_queue",
+            self.presence.backlog.device_count()
+        ))
+    }
+
+    /// Compares every device with what was announced. This visits all devices in one turn.
+    fn restart_presence(&mut self, queue: Option<QueueAddress>, at_ms: u64) {
+        let Presence { backlog, sent, .. } = std::mem::take(&mut self.presence);
+        self.presence = Presence { backlog, sent, queue, ..Presence::default() };
+        self.area.watch_presence(queue.is_some());
+        let Some(queue) = queue else { return self.presence.backlog.clear() };
+        let stream = [&self.area.store_identity().0, queue.to_string().as_bytes()].concat();
+        let mut numbers = self.presence.backlog.restart(stream);
+        numbers.retain(|number| self.area.presence(*number).is_none());
+        numbers.extend(self.area.presences().map(|device| device.number));
+        for number in numbers {
+            self.observe_presence(number, Some(DisconnectReason::Restart), at_ms);
+        }
+    }
+
+    fn observe_presence(&mut self, number: u32, reason: Option<DisconnectReason>, at_ms: u64) {
+        let device = self.area.presence(number);
+        let protocol = device.and_then(|device| device.protocol);
+        let (state, reason) = match (device, protocol) {
+            (None, _) => (State::Absent, Some(self.area.absence_reason(number))),
+            (_, None) => (State::Offline, reason.or(Some(DisconnectReason::Closed))),
+            _ => (State::Online, None),
+        };
+        self.presence.idle.remove(number);
+        let observed = Observation { state, at_ms, protocol, reason };
+        self.presence.backlog.observe(number, device.map(|device| device.id), observed);
+    }
+
+    /// Puts the next events in one unit of work.
+    fn put_events(&mut self, mut address: QueueAddress, turn: &mut Turn) -> Result<(), Reason> {
+        if self.store.room() == DiskSpace::Short {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
+        // The queue manager is chosen as for a device's put.
+        let (named, q_mgr) = (self.source_for(&address.q_mgr), address.q_mgr);
+        let is_local = q_mgr == self.queue_manager.name() || self.context.names.contains(&q_mgr);
+        let default = self.context.default_source.clone().filter(|_| !is_local);
+        if named.is_some() {
+            address.q_mgr = QMgrName::BLANK;
+        } else if !q_mgr.is_blank() && self.is_ambiguous(&q_mgr, default.as_deref()) {
+            return Err(Reason::Q_MGR_NOT_AVAILABLE);
+        }
+        let source = named.or(default);
+        let max = match &source {
+            Some(_) if self.presence.last_entry.is_some_and(|id| self.outbox.has(id)) => return Ok(()),
+            Some(source) => self.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
+            None => usize::MAX,
+        };
+        let mut commit = Commit { unit: Some(turn.batch.new_unit()), ..Commit::default() };
+        let (mut backlog, now_ms) = (std::mem::take(&mut self.presence.backlog), turn.now.wall_ms);
+        let outcome = backlog.publish(
+            max.clamp(1, STEP_EVENTS_MAX),
+            now_ms,
+            &mut commit,
+            |id, event, sequence, commit| {
+                let message = message::build(self.primary_name(), id, event, sequence);
+                self.put_event(source.as_deref(), address, message, commit, turn)
+                    .map(|()| self.presence.sent += 1)
+            },
+        );
+        self.presence.backlog = backlog;
+        match commit.unit.filter(|_| commit.changes.is_empty()) {
+            Some(unit) => self.back_out_unit(unit, turn),
+            None => self.commit_unit(commit, turn),
+        }
+        outcome
+    }
+
+    fn put_event(
+        &mut self,
+        source: Option<&str>,
+        QueueAddress { queue, q_mgr }: QueueAddress,
+        (md, body): (Mqmd, Bytes),
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        let Some((source, unit)) = source.zip(commit.unit) else {
+            let putter = PutIdentity { context: PutContext::Default, ..gateway_put_identity(Rights::Device) };
+            let (now, put) = (turn.qmgr_now(), TransactionalPut { queue, q_mgr, md, body });
+            return self
+                .queue_manager
+                .put_in_unit_with_file(now, &putter, put, None, commit, &mut turn.batch)
+                .map(drop);
+        };
+        let message = DeviceMessage::from_mq(queue, self.primary_name(), &md, body, turn.now.wall_ms);
+        let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
+        // Events are ordered under the gateway's name, so that a full queue holds back no device's puts.
+        let owner = DeviceName::try_from(self.primary_name()).ok();
+        self.presence.last_entry = Some(self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn)?);
+        Ok(())
+    }
+
+    fn primary_name(&self) -> QMgrName {
+        self.context.names.first().copied().unwrap_or_default()
+    }
+}

@@ -1,0 +1,243 @@
+//! What applications have been told about each device, and the events that would bring them up to date.
+//!
+//! Only the former is stored, in the unit of work of each event. After a crash, the difference from the actual
+//! state gives the missing events. A device's connection therefore writes nothing and never waits for an event.
+//!
+//! | key | value |
+//! |---|---|
+//! | `gP` number | the stream (`u32`), 1 if the last event said connected or else 0, and the device's id |
+//! | `gQ` | the last sequence number (`u64`), the stream (`u32`), and the stream's name |
+//!
+//! A stream is the events of one store to one queue. A new stream announces every device again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Buf;
+use mqe::DeviceId;
+use mqe::area::DisconnectReason;
+use store::Commit;
+
+const DEVICE_KEY: &[u8] = b"gP";
+const STREAM_KEY: &[u8] = b"gQ";
+/// The number of a device's waiting events above which two that cancel each other are dropped.
+const DEVICE_EVENTS_MAX: usize = 4;
+
+/// The state of a device. Each event moves it to a neighbouring one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    Absent,
+    Offline,
+    Online,
+}
+
+/// The state that a device was found in.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Observation {
+    pub(super) state: State,
+    pub(super) at_ms: u64,
+    pub(super) protocol: Option<&'static str>,
+    pub(super) reason: Option<DisconnectReason>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Event {
+    pub(super) from: State,
+    pub(super) to: Observation,
+}
+
+#[derive(Debug)]
+struct Announced {
+    id: DeviceId,
+    stream: u32,
+    state: State,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    id: DeviceId,
+    /// Never empty.
+    events: Vec<Event>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    announced: BTreeMap<u32, Announced>,
+    waiting: BTreeMap<u32, Waiting>,
+    /// The keys of `waiting`, oldest first. A removed device thus precedes a new one of the same name.
+    order: VecDeque<u32>,
+    last_sequence: u64,
+    stream: u32,
+    stream_name: Vec<u8>,
+    /// The number of events dropped by merging, since the start.
+    pub(super) merged: u64,
+}
+
+impl Backlog {
+    /// Restores a key, if it is one of this module's. An unreadable one only causes repeated events.
+    pub(super) fn recover(&mut self, key: &[u8], mut value: &[u8]) -> Option<()> {
+        if key == STREAM_KEY {
+            (self.last_sequence, self.stream) = (value.try_get_u64().ok()?, value.try_get_u32().ok()?);
+            self.stream_name = value.to_vec();
+            return Some(());
+        }
+        let number = u32::from_be_bytes(key.strip_prefix(DEVICE_KEY)?.try_into().ok()?);
+        let (stream, is_online) = (value.try_get_u32().ok()?, value.try_get_u8().ok()? == 1);
+        let state = if is_online { State::Online } else { State::Offline };
+        self.announced
+            .insert(number, Announced { id: str::from_utf8(value).ok()?.parse().ok()?, stream, state });
+        Some(())
+    }
+
+    /// Discards the waiting events and selects a stream. Returns the announced devices, which the caller must
+    /// observe before all others.
+    pub(super) fn restart(&mut self, stream_name: Vec<u8>) -> Vec<u32> {
+        self.clear();
+        if stream_name != self.stream_name {
+            (self.stream, self.stream_name) = (self.stream.wrapping_add(1), stream_name);
+        }
+        self.announced.keys().copied().collect()
+    }
+
+    pub(super) fn clear(&mut self) {
+        (self.waiting, self.order) = Default::default();
+    }
+
+    /// Returns the number of devices with waiting events.
+    pub(super) fn device_count(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Adds the events that lead to an observed state. An absent device has no `id`.
+    pub(super) fn observe(&mut self, number: u32, id: Option<DeviceId>, observed: Observation) {
+        let waiting = self.waiting.get(&number).and_then(|old| Some((old.id, old.events.last()?.to.state)));
+        let announced = self.announced.get(&number).filter(|old| old.stream == self.stream || id.is_none());
+        let known = waiting.or(announced.map(|old| (old.id, old.state)));
+        let Some((old_id, mut from)) = known.or(id.map(|id| (id, State::Absent))) else { return };
+        while from != observed.state {
+            let state = if from == State::Offline { observed.state } else { State::Offline };
+            self.push(number, id.unwrap_or(old_id), Event { from, to: Observation { state, ..observed } });
+            from = state;
+        }
+    }
+
+    /// Passes up to `max` events to `put`, each with its sequence number, and records in `commit` those that it
+    /// accepts. Stops at the first error.
+    pub(super) fn publish<E>(
+        &mut self,
+        max: usize,
+        now_ms: u64,
+        commit: &mut Commit,
+        mut put: impl FnMut(DeviceId, Event, u64, &mut Commit) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut changed = Vec::new();
+        let outcome = (0..max).try_for_each(|_| {
+            let Some(number) = self.order.front().copied() else { return Ok(()) };
+            let Some(Waiting { id, events }) = self.waiting.get_mut(&number) else { return Ok(()) };
+            // The clock keeps the numbers rising after a restore, which sets the stored one back.
+            let sequence = (self.last_sequence + 1).max(now_ms.saturating_mul(1_000));
+            put(*id, events[0], sequence, commit)?;
+            self.last_sequence = sequence;
+            match events.remove(0).to.state {
+                State::Absent => self.announced.remove(&number),
+                state => self.announced.insert(number, Announced { id: *id, stream: self.stream, state }),
+            };
+            if events.is_empty() {
+                self.waiting.remove(&number);
+                self.order.pop_front();
+            }
+            changed.push(number);
+            Ok(())
+        });
+        changed.dedup();
+        self.save(&changed, commit);
+        outcome
+    }
+
+    fn push(&mut self, number: u32, id: DeviceId, event: Event) {
+        let waiting = self.waiting.entry(number).or_insert_with(|| {
+            self.order.push_back(number);
+            Waiting { id, events: Vec::with_capacity(1) }
+        });
+        if waiting.events.len() >= DEVICE_EVENTS_MAX
+            && let Some(at) = waiting.events.windows(2).position(|pair| pair[0].from == pair[1].to.state)
+        {
+            waiting.events.drain(at..at + 2);
+            self.merged += 2;
+        }
+        waiting.id = id;
+        waiting.events.push(event);
+    }
+
+    fn save(&self, numbers: &[u32], commit: &mut Commit) {
+        let stream = &self.stream.to_be_bytes()[..];
+        for number in numbers {
+            let key = [DEVICE_KEY, &number.to_be_bytes()].concat();
+            if let Some(Announced { id, state, .. }) = self.announced.get(number) {
+                commit.set(
+                    key,
+                    [stream, &[u8::from(*state == State::Online)], id.as_str().as_bytes()].concat(),
+                );
+            } else {
+                commit.remove(key);
+            }
+        }
+        if !numbers.is_empty() {
+            commit.set(STREAM_KEY, [&self.last_sequence.to_be_bytes(), stream, &self.stream_name].concat());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const STATES: [State; 3] = [State::Absent, State::Offline, State::Online];
+
+    fn observe(backlog: &mut Backlog, number: usize, state: State) {
+        let id = (state != State::Absent).then(|| number.to_string().parse().unwrap());
+        backlog.observe(number as u32, id, Observation { state, at_ms: 0, protocol: None, reason: None });
+    }
+
+    proptest! {
+        #[test]
+        fn application_learns_last_state(steps in prop::collection::vec((0..12u8, 0..3usize, 0..3usize), 0..200)) {
+            let (mut actual, mut told) = ([State::Absent; 3], [State::Absent; 3]);
+            let (mut backlog, mut last_sequence) = (Backlog::default(), 0);
+            let mut disk = BTreeMap::<Vec<u8>, Option<Bytes>>::new();
+            for (action, device, mut amount) in steps.into_iter().chain([(0, 0, 100)]) {
+                match action {
+                    // The queue has space for `amount` events.
+                    0..=1 => {
+                        let mut commit = Commit::default();
+                        let _ = backlog.publish(100, 0, &mut commit, |id, event, sequence, _| {
+                            amount = amount.checked_sub(1).ok_or(())?;
+                            let state = &mut told[id.as_str().parse::<usize>().unwrap()];
+                            assert_eq!((event.from, sequence), (*state, last_sequence + 1));
+                            assert_eq!((event.from as u8).abs_diff(event.to.state as u8), 1);
+                            (*state, last_sequence) = (event.to.state, sequence);
+                            Ok::<(), ()>(())
+                        });
+                        disk.extend(commit.changes.into_iter().map(|change| (change.key, change.value)));
+                    }
+                    // The gateway crashes.
+                    2 => {
+                        (backlog, actual) = (Backlog::default(), actual.map(|state| state.min(State::Offline)));
+                        for (key, value) in &disk {
+                            value.iter().for_each(|value| backlog.recover(key, value).unwrap());
+                        }
+                        (0..3).for_each(|device| observe(&mut backlog, device, actual[device]));
+                    }
+                    _ => {
+                        actual[device] = STATES[amount];
+                        observe(&mut backlog, device, actual[device]);
+                    }
+                }
+                prop_assert!(backlog.waiting.values().all(|waiting| waiting.events.len() <= DEVICE_EVENTS_MAX));
+            }
+            prop_assert_eq!(told, actual);
+        }
+    }
+}

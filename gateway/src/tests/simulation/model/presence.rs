@@ -1,0 +1,29 @@
+//! Checks that no presence event is repeated, reordered, or missing between two others.
+
+use std::collections::BTreeMap;
+
+use super::{Model, Violation};
+use crate::tests::simulation::history::Event;
+
+impl Model<'_> {
+    pub(super) fn check_presence(&mut self) {
+        let (mut last_events, mut last_sequence) = (BTreeMap::new(), 0);
+        for entry in self.history {
+            let Event::Presence { device, event, sequence } = &entry.event else { continue };
+            let previous = last_events.insert(device, event.as_str()).unwrap_or("removed");
+            let can_follow = matches!(
+                (previous, event.as_str()),
+                ("removed", "enrolled")
+                    | ("connected", "disconnected")
+                    | ("enrolled" | "disconnected", "connected" | "removed")
+            );
+            if !can_follow || *sequence <= last_sequence {
+                let text = format!(
+                    "presence of {device}: {event} {sequence} follows {previous} and {last_sequence}"
+                );
+                return self.violations.push(Violation { messages: Vec::new(), text });
+            }
+            last_sequence = *sequence;
+        }
+    }
+}
