@@ -83,6 +83,13 @@ fn mqtt_and_http_examples_run() {
 }
 
 #[test]
+fn group_and_presence_examples_run() {
+    assert_in_order(&run(&examples("gateway/docs/guide/groups.md")), &["list prices", "northern prices"]);
+    let events = ["\"enrolled", "\"connected", "\"disconnected"];
+    assert_in_order(&run(&examples("gateway/docs/guide/presence.md")), &events);
+}
+
+#[test]
 fn quick_start_runs() {
     let output = run(&examples("gateway/docs/guide/quick-start.md"));
     assert_in_order(&output, &["first order", "second order", "\ndone\n", "third order"]);
