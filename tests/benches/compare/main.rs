@@ -12,6 +12,7 @@
 //! | `bytes` | Bytes written from put to confirm |
 //! | `class` | Bytes written for one message to a class |
 //! | `backlog` | Bytes written, memory and start time with a backlog |
+//! | `fleet` | One message to 16,000 devices against a put for each, and the cost of presence events |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
 //! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
@@ -20,6 +21,7 @@
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 mod chart;
+mod fleet;
 mod jms;
 mod rates;
 mod space;
@@ -32,7 +34,7 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 7] = ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog"];
+const PARTS: [&str; 8] = ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog", "fleet"];
 /// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
 const DEVICES: usize = 2_000;
 const MESSAGES: usize = 10;
@@ -53,6 +55,10 @@ fn main() {
                 "jms" => jms::run(&mut table).await,
                 "bytes" => space::put_to_confirm(&mut table).await,
                 "class" => space::class(&mut table).await,
+                "fleet" => {
+                    fleet::group(&mut table).await;
+                    fleet::presence(&mut table).await;
+                }
                 _ => space::backlog(&mut table).await,
             }
         }
@@ -73,10 +79,13 @@ fn scaled(count: usize) -> usize {
     if has_word("short") { count / 20 } else { count }
 }
 
+fn program() -> String {
+    std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-under-test").into())
+}
+
 /// Sets up a side for the program under test, and another for the baseline if there is one.
 async fn gateways<S>(mut set_up: impl AsyncFnMut(&str) -> S) -> Vec<Side<S>> {
-    let own = std::env::var("MQE_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_mqe-gateway-under-test").into());
-    let mut sides = vec![Side { name: "mqe-gateway", state: set_up(&own).await }];
+    let mut sides = vec![Side { name: "mqe-gateway", state: set_up(&program()).await }];
     if let Ok(baseline) = std::env::var("MQE_BASELINE") {
         sides.push(Side { name: "baseline", state: set_up(&baseline).await });
     }

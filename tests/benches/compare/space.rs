@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use integration_tests::mq::Mq;
 use integration_tests::service::Service;
-use integration_tests::swarm::{self, MinimalDevice, Payload};
+use integration_tests::swarm::{self, MinimalDevice};
 use integration_tests::wait;
 
 use crate::table::{Measure, Table};
@@ -16,11 +15,10 @@ const QUIET_TIME: Duration = Duration::from_secs(7);
 /// The number of times that each device gets `MESSAGES` messages.
 const PASSES: usize = 10;
 const CLASS_MEMBERS: usize = 500;
-const CLASS_BYTES: usize = 200_000;
 
 /// Returns the bytes that the gateway has passed to `write` calls: the journal with its footers, checkpoints,
 /// sled and the history. `write_bytes` is unsuitable, because it counts a whole folio for each small write.
-fn all_bytes(service: &mut Service) -> f64 {
+pub(crate) fn all_bytes(service: &mut Service) -> f64 {
     let io = std::fs::read_to_string(format!("/proc/{}/io", service.process().id())).unwrap();
     io.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
 }
@@ -84,14 +82,8 @@ pub(crate) async fn class(table: &mut Table) {
     .await;
     let run = async |service: &mut Service| {
         let devices = register(service, &numbers).await;
-        let (before, payload) = (all_bytes(service), Payload::Binary(CLASS_BYTES));
-        let options = service.connect_options("DEV.APP.SVRCONN");
-        // The blocking client has its own runtime, so it needs its own thread.
-        let put = move || {
-            Mq::connect(&options)?.put_md("ORDERS%/all", "GATE1", payload.descriptor(), payload.generate())
-        };
-        std::thread::spawn(put).join().unwrap().unwrap();
-        service.wait_until_transferred();
+        let before = all_bytes(service);
+        crate::fleet::put_to_all(service);
         swarm::drain(devices, CONCURRENCY, 1).await;
         vec![(settle(|| all_bytes(service)) - before) / 1e6]
     };
