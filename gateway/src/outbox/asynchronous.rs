@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mq_wire::Reason;
+use mq_wire::{PutOptions, Reason};
 use mqe::outbox::EntryKind;
 
 use super::put::to_put;
@@ -41,7 +41,14 @@ impl OpenConnection {
             has_report |= entry.kind == EntryKind::Report;
             match (entry.kind, entry.message.to_mq_with_properties(clock::now().wall_ms)) {
                 (EntryKind::Put | EntryKind::Report, Some((md, body))) => {
-                    puts.push(to_put(settings, &entry, md, body));
+                    let (mut put, address) =
+                        (to_put(settings, &entry, md, body), (entry.message.queue, entry.q_mgr));
+                    if entry.kind == EntryKind::Report
+                        && self.dead_letters.sets_context(&self.link, &put.md, address)
+                    {
+                        put.options |= PutOptions::SET_ALL_CONTEXT;
+                    }
+                    puts.push(put);
                 }
                 // Dead letters and expired messages need more than a plain put.
                 _ => return Ok(Attempt::Skipped),

@@ -3,7 +3,7 @@
 
 use mq_client::ClientError;
 use mq_wire::{
-    Feedback, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
+    Feedback, Mqmd, Mqod, Mqpmo, ObjectName, OpenOptions, Persistence, PutOptions, QMgrName, QName, Reason,
     ReportOptions,
 };
 use qmgr::{DroppedReport, ReportKind, ReportMessage, report_message};
@@ -146,19 +146,23 @@ impl DeadLetterWriter {
         Ok(Some(Refusal { reason, detail, refused_by: RefusalSource::ReportQueues }))
     }
 
-    /// Puts a report. One that names a device keeps its context if that is allowed, so that PutApplName names the
-    /// device too.
+    /// Returns whether to put a report with its own context, so that PutApplName names its device too.
+    pub(crate) fn sets_context(&self, link: &Link, report: &Mqmd, reply_to: (QName, QMgrName)) -> bool {
+        let refused = &self.without_context;
+        report.reply_to_q_mgr != link.q_mgr
+            && refused.len() < CONTEXT_REFUSALS_MAX
+            && !refused.contains(&reply_to)
+    }
+
     async fn put_to_reply_queue(&mut self, link: &mut Link, report: &ReportMessage) -> Result<(), LinkError> {
         let ReportMessage { queue, q_mgr, md, body } = report;
         let od = Mqod { object_name: ObjectName::from(*queue), object_q_mgr_name: *q_mgr, ..Mqod::default() };
         let put = |options| Put { od: od.clone(), md: md.clone(), options, body: body.clone() };
-        let (refused, address) = (&mut self.without_context, (*queue, *q_mgr));
-        if md.reply_to_q_mgr != link.q_mgr
-            && refused.len() < CONTEXT_REFUSALS_MAX
-            && !refused.contains(&address)
-        {
+        if self.sets_context(link, md, (*queue, *q_mgr)) {
             match link.put1(put(PutOptions::SET_ALL_CONTEXT)).await {
-                Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => refused.push(address),
+                Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => {
+                    self.without_context.push((*queue, *q_mgr));
+                }
                 outcome => return outcome.map(drop),
             }
         }
@@ -169,7 +173,7 @@ impl DeadLetterWriter {
     async fn put_dead_letter(
         &mut self,
         link: &mut Link,
-        md: mq_wire::Mqmd,
+        md: Mqmd,
         body: bytes::Bytes,
     ) -> Result<Option<(Reason, String)>, LinkError> {
         let Some(queue) = self.queue else {

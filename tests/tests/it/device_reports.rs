@@ -39,10 +39,16 @@ fn check_reports(queue_manager: &Service, gateway: &Service, sets_context: bool)
         put(address, report | R::EXCEPTION);
         expect(FULL, "SHOP1");
     }
+    // An outbox puts these reports as one batch, which it does asynchronously.
+    run_tool(gateway, &["sources", "stop"]);
     for device in ["SHOP2", "SHOP1"] {
         pull(gateway, device, 1);
-        expect(Feedback::COD, device);
+        wait::until("the report", Duration::from_secs(60), || {
+            (gateway.status()["area"]["owed"] == 0).then_some(())
+        });
     }
+    run_tool(gateway, &["sources", "start"]);
+    ["SHOP2", "SHOP1"].iter().for_each(|device| expect(Feedback::COD, device));
 
     // The age limit applies only to the copies, so the original cannot expire on a slow machine.
     edit_config(gateway, CONFIG, &format!("{CONFIG}age_seconds_max = 1\n"));
