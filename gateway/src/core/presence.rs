@@ -25,6 +25,8 @@ use backlog::{Backlog, Observation, State};
 const STEP_EVENTS_MAX: usize = 100;
 const STEP_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The time in an outbox after which `status` reports the events as waiting.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// An upper bound on the size of an event's outbox entry.
 const ENTRY_BYTES_MAX: u64 = 1_024;
 /// Events use at most one in this many of an outbox's free places, so that devices can still put.
@@ -52,8 +54,8 @@ pub(super) struct Presence {
     queue: Option<QueueAddress>,
     idle: IdleDevices,
     next_step: Option<Instant>,
-    /// The last event in an outbox. The next ones wait for it here, where they can be merged.
-    last_entry: Option<Id>,
+    /// The last event in an outbox, and when it was added. The next ones wait here, where they can be merged.
+    last_entry: Option<(Id, Instant)>,
     /// Why the last step failed.
     refusal: Option<Reason>,
     sent: u64,
@@ -134,12 +136,21 @@ impl Core {
     }
 
     pub(super) fn presence_problem(&self) -> Option<String> {
-        let (queue, reason) = self.presence.queue.zip(self.presence.refusal)?;
-        Some(format!(
-            "the presence events of {} devices wait, because the put to {queue} fails with {reason}: define that \
-             queue, free space on it, or correct [devices] events_queue",
-            self.presence.backlog.device_count()
-        ))
+        let Presence { backlog, queue, last_entry, refusal, .. } = &self.presence;
+        let (queue, devices) = (queue.as_ref()?, backlog.device_count());
+        let is_stalled =
+            |(id, added_at)| self.outbox.has(id) && crate::clock::instant() >= added_at + STALLED_AFTER;
+        match refusal {
+            Some(reason) => Some(format!(
+                "the presence events of {devices} devices wait, because the put to {queue} fails with {reason}: \
+                 define that queue, free space on it, or correct [devices] events_queue"
+            )),
+            None if devices > 0 && last_entry.is_some_and(is_stalled) => Some(format!(
+                "the presence events of {devices} devices wait behind earlier ones for {queue} in the outbox: see \
+                 `sources list`"
+            )),
+            None => None,
+        }
     }
 
     /// Compares every device with what was announced. This visits all devices in one turn.
@@ -186,7 +197,7 @@ impl Core {
         }
         let source = named.or(default);
         let max = match &source {
-            Some(_) if self.presence.last_entry.is_some_and(|id| self.outbox.has(id)) => return Ok(()),
+            Some(_) if self.presence.last_entry.is_some_and(|(id, _)| self.outbox.has(id)) => return Ok(()),
             Some(source) => self.outbox.free_entries(source, ENTRY_BYTES_MAX) / OUTBOX_SHARE,
             None => usize::MAX,
         };
@@ -230,7 +241,8 @@ impl Core {
         let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
         // Events are ordered under the gateway's name, so that a full queue holds back no device's puts.
         let owner = DeviceName::try_from(self.primary_name()).ok();
-        self.presence.last_entry = Some(self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn)?);
+        let id = self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn)?;
+        self.presence.last_entry = Some((id, turn.now.instant));
         Ok(())
     }
 

@@ -127,6 +127,7 @@ fn full_remote_queue_leaves_outbox_to_devices() {
     let mut client = mqtt(&gateway, "DEV29");
     client.put(publish("devices/DEV29/out/DEV.QUEUE.1", QoS::AtLeastOnce, 1, "sale"));
     assert_eq!(get_texts(&mut app(&hq), "DEV.QUEUE.1", 1), ["sale"]);
+    gateway.wait_until_problem("presence events of 18 devices wait behind");
     hq.mqsc(&format!("ALTER QLOCAL({QUEUE}) MAXDEPTH(100)"));
     let mut reader = Reader::default();
     listed.iter().for_each(|device| reader.expect(&hq, &[&format!("{device} enrolled")]));
