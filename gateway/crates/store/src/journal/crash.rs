@@ -105,7 +105,14 @@ fn each_injected_bug_is_detected() {
 
 fn find_failing_seed(bug: Bug) -> Option<u64> {
     inject(Some(bug));
-    let found = (1..2000).find(|seed| {
+    // Few seeds find these bugs, so start with one that is known to.
+    let first = match bug {
+        Bug::CheckpointNotResynced => 39,
+        Bug::IndexUnchecked => 76,
+        Bug::SummariesUnchecked => 16,
+        _ => 1,
+    };
+    let found = (first..2000).chain(1..first).find(|seed| {
         // The bug may also show up as a failed assertion in the simulation.
         let outcome = std::panic::catch_unwind(|| match bug {
             Bug::SyncedOffsetsIgnored | Bug::SharedTailUnchecked => check_bit_flips(*seed),
