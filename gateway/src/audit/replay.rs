@@ -107,6 +107,8 @@ struct DeviceChanges {
     is_moved: bool,
     /// Whether the device was last added to each group or removed from it.
     groups: BTreeMap<String, bool>,
+    /// The groups to which it was added at any time.
+    joined: BTreeSet<String>,
 }
 
 impl History {
@@ -376,6 +378,7 @@ impl DeviceChanges {
             DeviceChange::Moved(is_moved) => self.is_moved = is_moved,
             DeviceChange::Membership { group, is_member } => {
                 self.groups.insert(group.to_owned(), is_member);
+                self.joined.extend(is_member.then(|| group.to_owned()));
             }
         }
     }
@@ -407,6 +410,10 @@ impl DeviceChanges {
             plan.to_group.push(device());
         }
         for (group, is_member) in self.groups {
+            // Without the addition, the removal of a device that also matches the pattern would be refused.
+            if !is_member && self.joined.contains(&group) {
+                plan.operations.push(Operation::change_members(group.clone(), vec![device()], true));
+            }
             plan.operations.push(Operation::change_members(group, vec![device()], is_member));
         }
         match (self.has_new_token, self.is_enrolled && !self.is_locked_out) {

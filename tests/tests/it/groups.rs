@@ -81,6 +81,8 @@ fn bad_changes_are_refused_whole() {
         ("add north VAN1 VAN8 VAN9", "VAN9 is not known"),
         ("add shops VAN1", "is a class"),
         ("add all VAN1", "always has every device"),
+        ("add North VAN1", "only in case from /north"),
+        ("add north van1", "did you mean VAN1?"),
         ("add north-east VAN1", "a group name has"),
         ("remove north SHOPN1", "because it matches SHOPN*"),
         ("remove nroth VAN1", "north"),
@@ -88,6 +90,11 @@ fn bad_changes_are_refused_whole() {
     ] {
         fails(&gateway, &format!("groups {command}"), error);
     }
+    succeeds(
+        &gateway,
+        "groups add north SHOPN1 && gw groups remove north SHOPN1",
+        "1 still in it by its pattern",
+    );
     succeeds(&gateway, "groups add north VAN1 --dry-run", "1 device would be added");
     assert_eq!(members(&gateway, "north"), ["SHOPN1", "SHOPN2"]);
     send(&gateway, "south");
@@ -181,16 +188,17 @@ fn blocked_copying_keeps_its_members_across_takeover() {
 
 #[test]
 fn restore_replays_later_changes() {
-    let mut gateway = start(&[DEVICES]);
+    let mut gateway = start(&[DEVICES, NORTH]);
     succeeds(&gateway, "groups add pilot SHOPN1 SHOPN2 && gw store backup b", "");
     succeeds(
         &gateway,
         "groups remove pilot SHOPN1 && gw devices enrol NEW1 && gw groups add pilot VAN1 NEW1",
         "",
     );
+    succeeds(&gateway, "groups add north SHOPN1 && gw groups remove north SHOPN1", "");
     fails(&gateway, "groups add pilot SHOPS1 UNKNOWN", "");
     gateway.stop().assert_success();
-    let mut restored = Service::prepare(GATEWAY).with_config(DEVICES);
+    let mut restored = Service::prepare(GATEWAY).with_config(&[DEVICES, NORTH].concat());
     let restore =
         format!("store restore {}/b --replay {}", gateway.folder().display(), gateway.data().display());
     succeeds(&restored, &restore, "`groups add`): NEW1");

@@ -210,7 +210,7 @@ impl Core {
     }
 
     /// Finds a device whose name differs only in case. In a large fleet, mixed-case names may be missed.
-    fn find_device_ignoring_case(&self, name: &DeviceName) -> Option<String> {
+    pub(super) fn find_device_ignoring_case(&self, name: &DeviceName) -> Option<String> {
         const SCANNED_MAX: usize = 2_000;
         let typed = name.to_string();
         let folded = [typed.to_ascii_uppercase(), typed.to_ascii_lowercase()];

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mqe::DeviceName;
-use mqe::area::{Classes, GroupError, GroupView, MemberChange, MemberPage, matches};
+use mqe::area::{Classes, GroupError, GroupView, MemberChange, MemberPage, OnboardError, matches};
 use user_input::CappedErrors;
 
 use crate::core::event_loop::{Core, Turn};
@@ -104,6 +104,18 @@ impl Core {
         GroupSummary { report, uncounted: count.is_none().then_some(group.address) }
     }
 
+    /// Lists the errors. Only the first gets a suggestion, because finding one is slow.
+    fn explain(&self, errors: &[GroupError]) -> CappedErrors {
+        let similar = match errors.first() {
+            Some(GroupError::Device(OnboardError::Unknown { device })) => {
+                self.find_device_ignoring_case(device)
+            }
+            _ => None,
+        };
+        let mut hint = similar.map(|name| format!("; did you mean {name}?"));
+        errors.iter().map(|error| format!("{error}{}", hint.take().unwrap_or_default())).collect()
+    }
+
     /// Returns the change and a sentence about it, with `auxiliary` before the verb.
     fn check_member_request(
         &self,
@@ -120,10 +132,13 @@ impl Core {
         let names: Result<BTreeSet<_>, _> =
             devices.iter().map(|device| self.resolve_device(device)).collect();
         let names = Vec::from_iter(names?);
-        let change =
-            self.area.check_member_change(address, &names, *is_member).map_err(CappedErrors::from_iter)?;
+        let change = self
+            .area
+            .check_member_change(address, &names, *is_member)
+            .map_err(|errors| self.explain(&errors))?;
         let (changed, group) = (change.device_count(), address.group_name());
-        let action = match (is_member, self.area.group(&address)) {
+        let view = self.area.group(&address);
+        let action = match (is_member, view) {
             (true, None) => "added to the new group",
             (true, Some(_)) => "added to group",
             (false, None) => "removed: there is no group",
@@ -133,8 +148,13 @@ impl Core {
             0 => String::new(),
             count => format!(" ({count} {} in it)", if *is_member { "already" } else { "not" }),
         };
+        let stays = |name: &&DeviceName| !is_member && view.is_some_and(|view| view.matches(name));
+        let staying = match names.iter().filter(stays).count() {
+            0 => String::new(),
+            count => format!(" ({count} still in it by its pattern)"),
+        };
         let noun = if changed == 1 { "device" } else { "devices" };
-        Ok((change, format!("{changed} {noun} {auxiliary}{action} {group}{unchanged}")))
+        Ok((change, format!("{changed} {noun} {auxiliary}{action} {group}{unchanged}{staying}")))
     }
 }
 

@@ -68,6 +68,14 @@ pub enum GroupError {
         /// The group's pattern.
         pattern: String,
     },
+    /// The name of a new group is probably a typing error.
+    #[error("{new} differs only in case from {existing}")]
+    OtherCase {
+        /// The address of the new group.
+        new: DeviceName,
+        /// The address of an existing group or class.
+        existing: DeviceName,
+    },
     /// There are too many groups for a new one.
     #[error("{GROUPS_MAX} groups have added members, which is the limit; remove the members of one first")]
     TooMany,
@@ -159,9 +167,14 @@ impl Area {
         is_member: bool,
     ) -> Result<MemberChange, Vec<GroupError>> {
         let (view, added) = (self.group(&group), self.groups.added.get(&group));
+        let is_similar =
+            |other: &GroupView<'_>| other.address.trimmed().eq_ignore_ascii_case(group.trimmed());
         match view {
             Some(view) if view.is_all_devices() => return Err(vec![GroupError::AllDevices]),
             Some(view) if is_member && view.class.is_some() => return Err(vec![GroupError::Class(group)]),
+            None if is_member && let Some(similar) = self.groups().find(is_similar) => {
+                return Err(vec![GroupError::OtherCase { new: group, existing: similar.address }]);
+            }
             _ if is_member && added.is_none() && self.groups.added.len() >= GROUPS_MAX => {
                 return Err(vec![GroupError::TooMany]);
             }
@@ -169,16 +182,17 @@ impl Area {
         }
         let (mut numbers, mut errors) = (Vec::new(), Vec::new());
         for device in devices.iter().copied() {
-            let pattern =
-                view.filter(|view| !is_member && view.matches(&device)).and_then(|view| view.pattern);
-            match (self.served_device_number(&device), pattern.map(str::to_owned)) {
-                (Err(error), _) => errors.push(error.into()),
-                (_, Some(pattern)) => errors.push(GroupError::MatchesPattern { device, pattern }),
-                (Ok(number), _) if added.is_some_and(|added| added.contains(number, None)) == is_member => {}
+            match self.served_device_number(&device) {
+                Err(error) => errors.push(error.into()),
+                Ok(number) if added.is_some_and(|added| added.contains(number, None)) == is_member => {
+                    let matching = view.filter(|view| !is_member && view.matches(&device));
+                    let pattern = matching.and_then(|view| view.pattern).map(str::to_owned);
+                    errors.extend(pattern.map(|pattern| GroupError::MatchesPattern { device, pattern }));
+                }
                 _ if is_member && self.is_low_on_disk() => {
                     errors.push(OnboardError::NoRoom { device }.into());
                 }
-                (Ok(number), _) => numbers.push(number),
+                Ok(number) => numbers.push(number),
             }
         }
         if errors.is_empty() { Ok(MemberChange { group, is_member, numbers }) } else { Err(errors) }

@@ -67,6 +67,12 @@ impl<'a> GroupColumns<'a> {
         for (_, heading) in self.headings.iter().enumerate().filter(|(at, _)| !self.found.contains(at)) {
             self.problems.push(format!("{file} has no column `{heading}` besides the names and tokens"));
         }
+        let mut spellings = BTreeMap::new();
+        for name in self.groups.keys().map(DeviceName::group_name) {
+            if let Some(other) = spellings.insert(name.to_ascii_lowercase(), name) {
+                self.problems.push(format!("{file}: the groups {other} and {name} differ only in case"));
+            }
+        }
         if self.problems.count() == 0 { Ok(self.groups) } else { Err(self.problems) }
     }
 
@@ -128,6 +134,7 @@ mod tests {
         for (text, heading, expected) in [
             ("name,region\nS1,north\nS2,North East", "region", "f:3: a group name has"),
             ("name,region\nS1,north", "depot", "f has no column `depot`"),
+            ("name,region\nS1,north\nS2,North", "region", "f: the groups North and north"),
             ("S1\nS2", "region", "f has no column"),
             ("name,token\nS1,0123456789abcdef", "token", "f has no column"),
             (r#"[{"id": "S1", "token": "0123456789abcdef"}]"#, "token", "f has no column"),

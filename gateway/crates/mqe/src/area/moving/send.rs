@@ -29,6 +29,9 @@ const BYTES_MAX: usize = 1024 * 1024;
 /// The maximum retry delay. The back-off starts at 1/32 of it.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(8);
 
+const OLDER_PEER_HINT: &str = "; if that gateway is older than version 0.1.4, it cannot take the device's groups: \
+    upgrade it, or use --abandon and `groups remove`";
+
 /// The remaining capacity of a batch of requests to a peer.
 struct BatchBudget {
     messages: usize,
@@ -112,7 +115,11 @@ impl Area {
             self.reschedule(now, number);
             return;
         }
-        if let Response::Refused(reason) = answer {
+        if let Response::Refused(mut reason) = answer {
+            // An older peer can only say that it cannot decode END.
+            if progress.newest_id_at_begin.is_some() && !self.groups.added_to(number).is_empty() {
+                reason.push_str(OLDER_PEER_HINT);
+            }
             return self.retry_later(now, number, reason);
         }
         (progress.refusals, progress.stall_reason) = (0, None);
