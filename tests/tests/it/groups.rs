@@ -169,6 +169,16 @@ fn senders_apply_to_local_and_remote_sources() {
 }
 
 #[test]
+fn message_to_empty_group_returns_to_remote_source() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", NORTH);
+    gateway.restart();
+    send(&hq, "north");
+    assert_eq!(dead_letters(&hq, 1), [(Reason::UNKNOWN_OBJECT_Q_MGR, "north".into())]);
+}
+
+#[test]
 fn blocked_copying_keeps_its_members_across_takeover() {
     let Some(cluster) = Cluster::start(0) else { return };
     let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &[NORTH, DEVICES, "total_messages_max = 2"].concat());

@@ -82,7 +82,10 @@ impl OutboxEntry {
         let (device, q_mgr) = names.ok_or(error(DecodeErrorKind::Name))?;
         let device = match device {
             "" => None,
-            device => Some(DeviceName::new(device).map_err(|_| error(DecodeErrorKind::Name))?),
+            // A report or dead letter about a message that was never copied has its group's address.
+            device => {
+                Some(DeviceName::parse_name_or_class(device).map_err(|_| error(DecodeErrorKind::Name))?)
+            }
         };
         let q_mgr = QMgrName(Chars::truncated(q_mgr));
         Ok(Self { kind, device, q_mgr, message: DeviceMessage::from_envelope(rest, body)? })
