@@ -67,6 +67,21 @@ fn groups_follow_device_despite_crashes() {
 }
 
 #[test]
+fn grouped_device_waits_for_upgraded_store() {
+    let mut world = move_after_steps(0);
+    crate::tests::groups::change(&mut world.gateways[A], "g", [0], true);
+    world.gateways[B].area.refuse_group_imports(true);
+    world.steps(A, B, ENDED);
+    let moving = format!("{:?}", world.gateways[A].view().moving);
+    assert!(moving.contains("`ha upgrade`") && moving.contains("--abandon"), "{moving}");
+    assert_eq!((world.role(A), world.role(B)), (Role::Frozen, Role::Arriving));
+    world.gateways[B].area.refuse_group_imports(false);
+    world.finish();
+    assert!(world.gateways[B].area.groups().any(|group| group.added_count() == 1));
+    assert_eq!((world.settle_and_check(), world.device_gateway), (vec![1, 2], B));
+}
+
+#[test]
 fn tokenless_device_gets_new_gateways_token() {
     let (mut world, token) = (move_after_steps(0), TokenDigest::of(b"prepared"));
     world.gateways[B].turn(|area, _, batch, out| {
