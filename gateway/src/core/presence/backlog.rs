@@ -1,6 +1,6 @@
-//! What applications have been told about each device, and the events that would bring them up to date.
+//! Tracks the last announced state of each device, and its unsent events.
 //!
-//! Only the former is stored, in the unit of work of each event. After a crash, the difference from the actual
+//! Only the state is stored, in the unit of work of each event. After a crash, the difference from the actual
 //! state gives the missing events. A device's connection therefore writes nothing and never waits for an event.
 //!
 //! | key | value |

@@ -15,7 +15,7 @@ const EXAMINED_MAX: usize = 4_096;
 /// The number of added members up to which each step sorts them. More are found by scanning all devices.
 const SORTED_MAX: usize = 2_048;
 
-/// What an address stands for.
+/// A group or class, with the rules that select its members.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
