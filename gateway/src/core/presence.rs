@@ -208,7 +208,7 @@ impl Core {
             now_ms,
             &mut commit,
             |id, event, sequence, commit| {
-                let message = message::build(self.primary_name(), id, event, sequence);
+                let message = message::build(self.context.primary_name(), id, event, sequence);
                 self.put_event(source.as_deref(), address, message, commit, turn)
                     .map(|()| self.presence.sent += 1)
             },
@@ -237,16 +237,12 @@ impl Core {
                 .put_in_unit_with_file(now, &putter, put, None, commit, &mut turn.batch)
                 .map(drop);
         };
-        let message = DeviceMessage::from_mq(queue, self.primary_name(), &md, body, turn.now.wall_ms);
+        let message = DeviceMessage::from_mq(queue, self.context.primary_name(), &md, body, turn.now.wall_ms);
         let entry = OutboxEntry { kind: EntryKind::Put, device: None, q_mgr, message };
         // Events are ordered under the gateway's name, so that a full queue holds back no device's puts.
-        let owner = DeviceName::try_from(self.primary_name()).ok();
+        let owner = DeviceName::try_from(self.context.primary_name()).ok();
         let id = self.add_outbox_entry(source, owner.as_ref(), &entry, unit, turn)?;
         self.presence.last_entry = Some((id, turn.now.instant));
         Ok(())
-    }
-
-    fn primary_name(&self) -> QMgrName {
-        self.context.names.first().copied().unwrap_or_default()
     }
 }

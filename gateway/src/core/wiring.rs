@@ -52,3 +52,9 @@ pub(crate) struct CoreContext {
     /// Rebuilds the state machines after a journal failure.
     pub(crate) state_factory: Arc<dyn StateFactory>,
 }
+
+impl CoreContext {
+    pub(super) fn primary_name(&self) -> QMgrName {
+        self.names.first().copied().unwrap_or_default()
+    }
+}

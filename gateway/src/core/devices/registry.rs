@@ -101,7 +101,7 @@ impl Core {
 
     /// Returns the address to which an MQ application puts messages for a device.
     fn mq_address(&self, device: &DeviceName) -> String {
-        let gateway = self.context.names.first().copied().unwrap_or(QMgrName::BLANK);
+        let gateway = self.context.primary_name();
         let separator = self.rules(device).separator;
         let address = format!("QUEUE{separator}{device}");
         match mqe_exits::jms_safe_address("QUEUE", separator, &device.to_string()) {

@@ -127,7 +127,7 @@ impl Core {
         turn: &mut Turn,
     ) -> Result<LocalOutcome, Reason> {
         let unit = commit.unit.ok_or(Reason::UOW_NOT_AVAILABLE)?;
-        let gateway_name = self.context.names.first().copied().unwrap_or_default();
+        let gateway_name = self.context.primary_name();
         let gateway_name = DeviceName::try_from(gateway_name).map_err(|_| Reason::UNKNOWN_REMOTE_Q_MGR)?;
         self.park(&gateway_name, &message, detail, unit, turn)
             .map(|_| LocalOutcome::Parked)
