@@ -253,3 +253,22 @@ fn in_doubt_limit_removes_only_poison_message() {
         assert_eq!((sent, pair.view().counters.get(Counter::Forced)), (Some(vec![healthy]), 1), "{clean}");
     }
 }
+
+#[test]
+fn suspect_waits_for_earlier_pubcomp() {
+    let mut pair = Pair::new();
+    let [stored, poison] = [1, 2].map(|number| pair.enqueue(number, 0));
+    let mut client = Client::default();
+    client.connect(&mut pair);
+    client.apply_steps(&mut pair, &[SessionAction::Received(1)], None);
+    // The client crashes on the second message before it has written PUBCOMP for the first.
+    (0..3).for_each(|_| client.connect(&mut pair));
+    assert!(
+        matches!(client.outgoing.make_contiguous(), [(_, Packet::Pubrel(1, _))]),
+        "{:?}",
+        client.outgoing
+    );
+    let pubcomp = SessionAction::Settle { uid: stored, packet: Some(1), refusal: None };
+    client.apply_steps(&mut pair, &[pubcomp], None);
+    assert!(matches!(client.outgoing.back(), Some((_, Packet::Publish(_, uid, _))) if *uid == poison));
+}

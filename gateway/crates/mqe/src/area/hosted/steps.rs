@@ -208,8 +208,17 @@ impl Area {
         let (needs, mut suspect) = (device.last_change(), suspect.filter(|id| device.is_unsettled(*id)));
         let age_max = self.settings.classes.policy(&device.name).in_doubt_age_max;
         let (free, mut repeats) = (session.free_slots() as usize, Vec::new());
+        let awaiting_pubcomp = session
+            .slots
+            .iter()
+            .find(|slot| slot.received && device.is_unsettled(slot.id))
+            .map(|slot| slot.id);
         for slot in session.slots.iter_mut().filter(|slot| !slot.sent) {
             let Some(doubt) = device.active().in_doubt.get_mut(&slot.id) else { continue };
+            if is_suspect(&self.attempts, number, &doubt.entry, true) {
+                // A client that crashes on this message would never complete the earlier one.
+                suspect = suspect.or(awaiting_pubcomp);
+            }
             if suspect.is_some() || repeats.len() >= free {
                 // The device cannot acknowledge what is withheld from it, so its time in doubt starts again.
                 doubt.deadline = age_max.map(|limit| now.instant + limit);
