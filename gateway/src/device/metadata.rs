@@ -187,10 +187,11 @@ pub(super) fn to_put(to: QueueAddress, message: DeviceMessage) -> Result<Put, Me
 }
 
 /// Returns `true` if the name is valid in the `usr` folder. A dot would let a device write to other folders,
-/// and the `_mqtt_` prefix would let it forge the gateway's own properties.
+/// and the prefixes `_mqtt_` and `mq` would let it forge the gateway's own properties.
 fn is_usr_property_name(name: &str) -> bool {
     !name.contains('.')
         && !name.starts_with("_mqtt_")
+        && !name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq"))
         && fields::is_name(name.as_bytes())
         && mq_wire::check_property_name(name).is_ok()
 }

@@ -94,7 +94,7 @@ pub enum PropertyNameError {
 /// Checks that an application may use `name` for a property.
 ///
 /// A name consists of dot-separated parts. Each part contains letters, digits, `_` and `$`, and does not
-/// start with a digit. Selector keywords and reserved names (`JMS...`, `usr.JMS...`, and `mq...` in any
+/// start with a digit. Selector keywords and reserved names (`JMS...`, `usr.JMS...`, and folders `mq...` in any
 /// letter case) are rejected. See "Property names" and "Property name restrictions" in the IBM MQ reference.
 pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     const MAX: usize = 4095;
@@ -115,8 +115,9 @@ pub fn check_property_name(name: &str) -> Result<(), PropertyNameError> {
     if KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(name)) {
         return Err(PropertyNameError::Keyword);
     }
-    let has_mq_prefix = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq"));
-    if has_mq_prefix || name.strip_prefix("usr.").unwrap_or(name).starts_with("JMS") {
+    let is_in_mq_folder =
+        name.contains('.') && name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("mq"));
+    if is_in_mq_folder || name.strip_prefix("usr.").unwrap_or(name).starts_with("JMS") {
         return Err(PropertyNameError::Reserved);
     }
     Ok(())

@@ -150,7 +150,9 @@ fn properties_serialize_to_expected_folders() {
 
 #[test]
 fn validates_property_names() {
-    for name in ["a", "colour", "Größe", "_a", "$a", "a1", "app.b.c", "jms.Pri", "inside", "usr.a"] {
+    for name in
+        ["a", "colour", "Größe", "_a", "$a", "a1", "app.b.c", "jms.Pri", "inside", "usr.a", "mqe_replace"]
+    {
         assert_eq!(check_property_name(name), Ok(()), "{name}");
     }
     use PropertyNameError::{Character, Empty, Keyword, Reserved};
@@ -166,7 +168,7 @@ fn validates_property_names() {
         ("Like", Keyword),
         ("JMSPriority", Reserved),
         ("usr.JMSXGroupID", Reserved),
-        ("MQa", Reserved),
+        ("MQa.b", Reserved),
         ("mq.a", Reserved),
     ] {
         assert_eq!(check_property_name(name), Err(error), "{name}");
