@@ -48,6 +48,7 @@ mod rules;
 mod sessions;
 mod settle;
 mod times;
+mod tracking;
 mod usage;
 mod view;
 
@@ -91,6 +92,11 @@ pub use puts::{PutCheck, PutConflict};
 pub use recover::RecoverError;
 pub use retire::RemovalMode;
 pub use rules::FleetRules;
+#[doc(hidden)]
+pub use tracking::{
+    CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, TrackingError, TrackingRules,
+    TrackingStats,
+};
 pub use usage::Usage;
 pub use view::{DeviceView, MessageState, MessageView};
 
@@ -272,6 +278,7 @@ pub struct Area {
     attempts: BTreeMap<(u32, Id), poison::DeliveryAttempts>,
     fan_outs: fan_out::FanOuts,
     groups: groups::Groups,
+    tracking: tracking::Tracking,
     notices: notices::Notices,
     presence_changes: presence::PresenceChanges,
     links: BTreeMap<ConnId, u32>,

@@ -34,3 +34,4 @@ mod put_wait;
 mod random;
 mod time;
 mod to_device;
+mod tracking;

@@ -11,7 +11,7 @@ use bytes::BufMut;
 use store::{Batch, Commit, Id};
 
 use super::counters::Counter;
-use super::history::TraceEventKind;
+use super::history::Completion;
 use super::queue::{Entry, SubQueue};
 use super::{Area, OnboardError, keys};
 use crate::DeviceName;
@@ -173,7 +173,8 @@ impl Area {
         let Some(entry) = found.take(id, &mut self.index) else { return Ok(false) };
         let mut commit = Commit::default();
         self.bytes -= u64::from(entry.length());
-        self.history.record_completion(found.delete_message(&entry, Counter::Purged, &mut commit));
+        let completion = found.delete_message(&entry, Counter::Purged, &mut commit);
+        completion.record(&mut self.history, &mut self.tracking, &mut commit);
         found.commit(commit, batch, &mut self.last_change);
         self.shrink_if_idle(number);
         Ok(true)
@@ -197,7 +198,9 @@ impl Area {
                     && let Some(entry) = clearing.pop()
                 {
                     commit.delete(entry.id, entry.location);
-                    self.history.record(number, entry.id, TraceEventKind::Ended(Counter::Purged, None));
+                    let completion =
+                        Completion { number, id: entry.id, outcome: Counter::Purged, reason: None };
+                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
                     self.bytes -= u64::from(entry.length());
                     deleted += 1;
                 }

@@ -40,7 +40,7 @@ counters! {
     Expired, "expired";
     /// Messages that the device rejected, and that were put to the dead-letter queue.
     Rejected, "rejected";
-    /// Messages purged by an operator.
+    /// Messages that an operator purged, or that were replaced or cancelled.
     Purged, "purged";
     /// In-doubt messages removed by an operator or by the age limit.
     Forced, "forced";

@@ -151,7 +151,7 @@ impl Area {
                     pending_reports,
                     &mut commit,
                 );
-                self.history.record_completion(completion);
+                completion.record(&mut self.history, &mut self.tracking, &mut commit);
                 expired += 1;
                 continue;
             }

@@ -100,8 +100,10 @@ pub(super) struct OffloadedQueues {
     hello_conns: BTreeMap<ConnId, u32>,
     /// The number of outstanding loads.
     loading: usize,
-    /// Devices that the expiry sweep must load, because an offloaded message has expired.
+    /// Devices to load in the background, because an offloaded message has expired or was withdrawn.
     expired: BTreeSet<u32>,
+    /// Devices with withdrawn messages that are not in `expired` yet.
+    with_withdrawn: BTreeSet<u32>,
     /// The nonzero delivery counts of offloaded entries, which the store does not record.
     deliveries: BTreeMap<(u32, Id), u8>,
     /// The number of the next device to examine.
@@ -124,7 +126,12 @@ struct PendingEviction {
 #[derive(Debug)]
 struct OffloadedQueue {
     parts: u32,
+    /// The number and size of the entries, without the withdrawn ones.
     count: usize,
+    bytes: u64,
+    /// The number and size of the withdrawn messages, which the store's index still lists.
+    withdrawn: u32,
+    withdrawn_bytes: u64,
     first: Id,
     last: Id,
     /// The earliest expiry time among the entries.
@@ -132,6 +139,23 @@ struct OffloadedQueue {
     /// Whether the entries are being purged.
     is_purging: bool,
     loading: bool,
+}
+
+impl OffloadedQueue {
+    fn new(&Summary { messages, bytes, first, last, next_expiry_ms }: &Summary) -> Self {
+        Self {
+            parts: 0,
+            count: messages as usize,
+            bytes,
+            withdrawn: 0,
+            withdrawn_bytes: 0,
+            first,
+            last,
+            next_expiry_ms: (next_expiry_ms != 0).then_some(next_expiry_ms),
+            is_purging: false,
+            loading: false,
+        }
+    }
 }
 
 impl OffloadedQueues {
@@ -145,6 +169,7 @@ impl OffloadedQueues {
             hello_conns: BTreeMap::new(),
             loading: 0,
             expired: BTreeSet::new(),
+            with_withdrawn: BTreeSet::new(),
             deliveries: BTreeMap::new(),
             cursor: 0,
             misses: 0,
@@ -182,7 +207,7 @@ impl OffloadedQueues {
 
     /// Returns the lowest offloaded id, unless the messages are being purged.
     pub(super) fn first_id(&self, number: u32) -> Option<Id> {
-        self.queues.get(&number).filter(|offloaded| !offloaded.is_purging).map(|offloaded| offloaded.first)
+        self.queues.get(&number).filter(|_| self.waiting_count(number) > 0).map(|offloaded| offloaded.first)
     }
 
     /// Returns the highest offloaded id, unless the messages are being purged.
@@ -210,31 +235,36 @@ impl OffloadedQueues {
 
     /// Registers an offloaded queue from a summary found during recovery.
     pub(super) fn recover(&mut self, number: u32, summary: &Summary) {
-        let Summary { messages, first, last, next_expiry_ms, .. } = *summary;
-        let (count, next_ms) = (messages as usize, (next_expiry_ms != 0).then_some(next_expiry_ms));
-        self.queues.insert(
-            number,
-            OffloadedQueue {
-                parts: 0,
-                count,
-                first,
-                last,
-                next_expiry_ms: next_ms,
-                is_purging: false,
-                loading: false,
-            },
-        );
+        self.queues.insert(number, OffloadedQueue::new(summary));
     }
 
-    /// Returns a summary of a device's offloaded messages, whose total size is `bytes`.
-    pub(super) fn summary(&self, number: u32, bytes: u64) -> Summary {
+    /// Returns a summary of a device's offloaded messages, including the withdrawn ones.
+    pub(super) fn summary(&self, number: u32) -> Summary {
         self.queues.get(&number).map_or(Summary::EMPTY, |offloaded| Summary {
-            messages: offloaded.count as u64,
-            bytes,
+            messages: offloaded.count as u64 + u64::from(offloaded.withdrawn),
+            bytes: offloaded.bytes + offloaded.withdrawn_bytes,
             first: offloaded.first,
             last: offloaded.last,
             next_expiry_ms: offloaded.next_expiry_ms.unwrap_or(0),
         })
+    }
+
+    /// Counts a message as withdrawn. Returns `false` if it cannot be among the device's offloaded ones.
+    pub(super) fn withdraw(&mut self, number: u32, id: Id, length: u32) -> bool {
+        let length = u64::from(length);
+        let holds =
+            |queue: &&mut OffloadedQueue| id <= queue.last && queue.count > 0 && queue.bytes >= length;
+        let Some(queue) = self.queues.get_mut(&number).filter(holds) else { return false };
+        (queue.count, queue.withdrawn) = (queue.count - 1, queue.withdrawn + 1);
+        (queue.bytes, queue.withdrawn_bytes) = (queue.bytes - length, queue.withdrawn_bytes + length);
+        self.deliveries.remove(&(number, id));
+        self.with_withdrawn.insert(number);
+        true
+    }
+
+    /// Queues the devices with withdrawn messages for loading, which deletes those messages.
+    pub(super) fn load_withdrawn(&mut self) {
+        self.expired.append(&mut self.with_withdrawn);
     }
 
     fn take_hellos(&mut self, number: u32) -> Vec<(ConnId, RequestId, Hello)> {
@@ -341,18 +371,11 @@ impl Area {
         self.index.on_resize(queue.bytes(), &device.queue);
         let name = device.name;
         self.devices.totals.add_offloaded(&name, queue.len());
-        let empty = OffloadedQueue {
-            parts: 0,
-            count: 0,
-            first,
-            last,
-            next_expiry_ms: None,
-            is_purging: false,
-            loading: false,
-        };
+        let empty = OffloadedQueue::new(&Summary { first, last, ..Summary::EMPTY });
         let offloaded = self.offloaded.queues.entry(number).or_insert(empty);
         offloaded.parts = offloaded.parts.saturating_add(1);
         offloaded.count += queue.len();
+        offloaded.bytes += queue.iter().map(|entry| u64::from(entry.length())).sum::<u64>();
         offloaded.last = offloaded.last.max(last);
         offloaded.next_expiry_ms =
             [offloaded.next_expiry_ms, queue.next_expiry_ms()].into_iter().flatten().min();
@@ -380,12 +403,17 @@ impl Area {
         let Some(offloaded) = self.offloaded.queues.get(&number).filter(|offloaded| offloaded.loading) else {
             return Ok(());
         };
-        let (count, clearing) = (offloaded.count, offloaded.is_purging);
+        let OffloadedQueue { count, withdrawn, withdrawn_bytes, is_purging: clearing, .. } = *offloaded;
         let has_expired = offloaded.next_expiry_ms.is_some_and(|at_ms| at_ms <= self.history.now_ms);
-        let entries = decode_entries(entries).filter(|entries| entries.len() == count);
-        let Some(entries) = entries else { return Err(OffloadIndexError { number }) };
+        let entries = decode_entries(entries).filter(|entries| entries.len() == count + withdrawn as usize);
+        let Some(mut entries) = entries else { return Err(OffloadIndexError { number }) };
         self.offloaded.queues.remove(&number);
         self.offloaded.loading -= 1;
+        if withdrawn > 0 {
+            self.offloaded.with_withdrawn.remove(&number);
+            self.offloaded.expired.remove(&number);
+            self.collect_loaded(number, &mut entries, withdrawn_bytes, batch);
+        }
         if has_expired && self.offload.is_some() {
             self.expedite_sweep();
         }

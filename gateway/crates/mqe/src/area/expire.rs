@@ -62,6 +62,7 @@ impl Area {
             self.pending_reports.next_due(),
             parked,
             self.pending_removals.next_check(),
+            self.tracking.next_timeout(self.now),
         ];
         [timer, sweep, background, self.delays.next_deadline(), self.next_move_check()]
             .into_iter()
@@ -104,6 +105,7 @@ impl Area {
         self.continue_purges(batch);
         self.continue_dropping_oldest(batch);
         self.continue_removals(now, batch, out);
+        self.continue_tracking(now, batch);
         self.begin_fan_out(now, batch);
         self.remove_obsolete_delivery_marks(batch);
         self.save_disconnect_times(batch);
@@ -150,7 +152,7 @@ impl Area {
                 &mut self.pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(completion);
+            completion.record(&mut self.history, &mut self.tracking, &mut commit);
         }
         for entry in &entries {
             self.remove_from_park(number, entry.id, &mut commit);

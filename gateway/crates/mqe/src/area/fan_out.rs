@@ -17,6 +17,7 @@ use super::counters::Counter;
 use super::device::{Device, Flags};
 use super::history::TraceEventKind;
 use super::intake::Recipient;
+use super::tracking::{CopyState, NewCopy};
 use super::{Area, AreaEffect, EnqueueError, PendingReport, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
@@ -65,6 +66,9 @@ impl FanOutProgress {
 
 /// The transaction of one step.
 struct Step {
+    original: Id,
+    /// The copies, which are recorded at the end because expiry may add other commits in between.
+    copies: Vec<NewCopy>,
     unit: UnitId,
     commit: Commit,
     /// The number of bytes written after the first copy, or `None` before it.
@@ -93,7 +97,14 @@ impl Area {
         let (group_exists, page) = (page.is_some(), page.unwrap_or_default());
         let unit = batch.new_unit();
         let commit = Commit { unit: Some(unit), ..Commit::default() };
-        let mut step = Step { unit, commit, bytes: None, originals: self.queued_originals() };
+        let mut step = Step {
+            original: id,
+            copies: Vec::new(),
+            unit,
+            commit,
+            bytes: None,
+            originals: self.queued_originals(),
+        };
         let (mut is_full, mut waits) = (false, false);
         for (name, member) in page.members {
             is_full = step.bytes.is_some_and(|bytes| bytes >= STEP_BYTES_MAX);
@@ -117,13 +128,15 @@ impl Area {
         }
         progress.waits_for_space = waits;
         let more = is_full || waits || page.next.is_some();
-        let Step { mut commit, bytes, .. } = step;
+        let Step { mut commit, bytes, copies, .. } = step;
+        self.add_group_copies(now, id, copies, &mut commit);
         self.fan_outs.insert(number, more.then_some(progress));
         if more {
             commit.set(keys::fan_out(number), progress.to_bytes());
         } else {
             commit.remove(keys::fan_out(number));
             self.groups.on_copied(address, &mut commit);
+            self.end_copying(id, (progress.copies == 0 || !group_exists).then_some(number));
         }
         if waits {
             if bytes.is_some() {
@@ -145,6 +158,7 @@ impl Area {
             record.count(Counter::DeadLettered, 1);
             record.commit_counters(&mut commit);
         }
+        self.tracking.save(now.wall_ms, &mut commit);
         self.seal_unit(now, unit, &mut commit);
         self.commit(commit, batch);
         self.on_commit(now, unit, batch, out);
@@ -262,12 +276,18 @@ impl Area {
         batch: &mut Batch,
     ) -> bool {
         let Recipient { number, device: name } = to;
+        if let Some(state) = self.skipped_copy_state(step.original, number) {
+            step.copies.push(NewCopy { number, entry: None, state });
+            return true;
+        }
+        let freed = |area: &Self| area.freed_by_copy(step.original, number);
+        let excluded = step.originals.combine(freed(self), u64::saturating_add);
         let checked = self.check_message(name, copy);
         let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
         let capacity = checked
-            .and_then(|_| self.check_total_capacity(length as u64, step.originals))
-            .and_then(|()| self.ensure_capacity(number, now, length as u64, *name, batch));
+            .and_then(|_| self.check_total_capacity(length as u64, excluded))
+            .and_then(|()| self.ensure_capacity(number, now, length as u64, freed, *name, batch));
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
         }
@@ -281,6 +301,8 @@ impl Area {
         // The first copy accounts for the body. The later ones write it only if they cannot share it.
         let new_bytes = step.bytes.map_or(length, |_| written.min(length));
         step.bytes = Some(step.bytes.map_or(0, |bytes| bytes + written));
+        let state = if capacity.is_ok() { CopyState::Waiting } else { CopyState::DeadLettered };
+        step.copies.push(NewCopy { number, entry: Some(entry), state });
         match capacity {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.

@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 
 use mq_wire::{MsgId, Reason};
-use store::Id;
 use store::history::Event as StoredEvent;
+use store::{Commit, Id};
 
+use super::tracking::Tracking;
 use super::{Area, Counter};
 use crate::{DeviceName, Uid, digest};
 
@@ -35,6 +36,13 @@ pub enum TraceEventKind {
 }
 
 impl TraceEventKind {
+    /// A newer message replaced it. The counters are a released set, so this is a purge with a code that MQ does not use.
+    #[doc(hidden)]
+    pub const REPLACED: Self = Self::Ended(Counter::Purged, NonZeroU16::new(1));
+    /// It was cancelled.
+    #[doc(hidden)]
+    pub const CANCELLED: Self = Self::Ended(Counter::Purged, NonZeroU16::new(2));
+
     /// Converts a reason code to the 16-bit form used in events, which fits all of MQ's codes.
     pub fn reason(reason: Reason) -> Option<NonZeroU16> {
         u16::try_from(reason.0).ok().and_then(NonZeroU16::new)
@@ -65,13 +73,22 @@ pub struct TraceEntry {
     pub happened: TraceEventKind,
 }
 
-/// The final outcome of a message, to be recorded in the history.
-#[must_use = "pass it to `History::record_completion`, or it will be missing from `trace`"]
+/// The final outcome of a message.
+#[must_use = "call `record`, or the outcome will be missing from `trace` and `delivery`"]
 pub(super) struct Completion {
     pub(super) number: u32,
     pub(super) id: Id,
     pub(super) outcome: Counter,
     pub(super) reason: Option<Reason>,
+}
+
+impl Completion {
+    /// Records the outcome in the history, and in the message's delivery record if it has one.
+    pub(super) fn record(self, history: &mut History, tracking: &mut Tracking, commit: &mut Commit) {
+        let kind = TraceEventKind::Ended(self.outcome, self.reason.and_then(TraceEventKind::reason));
+        history.record(self.number, self.id, kind);
+        tracking.on_completed(&self, history.now_ms, commit);
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,10 +202,6 @@ impl History {
 
     pub(super) fn record(&mut self, number: u32, id: Id, kind: TraceEventKind) {
         self.push(Event { at_ms: self.now_ms, id, tag: 0, number, kind });
-    }
-
-    pub(super) fn record_completion(&mut self, Completion { number, id, outcome, reason }: Completion) {
-        self.record(number, id, TraceEventKind::Ended(outcome, reason.and_then(TraceEventKind::reason)));
     }
 
     fn push(&mut self, event: Event) {

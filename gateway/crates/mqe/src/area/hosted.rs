@@ -267,7 +267,7 @@ impl Area {
             active.in_doubt.extract_if(.., |id, doubt| doubt.reject_reason.is_none() && !has_slot(id));
         let unsettled: Vec<_> = unsettled.collect();
         self.save_in_doubt_timeouts(number, &unsettled, true);
-        self.requeue(number, unsettled, is_new);
+        self.requeue(number, unsettled, is_new, commit);
     }
 
     /// Deletes a message that was sent at QoS 0. It counts as delivered, but gets no report because the
@@ -276,7 +276,8 @@ impl Area {
         let Some(device) = self.devices.get_mut(number) else { return };
         let Some(doubt) = device.active().in_doubt.remove(&id) else { return };
         self.bytes -= u64::from(doubt.entry.length());
-        self.history.record_completion(device.delete_message(&doubt.entry, Counter::Delivered, commit));
+        let completion = device.delete_message(&doubt.entry, Counter::Delivered, commit);
+        completion.record(&mut self.history, &mut self.tracking, commit);
     }
 
     fn is_in_doubt(&self, number: u32, id: Id) -> bool {

@@ -12,7 +12,8 @@ use super::device::owner;
 use super::history::TraceEventKind;
 use super::onboard::EnrolError;
 use super::queue::{Entry, LENGTH_MAX};
-use super::{Area, AreaEffect, NonPersistent, Usage, keys};
+use super::tracking::{Origin, TrackingError};
+use super::{Area, AreaEffect, NonPersistent, keys};
 use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::{DeviceMessage, DeviceName, Now, RequestId, Uid, digest};
@@ -135,6 +136,10 @@ pub enum EnqueueError {
         /// The user in the message's descriptor.
         user: UserId,
     },
+    /// The message's tracking options are refused.
+    #[doc(hidden)]
+    #[error(transparent)]
+    Tracking(TrackingError),
 }
 
 impl EnqueueError {
@@ -146,6 +151,7 @@ impl EnqueueError {
             Self::Full { .. } | Self::ClassFull { .. } => Reason::Q_FULL,
             Self::UnknownClass { .. } => Reason::UNKNOWN_OBJECT_Q_MGR,
             Self::SenderNotAllowed { .. } => Reason::NOT_AUTHORIZED,
+            Self::Tracking(error) => error.reason(),
             Self::Disabled { .. } => Reason::PUT_INHIBITED,
             Self::AllFull { .. } | Self::TooMany { .. } | Self::ParkFull { .. } => {
                 Reason::Q_SPACE_NOT_AVAILABLE
@@ -272,31 +278,17 @@ impl Area {
             self.note_undelivered(&message.descriptor.msg_id, TraceEventKind::Ended(Counter::Expired, None));
             return Ok(EnqueueOutcome::Expired);
         }
-        self.ensure_capacity(number, now, bytes as u64, *device, batch)?;
-        self.check_total_capacity(bytes as u64, Usage::default())?;
-        Ok(EnqueueOutcome::Stored(self.add_to_unit(
-            now,
-            Recipient { number, device },
-            message,
-            envelope,
-            unit,
-            batch,
-        )))
-    }
-
-    /// Adds a message that has passed the limit checks to an open unit.
-    pub(super) fn add_to_unit(
-        &mut self,
-        now: Now,
-        to: Recipient<'_>,
-        message: &DeviceMessage,
-        envelope: Bytes,
-        unit: UnitId,
-        batch: &mut Batch,
-    ) -> Uid {
+        let to = Recipient { number, device };
+        let record = self.plan_record(now, to, message, Origin::Local).map_err(EnqueueError::Tracking)?;
+        let freed = |area: &Self| area.freed_by(number, record.as_deref(), Some(unit));
+        self.ensure_capacity(number, now, bytes as u64, freed, *device, batch)?;
+        self.check_total_capacity(bytes as u64, freed(self))?;
         let entry = self.write_record(now, to, message, envelope, unit, batch);
-        self.count_in_unit(to.number, entry, entry.length().into(), unit);
-        self.uid(entry.id)
+        self.count_in_unit(number, entry, entry.length().into(), unit);
+        if let Some(new) = record {
+            self.stage_record(number, &entry, new, unit);
+        }
+        Ok(EnqueueOutcome::Stored(self.uid(entry.id)))
     }
 
     /// Counts a message that was written in an open unit. `new_bytes` is the part of its length that it does not
@@ -360,9 +352,11 @@ impl Area {
         self.open_units.entry(unit).or_default().expired = expired;
     }
 
-    /// Adds the unit's bookkeeping to its commit: the counts of expired messages, and the times at which
-    /// messages were parked. Call it once, in the same turn, just before the commit is added to the batch.
+    /// Adds the unit's bookkeeping to its commit: delivery records, replacements, the counts of expired messages,
+    /// and the times at which messages were parked.
+    /// Call it once, in the same turn, just before the commit is added to the batch.
     pub fn seal_unit(&mut self, now: Now, unit: UnitId, commit: &mut Commit) {
+        self.apply_staged(now, unit, commit);
         let Some(OpenUnit { stored, expired }) = self.open_units.get(&unit) else { return };
         self.arrivals.save(commit);
         let mut marks = BTreeSet::new();
@@ -431,6 +425,7 @@ impl Area {
     /// Rolls back a unit. Returns the deletions of its messages, which the caller needs to abort the unit in
     /// the store.
     pub fn on_rollback(&mut self, unit: UnitId) -> Vec<Deletion> {
+        self.discard_staged(unit);
         let mut deletions = Vec::new();
         for UncommittedMessage { number, entry } in self.open_units.remove(&unit).unwrap_or_default().stored {
             let Some(device) = self.devices.get_mut(number) else { continue };

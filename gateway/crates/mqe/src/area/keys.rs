@@ -25,6 +25,10 @@
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
 //! | `dZ` number serial | correlation data of one of the device's requests |
 //! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
+//! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key |
+//! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags |
+//! | `dj` MsgId | request for a summary or, with the control message's MsgId appended, a cancellation: last record covered, envelope to reply to |
+//! | `di` | records and cancellations of a prepared unit, whose commit removes the key |
 //! | `dE` | accumulated counters of removed and unknown devices |
 //! | `dI` | identities of the store, each with the first start that used it |
 //! | `dN` | the next device number |
@@ -60,6 +64,9 @@ pub(super) const SESSION: &[u8] = b"dQ";
 pub(super) const CLAIM: &[u8] = b"dR";
 pub(super) const CORRELATION: &[u8] = b"dZ";
 pub(super) const WILL: &[u8] = b"dY";
+pub(super) const DELIVERY: &[u8] = b"dJ";
+pub(super) const REQUEST: &[u8] = b"dj";
+pub(super) const STAGED: &[u8] = b"di";
 pub(super) const ORPHAN_COUNTERS: &[u8] = b"dE";
 pub(super) const IDENTITIES: &[u8] = b"dI";
 pub(super) const NEXT_NUMBER: &[u8] = b"dN";
@@ -116,6 +123,10 @@ pub(super) fn completed_moves(name: &DeviceName) -> Vec<u8> {
 
 pub(super) fn alias(number: u32, id: Id) -> Vec<u8> {
     [ALIAS, &number.to_be_bytes(), &id.as_u64().to_be_bytes()].concat()
+}
+
+pub(super) fn delivery(id: Id) -> Vec<u8> {
+    [DELIVERY, &id.as_u64().to_be_bytes()].concat()
 }
 
 pub(super) fn pending_report(id: Id) -> Vec<u8> {

@@ -61,12 +61,14 @@ impl Area {
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
-    /// allows. Counts the refusal if the device is disabled, or if it or its class is full.
+    /// allows. Counts the refusal if the device is disabled, or if it or its class is full. `freed` returns the
+    /// messages that it replaces.
     pub(super) fn ensure_capacity(
         &mut self,
         number: u32,
         now: Now,
         bytes: u64,
+        freed: impl Fn(&Self) -> Usage,
         name: DeviceName,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
@@ -82,22 +84,27 @@ impl Area {
             return Ok(());
         }
         let policy = self.classes().policy(&name);
-        let mut full =
-            self.device_limit_error(number, bytes, &policy).or_else(|| self.class_limit_error(number, bytes));
+        let limit_error = |area: &Self| {
+            let freed = freed(area);
+            area.device_limit_error(number, bytes, freed, &policy)
+                .or_else(|| area.class_limit_error(number, bytes, freed))
+        };
+        let mut full = limit_error(self);
         if full.is_some() && policy.when_full != QueueFullPolicy::Reject && self.may_have_expired(number, now)
         {
             self.expire_messages(number, STEP_MAX, now, batch);
-            full = self
-                .device_limit_error(number, bytes, &policy)
-                .or_else(|| self.class_limit_error(number, bytes));
+            full = limit_error(self);
         }
-        self.report_queue_level(number, bytes, &policy, full.as_ref());
+        let freed = freed(self);
+        if freed.messages == 0 || full.is_some() {
+            self.report_queue_level(number, bytes, &policy, full.as_ref());
+        }
         let displaces = known
             && !role.is_locked_by_move()
             && policy.when_full == QueueFullPolicy::DropOldest
             && bytes <= policy.bytes_max;
         if displaces {
-            full = self.class_limit_error(number, bytes);
+            full = self.class_limit_error(number, bytes, freed);
         }
         if full.is_some() {
             self.offloaded.expedite_load(number);
@@ -123,7 +130,7 @@ impl Area {
             return Err(EnqueueError::AllFull { bytes: used_bytes });
         }
         let messages = self.devices.usage(None).messages;
-        if messages - excluded.messages >= self.settings.total_messages_max {
+        if messages.saturating_sub(excluded.messages) >= self.settings.total_messages_max {
             return Err(EnqueueError::TooMany { messages });
         }
         Ok(())
@@ -170,7 +177,7 @@ impl Area {
                 pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(completion);
+            completion.record(&mut self.history, &mut self.tracking, &mut commit);
             displaced += 1;
         }
         if displaced > 0 {
@@ -198,20 +205,23 @@ impl Area {
         &self,
         number: u32,
         bytes: u64,
+        freed: Usage,
         policy: &Policy,
     ) -> Option<EnqueueError> {
         let device = self.devices.get(number)?;
         let messages = device.message_count() + self.offloaded.waiting_count(number);
-        let full = messages >= policy.messages_max as usize || device.bytes + bytes > policy.bytes_max;
+        let full = (messages as u64).saturating_sub(freed.messages) >= policy.messages_max.into()
+            || device.bytes.saturating_sub(freed.bytes) + bytes > policy.bytes_max;
         full.then_some(EnqueueError::Full { device: device.name, messages, bytes: device.bytes })
     }
 
-    fn class_limit_error(&self, number: u32, added_bytes: u64) -> Option<EnqueueError> {
+    fn class_limit_error(&self, number: u32, added_bytes: u64, freed: Usage) -> Option<EnqueueError> {
         let device = self.devices.get(number).filter(|device| device.is_known())?;
         let at = self.classes().index_of(&device.name)?;
         let (class, Usage { messages, bytes, .. }) =
             (&self.classes().named[at], self.devices.usage(Some(at)));
-        let full = messages >= class.total_messages_max || bytes + added_bytes > class.total_bytes_max;
+        let full = messages.saturating_sub(freed.messages) >= class.total_messages_max
+            || bytes.saturating_sub(freed.bytes) + added_bytes > class.total_bytes_max;
         full.then(|| EnqueueError::ClassFull { class: class.name.clone(), messages, bytes })
     }
 

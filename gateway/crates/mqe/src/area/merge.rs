@@ -3,7 +3,8 @@
 use store::{Batch, Id, UnitId};
 
 use super::intake::Recipient;
-use super::{Area, EnqueueError, QueueFullPolicy};
+use super::tracking::Origin;
+use super::{Area, EnqueueError, QueueFullPolicy, Usage};
 use crate::{DeviceMessage, DeviceName, Now};
 
 impl Area {
@@ -38,12 +39,15 @@ impl Area {
         let (policy, bytes) = (self.classes().policy(device), envelope.len() + message.payload.len());
         if policy.when_full == QueueFullPolicy::DropOldest
             && !self.is_parked(number)
-            && let Some(full) = self.device_limit_error(number, bytes as u64, &policy)
+            && let Some(full) = self.device_limit_error(number, bytes as u64, Usage::default(), &policy)
         {
             return Err(full);
         }
         batch.deduplicate_next();
-        self.add_to_unit(now, Recipient { number, device }, message, envelope, unit, batch);
+        let to = Recipient { number, device };
+        let entry = self.write_record(now, to, message, envelope, unit, batch);
+        self.count_in_unit(number, entry, entry.length().into(), unit);
+        self.stage_foreign(now, to, (&entry, message), Origin::Imported, unit);
         self.parked.invalidate_totals();
         Ok(())
     }

@@ -399,7 +399,10 @@ impl Area {
         if device.flags.set(Flags::HELD, role.is_locked_by_move()) && !role.is_locked_by_move() {
             // The expiry sweep skipped the device while it was held, so schedule it again.
             self.index.reschedule(device, device.queue.next_expiry_ms());
+            let waiting = Vec::from_iter(device.queue.iter().map(|entry| entry.id));
+            self.withdraw_obsolete(number, &waiting, &mut commit);
         }
+        let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
         self.set_timer(number);
         self.shrink_if_idle(number);

@@ -81,6 +81,7 @@ impl Area {
             self.devices.totals.add_offloaded(&name, summary.messages as usize);
             self.offloaded.recover(number, &summary);
         }
+        self.hide_uncollected();
         Ok(())
     }
 
@@ -163,9 +164,9 @@ impl Area {
             return 0;
         }
         device.flags.set(Flags::RESIDENT, false);
-        let (bytes, had_entries) = (device.bytes, !device.queue.is_empty());
+        let had_entries = !device.queue.is_empty();
         self.drop_entries(number);
-        offloaded(owner(number), self.offloaded.summary(number, bytes));
+        offloaded(owner(number), self.offloaded.summary(number));
         had_entries.into()
     }
 }

@@ -123,7 +123,10 @@ impl Area {
         let Some(found) = self.devices.get(number) else {
             return Err(OnboardError::Unknown { device: *device });
         };
-        self.may_retire(device, RemovalMode::Refuse, false)?;
+        if self.may_retire(device, RemovalMode::Refuse, false)?.is_some() {
+            let messages = self.offloaded.summary(number).messages as usize;
+            return Err(OnboardError::HasMessages { device: *device, messages });
+        }
         let mut commit = Commit::default();
         self.orphan_counters.add(&found.counts, &mut commit);
         commit.remove(keys::device(device));

@@ -232,11 +232,8 @@ impl Area {
             self.bytes -= u64::from(entry.length());
             match redrive_at {
                 None => {
-                    self.history.record_completion(found.delete_message(
-                        &entry,
-                        Counter::Purged,
-                        &mut commit,
-                    ));
+                    let completion = found.delete_message(&entry, Counter::Purged, &mut commit);
+                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
                 }
                 Some(now) => {
                     let (outcome, pending_reports) = (Counter::Returned, &mut self.pending_reports);
@@ -248,7 +245,7 @@ impl Area {
                         pending_reports,
                         &mut commit,
                     );
-                    self.history.record_completion(completion);
+                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
                 }
             }
             commit.remove(keys::parked(number, entry.id));
@@ -323,7 +320,7 @@ impl Area {
                 &mut self.pending_reports,
                 &mut commit,
             );
-            self.history.record_completion(completion);
+            completion.record(&mut self.history, &mut self.tracking, &mut commit);
             commit.remove(keys::parked(number, id));
             device.commit(commit, batch, &mut self.last_change);
         }

@@ -184,6 +184,14 @@ impl PendingReports {
         self.all.entry(id).and_modify(|entry| entry.tries = 0);
     }
 
+    /// Makes a report that waits for a retry due now.
+    pub(super) fn expedite(&mut self, id: Id, now: Instant) {
+        if let Some(due) = self.all.get_mut(&id).and_then(|entry| entry.due.as_mut()) {
+            self.due.remove(&(std::mem::replace(due, now), id));
+            self.due.insert((now, id));
+        }
+    }
+
     pub(super) fn set_location(&mut self, id: Id, location: Location) -> bool {
         self.locate(id, location)
     }

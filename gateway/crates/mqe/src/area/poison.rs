@@ -180,7 +180,7 @@ impl Area {
             &mut self.pending_reports,
             commit,
         );
-        self.history.record_completion(completion);
+        completion.record(&mut self.history, &mut self.tracking, commit);
         let text = format!("message {id} {cause}; moving it to the dead-letter queue");
         self.notices.push(device.name, NoticeKind::Poison, text);
         self.remove_attempts(number, id, commit);
@@ -252,13 +252,10 @@ impl Area {
                     &mut self.pending_reports,
                     &mut commit,
                 );
-                self.history.record_completion(completion);
+                completion.record(&mut self.history, &mut self.tracking, &mut commit);
             } else {
-                self.history.record_completion(device.delete_message(
-                    &doubt.entry,
-                    Counter::Forced,
-                    &mut commit,
-                ));
+                let completion = device.delete_message(&doubt.entry, Counter::Forced, &mut commit);
+                completion.record(&mut self.history, &mut self.tracking, &mut commit);
             }
             completed += 1;
         }

@@ -15,7 +15,7 @@ use super::devices::Devices;
 use super::evict::OffloadedQueues;
 use super::expire::ExpirySweep;
 use super::fan_out::FanOutProgress;
-use super::history::{History, TraceEventKind};
+use super::history::{Completion, History};
 use super::hosted::{HostedSessions, WillId};
 use super::index::Index;
 use super::intake::{REPORTS_TAG, UncommittedMessage};
@@ -56,10 +56,10 @@ pub enum RecoverError {
     },
 }
 
-/// The maximum number of non-persistent messages discarded in one commit.
+/// The maximum number of messages discarded in one commit.
 const DISCARD_BATCH_MAX: usize = 1_000;
 
-/// A batch of non-persistent messages that recovery discards.
+/// A batch of non-persistent and withdrawn messages that recovery discards.
 #[derive(Debug, Default)]
 struct DiscardedMessages {
     commit: Commit,
@@ -96,6 +96,7 @@ impl Area {
             attempts: BTreeMap::new(),
             fan_outs: BTreeMap::new(),
             groups: Default::default(),
+            tracking: Default::default(),
             notices: Default::default(),
             presence_changes: Default::default(),
             links: BTreeMap::new(),
@@ -130,8 +131,10 @@ impl Area {
             area.recover_key(key, value, now)?;
         }
         area.hosted_sessions.start_expiry(now.wall_ms);
+        area.finish_tracking_recovery();
         area.recover_messages(&recovered.messages, now, batch)?;
         area.adopt_prepared(&recovered.prepared);
+        recovered.prepared.iter().try_for_each(|unit| area.recover_staged(unit))?;
         let mut commit = Commit::default();
         area.pending_reports.discard_missing(&mut commit);
         area.commit(commit, batch);
@@ -168,9 +171,16 @@ impl Area {
             else {
                 continue;
             };
+            if discarded.commit.kills.len() >= DISCARD_BATCH_MAX {
+                self.commit_discarded(std::mem::take(&mut discarded), batch);
+            }
             let Some(device) = self.devices.get_mut(number) else { continue };
             let count = std::mem::take(&mut device.uncommitted) as usize;
             device.uncommitted = count.saturating_sub(1) as u32;
+            let mut entry = recovered_entry(message);
+            if self.tracking.collect(&entry, &mut discarded.commit) {
+                continue;
+            }
             let active = device.active.as_deref_mut();
             let active = active.filter(|active| active.delivery_mark.covers(message.priority, message.id));
             if discards_non_persistent && !message.persistent && !device.flags.contains(Flags::HELD) {
@@ -180,22 +190,16 @@ impl Area {
                     discarded.commit.set(key, now.wall_ms.to_be_bytes().to_vec());
                 }
                 device.count(Counter::LostNonPersistent, 1);
-                self.history.record(
-                    number,
-                    message.id,
-                    TraceEventKind::Ended(Counter::LostNonPersistent, None),
-                );
+                let completion =
+                    Completion { number, id: message.id, outcome: Counter::LostNonPersistent, reason: None };
+                completion.record(&mut self.history, &mut self.tracking, &mut discarded.commit);
                 discarded.commit.delete(message.id, message.place);
                 if self.parked.remove(number, message.id) {
                     discarded.commit.remove(keys::parked(number, message.id));
                 }
                 discarded.devices.insert(number);
-                if discarded.commit.kills.len() >= DISCARD_BATCH_MAX {
-                    self.commit_discarded(std::mem::take(&mut discarded), batch);
-                }
                 continue;
             }
-            let mut entry = recovered_entry(message);
             self.bytes += u64::from(entry.length());
             let clearing = device.active.as_deref_mut().and_then(|active| active.purge.as_deref_mut());
             if let Some(clearing) = clearing.filter(|clearing| clearing.covers(message.id)) {
@@ -287,6 +291,9 @@ impl Area {
             }
             Some(keys::ARRIVAL) => return self.arrivals.recover(key, value).ok_or_else(unknown),
             Some(keys::GROUP_MEMBERS) => return self.groups.recover(key, value).ok_or_else(unknown),
+            Some(keys::DELIVERY | keys::REQUEST) => {
+                return self.tracking.recover(key, value).ok_or_else(unknown);
+            }
             Some(keys::LAST_SEEN) => return self.last_seen.recover(key, value).ok_or_else(unknown),
             Some(keys::NEXT_NUMBER) => {
                 let number = value.try_into().map(u32::from_be_bytes).map_err(|_| unknown())?;
@@ -379,10 +386,10 @@ impl Area {
         Ok(())
     }
 
-    /// Commits the deletions, counters and tombstones for the non-persistent messages that recovery
-    /// discarded.
+    /// Commits the deletions, counters and tombstones for the messages that recovery discarded.
     fn commit_discarded(&mut self, discarded: DiscardedMessages, batch: &mut Batch) {
         let DiscardedMessages { mut commit, devices } = discarded;
+        self.tracking.save(self.history.now_ms, &mut commit);
         for number in devices {
             if let Some(device) = self.devices.get_mut(number) {
                 device.commit_counters(&mut commit);

@@ -96,6 +96,8 @@ impl Area {
         let (state, in_doubt) = (found.access_state(), found.in_doubt_count());
         let messages = found.message_count() + found.purging_count() + self.offloaded.count(number);
         match (mode, self.moves.view(number).filter(|view| view.role == Role::Away)) {
+            // Withdrawn messages are still in the store, and must be deleted first.
+            _ if messages == 0 && self.offloaded.contains(number) => Ok(Some(Access::Purging)),
             _ if messages == 0 => Ok(None),
             (RemovalMode::Refuse, _) => Err(OnboardError::HasMessages { device, messages }),
             (RemovalMode::Drain, Some(away)) => Err(OnboardError::Moved { device, peer: away.peer }),
@@ -166,18 +168,18 @@ impl Area {
                         &mut self.pending_reports,
                         &mut commit,
                     );
-                    self.history.record_completion(completion);
+                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
                 } else {
-                    self.history.record_completion(device.delete_message(
-                        &entry,
-                        Counter::Purged,
-                        &mut commit,
-                    ));
+                    let completion = device.delete_message(&entry, Counter::Purged, &mut commit);
+                    completion.record(&mut self.history, &mut self.tracking, &mut commit);
                 }
                 removed += 1;
             }
             self.index.on_dequeue(device, before);
             device.commit(commit, batch, &mut self.last_change);
+        } else if self.offloaded.count(number) == 0 {
+            // Any offloaded messages were withdrawn, and loading deletes them.
+            self.offloaded.request_load(number);
         }
         // Removing the device fails while it has messages. The next check tries again.
         let _ = self.remove_device(&name, batch, out);

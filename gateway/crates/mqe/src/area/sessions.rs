@@ -241,7 +241,7 @@ impl Area {
         self.prune_attempts(number, usize::MAX, &mut commit);
         // Process refusals before the delivery mark is cleared, because the mark shows which of the messages
         // were sent.
-        let mut rejection_effects = Vec::new();
+        let (mut rejection_effects, mut released) = (Vec::new(), Vec::new());
         for (reported, refusal) in refused {
             let uid = local.get(reported).unwrap_or(reported);
             if let Refusal::Deferred(delay_ms) = refusal {
@@ -249,6 +249,7 @@ impl Area {
             }
             if !matches!(refusal, Refusal::Rejected(_)) && *uid == self.uid(uid.id) {
                 self.count_release(number, uid.id, false, &mut commit);
+                released.push(uid.id);
             }
             if let Refusal::Rejected(reason) = refusal
                 && !self.begin_reject(number, uid, *reason, &mut commit, &mut rejection_effects)
@@ -289,7 +290,8 @@ impl Area {
             device.count(Counter::Late, tombstones.len() as u64);
         }
         self.save_in_doubt_timeouts(number, &unsettled, false);
-        self.requeue(number, unsettled, is_new_store || had_slots);
+        self.requeue(number, unsettled, is_new_store || had_slots, &mut commit);
+        self.withdraw_obsolete(number, &released, &mut commit);
         self.finish_resume_after_move(number, &mut commit);
         let Some(device) = self.devices.get_mut(number) else { return };
         device.commit(commit, batch, &mut self.last_change);
@@ -300,7 +302,13 @@ impl Area {
     }
 
     /// Requeues messages that were in doubt, and reports them if the device's previous store may have them.
-    pub(super) fn requeue(&mut self, number: u32, unsettled: Vec<(Id, InDoubtMessage)>, is_new_store: bool) {
+    pub(super) fn requeue(
+        &mut self,
+        number: u32,
+        unsettled: Vec<(Id, InDoubtMessage)>,
+        is_new_store: bool,
+        commit: &mut Commit,
+    ) {
         let Some(device) = self.devices.get_mut(number) else { return };
         if is_new_store && !unsettled.is_empty() {
             device.count(Counter::PossiblyBoth, unsettled.len() as u64);
@@ -314,6 +322,9 @@ impl Area {
         for (_, doubt) in unsettled {
             device.enqueue(doubt.entry, &mut self.index);
             self.history.record(number, doubt.entry.id, TraceEventKind::WaitsAgain);
+            if is_new_store {
+                self.tracking.on_possibly_delivered(doubt.entry.id, self.history.now_ms, commit);
+            }
         }
     }
 

@@ -81,10 +81,11 @@ impl Area {
         }
         let Some(found) = active.in_doubt.remove(&uid.id) else { return false };
         self.bytes -= u64::from(found.entry.length());
-        self.history.record_completion(Completion {
+        let completion = Completion {
             reason: found.reject_reason,
             ..device.delete_message(&found.entry, Counter::Rejected, commit)
-        });
+        };
+        completion.record(&mut self.history, &mut self.tracking, commit);
         device.commit_counters(commit);
         device.record_change(batch.position(), &mut self.last_change);
         for link in device.links().filter(|link| link.resumed) {
@@ -131,6 +132,7 @@ impl Area {
         {
             device.enqueue(entry, &mut self.index);
             self.history.record(number, entry.id, TraceEventKind::WaitsAgain);
+            self.withdraw_obsolete(number, &[entry.id], commit);
         }
     }
 
@@ -169,7 +171,7 @@ impl Area {
         self.bytes -= u64::from(entry.length());
         let completion =
             device.complete_message(&entry, Counter::Delivered, self.now, &mut self.pending_reports, commit);
-        self.history.record_completion(completion);
+        completion.record(&mut self.history, &mut self.tracking, commit);
         self.remove_attempts(number, uid.id, commit);
         true
     }

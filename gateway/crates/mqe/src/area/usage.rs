@@ -20,6 +20,11 @@ pub struct Usage {
 }
 
 impl Usage {
+    pub(super) fn add_message(&mut self, length: u32) {
+        self.messages += 1;
+        self.bytes += u64::from(length);
+    }
+
     fn for_device(device: &Device) -> Self {
         let messages = (device.message_count() + device.purging_count()) as u64;
         Self {
@@ -29,7 +34,7 @@ impl Usage {
         }
     }
 
-    fn combine(self, other: Self, change: fn(u64, u64) -> u64) -> Self {
+    pub(super) fn combine(self, other: Self, change: fn(u64, u64) -> u64) -> Self {
         Self {
             devices: change(self.devices, other.devices),
             messages: change(self.messages, other.messages),

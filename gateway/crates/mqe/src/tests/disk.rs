@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use store::{
-    Batch, Commit, Deletion, Id, Location, MovedMessage, Op, OwnerId, Position, PreparedUnit, Recovered,
-    RecoveredMessage, UnitId,
+    Batch, Commit, Deletion, Id, KeyedChange, Location, MovedMessage, Op, OwnerId, Position, PreparedUnit,
+    Recovered, RecoveredMessage, UnitId,
 };
 
 #[derive(Debug, Default, Clone)]
@@ -16,6 +16,7 @@ pub(super) struct Disk {
     key_values: BTreeMap<Vec<u8>, Bytes>,
     messages: BTreeMap<Id, RecoveredMessage>,
     units: BTreeMap<UnitId, Vec<RecoveredMessage>>,
+    unit_changes: BTreeMap<UnitId, Vec<KeyedChange>>,
     /// The prepared units, which survive a crash, with the note that was stored for each.
     prepared: BTreeMap<UnitId, Bytes>,
     /// The envelope and body of each message. They stay readable after the message is deleted.
@@ -128,8 +129,8 @@ impl Disk {
                 .iter()
                 .map(|(unit, note)| PreparedUnit {
                     unit: *unit,
-                    messages: self.units[unit].clone(),
-                    changes: Vec::new(),
+                    messages: self.units.get(unit).cloned().unwrap_or_default(),
+                    changes: self.unit_changes.get(unit).cloned().unwrap_or_default(),
                     kills: Vec::new(),
                     note: note.clone(),
                 })
@@ -194,7 +195,8 @@ impl Disk {
                 for deletion in deletions {
                     assert!(self.messages.remove(&deletion.id).is_some(), "{} is deleted twice", deletion.id);
                 }
-                for change in changes {
+                let written_ahead = unit.and_then(|unit| self.unit_changes.remove(&unit));
+                for change in written_ahead.into_iter().flatten().chain(changes) {
                     match change.value {
                         Some(value) => drop(self.key_values.insert(change.key, value)),
                         None => drop(self.key_values.remove(&change.key)),
@@ -206,6 +208,7 @@ impl Disk {
                 self.prepared.remove(&unit);
             }
             Op::Prepare(prepare) => drop(self.prepared.insert(prepare.unit, prepare.note)),
+            Op::Keyed(Some(unit), change) => self.unit_changes.entry(unit).or_default().push(change),
             Op::Keyed(..) | Op::Moved(_) => unreachable!("`Area` does not use these operations"),
         }
     }

@@ -50,7 +50,7 @@ impl Pair {
         let batch = self.disk.begin();
         for moved in ids.map(|id| self.disk.relocate(id)).collect::<Vec<_>>() {
             let kept = !self.area.moved(&moved);
-            let any_offloaded = self.area.devices(None).any(|view| view.away > 0);
+            let any_offloaded = self.area.evicted_devices() > 0;
             assert!(any_offloaded || !kept, "the old location is still referenced");
             self.disk.record_old_location(&moved, kept);
         }

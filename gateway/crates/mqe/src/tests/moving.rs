@@ -4,6 +4,7 @@
 mod lost_peer;
 mod operator;
 mod order;
+mod tracking;
 mod world;
 
 use world::{A, B, C, World};

@@ -18,7 +18,7 @@ use super::disk::Disk;
 use super::ledger::Ledger;
 use crate::area::{
     Area, AreaEffect, AreaSettings, DeviceView, EnqueueError, EnqueueOutcome, OffloadRequest, Onboarding,
-    PutCheck,
+    PutCheck, TrackingRules,
 };
 use crate::device_end::{
     Action, CloseReason, Device, DeviceRecord, DeviceSettings, DeviceState, PersistToken, Records,
@@ -88,6 +88,7 @@ pub(super) struct Pair {
     pub(super) time: Instant,
     pub(super) wall_ms: u64,
     pub(super) settings: AreaSettings,
+    pub(super) tracking: Option<TrackingRules>,
     pub(super) disk: Disk,
     pub(super) area: Area,
     pub(super) links: BTreeMap<ConnId, Link>,
@@ -151,6 +152,7 @@ impl Pair {
             time,
             wall_ms: now.wall_ms,
             settings,
+            tracking: None,
             disk,
             area,
             links: BTreeMap::new(),
@@ -306,6 +308,7 @@ impl Pair {
         let now = self.now();
         let mut batch = self.disk.begin();
         self.area = Area::new(self.settings.clone(), &recovered, now, &mut batch).unwrap();
+        self.tracking.iter().for_each(|rules| self.area.set_tracking_rules(rules.clone()));
         summaries.into_iter().for_each(|summaries| self.area.start_offloading(summaries).unwrap());
         self.disk.submit(&batch);
         // Recovery's writes must be durable before any request is served (store.md#start-and-recovery).

@@ -16,6 +16,7 @@ impl Pair {
             let unit = batch.new_unit();
             let accepted = area.accept(now, &device_name(0), message, unit, batch).unwrap();
             let note = Bytes::from(format!("{number} {will_commit}"));
+            area.prepare_unit(unit, batch);
             batch.prepare(Prepare { unit, kills: Vec::new(), note });
             (unit, accepted, batch.position())
         });

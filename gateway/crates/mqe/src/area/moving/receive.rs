@@ -12,6 +12,7 @@ use crate::area::device::{Flags, InDoubtMessage};
 use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
+use crate::area::tracking::Origin;
 use crate::area::{Area, AreaEffect, GroupError, NoticeKind, Usage, keys};
 use crate::peer::{DeliveryState, Handover, MoveId, Request, Response};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
@@ -188,7 +189,10 @@ impl Area {
                 if role.is_move_target() {
                     Ok(())
                 } else {
-                    self.ensure_capacity(number, now, bytes, device, batch)
+                    let to = Recipient { number, device: &device };
+                    let record = self.plan_record(now, to, first, Origin::Forwarded).ok().flatten();
+                    let freed = |area: &Self| area.freed_by(number, record.as_deref(), None);
+                    self.ensure_capacity(number, now, bytes, freed, device, batch)
                 }
             })
             .map_err(RequestError::Undelivered)
@@ -213,38 +217,22 @@ impl Area {
         let unit = batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (mut uids, mut ids, mut in_doubt) = (Vec::new(), Vec::new(), Vec::new());
+        let to = Recipient { number, device: &name };
+        let origin = if is_part_of_move { Origin::Imported } else { Origin::Forwarded };
         for (delivery, mut message) in messages {
             let envelope = message.envelope();
             // Use the sender's expiry, which includes any age limit applied there.
             message.expiry_ms = Some(delivery.expiry_ms);
             // The sender may have stored one body for many devices, and counted it once.
             batch.deduplicate_next();
+            let entry = self.write_record(now, to, &message, envelope, unit, batch);
+            self.stage_foreign(now, to, (&entry, &message), origin, unit);
             // Messages are in doubt only as part of a move, which means before END.
-            let id = match delivery.doubt.filter(|_| is_part_of_move) {
-                None => {
-                    self.add_to_unit(
-                        now,
-                        Recipient { number, device: &name },
-                        &message,
-                        envelope,
-                        unit,
-                        batch,
-                    )
-                    .id
-                }
-                Some((device_uid, since_ms)) => {
-                    let entry = self.write_record(
-                        now,
-                        Recipient { number, device: &name },
-                        &message,
-                        envelope,
-                        unit,
-                        batch,
-                    );
-                    in_doubt.push((entry, device_uid, since_ms));
-                    entry.id
-                }
-            };
+            match delivery.doubt.filter(|_| is_part_of_move) {
+                None => self.count_in_unit(number, entry, entry.length().into(), unit),
+                Some((device_uid, since_ms)) => in_doubt.push((entry, device_uid, since_ms)),
+            }
+            let id = entry.id;
             if delivery.releases > 0 {
                 self.change_attempts(number, id, &mut commit, |attempts| {
                     attempts.releases = delivery.releases;

@@ -319,7 +319,8 @@ impl Area {
                 in_doubt.map(|doubt| doubt.entry).or_else(|| device.take(id, &mut self.index))
             {
                 self.bytes -= u64::from(entry.length());
-                self.history.record_completion(device.delete_message(&entry, Counter::Moved, &mut commit));
+                let completion = device.delete_message(&entry, Counter::Moved, &mut commit);
+                completion.record(&mut self.history, &mut self.tracking, &mut commit);
             }
         }
         device.commit(commit, batch, &mut self.last_change);

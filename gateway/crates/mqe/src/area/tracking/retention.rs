@@ -1,0 +1,92 @@
+//! Deletes finished records when they are old, or use too much memory.
+
+use std::collections::VecDeque;
+
+use store::{Commit, Id};
+
+use super::Tracking;
+use super::record::Record;
+use super::records::Records;
+
+/// The maximum number of records and stored keys that one step handles.
+const STEP_MAX: usize = 200;
+/// The approximate memory for a record and for a copy, with their indexes and keys.
+const RECORD_BYTES: u64 = 700;
+const COPY_BYTES: u64 = 24;
+
+/// The time at which a record finished, and its id. It is stale if a copy has returned since.
+type Finished = (u64, Id);
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    /// The finished records of messages to one device and of those to groups, oldest first. At the memory limit the
+    /// former are deleted first, so that a flood of them cannot push out a price list.
+    finished: [VecDeque<Finished>; 2],
+    /// The records that were due for deletion, but still needed.
+    postponed: VecDeque<Finished>,
+    bytes: u64,
+}
+
+impl Retention {
+    pub(super) fn recover(&mut self, records: &mut Records) {
+        records.iter_mut().for_each(|(id, record)| self.on_record_changed(id, record));
+        self.finished.iter_mut().for_each(|finished| finished.make_contiguous().sort_unstable());
+    }
+
+    pub(super) fn on_record_changed(&mut self, id: Id, record: &mut Record) {
+        let totals = &mut record.totals;
+        match record.finished_ms {
+            None => self.bytes -= std::mem::take(&mut totals.retained_bytes),
+            Some(at_ms) if totals.retained_bytes == 0 => {
+                totals.retained_bytes = RECORD_BYTES + COPY_BYTES * u64::from(totals.next_position);
+                self.bytes += totals.retained_bytes;
+                self.finished[usize::from(record.address.is_class())].push_back((at_ms, id));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+impl Tracking {
+    /// Deletes some of the records that are due. Returns whether more work may remain.
+    pub(super) fn prune(&mut self, now_ms: u64, commit: &mut Commit) -> bool {
+        let Some(rules) = &self.rules else { return false };
+        let (cutoff_ms, bytes_max) =
+            (now_ms.saturating_sub(rules.retention.as_millis() as u64), rules.retained_bytes_max);
+        let retried = self.retention.postponed.len().min(STEP_MAX);
+        for finished in Vec::from_iter(self.retention.postponed.drain(..retried)) {
+            self.delete_unless_needed(finished, commit);
+        }
+        for _ in 0..STEP_MAX {
+            if self.records.delete_next_chunk(commit) {
+                continue;
+            }
+            let is_full = self.retention.bytes > bytes_max;
+            let is_due = |queue: &&mut VecDeque<Finished>| {
+                queue.front().is_some_and(|(at_ms, _)| is_full || *at_ms <= cutoff_ms)
+            };
+            match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
+                Some(finished) => self.delete_unless_needed(finished, commit),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    fn delete_unless_needed(&mut self, (at_ms, id): Finished, commit: &mut Commit) {
+        let Some(record) = self.records.get(id).filter(|record| record.finished_ms == Some(at_ms)) else {
+            return;
+        };
+        // The record may have to stop the remaining copies of an older message.
+        let follows_copying = self.records.copying.first().is_some_and(|older| *older < id);
+        let is_needed =
+            follows_copying || record.totals.uncollected > 0 || self.requests.has_any(record.msg_id);
+        // A postponed record stops counting, or others would be deleted in its place.
+        self.retention.bytes -= self.records.take_retained_bytes(id);
+        if is_needed {
+            self.retention.postponed.push_back((at_ms, id));
+        } else {
+            self.records.delete(id, commit);
+        }
+    }
+}
