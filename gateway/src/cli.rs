@@ -88,6 +88,10 @@ enum Command {
     Channels(admin::channels::ChannelsArgs),
     /// List groups of devices, and add or remove their members
     Groups(admin::groups::GroupsArgs),
+    /// Show what became of a message at each device
+    Delivery(admin::delivery::DeliveryArgs),
+    /// Withdraw all waiting copies of a message, and list the devices for which it is too late
+    Cancel(admin::delivery::CancelArgs),
     /// List, release or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
     /// List or reload the receive exits
@@ -207,6 +211,8 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Sources(args) => admin::sources::run(&args),
         Command::Channels(args) => admin::channels::run(&args),
         Command::Groups(args) => admin::groups::run(&args),
+        Command::Delivery(args) => admin::delivery::show(&args),
+        Command::Cancel(args) => admin::delivery::cancel(&args),
         Command::Park(args) => admin::park::run(&args),
         Command::Exits(args) => admin::exits::run(&args),
         Command::Route(args) => admin::route::run(&args, &registry),

@@ -40,6 +40,7 @@ pub(crate) use command::{
     RefusedMessage, StateMutation, Transfer, TransferResult,
 };
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
+pub(crate) use delivery::control::is_cancel_queue;
 pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
@@ -56,8 +57,10 @@ pub(crate) use handle::{ConnectionCount, CoreHandle, DisconnectGuard};
 pub(crate) use jms::JmsCommand;
 pub(crate) use lanes::{Lane, Stopped};
 pub(crate) use merge::{MergeProgress, MergeReport, Merger, predict_merge};
+pub(crate) use operator::deliveries::CopyScan;
 pub(crate) use operator::exposure::{DEVELOPER_CHANNELS, developer_warning};
 pub(crate) use operator::groups::{GroupSummary, MemberRequest, class_overlaps};
+pub(crate) use operator::inspect::TraceResult;
 pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOperation, MessageOwner};
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};

@@ -149,6 +149,7 @@ pub(crate) fn build_device_store(
     let now = Now { wall_ms: now.wall_ms, instant: now.instant };
     let mut area = Area::new(settings, recovered, now, batch)?;
     area.set_group_rules(config.group_rules());
+    area.set_tracking_rules(config.tracking_rules());
     for name in &config.devices.listed {
         if let Ok(device) = mqe::DeviceName::try_from(*name)
             && area.device(&device).is_none()

@@ -6,6 +6,7 @@
 
 mod dead_letters;
 mod definitions;
+mod delivery;
 mod groups;
 mod ha;
 mod health;
@@ -22,7 +23,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
 pub(crate) use definitions::{definition_filter, full_type_name};
-pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, MemberQuery};
+pub(crate) use delivery::{
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, TrackingReport, parse_msg_id,
+};
+pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, PageQuery};
 pub(crate) use ha::node_problems;
 pub use ha::{HaReport, NodeReport, NodeRole};
 pub(crate) use health::PresenceReport;

@@ -148,6 +148,18 @@ const HEALTH: &[Metric<HealthReport>] = &[
         "Unix time of the last successful backup, or 0.",
         |h| h.last_backup.as_ref().map_or(0, |backup| backup.time_ms * 1_000),
     ),
+    ("mqe_delivery_records", Gauge, "Messages with a delivery record.", |h| h.deliveries.records),
+    ("mqe_deliveries_pending", Gauge, "Delivery records with a copy that has no outcome.", |h| {
+        h.deliveries.pending
+    }),
+    ("mqe_delivery_requests", Gauge, "Summaries and cancellations that are not complete.", |h| {
+        h.deliveries.requests
+    }),
+    ("mqe_copies_replaced", Counter, "Copies that a newer message replaced.", |h| h.deliveries.replaced),
+    ("mqe_copies_cancelled", Counter, "Copies that were cancelled.", |h| h.deliveries.cancelled),
+    ("mqe_copies_uncollected", Gauge, "Replaced and cancelled copies that still use disk space.", |h| {
+        h.deliveries.uncollected
+    }),
     ("mqe_presence_events", Counter, "Presence events put.", |h| h.presence.sent),
     ("mqe_presence_events_merged", Counter, "Presence events superseded by later ones.", |h| {
         h.presence.merged

@@ -32,6 +32,12 @@ pub(crate) struct DevicePath {
 }
 
 #[derive(Deserialize, JsonSchema)]
+pub(crate) struct DeliveryPath {
+    /// Hexadecimal MsgId, or JMSMessageID.
+    pub(crate) message_id: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
 pub(crate) struct GroupPath {
     /// Name of a group or class.
     pub(crate) group: String,

@@ -2,6 +2,7 @@
 
 pub(super) mod accept_clock;
 pub(super) mod channels;
+pub(super) mod delivery;
 mod device_list;
 pub(super) mod devices;
 pub(super) mod exits;

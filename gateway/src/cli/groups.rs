@@ -10,7 +10,10 @@ use clap::Command;
 /// The headings and their commands, in display order.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run and set up", &["run", "demo", "init", "gen-certs", "check", "reload", "users", "operators"]),
-    ("Devices and messages", &["devices", "groups", "messages", "trace", "route", "park", "re-drive"]),
+    (
+        "Devices and messages",
+        &["devices", "groups", "delivery", "cancel", "messages", "trace", "route", "park", "re-drive"],
+    ),
     (
         "Monitor and operate",
         &["status", "sources", "channels", "exits", "explain-trigger", "accept-clock", "query"],

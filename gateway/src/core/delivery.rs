@@ -1,5 +1,6 @@
 //! Moves messages between transmission queues, devices and outboxes.
 
+pub(super) mod control;
 pub(super) mod dead_letter;
 pub(super) mod dropped_reports;
 pub(super) mod outbox;

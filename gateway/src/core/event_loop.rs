@@ -104,6 +104,8 @@ pub(crate) struct Core {
     pub(super) dead_letter_refusal: Option<Reason>,
     /// The message whose pending report or dead letter was refused last, and why.
     pub(super) last_report_refusal: Option<(Id, Reason)>,
+    /// The last summary that could not be put, and the reason.
+    pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
     /// The message channels that are waiting for messages.
     pub(super) channels: channels::WaitingChannels,
     pub(super) links: PeerLinks,
@@ -240,6 +242,7 @@ impl Core {
             reads: PendingReads::new(),
             dead_letter_refusal: None,
             last_report_refusal: None,
+            last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: PeerLinks::default(),
             context,
@@ -273,7 +276,7 @@ impl Core {
                 biased;
                 () = &mut notified => notified.set(notifier.notified()),
                 ready = lanes.ready(), if !full => if !ready { break },
-                () = tokio::task::yield_now(), if !self.device_scans.is_empty() => {}
+                () = tokio::task::yield_now(), if !self.device_scans.is_empty() || (self.area.may_have_summary() && !full) => {}
                 () = alarm.sleep_until(timeout) => {}
             }
             if let Some(error) = self.durable.failure() {
@@ -303,6 +306,7 @@ impl Core {
             self.step_device_scan();
             let maintained = self.handle_timeouts(&mut current);
             self.step_presence(&mut current);
+            self.step_summaries(&mut current);
             self.dispatch_to_waiting_channels(&mut current);
             // Compact at most once per loop iteration, so that commands are not delayed.
             if !compacted
@@ -334,6 +338,7 @@ impl Core {
 
     pub(super) fn begin_turn(&mut self) -> Turn {
         self.measure_stored_bytes();
+        self.area.suspend_tracking(!self.is_store_upgraded());
         let now = clock::now();
         Turn {
             now,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mqe::DeviceName;
-use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, Role};
+use mqe::area::{Classes, FleetRules, GroupRules, OnboardError, Role, TrackingRules};
 use store::DiskSpace;
 
 use super::event_loop::{Core, Turn};
@@ -18,6 +18,7 @@ use crate::schema::RemoveMode;
 pub(crate) struct Reconfiguration {
     pub(crate) rules: FleetRules,
     pub(crate) groups: GroupRules,
+    pub(crate) tracking: TrackingRules,
     pub(crate) presence: PresenceSettings,
     pub(crate) rights: DeviceRights,
     /// The factory with the new settings, so that a journal recovery does not restore the old rules.
@@ -80,6 +81,7 @@ impl Core {
         }
         self.area.set_rules(new.rules);
         self.area.set_group_rules(new.groups);
+        self.area.set_tracking_rules(new.tracking);
         self.context.presence = new.presence;
         (self.context.device_rights, self.context.state_factory) = (new.rights, new.state_factory);
         Ok(lines)

@@ -52,9 +52,9 @@ pub(crate) struct GroupMember {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MemberQuery {
+pub(crate) struct PageQuery {
     /// The `next` value of the previous page.
     pub(crate) after: Option<String>,
-    /// Maximum number of members, up to the default of 1,000.
+    /// Maximum number of items, up to the default of 1,000.
     pub(crate) limit: Option<usize>,
 }

@@ -45,6 +45,8 @@ pub struct HealthReport {
     pub incoming: IncomingReport,
     /// The events for `[devices] events_queue`.
     pub(crate) presence: PresenceReport,
+    /// The delivery records.
+    pub(crate) deliveries: super::TrackingReport,
     /// The groups, which only the metrics use.
     #[serde(skip)]
     pub(crate) groups: Vec<super::GroupReport>,

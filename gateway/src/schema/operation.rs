@@ -168,6 +168,11 @@ pub(crate) enum Operation {
         /// Up to 1,000 device names. Those that are not members are skipped.
         devices: Vec<String>,
     },
+    /// Withdraws all waiting copies of a message. `/deliveries/{message_id}/devices?state=too_late` lists the others.
+    CancelMessage {
+        /// MsgId, in hexadecimal.
+        message_id: String,
+    },
 }
 
 impl Operation {
@@ -191,6 +196,7 @@ impl Operation {
                 let act = if *act == ParkAct::Release { "release" } else { "purge" };
                 ReplayAction::NotRepeated([act].into_iter().chain(device.as_deref()).collect())
             }
+            Self::CancelMessage { message_id } => ReplayAction::NotRepeated(vec![message_id]),
             Self::PurgeDevice { device } => ReplayAction::NotRepeated(vec![device]),
             Self::RemoveMessage { device, id, .. } => ReplayAction::NotRepeated(vec![device, id]),
             Self::AddToGroup { group, devices } | Self::RemoveFromGroup { group, devices } => {

@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 pub(crate) mod backup_target;
 mod dead_letters;
+mod deliveries;
 pub(super) mod dry_run;
 mod groups;
 pub(super) mod health;

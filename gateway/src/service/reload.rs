@@ -193,6 +193,7 @@ impl Reloader {
         let new = Box::new(Reconfiguration {
             rules: new.rules.clone(),
             groups: new.config.group_rules(),
+            tracking: new.config.tracking_rules(),
             presence: PresenceSettings::from_config(&new.config),
             rights: DeviceRights::from_config(&new.config),
             state_factory: Arc::new(new.clone()),

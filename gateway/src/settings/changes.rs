@@ -7,6 +7,7 @@ use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 use pg_mirror::Servers;
 
+use super::class::DeviceQueues;
 use super::{
     Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
     Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueueAddress, QueuePattern,
@@ -165,6 +166,12 @@ impl DisplaySetting for String {
 impl DisplaySetting for PathBuf {
     fn display_value(&self) -> String {
         self.display().to_string()
+    }
+}
+
+impl DisplaySetting for DeviceQueues {
+    fn display_value(&self) -> String {
+        self.0.display_value()
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 use std::str::FromStr;
+use std::time::Duration;
 
 use mqe::DeviceName;
+use mqe::area::TrackingRules;
 use toml::Spanned;
 use toml::de::DeValue;
 
@@ -38,6 +40,7 @@ impl Section for DeviceClass {
         "releases_max",
         "deliveries_max",
         "order",
+        "newest_only",
         "user",
         "may_put",
         "may_reply_to",
@@ -115,6 +118,22 @@ impl Setting for Destinations {
     }
 }
 
+/// A pattern for the names of a device's queues, where `*` matches any characters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceQueues(pub(super) String);
+
+impl Setting for DeviceQueues {
+    fn read(value: &DeValue<'_>) -> Result<Self, String> {
+        let text = read_text("a queue name such as \"PRICES\" or \"STOCK.*\"", value)?;
+        match text.parse() {
+            Ok(Destinations { queue, q_mgr: None }) if !queue.contains('%') => Ok(Self(queue)),
+            _ => Err(format!(
+                "invalid queue {text:?}: expected its name at the device, using A-Z a-z 0-9 . / _ and *"
+            )),
+        }
+    }
+}
+
 impl Setting for mq_wire::UserId {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = String::read(value)?;
@@ -129,6 +148,20 @@ impl Config {
     /// Returns `true` if a device without a token is refused.
     pub fn requires_tokens(&self) -> bool {
         self.devices.require_token || self.has_enrolment_key()
+    }
+
+    pub(crate) fn tracking_rules(&self) -> TrackingRules {
+        let mut rules = TrackingRules::default();
+        rules.retention = Duration::from_secs(self.devices.delivery_record_seconds.into());
+        rules.retained_bytes_max = self.devices.delivery_record_bytes_max;
+        rules.cancel_users.clone_from(&self.devices.cancel_users);
+        let classes = self.classes.iter().map(|class| (Some(class.name.clone()), &class.devices));
+        for (class, devices) in classes.chain([(None, &self.devices)]) {
+            rules
+                .newest_only
+                .extend(devices.newest_only.iter().map(|queues| (class.clone(), queues.0.clone())));
+        }
+        rules
     }
 
     fn has_enrolment_key(&self) -> bool {

@@ -9,6 +9,7 @@ use mq_wire::{QMgrName, QName, UserId};
 
 use super::QueueAddress;
 use super::class::Destinations;
+use super::class::DeviceQueues;
 use super::protocols::Route;
 use super::section::section;
 use super::values::{
@@ -160,6 +161,14 @@ section! {
         may_reply_to: Vec<Destinations> = vec![Destinations::any()];
         /// Users that may send to a group, a class or all devices; * matches any characters.
         group_senders: Vec<UserId> = vec![UserId::truncated("*")];
+        /// Users that may cancel other users' messages with a control message; * matches any characters.
+        cancel_users: Vec<UserId> = Vec::new();
+        /// Queues on which each message replaces the waiting ones; * matches any characters.
+        newest_only: Vec<DeviceQueues> = Vec::new();
+        /// Seconds for which a delivery record is kept after its last copy has an outcome.
+        delivery_record_seconds: u32 = 604_800, in 1..=31_536_000;
+        /// Memory for those records, above which the oldest are deleted early.
+        delivery_record_bytes_max: u64 = 64 << 20, in 65_536..=1 << 40;
         /// Queue for presence events, as QUEUE or QUEUE@QMGR. If empty, there are none.
         events_queue: Option<QueueAddress> = None;
         /// Seconds without a request after which presence events report an HTTP device as disconnected.

@@ -122,11 +122,13 @@ fn outcomes(run: &Run) -> Vec<String> {
         Event::DeadLetter { reason, .. } => Some(format!("DeadLetter({reason})")),
         Event::Stored { .. } => Some("Stored".to_owned()),
         Event::Presence { event, .. } => Some(format!("Presence({event})")),
+        Event::Recorded { state, .. } => Some(format!("Recorded({state})")),
         Event::Restart { .. } => Some("Restart".to_owned()),
         event @ (Event::Accepted
         | Event::Refused
         | Event::Retrieved
         | Event::Report(_)
+        | Event::Summary
         | Event::StoppedByExit
         | Event::ParkedReleased) => Some(format!("{event:?}")),
         _ => None,

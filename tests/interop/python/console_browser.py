@@ -153,6 +153,20 @@ class Console(unittest.TestCase):
         self.press("Next page")
         self.assertIn("STUCK", self.text("tbody"))
 
+    def test_delivery_is_followed_and_cancelled(self):
+        self.log_in()
+        self.press("Deliveries")
+        self.press("OFFERS%/sale")
+        self.assertIn("0 of 2 delivered", self.text("#progress"))
+        self.assertIn(MARKUP, self.text("#progress"))
+        self.assertIn("MANY21 waiting", self.text("#devices"))
+        self.press("Cancel message")
+        self.assertIn("would be cancelled", self.text("#preview"))
+        self.press("Confirm")
+        self.assertIn("2 of the 2 copies", self.text("[role=status]"))
+        self.press("2")
+        self.assertIn("MANY21 cancelled", self.text("#devices"))
+
     def test_parked_messages_are_read_and_released(self):
         self.log_in()
         self.press("Parked")
@@ -218,7 +232,7 @@ class Console(unittest.TestCase):
     def test_every_page_has_both_themes_and_loads_only_its_own_files(self):
         self.log_in()
         for page in ["", "devices", "device?name=MARKUP", "dead-letters", "parked", "queues", "channels", "sources",
-                     "groups", "group?name=all", "trace", "route", "login", "nothing"]:
+                     "groups", "group?name=all", "deliveries", "trace", "route", "login", "nothing"]:
             self.open(page)
             backgrounds = set()
             for theme in ["dark", "light"]:

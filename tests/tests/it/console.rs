@@ -50,6 +50,13 @@ fn operator_fixes_faults_in_chromium() {
     run_tool(&service, &["devices", "pause", "STUCK"]);
     service.mqsc("DEFINE CHANNEL(SPARE) CHLTYPE(SVRCONN)");
     let mut mq = app(&service);
+    run_tool(&service, &["groups", "add", "sale", "MANY20", "MANY21"]);
+    crate::inputs::assert_shell(
+        &service,
+        &format!("echo x | gw amqsput OFFERS%/sale GATE1 --property \"mqe_replace={MARKUP}\""),
+        true,
+        "",
+    );
     for (device, text) in
         [("STUCK", "one"), ("STUCK", "two"), ("MARKUP", MARKUP), ("DOOMED", "x"), ("UNKNOWN", "parked")]
     {
@@ -199,9 +206,11 @@ fn demo_serves_fleet_and_cleans_up() {
         ("dead-letters", "SHOP0003"),
         ("device?name=PUMP0001", "Delivered"),
         ("parked", "KIOSK1"),
+        ("deliveries", "PRICES%"),
     ] {
         wait::until(text, TIMEOUT, || page(name).contains(text).then_some(()));
     }
+    while !demo.line(TIMEOUT).unwrap().contains(r#""event":"connected""#) {}
     demo.terminate();
     demo.wait(TIMEOUT).assert_success();
     assert!(!Path::new(between(&output, "--data ", '\n')).exists());

@@ -18,23 +18,23 @@ use crate::mqtt::dead_letters;
 use crate::written_bytes::pull;
 use crate::{GATEWAY, http, run_tool, upgrade};
 
-const DEVICES: &str = "[devices]\nlisted = ['SHOPN1', 'SHOPN2', 'SHOPS1', 'VAN1']\n";
-const NORTH: &str = "[[group]]\nname = 'north'\npattern = 'SHOPN*'\n";
-const SHOPS: &str = "[[class]]\nname = 'shops'\npattern = 'SHOP*'\n";
+pub(crate) const DEVICES: &str = "[devices]\nlisted = ['SHOPN1', 'SHOPN2', 'SHOPS1', 'VAN1']\n";
+pub(crate) const NORTH: &str = "[[group]]\nname = 'north'\npattern = 'SHOPN*'\n";
+pub(crate) const SHOPS: &str = "[[class]]\nname = 'shops'\npattern = 'SHOP*'\n";
 
-fn start(config: &[&str]) -> Service {
+pub(crate) fn start(config: &[&str]) -> Service {
     let mut gateway = Service::prepare(GATEWAY).with_protocols().with_config(&config.concat());
     gateway.restart();
     gateway
 }
 
 #[track_caller]
-fn succeeds(gateway: &Service, command: &str, output: &str) {
+pub(crate) fn succeeds(gateway: &Service, command: &str, output: &str) {
     assert_shell(gateway, &format!("gw {command}"), true, output);
 }
 
 #[track_caller]
-fn fails(gateway: &Service, command: &str, output: &str) {
+pub(crate) fn fails(gateway: &Service, command: &str, output: &str) {
     assert_shell(gateway, &format!("gw {command}"), false, output);
 }
 
@@ -50,7 +50,7 @@ fn send(queue_manager: &Service, group: &str) {
 }
 
 #[track_caller]
-fn wait_for_copies(gateway: &Service, count: u64) {
+pub(crate) fn wait_for_copies(gateway: &Service, count: u64) {
     wait::until("the copies", Duration::from_secs(60), || {
         let area = &gateway.status()["area"];
         (area["messages"] == count && area["owed"] == 0).then_some(())

@@ -60,6 +60,14 @@ pub(crate) fn call(service: &Service, request: &str, headers: &[&str], body: &st
     read_response(begin_request(service, request, headers, body))
 }
 
+/// Gets and confirms a device's next message, and returns its text.
+pub(crate) fn receive(service: &Service, device: &str) -> String {
+    let next = call(service, &format!("GET /v1/devices/{device}/messages/next"), &[], "");
+    let confirm = format!("DELETE /v1/devices/{device}/messages/{}", next.header("mq-uid"));
+    assert_eq!(call(service, &confirm, &[], "").status, 204);
+    next.body
+}
+
 fn get_next_message(service: &Service) -> Response {
     call(service, "GET messages/next", &[], "")
 }

@@ -1,5 +1,6 @@
 //! IBM's JMS clients against the service. The checks themselves are the Java programs in `interop`.
 
+mod price_lists;
 mod spring;
 
 use std::path::Path;

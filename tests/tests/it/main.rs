@@ -29,6 +29,7 @@ mod damaged;
 mod dead_letter_handler;
 mod dead_letters;
 mod defaults;
+mod delivery;
 mod device_protocol;
 mod device_reports;
 mod differential;

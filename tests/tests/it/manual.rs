@@ -83,7 +83,9 @@ fn mqtt_and_http_examples_run() {
 }
 
 #[test]
-fn group_and_presence_examples_run() {
+fn fleet_messaging_examples_run() {
+    let outcomes = ["SHOP3   replaced", "3 of the 3 copies", "tuesday", "finished"];
+    assert_in_order(&run(&examples("gateway/docs/guide/delivery.md")), &outcomes);
     assert_in_order(&run(&examples("gateway/docs/guide/groups.md")), &["list prices", "northern prices"]);
     let events = ["\"enrolled", "\"connected", "\"disconnected"];
     assert_in_order(&run(&examples("gateway/docs/guide/presence.md")), &events);

@@ -27,6 +27,7 @@ enum Action {
     EnrolDevices { device: String },
     RotateTokens { device: String },
     RemoveMessage { device: String, id: String },
+    CancelMessage { message_id: String },
     AddToGroup { group: String, devices: String },
     RemoveFromGroup { group: String, devices: String },
     ReleaseParked { device: String },
@@ -165,6 +166,13 @@ fn plan(action: &Action, operation: &str) -> Result<ActionPlan, Problem> {
             operate(device, json!({ "do": operation, "device": device, "id": id }))
                 .with_confirmation(format!("Delete message {id} of {device}"), "This cannot be undone.")
         }
+        Action::CancelMessage { message_id } => {
+            let next_page = format!("delivery?id={}", encode(message_id));
+            ActionPlan::new("/operate", json!({ "do": operation, "message_id": message_id }), &next_page).with_confirmation(
+                "Withdraw this message".to_owned(),
+                "Its waiting copies are deleted, and the messages that it replaced do not return. This cannot be undone.",
+            )
+        }
         Action::AddToGroup { group, devices } => {
             for_members(group, devices, &format!("group?name={}", encode(group.trim())))
         }
@@ -248,6 +256,7 @@ async fn preview(action: &Action, mut body: Value, api: &ApiClient) -> Result<Va
                 parked.ok_or_else(|| Problem::not_found(format!("no messages are parked for {device}")))?;
             json!([format!("Messages affected: {} ({} bytes)", parked["messages"], parked["bytes"])])
         }
+        Action::CancelMessage { .. } => api.post("/operate/dry-run", &body).await?["done"].take(),
         Action::EnrolDevices { device } => mq_name(device.trim()).map(|_| Value::Null)?,
         _ => Value::Null,
     })

@@ -69,6 +69,19 @@ pub(super) async fn page_data(
                 "members": api.get(&["groups", name, "members"], &paging).await?,
             })
         }
+        "deliveries" => json!({ "deliveries": api.get(&["deliveries"], &paging).await? }),
+        "delivery" => {
+            let id = required("id")?;
+            let delivery = api.get(&["deliveries", id], &[]).await?;
+            let state = required("state").unwrap_or(if delivery["is_cancelled"] == true {
+                "too_late"
+            } else {
+                "missing"
+            });
+            let devices =
+                api.get(&["deliveries", id, "devices"], &[paging[0], paging[1], ("state", state)]).await?;
+            json!({ "delivery": delivery, "devices": devices, "selection": state })
+        }
         "message" => {
             let collection = if field("parked").is_empty() { "devices" } else { "park" };
             message_page_data(

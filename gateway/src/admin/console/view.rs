@@ -34,6 +34,8 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "dead-letter",
     "groups",
     "group",
+    "deliveries",
+    "delivery",
     "parked",
     "parked-device",
     "queues",

@@ -15,7 +15,7 @@ use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{format_pairs, table_from_items};
 use crate::schema::{
-    GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, MemberQuery, Operation, OperationReport,
+    GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, Operation, OperationReport, PageQuery,
 };
 use crate::settings::group_address;
 
@@ -185,5 +185,5 @@ fn show(group: &str, limit: Option<usize>, output: &ReportArgs) -> anyhow::Resul
     };
     let heading = &["DEVICE", "MEMBERSHIP", "CONNECTED", "WAITING"];
     PagedList { service: &output.service, json: output.json, limit, heading, row }
-        .print(&format!("{path}/members"), |after, limit| MemberQuery { after, limit: Some(limit) })
+        .print(&format!("{path}/members"), |after, limit| PageQuery { after, limit: Some(limit) })
 }

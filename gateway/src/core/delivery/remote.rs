@@ -19,6 +19,7 @@ use mqe::area::{Area, DeferredRefusals, EnqueueOutcome};
 use qmgr::{ReportMessage, report_message};
 use store::{Commit, Position, Prepare, Recovered, UnitId};
 
+use super::control::is_cancel_queue;
 use super::transfer::{Disposition, Refusal, report_on_arrival};
 use crate::core::command::{Delivery, MessageKey, RefusalSource, Transfer, TransferResult};
 use crate::core::event_loop::{Core, Turn};
@@ -202,6 +203,7 @@ impl Core {
             return PreparedOutcome { number, result, reports: Vec::new() };
         }
         let note = encode_prepare_metadata(&source, number, &self.area.unit_expired(unit), &msg_ids);
+        self.area.prepare_unit(unit, &mut turn.batch);
         turn.batch.prepare(Prepare { unit, kills: Vec::new(), note });
         let state = self.remotes.0.entry(source).or_default();
         (state.highest_used, state.after_durable) = (number, Some(turn.batch.position()));
@@ -239,6 +241,9 @@ impl Core {
                     Reason::UNKNOWN_REMOTE_Q_MGR,
                     "a remote source cannot forward to an outbox",
                 ));
+            }
+            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
+                return self.accept_cancellation(message, unit);
             }
             Delivery::Queue { message } => {
                 // Only reply tokens are accepted, because a put to the embedded queue manager could not share

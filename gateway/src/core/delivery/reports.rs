@@ -147,23 +147,40 @@ impl Core {
             PendingReport::Copies => return Ok(()),
             PendingReport::Again => return self.retry_put(device, message, md, data, commit, turn),
         };
-        if let (Some(source), Some(unit)) = (self.source_for(&message.origin_qmgr), commit.unit) {
-            let origin_q_mgr = message.origin_qmgr;
-            let reporter = reporter(device).unwrap_or(origin_q_mgr);
-            let Some(report) = report_message(turn.qmgr_now(), reporter, kind, &md, &data, md.expiry) else {
-                return Ok(());
-            };
-            let ReportMessage { queue, q_mgr, md, body } = report;
-            let message = DeviceMessage::from_mq(queue, origin_q_mgr, &md, body, turn.now.wall_ms);
-            let entry = OutboxEntry { kind: EntryKind::Report, device: Some(*device), q_mgr, message };
-            return self.add_outbox_entry(&source, Some(device), &entry, unit, turn).map(drop);
-        }
-        let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
-        match self.queue_manager.report_on_behalf(now, reporter(device), kind, (&md, &data), commit, batch) {
+        match self.put_report(Some(device), message.origin_qmgr, kind, (&md, &data), commit, turn)? {
             // The report is the only trace of a displaced message, so it must not be dropped.
             Some(reason) if is_temporary(reason) || pending == PendingReport::Displaced => Err(reason),
             _ => Ok(()),
         }
+    }
+
+    /// Puts a requested report to the queue manager that its message came from. Fails if the outbox refuses it, and
+    /// returns the reason if the embedded queue manager has no place for it.
+    pub(super) fn put_report(
+        &mut self,
+        device: Option<&DeviceName>,
+        origin: QMgrName,
+        kind: ReportKind,
+        (md, data): (&Mqmd, &Bytes),
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<Option<Reason>, Reason> {
+        let (now, reporter) = (turn.qmgr_now(), device.and_then(reporter));
+        let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
+            return Ok(self.queue_manager.report_on_behalf(
+                now,
+                reporter,
+                kind,
+                (md, data),
+                commit,
+                &mut turn.batch,
+            ));
+        };
+        let report = report_message(now, reporter.unwrap_or(origin), kind, md, data, md.expiry);
+        let Some(ReportMessage { queue, q_mgr, md, body }) = report else { return Ok(None) };
+        let message = DeviceMessage::from_mq(queue, origin, &md, body, turn.now.wall_ms);
+        let entry = OutboxEntry { kind: EntryKind::Report, device: device.copied(), q_mgr, message };
+        self.add_outbox_entry(&source, device, &entry, unit, turn).map(|_| None)
     }
 
     /// Retries a message that matched no device, by putting it to its original destination.

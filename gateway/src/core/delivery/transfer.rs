@@ -12,6 +12,7 @@ use mqe::{DeviceMessage, DeviceName};
 use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome, TransactionalPut};
 use store::{Commit, Id, UnitId};
 
+use super::control::is_cancel_queue;
 use super::reports::{FALLBACK_EXPIRY, reporter};
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
@@ -154,6 +155,9 @@ impl Core {
                 .redrive_to_outbox(source, message, unit, turn)
                 .map(|()| Disposition::Moved)
                 .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination)),
+            Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
+                self.accept_cancellation(message, unit)
+            }
             Delivery::Queue { message } => self.deliver_to_gateway_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {

@@ -82,7 +82,7 @@ impl Core {
                 self.area.on_peer_disconnected(now, peer, error.as_deref());
             }
             PeerCommand::Requests { peer, link, requests, responder: answer } => {
-                self.area.refuse_group_imports(!self.can_store_members());
+                self.area.refuse_group_imports(!self.is_store_upgraded());
                 let responses = self.area.peer_requests(now, (peer, link), requests, batch, out);
                 // The messages were counted in full, but may share their bodies.
                 self.space.needs_measuring = true;

@@ -85,6 +85,7 @@ impl StoreCopy {
         } else if let Some(number) = device_of_owner(message.owner) {
             let pending = self.area.pending_report(message.id);
             let is_removed = self.area.is_being_purged(number, message.id)
+                || self.area.is_redundant(message.id)
                 || matches!(
                     pending,
                     Some(PendingReport::Delivered | PendingReport::Expired | PendingReport::Displaced)

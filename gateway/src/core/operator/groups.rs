@@ -39,8 +39,8 @@ impl Core {
         Ok(vec![self.check_member_request(request, "would be ")?.1])
     }
 
-    /// Returns whether every program that may take over the store can read the members of groups.
-    pub(in crate::core) fn can_store_members(&self) -> bool {
+    /// Returns whether every program that may take over the store can read group members and delivery records.
+    pub(in crate::core) fn is_store_upgraded(&self) -> bool {
         self.context.lease.as_ref().is_none_or(|lease| lease.is_upgraded())
     }
 
@@ -126,7 +126,7 @@ impl Core {
         if devices.len() > GROUP_CHANGE_DEVICES_MAX {
             return Err(OperationError::TooManyDevices);
         }
-        if *is_member && !self.can_store_members() {
+        if *is_member && !self.is_store_upgraded() {
             return Err(GroupError::StoreNotUpgraded.into());
         }
         let names: Result<BTreeSet<_>, _> =

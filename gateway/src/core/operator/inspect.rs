@@ -77,6 +77,8 @@ pub(crate) enum MessageOperation {
     Find { name: String, responder: ResultSender<Vec<InspectedMessage>> },
     /// Removes one message, by its id or uid.
     Remove { name: String, force: bool, dry_run: bool, responder: ResultSender<String> },
+    /// Cancels one message that has no delivery record, if it is waiting.
+    Cancel { id: Id, responder: ResultSender<()> },
 }
 
 /// A message's details, with a reference to its body.
@@ -180,6 +182,13 @@ impl Core {
                 }
                 MessageOperation::Find { name, responder } => {
                     (responder, ready.and_then(|()| Ok(vec![self.find_message(&device, &name)?])))
+                }
+                MessageOperation::Cancel { id, responder } => {
+                    reply(
+                        responder,
+                        ready.map(|()| self.area.cancel_untracked(&device, id, &mut turn.batch)),
+                    );
+                    continue;
                 }
                 MessageOperation::Remove { name, force, dry_run: true, responder } => {
                     let checked = ready.and_then(|()| self.check_message_removal(&device, &name, force));

@@ -1,7 +1,7 @@
 //! An operator's operations on the core's state, and the reasons why one is refused.
 
 use mq_wire::{NameError, Reason};
-use mqe::area::{AdoptError, GroupError, MoveError, OnboardError};
+use mqe::area::{AdoptError, GroupError, MoveError, OnboardError, TrackingError};
 use mqe::{DeviceId, DeviceName, InvalidDeviceId};
 use store::{Id, IdError};
 use user_input::CappedErrors;
@@ -66,6 +66,8 @@ pub(crate) enum OperationError {
     InvalidGroup(#[from] InvalidGroupName),
     #[error(transparent)]
     Group(#[from] GroupError),
+    #[error(transparent)]
+    Tracking(#[from] TrackingError),
     #[error(transparent)]
     Members(#[from] CappedErrors),
     #[error("one operation on a group can list at most {GROUP_CHANGE_DEVICES_MAX} devices")]

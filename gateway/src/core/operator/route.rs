@@ -5,6 +5,7 @@ use mqe::DeviceName;
 use mqe::area::{DeviceView, MoveView, Role};
 use qmgr::RouteOutcome;
 
+use crate::core::delivery::control::is_cancel_queue;
 use crate::core::event_loop::Core;
 
 impl Core {
@@ -28,6 +29,9 @@ impl Core {
 
     /// Describes what would happen to a message for one of the gateway's own queues.
     pub(crate) fn describe_gateway_queue_route(&self, queue: &QName) -> String {
+        if is_cancel_queue(queue) {
+            return "the gateway cancels the message whose MsgId is in the data".to_owned();
+        }
         if let Some((device, queue)) = self.tokens.find(queue) {
             return format!("the address is a reply token for queue {queue} of device {device}");
         }

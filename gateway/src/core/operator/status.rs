@@ -25,6 +25,7 @@ pub(crate) struct CoreHealth {
     pub(crate) index: crate::schema::IndexReport,
     pub(crate) dropped_reports: DroppedReports,
     pub(crate) presence: crate::schema::PresenceReport,
+    pub(crate) deliveries: crate::schema::TrackingReport,
 }
 
 impl Core {
@@ -46,6 +47,7 @@ impl Core {
             index: self.index_report(),
             dropped_reports: self.dropped_reports.clone(),
             presence: self.presence_report(),
+            deliveries: self.tracking_report(),
         }
     }
 
@@ -120,6 +122,7 @@ impl Core {
         }));
         report.problems.extend(self.unroutable_parked_problem());
         report.problems.extend(self.presence_problem());
+        report.problems.extend(self.tracking_problems());
         self.add_channel_status(&mut report);
         let unsynced = crate::clock::instant().saturating_duration_since(self.last_sync_progress.1);
         if unsynced >= STALLED_AFTER {

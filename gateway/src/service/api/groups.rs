@@ -8,7 +8,7 @@ use super::routes::Context;
 use crate::admin::ApiBuilder;
 use crate::admin::params::{GroupPath, NoParams};
 use crate::core::{Core, CoreHandle, GroupSummary};
-use crate::schema::{GroupMember, GroupReport, MemberQuery, Page, Problem};
+use crate::schema::{GroupMember, GroupReport, Page, PageQuery, Problem};
 use crate::settings::InvalidGroupName;
 
 const PAGE_MEMBERS_MAX: usize = 1_000;
@@ -54,11 +54,7 @@ async fn group(context: Context, path: GroupPath, _: NoParams) -> Result<GroupRe
     with_member_count(core, core.query(move |core| core.group_summary(&address)).await??).await
 }
 
-async fn members(
-    context: Context,
-    path: GroupPath,
-    query: MemberQuery,
-) -> Result<Page<GroupMember>, Problem> {
+async fn members(context: Context, path: GroupPath, query: PageQuery) -> Result<Page<GroupMember>, Problem> {
     let (address, limit) =
         (address(&path)?, query.limit.unwrap_or(PAGE_MEMBERS_MAX).clamp(1, PAGE_MEMBERS_MAX));
     let after = query.after.as_deref().map(DeviceName::parse_name_or_class).transpose();

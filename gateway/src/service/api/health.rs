@@ -55,10 +55,18 @@ impl HealthMonitor {
 
     /// Adds the problems found to `status`, and returns the measurements.
     pub(in crate::service) fn check(&self, core: CoreHealth, status: &mut StatusReport) -> HealthReport {
-        let CoreHealth { mut channels, dead_letter_queue, outboxes, index, dropped_reports, presence } = core;
+        let CoreHealth {
+            mut channels,
+            dead_letter_queue,
+            outboxes,
+            index,
+            dropped_reports,
+            presence,
+            deliveries,
+        } = core;
         channels.sort_by_key(|channel| (!channel.stalled, channel.state == "INACTIVE"));
         channels.truncate(CHANNELS_MAX);
-        let mut report = HealthReport { channels, index, presence, ..HealthReport::default() };
+        let mut report = HealthReport { channels, index, presence, deliveries, ..HealthReport::default() };
         let mut problems = Vec::new();
         self.check_progress(&mut report, &mut problems);
         self.check_dead_letters(dead_letter_queue, status, &mut report, &mut problems);

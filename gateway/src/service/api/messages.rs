@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::core::{
     Command, CoreHandle, DeviceListBuilder, InspectCommand, InspectedMessage, Lane, MessageOperation,
-    MessageOwner, Stopped, read,
+    MessageOwner, Stopped, TraceResult, read,
 };
 use crate::schema::Problem;
 use crate::schema::{
@@ -129,17 +129,13 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
     // JMS prefixes a MsgId with `ID:`.
     let key = key.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(TraceKey::MsgId));
     let device = DeviceId::new(name).ok().map(|id| id.name());
-    let search = core.query(move |core| core.begin_trace(key, device)).await?.ok_or_else(|| {
+    let core = &core.live_connection().await?;
+    let found = search_history(core, key, device).await?.ok_or_else(|| {
         Problem::malformed(format!(
             "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
              a uid or a MsgId (48 hexadecimal digits)"
         ))
     })?;
-    let core = &core.live_connection().await?;
-    let search = inspect(core, |responder| InspectCommand::History { search, responder }).await;
-    let search =
-        search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
-    let found = inspect_when_durable(core, |responder| InspectCommand::Trace { search, responder }).await?;
     let held_for = match key.filter(|_| found.events.is_empty()) {
         Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
@@ -157,6 +153,19 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
         history_since_ms: found.since_ms,
         history_events_max: found.events_max,
     })
+}
+
+/// Searches the history for a message, or otherwise for a device. Returns `None` if that device is unknown.
+pub(super) async fn search_history(
+    core: &CoreHandle,
+    key: Option<TraceKey>,
+    device: Option<DeviceName>,
+) -> Result<Option<TraceResult>, Problem> {
+    let Some(search) = core.query(move |core| core.begin_trace(key, device)).await? else { return Ok(None) };
+    let search = inspect(core, |responder| InspectCommand::History { search, responder }).await;
+    let search =
+        search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
+    Ok(Some(inspect_when_durable(core, |responder| InspectCommand::Trace { search, responder }).await?))
 }
 
 /// Finds the device that holds a message. Searches memory first, and then the queue index.
@@ -194,6 +203,8 @@ fn event_name(kind: TraceEventKind) -> (&'static str, Option<NonZeroU16>) {
         TraceEventKind::Withdrawn => ("withdrawn", None),
         TraceEventKind::HandedOut => ("sent", None),
         TraceEventKind::WaitsAgain => ("waits_again", None),
+        TraceEventKind::REPLACED => ("replaced", None),
+        TraceEventKind::CANCELLED => ("cancelled", None),
         TraceEventKind::Ended(outcome, reason) => (outcome.name(), reason),
         TraceEventKind::Discarded(reason) => ("discarded", reason),
     }
@@ -211,7 +222,7 @@ pub(in crate::service) fn device_name(name: &str) -> Result<DeviceName, Problem>
         .map_err(|error| Problem::malformed(format!("invalid device name {name:?}: {error}")))
 }
 
-async fn inspect_entries<T>(
+pub(super) async fn inspect_entries<T>(
     core: &CoreHandle,
     device: MessageOwner,
     work: impl FnOnce(oneshot::Sender<Result<T, Problem>>) -> MessageOperation,
@@ -226,9 +237,13 @@ async fn inspect_when_durable<T>(
 ) -> Result<T, Stopped> {
     let core = core.live_connection().await?;
     let answer = inspect(&core, inspection).await?;
-    let position = inspect(&core, |answer| InspectCommand::Position { responder: answer }).await?;
-    core.wait_durable(Some(position)).await.map_err(|_| Stopped)?;
-    Ok(answer)
+    wait_until_durable(&core).await.map(|()| answer)
+}
+
+/// Waits until all changes so far are durable.
+pub(super) async fn wait_until_durable(core: &CoreHandle) -> Result<(), Stopped> {
+    let position = inspect(core, |responder| InspectCommand::Position { responder }).await?;
+    core.wait_durable(Some(position)).await.map_err(|_| Stopped)
 }
 
 /// Reads one message and builds its report. This bypasses the memory budget for bodies, so that an operator

@@ -6,7 +6,7 @@ use mq_wire::ChannelName;
 use store::Position;
 
 use super::backend::Backend;
-use super::messages;
+use super::{deliveries, messages};
 use crate::channels::{self, ResolveRequest};
 use crate::core::{
     AdminCommand, Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand,
@@ -75,6 +75,9 @@ pub(in crate::service) async fn apply_to(
         Operation::RemoveMessage { device, id, force } => {
             return finished(remove_message(backend()?, &device, id, force, false).await);
         }
+        Operation::CancelMessage { message_id } => {
+            return finished(deliveries::cancel(core, &message_id).await);
+        }
         Operation::DropEntry { source, entry } => {
             StateMutation::new(move |core, turn| core.drop_entry(&source, &entry, turn))
         }
@@ -133,10 +136,19 @@ pub(in crate::service) async fn apply_to(
         }
     };
     let core = core.live_connection().await?;
+    let (done, position) = mutate(&core, change).await?;
+    Ok(AppliedOperation { report: OperationReport { done }, pending: Some((core, position)) })
+}
+
+/// Applies a change, and returns its effects and the position at which it is durable.
+pub(super) async fn mutate(
+    core: &CoreHandle,
+    change: StateMutation,
+) -> Result<(Vec<String>, Position), Problem> {
     let (summary, position) = core
         .call(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
         .await?;
-    Ok(AppliedOperation { report: OperationReport { done: summary? }, pending: Some((core, position)) })
+    Ok((summary?, position))
 }
 
 /// Returns the effects that an operation would have, or the reason it would be refused. Changes nothing.
@@ -159,6 +171,9 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
         }
         Operation::RemoveMessage { device, id, force } => {
             return remove_message(backend, &device, id, force, true).await;
+        }
+        Operation::CancelMessage { message_id } => {
+            return deliveries::predict_cancel(&backend.core, &message_id).await;
         }
         Operation::DropEntry { source, entry } => Arc::new(move |core| core.predict_drop(&source, &entry)),
         Operation::Park { act, device } => Arc::new(move |core| core.predict_park(act, device.as_deref())),
@@ -218,12 +233,12 @@ async fn resolve_channel(
 }
 
 async fn remove_message(backend: &Backend, device: &str, id: String, force: bool, dry_run: bool) -> Effects {
-    match messages::remove(&backend.core, device, id, force, dry_run).await {
-        Ok(summary) => Ok(vec![summary]),
-        Err(problem) if problem.is_unavailable() => Err(problem),
-        // Operations report an unknown device or message as a refusal, not as 404.
-        Err(problem) => Err(Problem::refused(problem)),
-    }
+    Ok(vec![messages::remove(&backend.core, device, id, force, dry_run).await.map_err(as_refusal)?])
+}
+
+/// Converts the error of a query, because operations report an unknown device or message as a refusal, not as 404.
+pub(super) fn as_refusal(problem: Problem) -> Problem {
+    if problem.is_unavailable() { problem } else { Problem::refused(problem) }
 }
 
 /// An operator's decisions on how to resolve the in-doubt batches of a stopped source.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
-use super::{dead_letters, groups, messages, operations, trigger};
+use super::{dead_letters, deliveries, groups, messages, operations, trigger};
 use crate::admin::params::{
     BACKUP, BACKUP_BYTES_MAX, COMMAND_BYTES_MAX, DefinitionsQuery, DevicePath, MQSC, MessagePath, NoParams,
     OPERATION_BYTES_MAX, QueueQuery, RouteQuery, TracePath,
@@ -50,6 +50,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
     api.get("/route", "route", "Show how a message would be routed", route);
     groups::routes(api);
+    deliveries::routes(api);
 
     api.get("/park", "park", "List parked messages by device", parked);
     api.get(

@@ -28,6 +28,9 @@ use super::workload::{Message, Route, find_tag};
 /// The property that some messages carry. Its value is the message's number.
 pub(super) const PROPERTY: &str = "number";
 
+/// The CorrelId of a control message.
+const CANCELLATION: CorrelId = CorrelId([b'X'; 24]);
+const SUMMARY: Feedback = Feedback(70_001);
 const RECONNECT_MS_MAX: u64 = 2_000;
 const READ_INTERVAL_MS_MAX: u64 = 2_000;
 const UNIT_MESSAGES_MAX: u64 = 12;
@@ -91,6 +94,23 @@ impl Application {
                 let (od, md, data) = to_mq(message);
                 session.connection.put1(od, md, syncpoint_options(), data).await?;
                 events.push((Some(message.number), Event::Accepted));
+                if let Some(number) = message.cancels {
+                    self.run.record(number, Event::CancelRequested);
+                    let od = Mqod {
+                        object_q_mgr_name: "GATE1".parse().unwrap(),
+                        ..queue_descriptor("SYSTEM.MQE.CANCEL")
+                    };
+                    let md = Mqmd {
+                        ccsid: Ccsid::UTF_8,
+                        persistence: Persistence::PERSISTENT,
+                        correl_id: CANCELLATION,
+                        ..Mqmd::default()
+                    };
+                    session
+                        .connection
+                        .put1(od, md, syncpoint_options(), MsgId(id(b'M', number)).to_string().into())
+                        .await?;
+                }
             }
             self.finish_unit(&mut session, events).await?;
         }
@@ -118,6 +138,10 @@ impl Application {
                     };
                     if let Some(event) = presence_event(&message.data) {
                         events.push((None, event));
+                        continue;
+                    }
+                    // The cancellation of a message without a record becomes a dead letter.
+                    if message.md.correl_id == CANCELLATION {
                         continue;
                     }
                     let reporter = message.md.reply_to_q_mgr.to_string();
@@ -214,6 +238,7 @@ impl Application {
         let number = usize::from(u16::from_be_bytes([md.correl_id.0[1], md.correl_id.0[2]]));
         let message = &self.run.scenario.messages[number];
         let (kind, with_data, with_full_data) = match md.feedback {
+            SUMMARY => return (number, Event::Summary),
             Feedback::COA => (ReportKind::Arrival, R::COA_WITH_DATA, R::COA_WITH_FULL_DATA),
             Feedback::COD => (ReportKind::Delivery, R::COD_WITH_DATA, R::COD_WITH_FULL_DATA),
             Feedback::EXPIRATION => {
@@ -285,9 +310,16 @@ fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
         (md.group_id, md.msg_flags) = (GroupId(id(b'G', message.number)), MessageFlags::LAST_MSG_IN_GROUP);
     }
     let mut data = message.data();
-    if message.has_property {
-        let mut properties = Properties::default();
-        properties.set(PROPERTY, PropertyValue::Int32(message.number as i32)).unwrap();
+    let values = [
+        (PROPERTY, message.has_property.then_some(PropertyValue::Int32(message.number as i32))),
+        ("mqe_replace", message.key.map(PropertyValue::Int32)),
+        ("mqe_summary", message.wants_summary.then_some(PropertyValue::Boolean(true))),
+    ];
+    let mut properties = Properties::default();
+    for (name, value) in values {
+        value.into_iter().for_each(|value| properties.set(name, value).unwrap());
+    }
+    if !properties.is_empty() {
         let description = DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid };
         (DataDescription { format: md.format, encoding: md.encoding, ccsid: md.ccsid }, data) =
             mq_wire::prepend_properties(&properties, description, &data);

@@ -35,8 +35,9 @@ pub(super) fn final_action(message: &Message) -> UndeliveredAction {
 struct ScriptedExit(Arc<Run>);
 
 impl ScriptedExit {
-    fn planned_message(&self, message: &ExitMessage) -> &Message {
-        &self.0.scenario.messages[find_tag(message.bytes()).expect("every message has a tag").0]
+    /// Returns the plan for a message, or `None` for a control message.
+    fn planned_message(&self, message: &ExitMessage) -> Option<&Message> {
+        Some(&self.0.scenario.messages[find_tag(message.bytes())?.0])
     }
 
     /// Returns `true`, and records the event, if the exit is to stop the message. It stops the first
@@ -63,7 +64,8 @@ impl ReceiveExit for ScriptedExit {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let (planned, limit) = (self.planned_message(message), Duration::from_millis(EXIT_TIME_LIMIT_MS));
+        let Some(planned) = self.planned_message(message) else { return Ok(ExitResponse::Ok) };
+        let limit = Duration::from_millis(EXIT_TIME_LIMIT_MS);
         match planned.exit {
             ExitAction::Refuse(attempts) if self.should_stop(planned, attempts) => {
                 return Ok(ExitResponse::suppress("scripted refusal"));
@@ -95,7 +97,7 @@ impl ReceiveExit for ScriptedExit {
 #[async_trait]
 impl UndeliveredRule for ScriptedExit {
     async fn decide(&self, undelivered: &UndeliveredMessage) -> Result<UndeliveredAction, ExitError> {
-        let message = self.planned_message(&undelivered.message);
+        let message = self.planned_message(&undelivered.message).expect("control messages bypass the rule");
         let retries = message.number % 2 == 1 && undelivered.attempt < 3;
         Ok(if retries { UndeliveredAction::Retry(Duration::from_millis(300)) } else { final_action(message) })
     }

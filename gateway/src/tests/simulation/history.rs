@@ -47,6 +47,14 @@ pub(super) enum Event {
     ReportedDelivered {
         device: Option<usize>,
     },
+    /// The sender or the operator tried to cancel the message.
+    CancelRequested,
+    Summary,
+    /// The state of a copy in the message's delivery record, at the end of the run.
+    Recorded {
+        device: Option<usize>,
+        state: String,
+    },
     /// A record with the message's data became durable.
     Written {
         host: &'static str,

@@ -6,6 +6,7 @@
 //! 3. Every requested report arrives once, or is counted as dropped.
 //! 4. Nothing is acknowledged before it is durable.
 //! 5. Each device's presence events form an unbroken chain.
+//! 6. Delivery records agree with the devices, and a copy is withdrawn only for a cause.
 //!
 //! `world` checks that everything drains. Applications and devices check each message's content when they
 //! receive it.
@@ -13,6 +14,7 @@
 mod order;
 mod outcome;
 mod presence;
+mod records;
 #[cfg(test)]
 mod tests;
 
@@ -79,6 +81,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     if observed.is_empty() {
         model.check_device_puts();
         model.check_outcomes(counters);
+        model.check_records(counters);
     }
     [observed, model.violations].concat()
 }

@@ -6,6 +6,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mq_wire::MsgId;
+use mqe::area::CopyRef;
+
+use super::application::id;
 use super::context::{chance, pick, random_below, random_duration};
 use super::feature::Feature::*;
 use super::history::Event;
@@ -14,8 +18,10 @@ use super::run::Status;
 use super::scenario::{GROUP_MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
 use crate::admin::AdminService;
 use crate::audit::Actor;
-use crate::core::Core;
-use crate::schema::{DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct};
+use crate::core::{CopyScan, Core};
+use crate::schema::{
+    CopyFilter, DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
+};
 use crate::service::api::backend::Backend;
 use crate::service::api::messages;
 
@@ -84,6 +90,12 @@ impl Operator<'_> {
         if scenario.has(Reloads) && chance(30) {
             self.reload(Some(random_below(2) as usize)).await;
         }
+        let last_due =
+            scenario.messages.iter().rposition(|message| message.due <= run.now() && message.wants_summary);
+        if let Some(number) = last_due.filter(|_| scenario.has(Cancellations) && chance(30)) {
+            run.record(number, Event::CancelRequested);
+            self.operate(Operation::CancelMessage { message_id: MsgId(id(b'M', number)).to_string() }).await;
+        }
         if scenario.has(UnknownDevice) && chance(5) {
             self.operate(Operation::AddDevice { device: device_name(UNKNOWN_DEVICE) }).await;
         }
@@ -143,7 +155,14 @@ impl Operator<'_> {
             let diagnosis_text = self.admin.device(&device.name).await.map(|diagnosis| diagnosis.why);
             diagnoses.push(format!("{}: {:?}", device.name, diagnosis_text.unwrap_or_default()));
         }
-        Some(Status { at, report, health, diagnoses })
+        let count = self.host.run.scenario.messages.len();
+        let scan = |number| {
+            CopyScan::new(MsgId(id(b'M', number)), CopyRef::MIN, Some((CopyFilter::All, usize::MAX)))
+        };
+        let read_records =
+            move |core: &Core| (0..count).map(|number| core.scan_copies(scan(number)).listed).collect();
+        let records = self.admin.core.query(read_records).await.ok()?;
+        Some(Status { at, report, health, diagnoses, records })
     }
 
     async fn fix_reported_problems(&self, status: &Status) {

@@ -5,10 +5,10 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::history::{Event, History};
-use super::scenario::Scenario;
+use super::scenario::{Scenario, device_name};
 use super::workload::Message;
 use super::world::FAULT_PERIOD;
-use crate::schema::{HealthReport, StatusReport};
+use crate::schema::{CopyReport, HealthReport, StatusReport};
 
 #[derive(Debug)]
 pub(super) struct Run {
@@ -25,6 +25,8 @@ pub(super) struct Status {
     pub(super) health: HealthReport,
     /// The diagnoses of `devices show` for the devices that have messages.
     pub(super) diagnoses: Vec<String>,
+    /// The copies in each message's delivery record.
+    pub(super) records: Vec<Vec<CopyReport>>,
 }
 
 impl Run {
@@ -59,6 +61,20 @@ impl Run {
 
     pub(super) fn record_global(&self, event: Event) {
         self.history().add(None, event);
+    }
+
+    /// Adds the gateway's final delivery records to the history.
+    pub(super) fn record_deliveries(&self) {
+        let records = self.status.lock().unwrap()["gateway"].records.clone();
+        for (message, copies) in self.scenario.messages.iter().zip(records) {
+            for CopyReport { name, state } in copies {
+                // A removed device has no name, and is in no group.
+                let device = message
+                    .recipients()
+                    .find(|device| name.as_ref().is_none_or(|name| *name == device_name(*device)));
+                self.record(message.number, Event::Recorded { device, state });
+            }
+        }
     }
 
     /// Records a violation unless the condition holds.

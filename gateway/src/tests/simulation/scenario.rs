@@ -176,6 +176,8 @@ impl Scenario {
             PoisonMessages,
             Reloads,
             Presence,
+            Replacements,
+            Cancellations,
             OperatorActions,
             UnknownDevice,
             Rejections,

@@ -76,6 +76,11 @@ pub(super) struct Message {
     pub(super) is_non_persistent: bool,
     pub(super) has_property: bool,
     pub(super) is_grouped: bool,
+    /// The value of `mqe_replace`.
+    pub(super) key: Option<i32>,
+    pub(super) wants_summary: bool,
+    /// A message that the sender cancels right after it has put this one.
+    pub(super) cancels: Option<usize>,
     pub(super) exit: ExitAction,
     pub(super) reaction: Reaction,
 }
@@ -144,6 +149,8 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
     messages.sort_by_key(|message| message.due);
     for (number, message) in messages.iter_mut().enumerate() {
         (message.number, message.filler_bytes) = (number, random_below(200) as usize);
+        let cancels = scenario.has(Cancellations) && chance(12);
+        message.cancels = cancels.then(|| number.saturating_sub(random_below(6) as usize));
     }
     let count = messages.len() as u64;
     for _ in 0..if scenario.has(LargeMessages) { 3 } else { 0 } {
@@ -182,6 +189,7 @@ fn random_device_message(scenario: &Scenario) -> Message {
         () if sometimes(Releases, 10) => Reaction::Release(pick(&[1, 2, ALWAYS])),
         () => Reaction::Store,
     };
+    let is_grouped = sometimes(Groups, 20);
     Message {
         priority: if sometimes(Priorities, 60) { pick(&[1, 5, 9]) } else { 0 },
         expiry: sometimes(Expiry, 30).then(|| Duration::from_millis(100 * pick(&[1, 3, 10, 30, 100]))),
@@ -189,7 +197,9 @@ fn random_device_message(scenario: &Scenario) -> Message {
         has_unknown_reply_queue: sometimes(UnknownReplyQueue, 20),
         is_non_persistent: sometimes(NonPersistent, 20),
         has_property: sometimes(Properties, 50),
-        is_grouped: sometimes(Groups, 20),
+        is_grouped,
+        key: (sometimes(Replacements, 50) && !is_grouped).then(|| pick(&[1, 2])),
+        wants_summary: sometimes(Cancellations, 50) || sometimes(Replacements, 20),
         exit: exit_action(scenario, true),
         reaction,
         ..Message::default()

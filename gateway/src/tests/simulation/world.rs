@@ -121,7 +121,7 @@ impl World<'_> {
                 quiet = (now, length);
             }
             if now >= quiet.0 + QUIET_TIME {
-                return;
+                return self.run.record_deliveries();
             }
             if now > FAULT_PERIOD + DRAIN_TIME_MAX {
                 return self.report_stuck(&undrained.unwrap_or_else(|| "events keep occurring".to_owned()));
@@ -311,6 +311,9 @@ fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
             "{} messages for devices, {} parked, {} pending reports, {fanning_out} for groups",
             area.messages, area.parked, area.owed
         )),
+        () if health.deliveries.pending + health.deliveries.requests > 0 => {
+            Some(format!("{:?}", health.deliveries))
+        }
         () if health.presence.devices_waiting > 0 => Some(format!("{:?}", health.presence)),
         () => queue.map(|queue| format!("{queue:?}")).or_else(|| source.map(|source| format!("{source:?}"))),
     }

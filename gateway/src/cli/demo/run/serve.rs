@@ -1,5 +1,6 @@
 //! `demo --serve`: keeps an application and a fleet running, with some faults to find in the console.
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,9 +21,11 @@ use crate::settings::DEFAULT_FILE;
 const CONFIG: &str = r#"
 [devices]
 onboarding = "pattern"
+events_queue = "DEV.QUEUE.3"
 [[class]]
 name = "shops"
 pattern = "SHOP*"
+newest_only = ["PRICES"]
 [[class]]
 name = "pumps"
 pattern = "PUMP*"
@@ -31,9 +34,11 @@ name = "north"
 pattern = "SHOP00*"
 "#;
 const REPLY_QUEUE: &str = "DEV.QUEUE.1";
+const EVENTS_QUEUE: &str = "DEV.QUEUE.3";
+const WATCHED_DEVICE: &str = "SHOP0002";
 const PUT_INTERVAL: Duration = Duration::from_millis(25);
-/// One in this many orders goes to a group.
-const GROUP_ORDER_INTERVAL: u32 = 1_000;
+/// A price list follows this many orders.
+const PRICE_LIST_INTERVAL: u32 = 1_000;
 /// The time without a message after which a device disconnects.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -52,13 +57,17 @@ pub(crate) async fn serve(devices: u32) -> anyhow::Result<()> {
 
     let mut tasks = JoinSet::new();
     tasks.spawn(put_orders(application, devices));
-    tasks.spawn(consume_replies(Connection::connect(&service.connect_options()?).await?));
+    for queue in [REPLY_QUEUE, EVENTS_QUEUE] {
+        tasks.spawn(consume(Connection::connect(&service.connect_options()?).await?, queue));
+    }
     for number in 0..devices {
         let state = directory.path().join("devices").join(device_name(number));
         tasks.spawn(connect_periodically(service.devices.clone(), number, state));
     }
     println!(
-        "{devices} simulated devices connect from time to time, take their orders and reply. Some orders go to the group north.\n\
+        "{devices} simulated devices connect from time to time, take their orders and reply.\n\
+         The northern shops get price lists, each of which replaces the last: follow or cancel one under Deliveries.\n\
+         An application reads the presence events, and prints those of {WATCHED_DEVICE} here.\n\
          One device is stuck, and there are dead letters and parked messages to find.\n\
          MQ clients can connect to {}, and commands take --data {}\n\n\
          Console: http://{}/console/login#token={token}\n\n\
@@ -99,7 +108,12 @@ async fn inject_faults(service: &Service, application: &mut Connection) -> anyho
 }
 
 async fn put_order(application: &mut Connection, device: &str, order: u32) -> anyhow::Result<()> {
-    let (object_name, object_q_mgr_name) = (format!("ORDERS%{device}").parse()?, GATEWAY.parse()?);
+    let body = format!(r#"{{"order": {order}, "item": "A-{}", "quantity": {}}}"#, order % 97, order % 9 + 1);
+    put(application, &format!("ORDERS%{device}"), body).await
+}
+
+async fn put(application: &mut Connection, address: &str, body: String) -> anyhow::Result<()> {
+    let (object_name, object_q_mgr_name) = (address.parse()?, GATEWAY.parse()?);
     let od = Mqod { object_name, object_q_mgr_name, ..Mqod::default() };
     let md = Mqmd {
         persistence: Persistence::PERSISTENT,
@@ -107,7 +121,6 @@ async fn put_order(application: &mut Connection, device: &str, order: u32) -> an
         reply_to_q: REPLY_QUEUE.parse()?,
         ..Mqmd::default()
     };
-    let body = format!(r#"{{"order": {order}, "item": "A-{}", "quantity": {}}}"#, order % 97, order % 9 + 1);
     application.put1(od, md, Mqpmo::default(), body.into()).await?;
     Ok(())
 }
@@ -115,10 +128,13 @@ async fn put_order(application: &mut Connection, device: &str, order: u32) -> an
 /// Puts orders at a varying rate, so that the console's charts are not flat.
 async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result<()> {
     for order in (0..u32::MAX).cycle() {
-        let is_for_group = order % GROUP_ORDER_INTERVAL == GROUP_ORDER_INTERVAL - 1;
-        let recipient =
-            if is_for_group { "/north".to_owned() } else { device_name(order.wrapping_mul(7_919) % devices) };
-        match put_order(&mut application, &recipient, order).await {
+        let outcome = if order % PRICE_LIST_INTERVAL == PRICE_LIST_INTERVAL / 10 {
+            let version = order / PRICE_LIST_INTERVAL + 1;
+            put(&mut application, "PRICES%/north", format!(r#"{{"price_list": {version}}}"#)).await
+        } else {
+            put_order(&mut application, &device_name(order.wrapping_mul(7_919) % devices), order).await
+        };
+        match outcome {
             // Ignore errors that leave the connection usable, because an operator may have inhibited puts in
             // the console.
             Err(error) if !application.is_usable() => return Err(error),
@@ -128,15 +144,24 @@ async fn put_orders(mut application: Connection, devices: u32) -> anyhow::Result
     Ok(())
 }
 
-async fn consume_replies(mut application: Connection) -> anyhow::Result<()> {
-    let od = Mqod { object_name: REPLY_QUEUE.parse()?, ..Mqod::default() };
+/// Reads a queue, and prints the messages that name the watched device.
+async fn consume(mut application: Connection, queue: &str) -> anyhow::Result<()> {
+    let od = Mqod { object_name: queue.parse()?, ..Mqod::default() };
     let handle = application.open(od, OpenOptions::INPUT_SHARED).await?.handle;
     loop {
         let gmo = Mqgmo { options: GetOptions::WAIT, wait_interval: 10_000, ..Mqgmo::default() };
         match application.get_whole(handle, Mqmd::default(), gmo).await {
             Err(error) if error.is_broken() => return Err(error.into()),
             Err(_) => sleep(IDLE_TIMEOUT).await,
-            Ok(_) => {}
+            Ok(message) => {
+                let text = message
+                    .as_ref()
+                    .map(|message| String::from_utf8_lossy(&message.data))
+                    .unwrap_or_default();
+                if text.contains(WATCHED_DEVICE) {
+                    writeln!(io::stdout(), "{}", user_input::escape(&text))?;
+                }
+            }
         }
     }
 }

@@ -129,6 +129,9 @@ impl Model<'_> {
             let is_exclusive = stored == 0 || reasons.iter().all(|reason| *reason == Reason::OUTCOME_PENDING);
             self.require(message, is_exclusive, "it was both delivered and dead-lettered");
             match (stored, reasons.len()) {
+                (0, letters) if self.is_withdrawn(message, device) => {
+                    self.require(message, letters == 0, "it was both withdrawn and dead-lettered");
+                }
                 (0, 0) if guarantee == Guarantee::AtMostOnce => copies.maybe_sent += 1,
                 (0, 0) => copies.missing += 1,
                 (0, _) => {}
@@ -277,14 +280,16 @@ impl Model<'_> {
     }
 
     fn may_be_purged(&self, message: &Message) -> bool {
-        self.occurred(|event| match event {
-            Event::Purge { device: Some(device) } => message.recipients().contains(device),
-            Event::Purge { device: None } => self.may_be_refused_at_source(message),
-            _ => false,
-        })
+        // An operator can cancel a message that is parked under the gateway's name, which has no record.
+        self.count(message, &Event::CancelRequested) > 0 && self.may_be_refused_at_source(message)
+            || self.occurred(|event| match event {
+                Event::Purge { device: Some(device) } => message.recipients().contains(device),
+                Event::Purge { device: None } => self.may_be_refused_at_source(message),
+                _ => false,
+            })
     }
 
-    fn may_be_lost_in_restart(&self, message: &Message) -> bool {
+    pub(super) fn may_be_lost_in_restart(&self, message: &Message) -> bool {
         message.is_non_persistent && self.occurred(|event| matches!(event, Event::Restart { .. }))
     }
 
@@ -295,7 +300,7 @@ impl Model<'_> {
     }
 
     /// Returns `true` if a copy can have an outcome other than delivery although its device has stored it.
-    fn may_stay_unconfirmed(&self, message: &Message, device: usize) -> bool {
+    pub(super) fn may_stay_unconfirmed(&self, message: &Message, device: usize) -> bool {
         let plan = self.scenario.devices[device];
         // Messages in flight are requeued if their session is discarded, or if they switch to another
         // protocol.

@@ -166,3 +166,21 @@ fn device_put_outcome_matches_response() {
     check(&[Event::Refused], "without a cause");
     check(&[Event::StoppedByExit, Event::Refused, Event::Retrieved], "both refused and accepted");
 }
+
+#[test]
+fn record_must_agree_with_device() {
+    let message = Message { key: Some(1), ..device_message() };
+    let recorded = |state: &str| Event::Recorded { device: Some(0), state: state.to_owned() };
+    for (events, expected) in [
+        (vec![STORED, recorded("delivered")], ""),
+        (vec![Event::CancelRequested, recorded("cancelled")], ""),
+        (vec![STORED], "lacks a delivery"),
+        (vec![recorded("delivered")], "claims a delivery"),
+        (vec![recorded("cancelled")], "nobody cancelled"),
+        (vec![recorded("replaced")], "not by a newer version"),
+        (vec![STORED, Event::CancelRequested, recorded("cancelled")], "stored a withdrawn copy"),
+        (vec![STORED, recorded("delivered"), Event::Summary], "1 summaries"),
+    ] {
+        assert_violation(&message, &[], &events, Counters::default(), expected);
+    }
+}

@@ -1,0 +1,155 @@
+//! `delivery` and `cancel`: show what became of a message at each device, and withdraw its waiting copies.
+
+use std::io::{self, Write};
+
+use clap::Args;
+use mq_wire::MsgId;
+use mqe::area::CopyState;
+
+use super::pages::PagedList;
+use crate::cli::destructive::DryRunArgs;
+use crate::cli::http::ServiceArgs;
+use crate::cli::response::{self, ReportArgs};
+use crate::cli::table::{format_pairs, time_and_age};
+use crate::clock;
+use crate::schema::{
+    CopyFilter, CopyQuery, CopyReport, DeliveryReport, Operation, PageQuery, human, parse_msg_id,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway delivery\n  \
+    mqe-gateway delivery 414D5120514D312020202020202020200000010000000002 --missing\n\n\
+    Exit status: 1 if the message is not found.")]
+pub(in crate::cli) struct DeliveryArgs {
+    /// Hexadecimal MsgId or JMSMessageID [default: list the messages to groups, newest first]
+    #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
+    msg_id: Option<MsgId>,
+    /// List only the devices that have not confirmed it
+    #[arg(long, requires = "msg_id")]
+    missing: bool,
+    /// List only the devices whose copy has this state, such as waiting or dead_lettered
+    #[arg(long, requires = "msg_id", conflicts_with = "missing", value_parser = |text: &str| text.parse::<CopyFilter>().map(|_| text.to_owned()))]
+    state: Option<String>,
+    /// Maximum number of devices or messages to list [default: all]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    output: ReportArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  mqe-gateway cancel 414D5120514D312020202020202020200000010000000002\n\n\
+    Exit status: 0 even if it came too late for some devices, and 1 if the message is not found.")]
+pub(in crate::cli) struct CancelArgs {
+    /// Hexadecimal MsgId or JMSMessageID
+    #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
+    msg_id: MsgId,
+    #[command(flatten)]
+    output: DryRunArgs,
+}
+
+/// A selection of a message's devices.
+struct DeviceList<'a> {
+    service: &'a ServiceArgs,
+    msg_id: MsgId,
+    state: Option<&'a str>,
+    limit: Option<usize>,
+}
+
+pub(in crate::cli) fn show(
+    DeliveryArgs { msg_id, missing, state, limit, output }: &DeliveryArgs,
+) -> anyhow::Result<()> {
+    let Some(msg_id) = *msg_id else { return list_messages(*limit, output) };
+    let state = if *missing { Some("missing") } else { state.as_deref() };
+    let devices = DeviceList { service: &output.service, msg_id, state, limit: *limit };
+    if output.json {
+        return devices.print_with_report("devices");
+    }
+    output.print(&devices.report_path(), |report| format_report(&report))?;
+    devices.print(false)
+}
+
+pub(in crate::cli) fn cancel(CancelArgs { msg_id, output }: &CancelArgs) -> anyhow::Result<()> {
+    let (operation, service) =
+        (Operation::CancelMessage { message_id: msg_id.to_string() }, &output.result.service);
+    let too_late = DeviceList { service, msg_id: *msg_id, state: Some("too_late"), limit: None };
+    if output.result.json && !output.dry_run {
+        service.post_operation(&operation)?;
+        return too_late.print_with_report("too_late");
+    }
+    output.operate(&operation)?;
+    let DeliveryReport { counts, state, .. } = response::parse(&service.get_json(&too_late.report_path())?)?;
+    if output.dry_run
+        || state == "cancelling"
+        || counts.waiting + counts.in_doubt + counts.delivered + counts.moved == 0
+    {
+        return Ok(());
+    }
+    writeln!(io::stdout())?;
+    too_late.print(false)
+}
+
+impl DeviceList<'_> {
+    fn report_path(&self) -> String {
+        format!("/deliveries/{}", self.msg_id)
+    }
+
+    fn print(&self, json: bool) -> anyhow::Result<()> {
+        let row = |copy: &CopyReport, _| {
+            vec![copy.name.as_deref().unwrap_or("(removed)").to_owned(), copy.state.replace('_', " ")]
+        };
+        let query =
+            |after, limit| CopyQuery { state: self.state.map(str::to_owned), after, limit: Some(limit) };
+        PagedList { service: self.service, json, limit: self.limit, heading: &["DEVICE", "STATE"], row }
+            .print(&format!("{}/devices", self.report_path()), query)
+    }
+
+    /// Prints the report as JSON, with the devices under `key`. They are streamed, because there may be a million.
+    fn print_with_report(&self, key: &str) -> anyhow::Result<()> {
+        let report = self.service.get_json(&self.report_path())?;
+        let fields = report.trim_end().strip_suffix('}').unwrap_or_default();
+        write!(io::stdout(), "{},\n\"{key}\":", user_input::escape_lines(fields))?;
+        self.print(true)?;
+        Ok(writeln!(io::stdout(), "}}")?)
+    }
+}
+
+fn list_messages(limit: Option<usize>, output: &ReportArgs) -> anyhow::Result<()> {
+    let row = |report: &DeliveryReport, now_ms| {
+        let counts = [report.copies, report.counts.delivered, report.counts.waiting + report.counts.in_doubt];
+        let texts = [
+            report.message_id.clone(),
+            report.addresses.join(", "),
+            human::age(report.arrived_ms, now_ms),
+            state(report),
+        ];
+        [&texts[..], &counts.map(|count| count.to_string())].concat()
+    };
+    let heading = &["MSGID", "ADDRESS", "AGE", "STATE", "COPIES", "DELIVERED", "PENDING"];
+    PagedList { service: &output.service, json: output.json, limit, heading, row }
+        .print("/deliveries", |after, limit| PageQuery { after, limit: Some(limit) })
+}
+
+fn state(report: &DeliveryReport) -> String {
+    format!("{}{}", report.state, if report.is_cancelled { ", cancelled" } else { "" })
+}
+
+fn format_report(report: &DeliveryReport) -> String {
+    let time = |at_ms| time_and_age(at_ms, clock::now().wall_ms);
+    let source = report.from_history.then_some("the message history, because it has no delivery record");
+    let facts = [
+        ("address", report.addresses.join(", ")),
+        ("sender", report.user.clone()),
+        ("replace key", report.replace_key.clone().unwrap_or_default()),
+        ("arrived", time(report.arrived_ms)),
+        ("finished", report.finished_ms.map(time).unwrap_or_default()),
+        ("state", state(report)),
+        ("source", source.unwrap_or_default().to_owned()),
+        ("copies", report.copies.to_string()),
+    ];
+    let names = CopyState::ALL.map(|(_, name)| format!("  {}", name.replace('_', " ")));
+    let counts =
+        names.iter().map(String::as_str).zip(report.counts.to_array().map(|count| count.to_string()));
+    format_pairs(&Vec::from_iter(facts.into_iter().filter(|(_, value)| !value.is_empty()).chain(counts)))
+        + "\n"
+}

@@ -1,0 +1,139 @@
+//! The messages that applications exchange with the gateway about a delivery: requests to cancel it, and summaries
+//! (delivery.md).
+
+use bytes::Bytes;
+use mq_wire::{Ccsid, DataDescription, Encoding, Feedback, FormatName, Mqmd, QName, Reason, ReportOptions};
+use mqe::DeviceMessage;
+use mqe::area::{CopyCounts, CopyRef, DueSummary};
+use qmgr::ReportKind;
+use serde_json::json;
+use store::{Commit, DiskSpace, UnitId};
+
+use super::transfer::{Disposition, Refusal};
+use crate::audit::{Actor, Entry};
+use crate::core::devices::is_temporary;
+use crate::core::event_loop::{Core, Turn};
+use crate::message_dump::as_text;
+use crate::schema::{CopyFilter, DeliveryReport, parse_msg_id};
+
+/// The queue at the gateway to which applications put cancellations. Devices cannot use SYSTEM queues.
+const CANCEL_QUEUE: &str = "SYSTEM.MQE.CANCEL";
+/// The number of bytes of a cancellation that are read, which is enough for a MsgId in any character set.
+const CANCEL_BYTES_MAX: usize = 256;
+/// The feedback codes of a summary and of the answer to a cancellation. They are in MQ's range for applications.
+const FINISHED: Feedback = Feedback(70_001);
+const CANCELLED: Feedback = Feedback(70_002);
+/// The maximum number of devices that a summary names.
+const LISTED_MAX: usize = 2_000;
+/// The maximum number of requests that one step checks.
+const STEP_MAX: usize = 16;
+
+pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
+    queue.trimmed() == CANCEL_QUEUE.as_bytes()
+}
+
+impl Core {
+    /// Accepts a message to the cancel queue as part of a unit.
+    pub(super) fn accept_cancellation(
+        &mut self,
+        request: &DeviceMessage,
+        unit: UnitId,
+    ) -> Result<Disposition, Refusal> {
+        let description =
+            DataDescription { format: FormatName::STRING, ..DataDescription::from_md(&request.descriptor) };
+        let text = as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description);
+        let msg_id = parse_msg_id(&text.unwrap_or_default()).map_err(|error| {
+            Refusal::undeliverable(
+                Reason::MSG_ID_ERROR,
+                &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
+            )
+        })?;
+        let accepted = self.area.accept_cancellation(msg_id, request, unit);
+        let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
+        let details =
+            json!({ "message_id": msg_id.to_string(), "queue_manager": request.origin_qmgr.to_string() });
+        let entry = Entry::new(actor, "cancel-message", details);
+        self.context.audit.record_access(&match &accepted {
+            Ok(()) => entry,
+            Err(error) => entry.mark_refused(error),
+        });
+        accepted
+            .map(|()| Disposition::Moved)
+            .map_err(|error| Refusal::undeliverable(error.reason(), &error.to_string()))
+    }
+
+    /// Puts the summaries that are due, each in the unit that completes its request.
+    pub(in crate::core) fn step_summaries(&mut self, turn: &mut Turn) {
+        for _ in 0..STEP_MAX {
+            if !self.area.may_have_summary() {
+                return;
+            }
+            let Some(summary) = self.area.next_summary() else { continue };
+            let unit = turn.batch.new_unit();
+            let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+            if let Err(reason) = self.put_summary(&summary, &mut commit, turn) {
+                self.back_out_unit(unit, turn);
+                self.area.summary_failed(&summary);
+                self.last_summary_refusal = Some((summary.msg_id, reason));
+            } else {
+                self.area.summary_sent(&summary, &mut commit);
+                self.commit_unit(commit, turn);
+                self.last_summary_refusal.take_if(|(refused, _)| *refused == summary.msg_id);
+            }
+        }
+    }
+
+    fn put_summary(
+        &mut self,
+        summary: &DueSummary,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Reason> {
+        if self.store.room() == DiskSpace::Short {
+            return Err(Reason::STORAGE_MEDIUM_FULL);
+        }
+        let request = DeviceMessage::from_envelope(&summary.envelope, Bytes::new());
+        let (Ok(request), Some(body)) = (request, self.summary_body(summary)) else {
+            tracing::warn!(message = %summary.msg_id, "dropping a summary whose record is lost");
+            return Ok(());
+        };
+        // An exception report with full data carries any feedback and body, and is routed like the other reports.
+        let asked = request.descriptor;
+        let md = Mqmd {
+            report: ReportOptions::EXCEPTION_WITH_FULL_DATA
+                | asked.report & (ReportOptions::PASS_MSG_ID | ReportOptions::PASS_CORREL_ID),
+            format: FormatName::STRING,
+            ccsid: Ccsid::UTF_8,
+            encoding: Encoding::NATIVE,
+            group_id: Default::default(),
+            msg_seq_number: 1,
+            offset: 0,
+            msg_flags: Default::default(),
+            ..asked
+        };
+        let kind = ReportKind::Exception(if summary.is_cancellation { CANCELLED } else { FINISHED });
+        let dropped = self.put_report(None, request.origin_qmgr, kind, (&md, &body), commit, turn)?;
+        dropped.filter(|reason| is_temporary(*reason)).map_or(Ok(()), Err)
+    }
+
+    /// Builds the JSON of a summary. It visits every copy, so that the counts and the list agree.
+    fn summary_body(&self, &DueSummary { msg_id, is_cancellation, .. }: &DueSummary) -> Option<Bytes> {
+        let (name, filter) = if is_cancellation {
+            ("too_late", CopyFilter::TooLate)
+        } else {
+            ("missing", CopyFilter::Missing)
+        };
+        let (mut counts, mut listed, mut omitted) = (CopyCounts::default(), Vec::new(), 0);
+        for copy in self.area.copies(msg_id, CopyRef::MIN) {
+            counts[copy.state] += 1;
+            match filter.matches(copy.state) {
+                true if listed.len() < LISTED_MAX => listed.push(self.copy_report(copy)),
+                is_omitted => omitted += u64::from(is_omitted),
+            }
+        }
+        let mut body = json!(DeliveryReport::new(&self.area.delivery(msg_id).ok()?, counts));
+        body["gateway"] = self.context.primary_name().to_string().into();
+        (body[name], body["devices_omitted"]) = (json!(listed), omitted.into());
+        Some(body.to_string().into())
+    }
+}

@@ -1,0 +1,203 @@
+//! The outcome of a message at each of its devices.
+
+use std::str::FromStr;
+
+use mq_wire::MsgId;
+use mqe::area::{CopyCounts, CopyState, DeliveryView};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The progress of a message.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DeliveryReport {
+    /// MsgId, in hexadecimal.
+    pub(crate) message_id: String,
+    /// Up to 10 destinations that were used with this MsgId, as `QUEUE%/group` or `QUEUE%DEVICE`.
+    pub(crate) addresses: Vec<String>,
+    /// The sender's UserIdentifier.
+    pub(crate) user: String,
+    /// Value of the property `mqe_replace`.
+    pub(crate) replace_key: Option<String>,
+    /// `copying` or `cancelling` while the counts are incomplete, `pending` while a copy has no outcome, or `finished`.
+    pub(crate) state: String,
+    /// Whether the message was cancelled.
+    pub(crate) is_cancelled: bool,
+    /// Time the gateway accepted it, in Unix milliseconds.
+    pub(crate) arrived_ms: u64,
+    /// Time the last copy got its outcome, in Unix milliseconds.
+    pub(crate) finished_ms: Option<u64>,
+    /// Number of copies: the sum of `counts`.
+    pub(crate) copies: u64,
+    /// Copies by state.
+    pub(crate) counts: DeliveryCounts,
+    /// Whether the message has no record, so that this is from the message history, which a crash can leave incomplete.
+    pub(crate) from_history: bool,
+}
+
+/// The number of copies in each state.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DeliveryCounts {
+    /// The device does not have it yet.
+    pub(crate) waiting: u64,
+    /// It was sent, and the device may have it.
+    pub(crate) in_doubt: u64,
+    /// The device has confirmed it, or it was sent at QoS 0.
+    pub(crate) delivered: u64,
+    /// It expired.
+    pub(crate) expired: u64,
+    /// A newer message took its place.
+    pub(crate) replaced: u64,
+    /// The sender or an operator withdrew it.
+    pub(crate) cancelled: u64,
+    /// It became a dead letter.
+    pub(crate) dead_lettered: u64,
+    /// It went to the device's new gateway.
+    pub(crate) moved: u64,
+    /// It was purged, displaced by a limit, or not persistent at a restart.
+    pub(crate) discarded: u64,
+}
+
+impl DeliveryCounts {
+    /// Returns the counts in the order of [`CopyState::ALL`].
+    pub(crate) fn to_array(self) -> [u64; CopyState::ALL.len()] {
+        let Self {
+            waiting,
+            in_doubt,
+            delivered,
+            expired,
+            replaced,
+            cancelled,
+            dead_lettered,
+            moved,
+            discarded,
+        } = self;
+        [waiting, in_doubt, delivered, expired, replaced, cancelled, dead_lettered, moved, discarded]
+    }
+}
+
+impl DeliveryReport {
+    pub(crate) fn new(view: &DeliveryView, counts: CopyCounts) -> Self {
+        let state = match view {
+            DeliveryView { is_copying: true, .. } => "copying",
+            DeliveryView { is_cancelling: true, .. } => "cancelling",
+            DeliveryView { finished_ms: None, .. } => "pending",
+            _ => "finished",
+        };
+        Self {
+            message_id: view.msg_id.to_string(),
+            addresses: view.addresses.iter().map(|(queue, to)| format!("{queue}%{to}")).collect(),
+            user: view.user.text(),
+            replace_key: view.key.as_deref().map(str::to_owned),
+            state: state.to_owned(),
+            is_cancelled: view.is_cancelled,
+            arrived_ms: view.arrived_ms,
+            finished_ms: view.finished_ms,
+            ..Self::from_counts(counts)
+        }
+    }
+
+    pub(crate) fn from_counts(counts: CopyCounts) -> Self {
+        let all = CopyState::ALL.map(|(state, _)| counts[state]);
+        let [waiting, in_doubt, delivered, expired, replaced, cancelled, dead_lettered, moved, discarded] =
+            all;
+        let counts = DeliveryCounts {
+            waiting,
+            in_doubt,
+            delivered,
+            expired,
+            replaced,
+            cancelled,
+            dead_lettered,
+            moved,
+            discarded,
+        };
+        Self { copies: all.iter().sum(), counts, ..Self::default() }
+    }
+}
+
+/// One device's copy of a message.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CopyReport {
+    /// Device name, unless it has been removed. It is `/group` if the message ended before it was copied.
+    pub(crate) name: Option<String>,
+    /// One of the keys of `counts`.
+    pub(crate) state: String,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CopyQuery {
+    /// One of the keys of `counts`; `missing` for all but `delivered`; or `too_late` for the copies that a device has or can still get.
+    pub(crate) state: Option<String>,
+    /// The `next` value of the previous page.
+    pub(crate) after: Option<String>,
+    /// Maximum number of devices, up to the default of 1,000.
+    pub(crate) limit: Option<usize>,
+}
+
+/// A selection of copies by their state.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum CopyFilter {
+    All,
+    Missing,
+    TooLate,
+    Only(CopyState),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the state must be missing, too_late, {}", CopyState::ALL.map(|(_, name)| name).join(", "))]
+pub(crate) struct UnknownState;
+
+impl CopyFilter {
+    pub(crate) fn matches(self, state: CopyState) -> bool {
+        match self {
+            Self::All => true,
+            Self::Missing => state != CopyState::Delivered,
+            Self::TooLate => state.is_pending() || matches!(state, CopyState::Delivered | CopyState::Moved),
+            Self::Only(only) => state == only,
+        }
+    }
+}
+
+impl FromStr for CopyFilter {
+    type Err = UnknownState;
+
+    fn from_str(text: &str) -> Result<Self, UnknownState> {
+        match &*text.replace(['-', ' '], "_") {
+            "missing" => Ok(Self::Missing),
+            "too_late" => Ok(Self::TooLate),
+            text => CopyState::ALL
+                .iter()
+                .find(|(_, name)| *name == text)
+                .map(|(state, _)| Self::Only(*state))
+                .ok_or(UnknownState),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("a MsgId has 48 hexadecimal digits, which are not all zero; JMS shows it with the prefix ID:")]
+pub(crate) struct InvalidMsgId;
+
+pub(crate) fn parse_msg_id(text: &str) -> Result<MsgId, InvalidMsgId> {
+    let text = text.trim();
+    let digits = text.strip_prefix("ID:").unwrap_or(text);
+    MsgId::from_hex(digits).filter(|id| digits.len() == 2 * id.0.len() && !id.is_none()).ok_or(InvalidMsgId)
+}
+
+/// Counts of delivery records.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TrackingReport {
+    /// Messages with a delivery record.
+    pub(crate) records: u64,
+    /// Those of them with a copy that has no outcome yet.
+    pub(crate) pending: u64,
+    /// Requested summaries and cancellations that are not complete.
+    pub(crate) requests: u64,
+    /// Copies replaced since the start.
+    pub(crate) replaced: u64,
+    /// Copies cancelled since the start.
+    pub(crate) cancelled: u64,
+    /// Replaced and cancelled copies that still use disk space.
+    pub(crate) uncollected: u64,
+}

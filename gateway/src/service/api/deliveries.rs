@@ -1,0 +1,167 @@
+//! The routes that show a message's outcome at each device, and the operation that cancels it. A large group takes
+//! many short queries, so that the core keeps serving devices.
+
+mod untracked;
+
+use std::time::Duration;
+
+use mq_wire::MsgId;
+use mqe::area::{CopyRef, DeliveryView};
+
+use super::backend::Backend;
+use super::routes::Context;
+use super::{messages, operations};
+use crate::admin::ApiBuilder;
+use crate::admin::params::{DeliveryPath, NoParams};
+use crate::clock;
+use crate::core::{CopyScan, CoreHandle, StateMutation};
+use crate::schema::{
+    CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, Page, PageQuery, Problem, parse_msg_id,
+};
+use untracked::Untracked;
+
+const PAGE_ITEMS_MAX: usize = 1_000;
+/// The time for which the response to a cancellation waits for its end. The cancellation continues regardless.
+const CANCEL_WAIT_MAX: Duration = Duration::from_secs(10);
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What the gateway knows about a message.
+enum Found {
+    Record(Box<DeliveryView>),
+    History(Untracked),
+}
+
+pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
+    api.get(
+        "/deliveries",
+        "deliveries",
+        "List the messages to groups, newest first; copies in flight count as waiting",
+        list,
+    );
+    api.get("/deliveries/{message_id}", "delivery", "Count a message's copies by their state", delivery);
+    api.get(
+        "/deliveries/{message_id}/devices",
+        "delivery-devices",
+        "List a message's devices, with the state of each copy",
+        devices,
+    );
+}
+
+/// Cancels a message, and describes the result once it is durable.
+pub(super) async fn cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
+    let (core, msg_id) =
+        (&core.live_connection().await?, parse_msg_id(message_id).map_err(Problem::refused)?);
+    if let Found::History(untracked) = find(core, msg_id).await.map_err(operations::as_refusal)? {
+        untracked.cancel(core).await?;
+    } else {
+        operations::mutate(core, StateMutation::new(move |core, turn| core.cancel_message(msg_id, turn)))
+            .await?;
+        let deadline = clock::instant() + CANCEL_WAIT_MAX;
+        let is_running = |view: DeliveryView| view.is_copying || view.is_cancelling;
+        while core.query(move |core| core.delivery(msg_id)).await?.is_ok_and(is_running)
+            && clock::instant() < deadline
+        {
+            clock::sleep_until(Some(clock::instant() + CANCEL_POLL_INTERVAL)).await;
+        }
+    }
+    Ok(describe_cancellation(&report(core, msg_id).await?, false))
+}
+
+pub(super) async fn predict_cancel(core: &CoreHandle, message_id: &str) -> Result<Vec<String>, Problem> {
+    let msg_id = parse_msg_id(message_id).map_err(Problem::refused)?;
+    let report = report(&core.live_connection().await?, msg_id).await.map_err(operations::as_refusal)?;
+    Ok(describe_cancellation(&report, true))
+}
+
+fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<String> {
+    let DeliveryReport { message_id, copies, state, .. } = report;
+    let DeliveryCounts { waiting, in_doubt, delivered, cancelled, dead_lettered, moved, .. } = report.counts;
+    let is_running = ["copying", "cancelling"].contains(&&**state);
+    let (count, verb) = if is_dry_run { (waiting, "would be") } else { (cancelled, "are") };
+    let mut lines = vec![format!("{count} of the {copies} copies of message {message_id} {verb} cancelled")];
+    let held = if is_dry_run || is_running { 0 } else { waiting };
+    let remarks = [
+        (delivered, "too late", "delivered"),
+        (in_doubt, "too late", "in doubt, so that the device may have them"),
+        (moved, "too late", "moved with their device; cancel the message at the new gateway too"),
+        (held, "too late", "held by a move or a purge"),
+        (dead_lettered, "note", "on the dead-letter queue"),
+    ];
+    let remarks = remarks.iter().filter(|(count, ..)| *count > 0);
+    lines.extend(remarks.map(|(count, kind, state)| format!("{kind}: {count} {state}")));
+    lines.extend(is_running.then(|| {
+        format!("the gateway is still {state} it; the remaining members {verb} covered too: see `delivery`")
+    }));
+    lines
+}
+
+async fn list(context: Context, _: NoParams, query: PageQuery) -> Result<Page<DeliveryReport>, Problem> {
+    let before = query.after.as_deref().map(str::parse).transpose().map_err(|_| invalid_cursor())?;
+    let limit = query.limit.unwrap_or(PAGE_ITEMS_MAX).clamp(1, PAGE_ITEMS_MAX);
+    let core = context.backend.core.live_connection().await?;
+    let found = core.query(move |core| core.group_deliveries(before, limit + 1)).await?;
+    messages::wait_until_durable(&core).await?;
+    let next = (found.len() > limit).then(|| found[limit - 1].0.to_string());
+    Ok(Page {
+        items: found.iter().take(limit).map(|(_, view)| DeliveryReport::new(view, view.counts)).collect(),
+        next,
+    })
+}
+
+async fn delivery(context: Context, path: DeliveryPath, _: NoParams) -> Result<DeliveryReport, Problem> {
+    let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
+    report(&context.backend.core.live_connection().await?, msg_id).await
+}
+
+async fn devices(
+    context: Context,
+    path: DeliveryPath,
+    query: CopyQuery,
+) -> Result<Page<CopyReport>, Problem> {
+    let msg_id = parse_msg_id(&path.message_id).map_err(Problem::malformed)?;
+    let filter =
+        query.state.as_deref().map_or(Ok(CopyFilter::All), str::parse).map_err(Problem::malformed)?;
+    let limit = query.limit.unwrap_or(PAGE_ITEMS_MAX).clamp(1, PAGE_ITEMS_MAX);
+    let core = &context.backend.core.live_connection().await?;
+    if let Found::History(untracked) = find(core, msg_id).await? {
+        let from = query.after.as_deref().map_or(Ok(0), str::parse).map_err(|_| invalid_cursor())?;
+        return Ok(untracked.page(filter, from, limit));
+    }
+    let from =
+        query.after.as_deref().map_or(Some(CopyRef::MIN), CopyRef::parse).ok_or_else(invalid_cursor)?;
+    let CopyScan { listed, next, .. } =
+        run_scan(core, CopyScan::new(msg_id, from, Some((filter, limit)))).await?;
+    Ok(Page { items: listed, next: next.map(|next| next.to_string()) })
+}
+
+async fn report(core: &CoreHandle, msg_id: MsgId) -> Result<DeliveryReport, Problem> {
+    Ok(match find(core, msg_id).await? {
+        Found::Record(view) => DeliveryReport::new(
+            &view,
+            run_scan(core, CopyScan::new(msg_id, CopyRef::MIN, None)).await?.counts,
+        ),
+        Found::History(untracked) => untracked.report(),
+    })
+}
+
+async fn find(core: &CoreHandle, msg_id: MsgId) -> Result<Found, Problem> {
+    match core.query(move |core| core.delivery(msg_id)).await? {
+        Ok(view) => Ok(Found::Record(Box::new(view))),
+        Err(error) => {
+            Untracked::find(core, msg_id).await?.map(Found::History).ok_or_else(|| Problem::not_found(error))
+        }
+    }
+}
+
+/// Runs a scan to its end, and waits until the states that it saw are durable.
+async fn run_scan(core: &CoreHandle, mut scan: CopyScan) -> Result<CopyScan, Problem> {
+    while !scan.is_done() {
+        scan = core.query(move |core| core.scan_copies(scan.clone())).await?;
+    }
+    messages::wait_until_durable(core).await?;
+    Ok(scan)
+}
+
+fn invalid_cursor() -> Problem {
+    Problem::malformed("`after` must be the `next` value of the previous page")
+}

@@ -1,0 +1,56 @@
+//! Checks the delivery records and summaries against what the devices saw.
+
+use super::{Counters, Guarantee, Model};
+use crate::tests::simulation::history::Event;
+use crate::tests::simulation::workload::Message;
+
+impl Model<'_> {
+    pub(super) fn check_records(&mut self, counters: Counters) {
+        for message in &self.scenario.messages {
+            message.recipients().for_each(|device| self.check_record(message, device));
+            let has_record =
+                self.events[message.number].iter().any(|event| matches!(event, Event::Recorded { .. }));
+            let (summaries, due) =
+                (self.count(message, &Event::Summary), usize::from(message.wants_summary && has_record));
+            let may_be_lost = counters.reports_dropped > 0 || self.may_be_lost_in_restart(message);
+            self.require(
+                message,
+                summaries == due || summaries < due && may_be_lost,
+                format!("it has {summaries} summaries"),
+            );
+        }
+    }
+
+    pub(super) fn is_withdrawn(&self, message: &Message, device: usize) -> bool {
+        ["replaced", "cancelled"].iter().any(|state| self.is_recorded(message, device, state))
+    }
+
+    fn check_record(&mut self, message: &Message, device: usize) {
+        let is = |state| self.is_recorded(message, device, state);
+        let is_stored = self.count(message, &Event::Stored { device }) > 0;
+        let is_tracked = message.key.is_some() || message.wants_summary;
+        let mut later = self.scenario.messages[message.number + 1..].iter();
+        let has_successor = message.key.is_some()
+            && later.any(|other| other.key == message.key && other.recipients().contains(&device));
+        let faults = [
+            (is_stored && self.is_withdrawn(message, device), "the device stored a withdrawn copy"),
+            (is("replaced") && !has_successor, "it was replaced, but not by a newer version"),
+            (is("cancelled") && self.count(message, &Event::CancelRequested) == 0, "nobody cancelled it"),
+            (
+                is("delivered") && !is_stored && self.guarantee(device) != Guarantee::AtMostOnce,
+                "its record claims a delivery",
+            ),
+            (
+                is_tracked && is_stored && !is("delivered") && !self.may_stay_unconfirmed(message, device),
+                "its record lacks a delivery",
+            ),
+        ];
+        faults.into_iter().for_each(|(is_fault, text)| {
+            self.require(message, !is_fault, format!("device {device}: {text}"));
+        });
+    }
+
+    fn is_recorded(&self, message: &Message, device: usize, state: &str) -> bool {
+        self.count(message, &Event::Recorded { device: Some(device), state: state.to_owned() }) > 0
+    }
+}

@@ -1,0 +1,239 @@
+//! `delivery`, `cancel` and replacement, in combination with the other features.
+
+use std::fs;
+use std::time::Duration;
+
+use integration_tests::ha::{Nodes, Role};
+use integration_tests::linked::app;
+use integration_tests::mqtt::{Client, QoS};
+use integration_tests::peers::Peers;
+use integration_tests::postgres::Cluster;
+use integration_tests::service::Service;
+use integration_tests::{remote, wait};
+use mq_wire::Reason;
+use serde_json::{Value, json};
+
+use crate::groups::{DEVICES, NORTH, SHOPS, fails, start, succeeds, wait_for_copies};
+use crate::inputs::assert_shell;
+use crate::mqtt::dead_letters;
+use crate::written_bytes::pull;
+use crate::{GATEWAY, http, run_tool, upgrade};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const KEY: &str = "--property mqe_replace=list";
+const REPLY: &str = "--reply-to DEV.QUEUE.1";
+const SUMMARY: &str = "--property mqe_summary=true --reply-to DEV.QUEUE.1";
+const CANCEL: &str = "SYSTEM.MQE.CANCEL";
+
+/// Puts a message, and returns its MsgId.
+fn put(queue_manager: &Service, address: &str, text: &str, options: &str) -> String {
+    let line = format!("echo {text} | gw amqsput --json --persistent {options} {address} GATE1");
+    let put: Value = serde_json::from_str(&assert_shell(queue_manager, &line, true, "")).unwrap();
+    put["message_id"].as_str().unwrap().to_owned()
+}
+
+/// Puts a message to the queue PRICES, and waits until it is stored for its devices.
+fn send(gateway: &Service, to: &str, text: &str, options: &str) -> String {
+    let id = put(gateway, &format!("PRICES%{to}"), text, options);
+    wait_for_state(gateway, &id, "pending");
+    id
+}
+
+#[track_caller]
+pub(crate) fn wait_for_state(gateway: &Service, id: &str, state: &str) {
+    let field = format!(r#""state":"{state}""#);
+    wait::until(state, TIMEOUT, || {
+        gateway.get(&format!("/deliveries/{id}")).1.contains(&field).then_some(())
+    });
+}
+
+pub(crate) fn report(gateway: &Service, id: &str) -> Value {
+    serde_json::from_str(&run_tool(gateway, &["delivery", id, "--json"])).unwrap()
+}
+
+fn states(gateway: &Service, id: &str) -> Vec<Value> {
+    report(gateway, id)["devices"].as_array().unwrap().iter().map(|copy| copy["state"].clone()).collect()
+}
+
+#[track_caller]
+pub(crate) fn replies(queue_manager: &Service, count: u64) -> Vec<Value> {
+    wait::until("the replies", TIMEOUT, || (queue_manager.depth("DEV.QUEUE.1") == count).then_some(()));
+    app(queue_manager)
+        .drain("DEV.QUEUE.1")
+        .iter()
+        .map(|reply| serde_json::from_slice(&reply.data).unwrap())
+        .collect()
+}
+
+#[test]
+fn cancel_spares_what_any_protocol_has_sent() {
+    let mut gateway = start(&[DEVICES]);
+    let id = send(&gateway, "/all", "sale", "");
+    pull(&gateway, "SHOPN1", 1);
+    Client::connect_and_subscribe(&gateway, "SHOPN2", QoS::AtLeastOnce).expect_message("sale");
+    http::call(&gateway, "GET /v1/devices/SHOPS1/messages/next", &[], "");
+    succeeds(&gateway, &format!("cancel {id} --dry-run"), "1 of the 4 copies");
+    succeeds(
+        &gateway,
+        &format!("delivery {id} --missing | xargs"),
+        "STATE SHOPN2 in doubt SHOPS1 in doubt VAN1 waiting\n",
+    );
+    succeeds(
+        &gateway,
+        &format!("cancel ID:{} | xargs", id.to_lowercase()),
+        "SHOPN1 delivered SHOPN2 in doubt SHOPS1 in doubt\n",
+    );
+    assert_eq!(gateway.metric("mqe_copies_cancelled_total"), 1.0);
+    succeeds(&gateway, &format!("trace {id}"), "cancelled");
+    gateway.kill();
+    gateway.restart();
+    assert_eq!(http::receive(&gateway, "SHOPS1"), "sale");
+    assert_eq!(states(&gateway, &id), ["delivered", "in_doubt", "delivered", "cancelled"]);
+    succeeds(&gateway, "delivery | xargs", "pending, cancelled 4 2 1");
+    assert!(fs::read_to_string(gateway.data().join("audit.jsonl")).unwrap().contains(&id));
+}
+
+#[test]
+fn message_without_record_is_found_in_history() {
+    let gateway = start(&[DEVICES]);
+    let [first, second] = ["one", "two"].map(|text| send(&gateway, "VAN1", text, ""));
+    succeeds(&gateway, &format!("cancel {first}"), "1 of the 1 copies");
+    assert_eq!(pull(&gateway, "VAN1", 1), ["two"]);
+    succeeds(&gateway, &format!("cancel {second}"), "too late: 1 delivered");
+    assert_eq!(
+        (states(&gateway, &first), gateway.metric("mqe_delivery_records")),
+        (vec![json!("cancelled")], 0.0)
+    );
+}
+
+#[test]
+fn bad_requests_get_clear_errors() {
+    let (gateway, unknown) = (start(&[DEVICES]), "AB".repeat(24));
+    for command in ["delivery", "cancel"] {
+        fails(&gateway, &format!("{command} {unknown}"), "has no delivery record");
+        fails(&gateway, &format!("{command} 414D"), "48 hexadecimal digits");
+    }
+    fails(&gateway, &format!("delivery {unknown} --state lost"), "dead_lettered");
+    let id = send(&gateway, "/all", "list", "");
+    put(&gateway, "PRICES%/all", "long", &format!("{KEY}{}", "x".repeat(200)));
+    put(&gateway, CANCEL, "nonsense", "");
+    put(&gateway, CANCEL, &unknown, "");
+    put(&gateway, CANCEL, &id, &format!("--connect '{}'", gateway.server("DEV.ADMIN.SVRCONN")));
+    let reasons = Vec::from_iter(dead_letters(&gateway, 4).into_iter().map(|(reason, _)| reason));
+    assert_eq!(
+        reasons,
+        [
+            Reason::PROPERTY_VALUE_TOO_BIG,
+            Reason::MSG_ID_ERROR,
+            Reason::NO_MSG_AVAILABLE,
+            Reason::NOT_AUTHORIZED
+        ]
+    );
+    assert_eq!(states(&gateway, &id), ["waiting"; 4]);
+}
+
+#[test]
+fn class_makes_queue_newest_only_and_records_expire() {
+    let gateway = start(&[DEVICES, "delivery_record_seconds = 1\n", SHOPS, "newest_only = ['PRICES']"]);
+    let [old, new] = ["old", "new"].map(|text| send(&gateway, "/all", text, ""));
+    assert_eq!(states(&gateway, &old), ["replaced", "replaced", "replaced", "waiting"]);
+    assert_eq!(pull(&gateway, "VAN1", 2), ["old", "new"]);
+    assert!(["SHOPN1", "SHOPN2"].iter().all(|shop| pull(&gateway, shop, 1) == ["new"]));
+    succeeds(&gateway, "messages SHOPS1", "PRICES");
+    wait::until("the deletion", TIMEOUT, || {
+        (gateway.get(&format!("/deliveries/{old}")).0 == 404).then_some(())
+    });
+    assert_eq!(report(&gateway, &new)["counts"]["waiting"], 1);
+}
+
+#[test]
+fn remote_application_replaces_cancels_and_gets_replies() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &[DEVICES, NORTH].concat());
+    // These four arrive in one batch.
+    put(&hq, "PRICES%/north", "old", &format!("{KEY} {SUMMARY}"));
+    put(&hq, "PRICES%SHOPN1", "new", KEY);
+    let sale = put(&hq, "OFFERS%/all", "sale", "");
+    put(&hq, CANCEL, &sale, REPLY);
+    gateway.restart();
+    let answer = &replies(&hq, 1)[0];
+    assert_eq!((&answer["counts"]["cancelled"], &answer["too_late"]), (&json!(4), &json!([])));
+    assert_eq!([pull(&gateway, "SHOPN1", 1), pull(&gateway, "SHOPN2", 1)], [["new"], ["old"]]);
+    assert_eq!(replies(&hq, 1)[0]["missing"], json!([{ "name": "SHOPN1", "state": "replaced" }]));
+    gateway.stop().assert_success();
+    assert!(fs::read_to_string(gateway.data().join("audit-access.jsonl")).unwrap().contains(&sale));
+}
+
+#[test]
+fn redriven_list_does_not_replace_newer_one() {
+    let gateway = start(&[DEVICES, NORTH]);
+    let old = send(&gateway, "/north", "old", KEY);
+    assert_shell(&gateway, "sim pull --device SHOPN1 --reject 2085 --max 1", true, "old");
+    wait::until("the dead letter", TIMEOUT, || (states(&gateway, &old)[0] == "dead_lettered").then_some(()));
+    send(&gateway, "SHOPN1", "new", KEY);
+    succeeds(&gateway, "re-drive", "");
+    wait::until("the re-drive", TIMEOUT, || {
+        (states(&gateway, &old) == ["waiting", "replaced"]).then_some(())
+    });
+    assert_eq!(pull(&gateway, "SHOPN1", 1), ["new"]);
+}
+
+#[test]
+fn backup_keeps_withdrawals_from_offloaded_queues() {
+    let mut gateway = start(&[DEVICES]);
+    let [old, sale] = [KEY, ""].map(|options| send(&gateway, "/all", "old", options));
+    gateway.stop().assert_success();
+    gateway.restart();
+    send(&gateway, "/all", "new", KEY);
+    assert_eq!(gateway.metric("mqe_copies_uncollected"), 4.0);
+    succeeds(&gateway, &format!("store backup b && gw cancel {sale}"), "");
+    gateway.stop().assert_success();
+    let mut restored = Service::prepare(GATEWAY);
+    let restore =
+        format!("store restore {}/b --replay {}", gateway.folder().display(), gateway.data().display());
+    succeeds(&restored, &restore, &format!("cancel-message {sale}"));
+    restored.restart();
+    succeeds(&restored, &format!("cancel {sale}"), "are cancelled");
+    assert_eq!(states(&restored, &old), ["replaced"; 4]);
+    assert_eq!(pull(&restored, "SHOPN1", 1), ["new"]);
+}
+
+#[test]
+fn standby_continues_records_and_summary() {
+    let Some(cluster) = Cluster::start(0) else { return };
+    let mut nodes = Nodes::start(GATEWAY, &cluster, 2, &[DEVICES, NORTH].concat());
+    let old = send(&nodes[0], "/north", "old", &format!("{KEY} {SUMMARY}"));
+    pull(&nodes[0], "SHOPN1", 1);
+    nodes[0].destroy();
+    nodes[1].wait_until(Role::Active);
+    send(&nodes[1], "/north", "new", KEY);
+    assert_eq!(states(&nodes[1], &old), ["delivered", "replaced"]);
+    assert_eq!(replies(&nodes[1], 1)[0]["message_id"], old);
+}
+
+#[test]
+fn moved_copies_are_replaced_and_cancelled_at_new_gateway() {
+    let peers = Peers::start(GATEWAY);
+    let [old, new] = &peers.gateways;
+    succeeds(old, "devices add DEV1", "");
+    let [list, sale] = [KEY, ""].map(|options| send(old, "/all", "old", options));
+    peers.move_device(0, "DEV1 --to GATE2").assert_success();
+    succeeds(old, &format!("cancel {sale}"), "cancel the message at the new gateway too");
+    succeeds(new, &format!("cancel {sale}"), "1 of the 1 copies");
+    put(old, "PRICES%DEV1", "new", KEY);
+    wait_for_state(new, &list, "finished");
+    assert_eq!([states(old, &list), states(new, &list)], [["moved"], ["replaced"]]);
+    assert_eq!(pull(new, "DEV1", 1), ["new"]);
+}
+
+#[test]
+fn older_store_finishes_copying_without_a_record() {
+    let mut gateway = Service::prepare(GATEWAY);
+    upgrade::extract_fixture("groups-1", &gateway.data());
+    gateway.restart();
+    let id = send(&gateway, "/pilot", "friday", KEY);
+    wait_for_copies(&gateway, 6);
+    assert_eq!(pull(&gateway, "SHOP3", 3), ["monday", "tuesday", "friday"]);
+    assert_eq!(states(&gateway, &id), ["waiting", "delivered"]);
+}
