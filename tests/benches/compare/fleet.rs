@@ -1,11 +1,13 @@
-//! Measures a message to a whole fleet, and the cost of presence events.
+//! Measures a message to a whole fleet, its replacement and cancellation, and the cost of presence events.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use integration_tests::mq::Mq;
 use integration_tests::service::Service;
 use integration_tests::swarm::{self, MinimalDevice, Payload};
 use integration_tests::wait;
+use mq_wire::{Mqmd, MsgId};
+use serde_json::Value;
 
 use crate::space::{all_bytes, settle};
 use crate::table::{Measure, Sample, Side, Table};
@@ -13,6 +15,10 @@ use crate::{CONCURRENCY, program, register, scaled};
 
 const FLEET: usize = 16_000;
 const BODY_BYTES: usize = 200_000;
+/// The number of a device outside the fleet, and the messages that it has for each round.
+const PROBE: usize = 1_000_000;
+const PROBE_BACKLOG: usize = 10_000;
+const LOADS: &str = "mqe_device_index_loads_total";
 
 /// Puts 200 KB to `/all`, and waits until it has left the transmission queue.
 pub(crate) fn put_to_all(service: &Service) {
@@ -58,6 +64,90 @@ pub(crate) async fn group(table: &mut Table) {
     for Side { state: (service, _), .. } in &sides {
         assert_eq!(service.status()["area"]["devices_with_messages"], numbers.len());
     }
+}
+
+/// Times one device's confirms while a list for the offline fleet is replaced, while it is cancelled, and at rest.
+pub(crate) async fn withdrawal(table: &mut Table) {
+    let numbers = Vec::from_iter(0..scaled(FLEET));
+    let config = "[devices]\nnewest_only = ['PRICES']\n[[group]]\nname = 'fleet'\npattern = 'DEV0*'";
+    let mut service = Service::prepare(&program()).with_config(config);
+    service.restart();
+    register(&service, &numbers).await;
+    let mut probe = MinimalDevice::create_many(&service, &[PROBE], 1).remove(0);
+    let mut sides = [("at rest", Work::Rest), ("replace", Work::Replace), ("cancel", Work::Cancel)]
+        .map(|(name, state)| Side { name, state });
+    let (mut idle_service, mut backlog) = (Some(service), 0);
+    let round = async |work: &mut Work| {
+        // The blocking client has its own runtime, so the service moves to another thread and back.
+        let service = idle_service.take().unwrap();
+        swarm::put_backlog(&service, &[PROBE], PROBE_BACKLOG - backlog, 64).await;
+        let (id, mut service) = std::thread::spawn(move || (put_list(&service), service)).join().unwrap();
+        probe.time_confirm().await;
+        // The wait includes the offloading of the queues.
+        settle(|| all_bytes(&mut service));
+        assert_eq!(service.metric("mqe_devices_evicted"), numbers.len() as f64);
+        let (loads, started, mut times) = (service.metric(LOADS), Instant::now(), Vec::new());
+        let work = *work;
+        let worker = std::thread::spawn(move || {
+            work.run(&service, &id);
+            service
+        });
+        while !worker.is_finished() && times.len() < PROBE_BACKLOG - 1 {
+            times.push(probe.time_confirm().await);
+        }
+        let service = idle_service.insert(worker.join().unwrap());
+        let elapsed = started.elapsed();
+        backlog = PROBE_BACKLOG - 1 - times.len();
+        assert_eq!(service.metric(LOADS), loads, "a queue was loaded");
+        times.sort_unstable();
+        vec![(times[times.len() * 99 / 100].as_secs_f64() * 1e6).into(), (elapsed.as_secs_f64() * 1e3).into()]
+    };
+    table
+        .rotate(
+            &[Measure("p99 of another device's confirms", "µs"), Measure("Duration", "ms")],
+            &mut sides,
+            round,
+        )
+        .await;
+}
+
+#[derive(Clone, Copy)]
+enum Work {
+    Rest,
+    Replace,
+    Cancel,
+}
+
+impl Work {
+    fn run(self, service: &Service, id: &str) {
+        match self {
+            Self::Rest => wait::pause(Duration::from_millis(300)),
+            Self::Replace => drop(put_list(service)),
+            Self::Cancel => {
+                let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+                app.put_one("SYSTEM.MQE.CANCEL", "GATE1", id.to_owned()).unwrap();
+                wait_for_list(service, |list| list["state"] == "finished");
+            }
+        }
+    }
+}
+
+/// Puts 200 KB to the fleet, and returns the MsgId once every copy is durable.
+fn put_list(service: &Service) -> String {
+    let (payload, msg_id) =
+        (Payload::Binary(BODY_BYTES), MsgId(Payload::Binary(24).generate()[..].try_into().unwrap()));
+    let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();
+    app.put_md("PRICES%/fleet", "GATE1", Mqmd { msg_id, ..payload.descriptor() }, payload.generate())
+        .unwrap();
+    wait_for_list(service, |list| list["message_id"] == msg_id.to_string() && list["state"] == "pending");
+    msg_id.to_string()
+}
+
+fn wait_for_list(service: &Service, is_ready: impl Fn(&Value) -> bool) {
+    wait::until("the newest list", Duration::from_secs(60), || {
+        let page: Value = serde_json::from_str(&service.get("/deliveries?limit=1").1).unwrap();
+        is_ready(&page["items"][0]).then_some(())
+    });
 }
 
 /// Lets every device connect and disconnect as fast as possible.

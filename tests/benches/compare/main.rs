@@ -57,6 +57,7 @@ fn main() {
                 "class" => space::class(&mut table).await,
                 "fleet" => {
                     fleet::group(&mut table).await;
+                    fleet::withdrawal(&mut table).await;
                     fleet::presence(&mut table).await;
                 }
                 _ => space::backlog(&mut table).await,
