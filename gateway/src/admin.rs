@@ -67,6 +67,10 @@ pub(crate) trait AdminService: Send + Sync + 'static {
     fn audit(&self) -> Audit;
     /// Returns the status and the measurements from which its problems are derived.
     async fn status_and_health(&self) -> Result<(StatusReport, HealthReport), schema::Problem>;
+    /// Returns the groups with their sizes, which can take a pass over all devices.
+    async fn groups(&self) -> Result<Vec<schema::GroupReport>, schema::Problem> {
+        Ok(Vec::new())
+    }
     /// Serves an authenticated operator's connection as an MQ client with every permission.
     fn serve_mq(&self, stream: Stream, peer: SocketAddr);
 }

@@ -86,6 +86,7 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Result<String, Problem> {
 
 async fn metrics_text(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Result<Response, Problem> {
     let (report, health) = shared.backend.status_and_health().await?;
+    let health = crate::schema::HealthReport { groups: shared.backend.groups().await?, ..health };
     Ok(metrics::response(&headers, metrics::text(report, health)))
 }
 

@@ -22,8 +22,8 @@ use crate::core::{AdminCommand, Command, ConnectionCount, Core, CoreHandle, Outb
 use crate::mq::{self, MqServer};
 use crate::net::{AcceptedConnection, Pipe, Stream};
 use crate::schema::{
-    BackupReport, BackupRequest, DeviceDiagnosis, HaReport, HealthReport, LastBackup, Listeners, MqscAnswer,
-    MqscRequest, NodeRole, Problem, SourceReport, StatusReport, StoreReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, GroupReport, HaReport, HealthReport, LastBackup, Listeners,
+    MqscAnswer, MqscRequest, NodeRole, Problem, SourceReport, StatusReport, StoreReport,
 };
 use crate::service::listeners::OpenListeners;
 use crate::service::node::NodeState;
@@ -115,7 +115,6 @@ impl AdminService for Backend {
         let incoming = self.mq_server.incoming.report();
         let (listening, last_backup) = (self.open_listeners.report(), last_backup::read(&self.directory));
         let health = HealthReport {
-            groups: super::groups::reports(&self.core).await?,
             ha: self.ha(),
             listening,
             last_backup,
@@ -126,6 +125,10 @@ impl AdminService for Backend {
         report.problems.extend(health.ha.iter().flat_map(HaReport::problems));
         let HealthReport { listening, last_backup, ha, .. } = health.clone();
         Ok((StatusReport { listening, last_backup, ha, incoming, ..report }, health))
+    }
+
+    async fn groups(&self) -> Result<Vec<GroupReport>, Problem> {
+        super::groups::reports(&self.core).await
     }
 
     fn serve_mq(&self, stream: Stream, peer: SocketAddr) {

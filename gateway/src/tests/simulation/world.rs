@@ -305,10 +305,9 @@ fn backlog(Status { report, health, .. }: &Status) -> Option<String> {
         |name: &str| name.ends_with(".UNITS") || name.ends_with(".EVENT") || name == "MQE.SYNCQ";
     let queue = report.queues.iter().find(|queue| queue.depth > 0 && !is_permanent(&queue.name));
     let source = report.sources.iter().find(|source| source.waiting > 0 || source.state != "RUNNING");
-    let fanning_out: u64 = health.groups.iter().map(|group| group.fanning_out).sum();
     match () {
-        () if area.messages + area.parked + area.owed + fanning_out > 0 => Some(format!(
-            "{} messages for devices, {} parked, {} pending reports, {fanning_out} for groups",
+        () if area.messages + area.parked + area.owed > 0 => Some(format!(
+            "{} messages for devices, {} parked, {} pending reports",
             area.messages, area.parked, area.owed
         )),
         () if health.deliveries.pending + health.deliveries.requests > 0 => {
