@@ -8,7 +8,7 @@ use std::time::Duration;
 use mqe::area::OWNERS;
 use mqe_exits::Registry;
 use mqsc::{Kinds, Pattern};
-use store::mirror::ActiveReplica;
+use store::mirror::{ActiveReplica, Lease};
 use store::{Journal, Location, OpenOptions, Recovered, StoreError};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -50,31 +50,33 @@ impl Offline {
     /// Opens the data directory exclusively. Blocks.
     pub(crate) fn open(config: Config) -> anyhow::Result<Self> {
         let open = open_indexed(&config, None);
-        Self::open_with(config, open)
+        Self::open_with(config, open, None)
     }
 
     /// Like `open`, for a mirrored store whose lease this process holds.
     pub(crate) fn open_mirrored(config: Config, active: ActiveReplica) -> anyhow::Result<Self> {
+        let lease = Arc::clone(active.lease());
         let open = open_indexed(&config, Some(active));
-        Self::open_with(config, open)
+        Self::open_with(config, open, Some(lease))
     }
 
     /// Like `open`, but for a read-only command. No store file is modified, even if the store needs crash
     /// recovery.
     pub(crate) fn open_read_only(config: Config) -> anyhow::Result<Self> {
-        Self::open_with(config, Journal::open_unchanged)
+        Self::open_with(config, Journal::open_unchanged, None)
     }
 
     fn open_with(
         config: Config,
         open: impl FnOnce(OpenOptions) -> OpenResult + Send + 'static,
+        lease: Option<Arc<Lease>>,
     ) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let config = Arc::new(config);
         let merge_progress = MergeProgress::default();
         let progress = merge_progress.clone();
         let open = move |options| open(options).inspect(|(_, recovered)| progress.recover(recovered));
-        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, None))?;
+        let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, lease))?;
         let task = runtime.spawn(core.serve());
         Ok(Self { config, runtime, parts, task, merge_progress })
     }

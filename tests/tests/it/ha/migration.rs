@@ -59,6 +59,8 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     let add_member = ["groups", "add", "north", "SHOP1"];
     run_tool(&new, &["devices", "add", "SHOP1"]);
     assert!(crate::expect_refusal(&new, &add_member).contains("run `ha upgrade`"));
+    let cancel = |node: &Node| crate::expect_refusal(node, &["cancel", &"AB".repeat(24)]);
+    assert!(cancel(&new).contains("run `ha upgrade`"));
 
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("a node that is down must"));
     assert!(new.ha(&["upgrade"]).assert_success().stdout.contains("already"));
@@ -67,6 +69,7 @@ fn version_1_is_migrated_beside_an_older_active_node() {
     put(&new, "first");
     put(&new, "second");
     run_tool(&new, &add_member);
+    assert!(cancel(&new).contains("has no delivery record"));
     assert_eq!([sql("SELECT version FROM head"), sql(gaps), format(&new)], ["2", "t", "3\n"]);
     new.stop().assert_success();
     std::fs::remove_dir_all(new.data()).unwrap();
