@@ -216,6 +216,18 @@ fn merged_copies_share_their_body() {
 }
 
 #[test]
+fn half_copied_message_reaches_each_member_once() {
+    let devices = "[devices]\nlisted = ['DEV1', 'DEV2', 'DEV3']\n";
+    let lost = Node::open(TempDir::new().unwrap(), &format!("{devices}total_messages_max = 2"));
+    let (current, from) = lost.fork(devices);
+    lost.send("/all", "prices");
+    while lost.apply(|core, _| core.area.blocked_fan_outs().count()) == 0 {}
+    assert!(current.offline.merge(lost.snapshot().path(), from).unwrap().is_complete());
+    while current.apply(|core, _| core.area.pending_fan_outs("all")) > 0 {}
+    assert_eq!(texts(&current.close()), ["DEV1: prices", "DEV2: prices", "DEV3: prices"]);
+}
+
+#[test]
 fn every_kind_of_owner_is_merged_by_name() {
     let lost = Node::new();
     lost.put(QUEUE, "consumed");

@@ -17,7 +17,7 @@ use super::counters::Counter;
 use super::device::{Device, Flags};
 use super::history::TraceEventKind;
 use super::intake::Recipient;
-use super::tracking::{CopyState, NewCopy};
+use super::tracking::{CopyState, Incoming, NewCopy};
 use super::{Area, AreaEffect, EnqueueError, PendingReport, Usage, keys};
 use crate::wire::Cursor;
 use crate::{DeviceMessage, DeviceName, Now};
@@ -280,8 +280,8 @@ impl Area {
             step.copies.push(NewCopy { number, entry: None, state });
             return true;
         }
-        let freed = |area: &Self| area.freed_by_copy(step.original, number);
-        let excluded = step.originals.combine(freed(self), u64::saturating_add);
+        let freed = |area: &Self| area.freed(number, Incoming::Copy(step.original), Some(step.unit));
+        let excluded = step.originals.combine(freed(self).total, u64::saturating_add);
         let checked = self.check_message(name, copy);
         let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
@@ -301,6 +301,9 @@ impl Area {
         // The first copy accounts for the body. The later ones write it only if they cannot share it.
         let new_bytes = step.bytes.map_or(length, |_| written.min(length));
         step.bytes = Some(step.bytes.map_or(0, |bytes| bytes + written));
+        if capacity.is_ok() && !entry.is_expired(now.wall_ms) {
+            self.credit(number, Incoming::Copy(step.original), step.unit);
+        }
         let state = if capacity.is_ok() { CopyState::Waiting } else { CopyState::DeadLettered };
         step.copies.push(NewCopy { number, entry: Some(entry), state });
         match capacity {

@@ -12,7 +12,7 @@ use super::device::owner;
 use super::history::TraceEventKind;
 use super::onboard::EnrolError;
 use super::queue::{Entry, LENGTH_MAX};
-use super::tracking::{Origin, TrackingError};
+use super::tracking::{Incoming, Origin, TrackingError};
 use super::{Area, AreaEffect, NonPersistent, keys};
 use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
@@ -280,12 +280,15 @@ impl Area {
         }
         let to = Recipient { number, device };
         let record = self.plan_record(now, to, message, Origin::Local).map_err(EnqueueError::Tracking)?;
-        let freed = |area: &Self| area.freed_by(number, record.as_deref(), Some(unit));
+        let freed = |area: &Self| area.freed(number, Incoming::Message(record.as_deref()), Some(unit));
         self.ensure_capacity(number, now, bytes as u64, freed, *device, batch)?;
-        self.check_total_capacity(bytes as u64, freed(self))?;
+        if !record.as_ref().is_some_and(|new| self.may_exceed_total(new, unit)) {
+            self.check_total_capacity(bytes as u64, freed(self).total)?;
+        }
         let entry = self.write_record(now, to, message, envelope, unit, batch);
         self.count_in_unit(number, entry, entry.length().into(), unit);
         if let Some(new) = record {
+            self.credit(number, Incoming::Message(Some(&new)), unit);
             self.stage_record(number, &entry, new, unit);
         }
         Ok(EnqueueOutcome::Stored(self.uid(entry.id)))

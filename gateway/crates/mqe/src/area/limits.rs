@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::{Batch, Commit};
 
 use super::counters::Counter;
+use super::tracking::Freed;
 use super::{
     Area, Class, Classes, EnqueueError, NoticeKind, PendingReport, Policy, QueueFullPolicy, Role, Usage,
 };
@@ -68,7 +69,7 @@ impl Area {
         number: u32,
         now: Now,
         bytes: u64,
-        freed: impl Fn(&Self) -> Usage,
+        freed: impl Fn(&Self) -> Freed,
         name: DeviceName,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
@@ -86,8 +87,8 @@ impl Area {
         let policy = self.classes().policy(&name);
         let limit_error = |area: &Self| {
             let freed = freed(area);
-            area.device_limit_error(number, bytes, freed, &policy)
-                .or_else(|| area.class_limit_error(number, bytes, freed))
+            area.device_limit_error(number, bytes, freed.device, &policy)
+                .or_else(|| area.class_limit_error(number, bytes, freed.class))
         };
         let mut full = limit_error(self);
         if full.is_some() && policy.when_full != QueueFullPolicy::Reject && self.may_have_expired(number, now)
@@ -96,7 +97,7 @@ impl Area {
             full = limit_error(self);
         }
         let freed = freed(self);
-        if freed.messages == 0 || full.is_some() {
+        if freed.device.messages == 0 || full.is_some() {
             self.report_queue_level(number, bytes, &policy, full.as_ref());
         }
         let displaces = known
@@ -104,7 +105,7 @@ impl Area {
             && policy.when_full == QueueFullPolicy::DropOldest
             && bytes <= policy.bytes_max;
         if displaces {
-            full = self.class_limit_error(number, bytes, freed);
+            full = self.class_limit_error(number, bytes, freed.class);
         }
         if full.is_some() {
             self.offloaded.expedite_load(number);

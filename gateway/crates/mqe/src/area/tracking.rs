@@ -4,6 +4,7 @@
 //! A copy's state changes in the commit that causes the change. Several copies share a stored key, so no other commit
 //! may be added to the batch between a change and its commit.
 
+mod credit;
 mod intake;
 mod options;
 mod record;
@@ -23,6 +24,7 @@ use store::{Batch, Commit, Id, UnitId};
 use super::history::Completion;
 use super::{Area, keys};
 use crate::Now;
+pub(super) use credit::{Freed, Incoming};
 pub(super) use intake::NewCopy;
 pub use options::TrackingError;
 pub(super) use record::Origin;

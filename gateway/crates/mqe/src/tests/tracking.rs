@@ -9,7 +9,7 @@ use store::{Commit, Prepare};
 
 use super::pair::{Decision, Pair, device_name, message};
 use crate::area::CopyState::{self, *};
-use crate::area::{CopyRef, Counter, Policy, RemovalMode, TrackingError, TrackingRules};
+use crate::area::{AreaSettings, Class, CopyRef, Counter, Policy, RemovalMode, TrackingError, TrackingRules};
 use crate::fields::Value;
 use crate::{DeviceMessage, DeviceName};
 
@@ -365,4 +365,51 @@ fn store_that_is_not_upgraded_gets_no_records() {
     pair.send(all(), &[message(2, 0)]);
     pair.run_for(0);
     assert_eq!((pair.queued(0), pair.disk.values(b"dJ").len()), (vec![2], 0));
+}
+
+#[test]
+fn replacements_in_one_unit_fit_every_limit() {
+    let limits: [fn(&mut Class, &mut AreaSettings); 3] = [
+        |class, _| class.policy.messages_max = 2,
+        |class, _| class.total_messages_max = 20,
+        |_, settings| settings.total_messages_max = 20,
+    ];
+    for limit in limits {
+        let mut pair = Pair::with_class(limit);
+        pair.track(|_| {});
+        (0..10).for_each(|device| pair.send(device_name(device), &[version(1, "a"), version(2, "b")]));
+        pair.send(device_name(0), &[version(3, "a"), version(4, "b"), version(5, "a")]);
+        pair.send(all(), &[version(6, "a")]);
+        pair.run_for(0);
+        assert_eq!((pair.states(6), pair.queued(0)), (vec![Waiting; 10], vec![4, 6]));
+        assert!(pair.offer(device_name(0), &version(7, "c")).is_err());
+    }
+}
+
+#[test]
+fn cancellation_covers_redrive_to_new_device_or_group() {
+    for members in [1, 0] {
+        let mut pair = fleet(members);
+        pair.send(all(), &[version(1, "a")]);
+        pair.run_for(0);
+        let removed = pair.turn(|area, now, batch, out| {
+            area.retire(now, &device_name(0), RemovalMode::Return, false, batch, out)
+        });
+        pair.cancel(1);
+        pair.turn(|area, _, batch, _| area.add_device(device_name(0), batch)).unwrap();
+        pair.send(if removed.is_ok() { device_name(0) } else { all() }, &[version(1, "a")]);
+        pair.run_for(0);
+        assert_eq!((pair.states(1), pair.queued(0)), (vec![Cancelled], vec![]), "{members}");
+    }
+}
+
+#[test]
+fn uncollected_records_cannot_outgrow_memory_limit() {
+    let mut pair = fleet(1);
+    pair.track(|rules| rules.retained_bytes_max = 0);
+    for number in 1..=2 {
+        pair.send(device_name(0), &Vec::from_iter((0..1_500).map(|key| version(number, &key.to_string()))));
+        pair.wait_until_offloaded();
+    }
+    assert_eq!(pair.area.tracking_stats().records, 1_500);
 }

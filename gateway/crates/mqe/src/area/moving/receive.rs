@@ -12,7 +12,7 @@ use crate::area::device::{Flags, InDoubtMessage};
 use crate::area::intake::Recipient;
 use crate::area::puts::PutHistory;
 use crate::area::queue::Entry;
-use crate::area::tracking::Origin;
+use crate::area::tracking::{Incoming, Origin};
 use crate::area::{Area, AreaEffect, GroupError, NoticeKind, Usage, keys};
 use crate::peer::{DeliveryState, Handover, MoveId, Request, Response};
 use crate::{ConnId, DecodeError, DeviceMessage, DeviceName, Now, Uid};
@@ -191,7 +191,7 @@ impl Area {
                 } else {
                     let to = Recipient { number, device: &device };
                     let record = self.plan_record(now, to, first, Origin::Forwarded).ok().flatten();
-                    let freed = |area: &Self| area.freed_by(number, record.as_deref(), None);
+                    let freed = |area: &Self| area.freed(number, Incoming::Message(record.as_deref()), None);
                     self.ensure_capacity(number, now, bytes, freed, device, batch)
                 }
             })

@@ -4,19 +4,22 @@ use bytes::{Buf, BufMut, Bytes};
 use mq_wire::MsgId;
 use store::{Batch, Commit, Id, KeyedChange, PreparedUnit, UnitId};
 
+use super::credit::Credits;
 use super::options::{Options, TrackingError};
-use super::record::{CopyState, DeviceCopy, FIRST_ID, LAST_ID, Origin, Record, read_id, read_msg_id};
-use super::replace::{are_versions, is_newer};
+use super::record::{CopyRef, CopyState, DeviceCopy, FIRST_ID, Origin, Record, read_id, read_msg_id};
 use super::requests::reply_envelope;
 use crate::area::intake::Recipient;
 use crate::area::queue::Entry;
-use crate::area::{Area, RecoverError, Usage, keys, matches};
+use crate::area::{Area, RecoverError, keys, matches};
 use crate::{DeviceMessage, Now};
+
+/// The maximum number of a message's departed copies that are searched for one of a removed device.
+const DEPARTED_SEARCH_MAX: usize = 1_000;
 
 /// The record that a message will get.
 #[derive(Debug)]
 pub(in crate::area) struct NewRecord {
-    record: Record,
+    pub(super) record: Record,
     /// The envelope for its summary, or nothing.
     reply: Bytes,
 }
@@ -33,6 +36,7 @@ pub(in crate::area) struct NewCopy {
 pub(super) struct StagedUnit {
     changes: Vec<Staged>,
     is_prepared: bool,
+    pub(super) credits: Credits,
 }
 
 #[derive(Debug)]
@@ -128,7 +132,9 @@ impl Area {
             while !bytes.is_empty() {
                 changes.push(Staged::read(&mut bytes).ok_or_else(|| RecoverError::Key { key: key.clone() })?);
             }
-            self.tracking.staged.insert(prepared.unit, StagedUnit { changes, is_prepared: true });
+            self.tracking
+                .staged
+                .insert(prepared.unit, StagedUnit { changes, is_prepared: true, ..StagedUnit::default() });
         }
         Ok(())
     }
@@ -155,33 +161,13 @@ impl Area {
         let is_needed = is_requested
             || device.is_class()
             || self.is_newest_only(number, &message.queue)
-            || self.tracking.records.departed(number, message.descriptor.msg_id).next().is_some();
+            || self.departed_copies(number, message.descriptor.msg_id).next().is_some();
         Ok(is_needed.then(|| {
             let wants_summary = options.wants_summary && origin == Origin::Local;
             let reply = if wants_summary { reply_envelope(message) } else { Bytes::new() };
             let record = Record { key: options.key, ..Record::new(*device, message, origin, now.wall_ms) };
             Box::new(NewRecord { record, reply })
         }))
-    }
-
-    /// Returns the number and size of the messages that a new one in `unit` will replace.
-    pub(in crate::area) fn freed_by(
-        &self,
-        number: u32,
-        new: Option<&NewRecord>,
-        unit: Option<UnitId>,
-    ) -> Usage {
-        let replaces = |record: &&Record| !record.is_copying && self.is_replaceable(number, record);
-        let Some(record) = new.map(|new| &new.record).filter(replaces) else { return Usage::default() };
-        let staged = unit.into_iter().flat_map(|unit| self.staged_messages(unit));
-        let (mut usage, any_key) =
-            (self.replaced_usage(number, (LAST_ID, record)), self.is_newest_only(number, &record.queue));
-        for (_, length, other) in staged.filter(|(other, ..)| *other == number) {
-            if are_versions(record, other, any_key) && is_newer((LAST_ID, record), (FIRST_ID, other)) {
-                usage.add_message(length);
-            }
-        }
-        usage
     }
 
     pub(in crate::area) fn stage_record(
@@ -214,7 +200,9 @@ impl Area {
     }
 
     pub(in crate::area) fn apply_staged(&mut self, now: Now, unit: UnitId, commit: &mut Commit) {
-        let Some(StagedUnit { changes, is_prepared }) = self.tracking.staged.remove(&unit) else { return };
+        let Some(StagedUnit { changes, is_prepared, .. }) = self.tracking.staged.remove(&unit) else {
+            return;
+        };
         if is_prepared {
             commit.remove(keys::STAGED);
         }
@@ -234,15 +222,6 @@ impl Area {
     /// Returns the outcome for a member that should get no copy of a group's original.
     pub(in crate::area) fn skipped_copy_state(&self, original: Id, number: u32) -> Option<CopyState> {
         self.obsolete_state(number, (original, self.tracking.records.get(original)?))
-    }
-
-    /// Returns the number and size of the messages that a member's copy will replace.
-    pub(in crate::area) fn freed_by_copy(&self, original: Id, number: u32) -> Usage {
-        self.tracking
-            .records
-            .get(original)
-            .map(|record| self.replaced_usage(number, (original, record)))
-            .unwrap_or_default()
     }
 
     /// Records the copies of one step. The caller must save the records.
@@ -286,12 +265,14 @@ impl Area {
         new: NewRecord,
         commit: &mut Commit,
     ) {
-        let (NewRecord { record, reply }, records) = (new, &mut self.tracking.records);
+        let NewRecord { mut record, reply } = new;
         let is_same = |other: &Record| {
             (other.queue, other.put_at, &other.key) == (record.queue, record.put_at, &record.key)
         };
-        let returned =
-            records.departed(number, record.msg_id).find(|(_, other)| is_same(other)).map(|(at, _)| at);
+        let found = self.departed_copies(number, record.msg_id).find(|(_, other)| is_same(other));
+        let (returned, was_cancelled) = found.map(|(at, other)| (at, other.is_cancelled)).unzip();
+        record.is_cancelled = was_cancelled == Some(true);
+        let records = &mut self.tracking.records;
         if let Some(at) = returned {
             records.update(at, |copy| copy.has_returned = true);
         }
@@ -318,6 +299,15 @@ impl Area {
         }
     }
 
+    /// Returns a message's dead-lettered and moved copies: first this device's, then those of removed devices, because
+    /// a device that is added again has a new number.
+    fn departed_copies(&self, number: u32, msg_id: MsgId) -> impl Iterator<Item = (CopyRef, &Record)> {
+        let records = &self.tracking.records;
+        let older = records.departed(msg_id, 0..=number).take(DEPARTED_SEARCH_MAX);
+        let removed = older.filter(|(other, ..)| self.devices.get(*other).is_none());
+        records.departed(msg_id, number..=number).chain(removed).map(|(_, at, record)| (at, record))
+    }
+
     fn add_waiting_copy(&mut self, record: Id, id: Id, mut copy: DeviceCopy, commit: &mut Commit) {
         copy.is_replaceable =
             self.tracking.records.get(record).is_some_and(|record| self.is_replaceable(copy.number, record));
@@ -327,11 +317,11 @@ impl Area {
         }
     }
 
-    /// Returns the device number, length and record of each tracked message in a unit.
-    fn staged_messages(&self, unit: UnitId) -> impl Iterator<Item = (u32, u32, &Record)> {
+    /// Returns the device number, id, length and record of each tracked message in a unit.
+    pub(super) fn staged_messages(&self, unit: UnitId) -> impl Iterator<Item = (u32, Id, u32, &Record)> {
         self.tracking.staged.get(&unit).into_iter().flat_map(|staged| &staged.changes).filter_map(|change| {
             match change {
-                Staged::Message { number, length, new, .. } => Some((*number, *length, &new.record)),
+                Staged::Message { id, number, length, new } => Some((*number, *id, *length, &new.record)),
                 Staged::Cancellation { .. } => None,
             }
         })

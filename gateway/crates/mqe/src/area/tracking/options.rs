@@ -35,8 +35,8 @@ pub enum TrackingError {
     StoreNotUpgraded,
     /// No record has this MsgId.
     #[error(
-        "message {0} has no delivery record: it has not reached this gateway, its record has expired, or it was \
-         sent to one device without the property {TRACK}"
+        "message {0} has no delivery record: it may still be on a transmission queue, have been refused (see `trace`), \
+         have finished long ago, or have gone to one device without the property {TRACK}"
     )]
     NoRecord(MsgId),
     /// This user may not cancel the message.
@@ -72,7 +72,7 @@ impl Options {
             None => Ok(false),
             Some(Value::Boolean(value)) => Ok(*value),
             Some(Value::Ascii(text) | Value::Unicode(text)) => {
-                text.parse().or(Err(TrackingError::FlagType(name)))
+                text.to_ascii_lowercase().parse().or(Err(TrackingError::FlagType(name)))
             }
             Some(_) => Err(TrackingError::FlagType(name)),
         };

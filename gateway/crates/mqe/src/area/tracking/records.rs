@@ -9,7 +9,6 @@ use store::{Commit, Id};
 use super::record::{Chunk, CopyRef, CopyState, DeviceCopy, FIRST_ID, LAST_ID, Record, read_id};
 use super::replace::Slot;
 use crate::area::keys;
-use crate::digest;
 
 /// The maximum number of copies under one key. Each outcome rewrites them all, and each key costs memory.
 const CHUNK_COPIES_MAX: usize = 16;
@@ -28,8 +27,8 @@ pub(super) struct Records {
     pub(super) replaceable: BTreeSet<(Slot, CopyRef)>,
     /// The withdrawn copies that are still in the store, by device number.
     pub(super) uncollected: BTreeSet<(u32, CopyRef)>,
-    /// The dead-lettered and moved copies, by device number and digest of the MsgId.
-    may_return: BTreeSet<(u32, u64, CopyRef)>,
+    /// The dead-lettered and moved copies, by MsgId and device number.
+    may_return: BTreeSet<(MsgId, u32, CopyRef)>,
     /// Deleted records that still have stored copies. The record is `None` after a restart.
     deleted: BTreeMap<Id, Option<Box<Record>>>,
     changed_records: BTreeSet<Id>,
@@ -134,15 +133,14 @@ impl Records {
         copies.filter(move |(at, _, copy)| *at >= from && !copy.has_returned)
     }
 
-    /// Returns a device's dead-lettered and moved copies of a message.
-    pub(super) fn departed(&self, number: u32, msg_id: MsgId) -> impl Iterator<Item = (CopyRef, &Record)> {
-        let digest = (!self.may_return.is_empty()).then(|| digest(&msg_id.0));
-        let range = move |digest| {
-            self.may_return.range((number, digest, CopyRef::MIN)..=(number, digest, CopyRef::MAX))
-        };
-        let found =
-            digest.into_iter().flat_map(range).filter_map(|(.., at)| Some((*at, self.get(at.record)?)));
-        found.filter(move |(_, record)| record.msg_id == msg_id)
+    /// Returns a message's dead-lettered and moved copies for a range of device numbers.
+    pub(super) fn departed(
+        &self,
+        msg_id: MsgId,
+        numbers: RangeInclusive<u32>,
+    ) -> impl Iterator<Item = (u32, CopyRef, &Record)> {
+        let range = (msg_id, *numbers.start(), CopyRef::MIN)..=(msg_id, *numbers.end(), CopyRef::MAX);
+        self.may_return.range(range).filter_map(|(_, number, at)| Some((*number, *at, self.get(at.record)?)))
     }
 
     pub(super) fn insert(&mut self, id: Id, record: Record) {
@@ -251,7 +249,7 @@ impl Records {
         if let Some(record) = deleted.get() {
             for (offset, copy) in chunk.copies.iter().enumerate() {
                 self.replaceable.remove(&(Slot::new(copy.number, record), first.offset(offset)));
-                self.may_return.remove(&(copy.number, digest(&record.msg_id.0), first.offset(offset)));
+                self.may_return.remove(&(record.msg_id, copy.number, first.offset(offset)));
             }
         }
         true
@@ -276,7 +274,7 @@ impl Records {
             set_member(&mut self.uncollected, (copy.number, at), is_added);
         }
         if matches!(copy.state, CopyState::DeadLettered | CopyState::Moved) && !record.msg_id.is_none() {
-            set_member(&mut self.may_return, (copy.number, digest(&record.msg_id.0), at), is_added);
+            set_member(&mut self.may_return, (record.msg_id, copy.number, at), is_added);
         }
     }
 }

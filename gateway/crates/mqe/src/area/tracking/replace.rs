@@ -8,7 +8,7 @@ use store::{Commit, Id};
 
 use super::record::{CopyRef, CopyState, Origin, Record};
 use crate::area::device::Flags;
-use crate::area::{Area, Usage, matches};
+use crate::area::{Area, matches};
 use crate::digest;
 
 /// A record with its id, which gives the order of arrival.
@@ -85,19 +85,6 @@ impl Area {
         versions.any(|(at, other)| is_newer((at.record, other), (id, record))).then_some(CopyState::Replaced)
     }
 
-    /// Returns the number and size of the waiting messages that a message would replace.
-    pub(super) fn replaced_usage(&self, number: u32, new: Ranked<'_>) -> Usage {
-        let mut usage = Usage::default();
-        for (id, copy) in
-            self.older_versions(number, new).filter_map(|(_, at)| self.tracking.records.copy(at))
-        {
-            if copy.state == CopyState::Waiting && self.can_withdraw(number, id) {
-                usage.add_message(copy.length);
-            }
-        }
-        usage
-    }
-
     /// Makes a new copy replaceable, and withdraws the older versions that are waiting.
     pub(super) fn replace_older(&mut self, number: u32, at: CopyRef, commit: &mut Commit) {
         let Some(record) = self.tracking.records.get(at.record) else { return };
@@ -124,7 +111,11 @@ impl Area {
         self.tracking.save(self.history.now_ms, commit);
     }
 
-    fn older_versions(&self, number: u32, new: Ranked<'_>) -> impl Iterator<Item = (Slot, CopyRef)> {
+    pub(super) fn older_versions(
+        &self,
+        number: u32,
+        new: Ranked<'_>,
+    ) -> impl Iterator<Item = (Slot, CopyRef)> {
         let older = self.versions(number, new.1).filter(move |(at, other)| is_newer(new, (at.record, other)));
         older.map(move |(at, other)| (Slot::new(number, other), at))
     }

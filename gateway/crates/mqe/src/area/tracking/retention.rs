@@ -10,6 +10,8 @@ use super::records::Records;
 
 /// The maximum number of records and stored keys that one step handles.
 const STEP_MAX: usize = 200;
+/// The number of postponed records at which their withdrawn messages are collected early.
+const POSTPONED_MAX: usize = 1_000;
 /// The approximate memory for a record and for a copy, with their indexes and keys.
 const RECORD_BYTES: u64 = 700;
 const COPY_BYTES: u64 = 24;
@@ -28,6 +30,10 @@ pub(super) struct Retention {
 }
 
 impl Retention {
+    pub(super) fn is_blocked(&self) -> bool {
+        self.postponed.len() > POSTPONED_MAX
+    }
+
     pub(super) fn recover(&mut self, records: &mut Records) {
         records.iter_mut().for_each(|(id, record)| self.on_record_changed(id, record));
         self.finished.iter_mut().for_each(|finished| finished.make_contiguous().sort_unstable());
@@ -53,10 +59,11 @@ impl Tracking {
         let Some(rules) = &self.rules else { return false };
         let (cutoff_ms, bytes_max) =
             (now_ms.saturating_sub(rules.retention.as_millis() as u64), rules.retained_bytes_max);
-        let retried = self.retention.postponed.len().min(STEP_MAX);
-        for finished in Vec::from_iter(self.retention.postponed.drain(..retried)) {
+        let postponed = self.retention.postponed.len();
+        for finished in Vec::from_iter(self.retention.postponed.drain(..postponed.min(STEP_MAX))) {
             self.delete_unless_needed(finished, commit);
         }
+        let has_progress = self.retention.postponed.len() < postponed;
         for _ in 0..STEP_MAX {
             if self.records.delete_next_chunk(commit) {
                 continue;
@@ -67,7 +74,7 @@ impl Tracking {
             };
             match self.retention.finished.iter_mut().find(is_due).and_then(VecDeque::pop_front) {
                 Some(finished) => self.delete_unless_needed(finished, commit),
-                None => return false,
+                None => return has_progress,
             }
         }
         true
