@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct DeliveryReport {
     /// MsgId, in hexadecimal.
     pub(crate) message_id: String,
-    /// Up to 10 destinations that were used with this MsgId, as `QUEUE%/group` or `QUEUE%DEVICE`.
-    pub(crate) addresses: Vec<String>,
+    /// `QUEUE%/group` or `QUEUE%DEVICE`. If the MsgId was used for several, up to 10 are separated by commas.
+    pub(crate) address: String,
     /// The sender's UserIdentifier.
     pub(crate) user: String,
     /// Value of the property `mqe_replace`.
@@ -53,7 +53,7 @@ pub(crate) struct DeliveryCounts {
     pub(crate) dead_lettered: u64,
     /// It went to the device's new gateway.
     pub(crate) moved: u64,
-    /// It was purged, displaced by a limit, or not persistent at a restart.
+    /// An operator deleted it, or a limit displaced it.
     pub(crate) discarded: u64,
 }
 
@@ -85,7 +85,8 @@ impl DeliveryReport {
         };
         Self {
             message_id: view.msg_id.to_string(),
-            addresses: view.addresses.iter().map(|(queue, to)| format!("{queue}%{to}")).collect(),
+            address: Vec::from_iter(view.addresses.iter().map(|(queue, to)| format!("{queue}%{to}")))
+                .join(", "),
             user: view.user.text(),
             replace_key: view.key.as_deref().map(str::to_owned),
             state: state.to_owned(),

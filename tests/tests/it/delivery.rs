@@ -89,7 +89,12 @@ fn cancel_spares_what_any_protocol_has_sent() {
     gateway.restart();
     assert_eq!(http::receive(&gateway, "SHOPS1"), "sale");
     assert_eq!(states(&gateway, &id), ["delivered", "in_doubt", "delivered", "cancelled"]);
-    succeeds(&gateway, "delivery | xargs", "pending, cancelled 4 2 1");
+    succeeds(
+        &gateway,
+        &format!("delivery {id} --missing --json | gw groups add late --file -"),
+        "2 devices added",
+    );
+    succeeds(&gateway, "delivery | xargs", "pending, cancelled 1 pending, 2 delivered, 1 cancelled");
     assert!(fs::read_to_string(gateway.data().join("audit.jsonl")).unwrap().contains(&id));
 }
 

@@ -27,7 +27,7 @@ pub(in crate::cli) struct DeliveryArgs {
     /// List only the devices that have not confirmed it
     #[arg(long, requires = "msg_id")]
     missing: bool,
-    /// List only the devices whose copy has this state, such as waiting or dead_lettered
+    /// List only the devices whose copy has this state, such as waiting or dead_lettered, or too_late after `cancel`
     #[arg(long, requires = "msg_id", conflicts_with = "missing", value_parser = |text: &str| text.parse::<CopyFilter>().map(|_| text.to_owned()))]
     state: Option<String>,
     /// Maximum number of devices or messages to list [default: all]
@@ -116,16 +116,22 @@ impl DeviceList<'_> {
 
 fn list_messages(limit: Option<usize>, output: &ReportArgs) -> anyhow::Result<()> {
     let row = |report: &DeliveryReport, now_ms| {
-        let counts = [report.copies, report.counts.delivered, report.counts.waiting + report.counts.in_doubt];
-        let texts = [
+        let mut counts = report.counts;
+        counts.waiting += std::mem::take(&mut counts.in_doubt);
+        let used = counts.to_array().into_iter().zip(CopyState::ALL).filter(|(count, _)| *count > 0);
+        let copies = used.map(|(count, (state, name))| {
+            format!("{count} {}", if state.is_pending() { "pending" } else { name })
+        });
+        let copies = Vec::from_iter(copies).join(", ").replace('_', " ");
+        vec![
             report.message_id.clone(),
-            report.addresses.join(", "),
+            report.address.clone(),
             human::age(report.arrived_ms, now_ms),
             state(report),
-        ];
-        [&texts[..], &counts.map(|count| count.to_string())].concat()
+            copies,
+        ]
     };
-    let heading = &["MSGID", "ADDRESS", "AGE", "STATE", "COPIES", "DELIVERED", "PENDING"];
+    let heading = &["MSGID", "ADDRESS", "AGE", "STATE", "COPIES"];
     PagedList { service: &output.service, json: output.json, limit, heading, row }
         .print("/deliveries", |after, limit| PageQuery { after, limit: Some(limit) })
 }
@@ -138,7 +144,7 @@ fn format_report(report: &DeliveryReport) -> String {
     let time = |at_ms| time_and_age(at_ms, clock::now().wall_ms);
     let source = report.from_history.then_some("the message history, because it has no delivery record");
     let facts = [
-        ("address", report.addresses.join(", ")),
+        ("address", report.address.clone()),
         ("sender", report.user.clone()),
         ("replace key", report.replace_key.clone().unwrap_or_default()),
         ("arrived", time(report.arrived_ms)),

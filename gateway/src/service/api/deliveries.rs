@@ -85,7 +85,15 @@ fn describe_cancellation(report: &DeliveryReport, is_dry_run: bool) -> Vec<Strin
         (in_doubt, "too late", "in doubt, so that the device may have them"),
         (moved, "too late", "moved with their device; cancel the message at the new gateway too"),
         (held, "too late", "held by a move or a purge"),
-        (dead_lettered, "note", "on the dead-letter queue"),
+        (
+            dead_lettered,
+            "note",
+            if report.from_history {
+                "dead-lettered; a re-drive would deliver them"
+            } else {
+                "dead-lettered; a re-drive cancels them too"
+            },
+        ),
     ];
     let remarks = remarks.iter().filter(|(count, ..)| *count > 0);
     lines.extend(remarks.map(|(count, kind, state)| format!("{kind}: {count} {state}")));
