@@ -23,6 +23,8 @@ use crate::table::{Folder, Table, TableError};
 
 /// The number of similarly sized runs that triggers a merge.
 const MERGE_RUNS: usize = if cfg!(test) { 3 } else { 6 };
+/// The number of newer summary rows that are cheaper to read at a start than to merge early.
+const UNMERGED_SUMMARIES_MAX: u64 = if cfg!(test) { 2 } else { 50_000 };
 /// The row count from which a run is not merged with others. This bounds how long a merge delays the next
 /// flush.
 const RUN_ROWS_FULL: u64 = if cfg!(test) { 30 } else { 500_000 };
@@ -423,6 +425,7 @@ impl Indexer {
     fn merge_summaries(&mut self, table: &Arc<dyn Table>) -> Result<(), TableError> {
         let [oldest, newer @ ..] = &self.summary_runs[..] else { return Ok(()) };
         let from = match newer.iter().map(|run| run.info.rows).sum::<u64>() {
+            rows if rows <= UNMERGED_SUMMARIES_MAX && newer.len() < MERGE_RUNS => return Ok(()),
             rows if 2 * rows > oldest.info.rows => 0,
             _ if newer.len() >= MERGE_RUNS => 1,
             _ => return Ok(()),
