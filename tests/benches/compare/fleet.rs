@@ -18,6 +18,9 @@ const BODY_BYTES: usize = 200_000;
 /// The number of a device outside the fleet, and the messages that it has for each round.
 const PROBE: usize = 1_000_000;
 const PROBE_BACKLOG: usize = 10_000;
+/// The time in which queues are offloaded, and the index has written their summaries.
+const INDEX_FLUSH_TIME: Duration = Duration::from_secs(7);
+const OFFLOADS: &str = "mqe_device_index_evictions_total";
 const LOADS: &str = "mqe_device_index_loads_total";
 
 /// Puts 200 KB to `/all`, and waits until it has left the transmission queue.
@@ -81,11 +84,12 @@ pub(crate) async fn withdrawal(table: &mut Table) {
         // The blocking client has its own runtime, so the service moves to another thread and back.
         let service = idle_service.take().unwrap();
         swarm::put_backlog(&service, &[PROBE], PROBE_BACKLOG - backlog, 64).await;
-        let (id, mut service) = std::thread::spawn(move || (put_list(&service), service)).join().unwrap();
+        let offloads = service.metric(OFFLOADS);
+        let (id, service) = std::thread::spawn(move || (put_list(&service), service)).join().unwrap();
         probe.time_confirm().await;
-        // The wait includes the offloading of the queues.
-        settle(|| all_bytes(&mut service));
-        assert_eq!(service.metric("mqe_devices_evicted"), numbers.len() as f64);
+        let is_offloaded = || (service.metric(OFFLOADS) >= offloads + numbers.len() as f64).then_some(());
+        wait::pause(INDEX_FLUSH_TIME);
+        wait::until("offloaded queues", Duration::from_secs(60), is_offloaded);
         let (loads, started, mut times) = (service.metric(LOADS), Instant::now(), Vec::new());
         let work = *work;
         let worker = std::thread::spawn(move || {

@@ -291,6 +291,15 @@ impl Batch {
         (self.deduplicates_next, self.has_deduplicated) = (true, true);
     }
 
+    /// Like [`Batch::deduplicate_next`] for a message with the offered body, which needs no digest while the current
+    /// segment holds it.
+    #[doc(hidden)]
+    pub fn deduplicate_offered(&mut self) {
+        let segment = self.layout.get_or_insert_with(|| self.head.begin_batch()).next_offset().segment;
+        let is_held = self.shared_body.as_ref().is_some_and(|body| body.is_in(self.head.id(), segment));
+        (self.deduplicates_next, self.has_deduplicated) = (!is_held, true);
+    }
+
     /// Adds a change of keyed state. It takes effect when `unit` commits, or immediately without a unit.
     pub fn keyed(&mut self, unit: Option<UnitId>, change: KeyedChange) {
         self.allocate(record::keyed_length(&change), 1, record::SHORT_FOOTER_ENTRY, None);

@@ -54,6 +54,10 @@ impl SharedBody {
         length >= SHARED_BYTES_MIN && have_same_end(&self.bytes, body, length)
     }
 
+    pub(crate) fn is_in(&self, journal: u64, segment: u32) -> bool {
+        self.place.is_some_and(|place| place.is_in(journal, segment))
+    }
+
     /// Returns a reference to the end of a body that [`Self::matches`], if `segment` of `journal` holds it. Also
     /// returns whether the batch must count the tail: for its first reference, or as memory of its own.
     pub(crate) fn reference(

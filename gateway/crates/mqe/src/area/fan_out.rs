@@ -24,6 +24,10 @@ use crate::{DeviceMessage, DeviceName, Now};
 
 /// The maximum number of copies in one step.
 const STEP_COPIES_MAX: usize = 500;
+/// The number of copies in a step while devices are connected, whose requests wait for it.
+const SHORT_STEP_COPIES: usize = 32;
+/// Each step reads the original again, so it makes at least one copy for this many bytes of it.
+const READ_BYTES_PER_COPY: usize = 8 << 10;
 /// The number of bytes written at which a step stops, not counting the first copy.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
@@ -92,8 +96,11 @@ impl Area {
         let Some(number) = self.devices.number(&address) else { return };
         let progress = self.fan_outs.get(&number).copied().flatten();
         let Some(mut progress) = progress.filter(|progress| progress.id == id) else { return };
+        let short_step =
+            (message.payload.len() / READ_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
+        let max = if self.links.is_empty() { STEP_COPIES_MAX } else { short_step };
         let group = self.group(&address);
-        let page = group.map(|group| self.members_for(&group, Some(id), progress.last, STEP_COPIES_MAX));
+        let page = group.map(|group| self.members_for(&group, Some(id), progress.last, max));
         let (group_exists, page) = (page.is_some(), page.unwrap_or_default());
         let unit = batch.new_unit();
         let commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -293,7 +300,7 @@ impl Area {
         }
         if step.bytes.is_none() && copy.file.is_none() {
             // If the original is in an earlier segment, an earlier step has written the body to this one.
-            batch.deduplicate_next();
+            batch.deduplicate_offered();
         }
         let before = batch.bytes();
         let entry = self.write_record(now, to, copy, envelope, step.unit, batch);

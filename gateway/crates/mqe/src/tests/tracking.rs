@@ -47,7 +47,7 @@ impl Pair {
     }
 
     fn wait_until_offloaded(&mut self) {
-        (0..8).for_each(|_| self.run_for(1));
+        (0..12).for_each(|_| self.run_for(1));
     }
 
     pub(super) fn loaded_queue(&mut self, device: usize) -> Vec<u32> {
