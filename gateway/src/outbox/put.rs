@@ -87,11 +87,13 @@ impl OpenConnection {
             return self.put_expiry_report(entry).await;
         };
         let refused = match entry.kind {
-            EntryKind::Put => match self.link.put1(to_put(settings, entry, md.clone(), body.clone())).await {
-                Ok(_) => None,
-                Err(LinkError::Refused(reason, detail)) => Some((reason, detail)),
-                Err(failure) => return Err(failure),
-            },
+            EntryKind::Put => {
+                match self.put_message(entry, to_put(settings, entry, md.clone(), body.clone())).await {
+                    Ok(()) => None,
+                    Err(LinkError::Refused(reason, detail)) => Some((reason, detail)),
+                    Err(failure) => return Err(failure),
+                }
+            }
             EntryKind::Report => {
                 let (queue, q_mgr) = (message.queue, entry.q_mgr);
                 let report = ReportMessage { queue, q_mgr, md, body };
@@ -139,6 +141,25 @@ impl OpenConnection {
                 PutResult::Deferred(reason)
             }
         })
+    }
+
+    /// Returns whether an entry is a message that goes back to its queue manager. It must keep its context, because
+    /// the sender decides which groups it may reach, and the put time which messages it replaces.
+    pub(super) fn is_returning(&self, entry: &OutboxEntry) -> bool {
+        entry.kind == EntryKind::Put && entry.device.is_none() && entry.message.origin_qmgr == self.link.q_mgr
+    }
+
+    async fn put_message(&mut self, entry: &OutboxEntry, put: Put) -> Result<(), LinkError> {
+        if self.is_returning(entry) {
+            match self.link.put1(Put { options: PutOptions::SET_ALL_CONTEXT, ..put.clone() }).await {
+                Err(LinkError::Refused(Reason::NOT_AUTHORIZED, _)) => tracing::warn!(
+                    queue = %entry.message.queue,
+                    "a released message loses its sender and put time; grant SETALL as in `init --ibm-mq`"
+                ),
+                outcome => return outcome.map(drop),
+            }
+        }
+        self.link.put1(put).await.map(drop)
     }
 
     /// Handles an expired entry as a queue would: puts only the expiry report, if one is requested.

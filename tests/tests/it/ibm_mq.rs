@@ -103,7 +103,7 @@ fn generated_mqsc_grants_only_required_access() {
     let mut as_gateway = connect("mqegate", Some("secret")).unwrap();
     // `park release` opens device queues in this way.
     for name in ["GATE1", "WEST"] {
-        as_gateway.open("ORDERS%DEV1", name, OpenOptions::OUTPUT).unwrap();
+        as_gateway.open("ORDERS%DEV1", name, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT).unwrap();
     }
     for (queue, options) in [
         ("APP.IN", OpenOptions::INPUT_SHARED),

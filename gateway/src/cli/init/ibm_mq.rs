@@ -173,8 +173,8 @@ impl<'a> Script<'a> {
             "* The gateway's own queues. It puts to the transmission queue when it releases or re-drives a message.\n"
                 .to_owned();
         out += &self.grant_queue_manager();
-        out += &grant(queue, &format!("GET,BROWSE,INQ,{put}"));
-        out.extend(self.aliases.iter().map(|alias| grant(alias, &put)));
+        out += &grant(queue, &format!("GET,BROWSE,INQ,{put},SETALL"));
+        out.extend(self.aliases.iter().map(|alias| grant(alias, &format!("{put},SETALL"))));
         out.extend(self.source.sync_queue.map(|sync| grant(&sync.to_string(), "PUT,GET,BROWSE,INQ")));
         out += "* The dead-letter queue. If DISPLAY QMGR DEADQ is blank or does not match, set dead_letter_queue in\n\
                 * the source and print this script again.\n";
@@ -267,7 +267,7 @@ mod tests {
             "SET AUTHREC PROFILE('LOG') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(PUT)",
             "SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('gw') AUTHADD(CONNECT,INQ,SETALL)",
             "*   sync_queue = \"MY.SYNC\"",
-            "SET AUTHREC PROFILE('TO.EAST') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(GET,BROWSE,INQ,PUT)",
+            "SET AUTHREC PROFILE('TO.EAST') OBJTYPE(QUEUE) PRINCIPAL('gw') AUTHADD(GET,BROWSE,INQ,PUT,SETALL)",
         ] {
             assert!(commands.contains(part), "{part} in:\n{commands}");
         }

@@ -66,14 +66,16 @@ impl Preflight<'_> {
     async fn transmission_queue(&mut self, link: &mut Link, endpoint: &Endpoint) -> CheckResult {
         let queue = self.settings.queue;
         let check = &format!("transmission queue {queue}");
-        let grant = self
-            .script
-            .grant(&queue.to_string(), &format!("GET,BROWSE,INQ,PUT{}", self.script.setid_authority()));
+        let grant = self.script.grant(
+            &queue.to_string(),
+            &format!("GET,BROWSE,INQ,PUT{},SETALL", self.script.setid_authority()),
+        );
         let define = self.script.define_transmission_queue() + &grant;
         let options = OpenOptions::BROWSE | OpenOptions::INQUIRE | OpenOptions::OUTPUT;
         if !self.can_open(link, check, queue_descriptor(queue), options, &define, &grant).await? {
             return Ok(());
         }
+        self.context_authority(link, check, queue_descriptor(queue), "released messages", &grant).await?;
         match try_open(link, queue_descriptor(queue), OpenOptions::INPUT_EXCLUSIVE | OpenOptions::BROWSE)
             .await?
         {
@@ -137,9 +139,12 @@ impl Preflight<'_> {
                 object_q_mgr_name: alias.parse().unwrap_or_default(),
                 ..queue_descriptor(QName(Chars::truncated("ANY")))
             };
-            let grant = self.script.grant(&alias, &format!("PUT{}", self.script.setid_authority()));
+            let grant = self.script.grant(&alias, &format!("PUT{},SETALL", self.script.setid_authority()));
             let define = self.script.define_alias(&alias) + &grant;
-            self.can_open(link, &format!("alias {alias}"), od, OpenOptions::OUTPUT, &define, &grant).await?;
+            let check = &format!("alias {alias}");
+            if self.can_open(link, check, od.clone(), OpenOptions::OUTPUT, &define, &grant).await? {
+                self.context_authority(link, check, od, "released messages", &grant).await?;
+            }
         }
         Ok(())
     }
@@ -152,14 +157,31 @@ impl Preflight<'_> {
             return Ok(());
         };
         let check = &format!("dead-letter queue {queue}");
-        let grant = self.script.grant(&queue.to_string(), "PUT,SETALL") + &self.script.grant_queue_manager();
+        let grant = self.script.grant(&queue.to_string(), "PUT,SETALL");
         let define = format!("DEFINE QLOCAL('{queue}') DEFPSIST(YES) NOREPLACE\n{grant}");
-        if self.can_open(link, check, queue_descriptor(queue), OpenOptions::OUTPUT, &define, &grant).await?
-            && try_open(link, queue_descriptor(queue), OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT)
-                .await?
-                .is_err()
-        {
-            self.report(Outcome::Warning, check, "dead letters will lose their original context", &grant);
+        if self.can_open(link, check, queue_descriptor(queue), OpenOptions::OUTPUT, &define, &grant).await? {
+            self.context_authority(link, check, queue_descriptor(queue), "dead letters", &grant).await?;
+        }
+        Ok(())
+    }
+
+    /// Warns if the gateway may not put `messages` to a queue with their original context.
+    async fn context_authority(
+        &mut self,
+        link: &mut Link,
+        check: &str,
+        od: Mqod,
+        messages: &str,
+        grant: &str,
+    ) -> CheckResult {
+        if try_open(link, od, OpenOptions::OUTPUT | OpenOptions::SET_ALL_CONTEXT).await?.is_err() {
+            let fix = grant.to_owned() + &self.script.grant_queue_manager();
+            self.report(
+                Outcome::Warning,
+                check,
+                format!("{messages} will lose their original context"),
+                &fix,
+            );
         }
         Ok(())
     }
