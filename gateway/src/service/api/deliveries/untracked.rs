@@ -30,10 +30,9 @@ impl Untracked {
         for &TraceEntry { id, device, happened, .. } in &found.events {
             let Some(id) = id else { continue };
             let state = match happened {
-                TraceEventKind::Stored | TraceEventKind::Parked | TraceEventKind::WaitsAgain => {
-                    CopyState::Waiting
-                }
-                TraceEventKind::HandedOut => CopyState::InDoubt,
+                TraceEventKind::Stored | TraceEventKind::Parked => CopyState::Waiting,
+                // The history does not say whether the device released it, or kept it and began a new session.
+                TraceEventKind::HandedOut | TraceEventKind::WaitsAgain => CopyState::InDoubt,
                 TraceEventKind::REPLACED => CopyState::Replaced,
                 TraceEventKind::CANCELLED => CopyState::Cancelled,
                 // These were rolled back or put again, so another id stands for them.
@@ -84,7 +83,7 @@ impl Untracked {
     /// Cancels each copy that is waiting. This loads its device's queue.
     pub(super) async fn cancel(&self, core: &CoreHandle) -> Result<(), Problem> {
         for (&id, (device, state)) in &self.copies {
-            let Some(device) = device.filter(|_| state.is_pending()) else { continue };
+            let Some(device) = device.filter(|_| *state == CopyState::Waiting) else { continue };
             let cancel = |owner| {
                 messages::inspect_entries(core, owner, move |responder| MessageOperation::Cancel {
                     id,

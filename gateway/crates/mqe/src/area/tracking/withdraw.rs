@@ -35,14 +35,14 @@ impl Tracking {
 }
 
 impl Area {
-    /// Cancels a waiting message that has no record, unless the device may have it. The queue must be loaded.
+    /// Cancels a waiting message that has no record, unless it was sent before. The queue must be loaded.
     #[doc(hidden)]
     pub fn cancel_untracked(&mut self, device: &DeviceName, id: Id, batch: &mut Batch) {
         let Some(device) = self.devices.number(device).and_then(|number| self.devices.get(number)) else {
             return;
         };
         let (number, mut commit) = (device.number, Commit::default());
-        if device.queue.find(id).is_some()
+        if device.queue.find(id).is_some_and(|entry| entry.deliveries() == 0)
             && self.can_withdraw(number, id)
             && self.tracking.records.find(id).is_none()
         {
