@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use integration_tests::ha::{Nodes, Role};
 use integration_tests::linked::app;
-use integration_tests::mqtt::{Client, QoS};
+use integration_tests::mq::persistent;
+use integration_tests::mqtt::{self, Client, QoS};
 use integration_tests::peers::Peers;
 use integration_tests::postgres::Cluster;
 use integration_tests::service::Service;
 use integration_tests::{remote, wait};
-use mq_wire::Reason;
+use mq_wire::{Feedback, Mqmd, Reason, ReportOptions};
 use serde_json::{Value, json};
 
 use crate::groups::{DEVICES, NORTH, SHOPS, fails, start, succeeds, wait_for_copies};
+use crate::ibm_mq::receive;
 use crate::inputs::assert_shell;
 use crate::mqtt::dead_letters;
 use crate::written_bytes::pull;
@@ -112,8 +114,40 @@ fn message_without_record_is_found_in_history() {
 }
 
 #[test]
+fn cancel_spares_what_an_earlier_mqtt_session_may_have() {
+    let mut gateway = start(&[DEVICES]);
+    let ids = [("VAN1", ""), ("SHOPN1", KEY)].map(|(device, options)| {
+        let id = send(&gateway, device, "sale", options);
+        Client::connect_and_subscribe(&gateway, device, QoS::AtLeastOnce).expect_message("sale");
+        Client::connect(&gateway, mqtt::connect(device, true), false);
+        id
+    });
+    gateway.stop().assert_success();
+    gateway.restart();
+    for id in ids {
+        succeeds(&gateway, &format!("cancel {id}"), "too late: 1 in doubt");
+    }
+}
+
+#[test]
+fn control_message_gets_its_reports() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &[DEVICES, "cancel_users = ['*']"].concat());
+    gateway.restart();
+    for queue_manager in [&hq, &gateway] {
+        let (id, mut app) = (put(queue_manager, "OFFERS%/all", "sale", ""), app(queue_manager));
+        let report = ReportOptions::COA | ReportOptions::COD;
+        let md = Mqmd { report, reply_to_q: "DEV.QUEUE.1".parse().unwrap(), ..persistent() };
+        app.put_md(CANCEL, "GATE1", md, id).unwrap();
+        let feedback = Vec::from_iter(receive(&mut app, "DEV.QUEUE.1", 3).iter().map(|got| got.md.feedback));
+        assert_eq!(feedback, [Feedback::COA, Feedback::COD, Feedback(70_002)]);
+    }
+}
+
+#[test]
 fn bad_requests_get_clear_errors() {
-    let (gateway, unknown) = (start(&[DEVICES]), "AB".repeat(24));
+    let (mut gateway, unknown) = (start(&[DEVICES]), "AB".repeat(24));
     for command in ["delivery", "cancel"] {
         fails(&gateway, &format!("{command} {unknown}"), "has no delivery record");
         fails(&gateway, &format!("{command} 414D"), "48 hexadecimal digits");
@@ -135,6 +169,9 @@ fn bad_requests_get_clear_errors() {
         ]
     );
     assert_eq!(states(&gateway, &id), ["waiting"; 4]);
+    gateway.stop().assert_success();
+    let audit = fs::read_to_string(gateway.data().join("audit-access.jsonl")).unwrap();
+    assert_eq!(audit.matches("cancel-message").count(), 3, "{audit}");
 }
 
 #[test]
@@ -182,6 +219,46 @@ fn redriven_list_does_not_replace_newer_one() {
         (states(&gateway, &old) == ["waiting", "replaced"]).then_some(())
     });
     assert_eq!(pull(&gateway, "SHOPN1", 1), ["new"]);
+}
+
+#[test]
+fn released_remote_list_keeps_its_age_and_sender() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc("ALTER QMGR DEADQ(' ')");
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", &[DEVICES, "group_senders = ['app']"].concat());
+    gateway.restart();
+    // Several messages would qualify for asynchronous puts.
+    for (group, device, count) in [("one", "VAN1", 1), ("many", "SHOPN1", 5)] {
+        let old = Vec::from_iter((0..count).map(|_| put(&hq, &format!("PRICES%/{group}"), "old", KEY)));
+        wait::until("parking", TIMEOUT, || (gateway.status()["area"]["parked"] == count).then_some(()));
+        succeeds(&gateway, &format!("groups add {group} {device}"), "");
+        let new = send(&gateway, device, "new", KEY);
+        succeeds(&gateway, "park release --device GATE1", "");
+        wait::until("the copies", TIMEOUT, || {
+            let has_copy = |id| gateway.get(&format!("/deliveries/{id}/devices")).1.contains(device);
+            old.iter().all(has_copy).then_some(())
+        });
+        assert_eq!(states(&gateway, &new), ["waiting"]);
+    }
+}
+
+#[test]
+fn release_works_without_authority_to_set_the_context() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    crate::mqsc(
+        &hq,
+        "ALTER QMGR DEADQ(' ')\nDEFINE CHANNEL(PLAIN) CHLTYPE(SVRCONN) MCAUSER('plain')\n\
+         SET AUTHREC OBJTYPE(QMGR) PRINCIPAL('plain') AUTHADD(CONNECT,INQ)\n\
+         SET AUTHREC PROFILE('**') OBJTYPE(QUEUE) PRINCIPAL('plain') AUTHADD(PUT,GET,BROWSE,INQ)",
+    );
+    let gateway = start(&[DEVICES, &format!("[[source]]\nconnect = '{}'", hq.server("PLAIN"))]);
+    (0..3).for_each(|_| _ = put(&hq, "PRICES%/pilot", "list", ""));
+    wait::until("parking", TIMEOUT, || (gateway.status()["area"]["parked"] == 3).then_some(()));
+    succeeds(&gateway, "groups add pilot VAN1 && gw park release --device GATE1", "");
+    assert_eq!(pull(&gateway, "VAN1", 3), ["list"; 3]);
+    assert!(gateway.log().contains("grant SETALL"));
 }
 
 #[test]

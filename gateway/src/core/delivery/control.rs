@@ -9,7 +9,7 @@ use qmgr::ReportKind;
 use serde_json::json;
 use store::{Commit, DiskSpace, UnitId};
 
-use super::transfer::{Disposition, Refusal};
+use super::transfer::{Refusal, RequestedReport, requested_report};
 use crate::audit::{Actor, Entry};
 use crate::core::devices::is_temporary;
 use crate::core::event_loop::{Core, Turn};
@@ -33,33 +33,38 @@ pub(crate) fn is_cancel_queue(queue: &QName) -> bool {
 }
 
 impl Core {
-    /// Accepts a message to the cancel queue as part of a unit.
+    /// Accepts a message to the cancel queue as part of a unit. Returns the reports that it requests.
     pub(super) fn accept_cancellation(
         &mut self,
         request: &DeviceMessage,
         unit: UnitId,
-    ) -> Result<Disposition, Refusal> {
+        turn: &Turn,
+    ) -> Result<Vec<RequestedReport>, Refusal> {
         let description =
             DataDescription { format: FormatName::STRING, ..DataDescription::from_md(&request.descriptor) };
         let text = as_text(&request.payload[..request.payload.len().min(CANCEL_BYTES_MAX)], description);
-        let msg_id = parse_msg_id(&text.unwrap_or_default()).map_err(|error| {
-            Refusal::undeliverable(
-                Reason::MSG_ID_ERROR,
-                &format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}"),
-            )
-        })?;
-        let accepted = self.area.accept_cancellation(msg_id, request, unit);
+        let parsed = parse_msg_id(&text.unwrap_or_default());
+        let message_id = parsed.as_ref().ok().map(ToString::to_string);
+        let accepted = match parsed {
+            Ok(msg_id) => self
+                .area
+                .accept_cancellation(msg_id, request, unit)
+                .map_err(|error| (error.reason(), error.to_string())),
+            Err(error) => {
+                Err((Reason::MSG_ID_ERROR, format!("a message to {CANCEL_QUEUE} must hold a MsgId: {error}")))
+            }
+        };
         let actor = Actor::with_name("mq", request.descriptor.user_identifier.text());
-        let details =
-            json!({ "message_id": msg_id.to_string(), "queue_manager": request.origin_qmgr.to_string() });
+        let details = json!({ "message_id": message_id, "queue_manager": request.origin_qmgr.to_string() });
         let entry = Entry::new(actor, "cancel-message", details);
+        // Audit it now, because a prepared unit may be committed by another process after a crash.
         self.context.audit.record_access(&match &accepted {
             Ok(()) => entry,
-            Err(error) => entry.mark_refused(error),
+            Err((_, detail)) => entry.mark_refused(detail),
         });
-        accepted
-            .map(|()| Disposition::Moved)
-            .map_err(|error| Refusal::undeliverable(error.reason(), &error.to_string()))
+        accepted.map_err(|(reason, detail)| Refusal::undeliverable(reason, &detail))?;
+        let kinds = [ReportKind::Arrival, ReportKind::Delivery];
+        Ok(kinds.into_iter().filter_map(|kind| requested_report(kind, request, turn)).collect())
     }
 
     /// Puts the summaries that are due, each in the unit that completes its request.

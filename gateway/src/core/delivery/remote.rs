@@ -243,7 +243,17 @@ impl Core {
                 ));
             }
             Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
-                return self.accept_cancellation(message, unit);
+                for (kind, md, data) in self.accept_cancellation(message, unit, turn)? {
+                    reports.extend(report_message(
+                        turn.qmgr_now(),
+                        message.origin_qmgr,
+                        kind,
+                        &md,
+                        &data,
+                        md.expiry,
+                    ));
+                }
+                return Ok(Disposition::Moved);
             }
             Delivery::Queue { message } => {
                 // Only reply tokens are accepted, because a put to the embedded queue manager could not share

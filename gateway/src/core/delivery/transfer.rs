@@ -156,7 +156,11 @@ impl Core {
                 .map(|()| Disposition::Moved)
                 .map_err(|reason| Refusal::from_reason(reason, "the outbox", RefusalSource::Destination)),
             Delivery::Queue { message } if is_cancel_queue(&message.queue) => {
-                self.accept_cancellation(message, unit)
+                for (kind, md, data) in self.accept_cancellation(message, unit, turn)? {
+                    let (now, batch) = (turn.qmgr_now(), &mut turn.batch);
+                    self.queue_manager.report_on_behalf(now, None, kind, (&md, &data), commit, batch);
+                }
+                Ok(Disposition::Moved)
             }
             Delivery::Queue { message } => self.deliver_to_gateway_queue(message, unit, commit, turn),
             Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
@@ -371,17 +375,27 @@ impl Core {
     }
 }
 
-/// Returns the kind of report that a message requests on being stored, or on expiring before that. Also
-/// returns the message's descriptor, with the remaining expiry, and its data.
+/// The kind of a report, with the descriptor and data of its message. The descriptor has the remaining expiry.
+pub(super) type RequestedReport = (ReportKind, Mqmd, Bytes);
+
+/// Returns the report that a message requests on being stored, or on expiring before that.
 pub(super) fn report_on_arrival(
     accepted: &EnqueueOutcome,
     message: &DeviceMessage,
     turn: &Turn,
-) -> Option<(ReportKind, Mqmd, Bytes)> {
+) -> Option<RequestedReport> {
     let kind = match accepted {
         EnqueueOutcome::Stored(_) => ReportKind::Arrival,
         EnqueueOutcome::Expired => ReportKind::Expiration,
     };
+    requested_report(kind, message, turn)
+}
+
+pub(super) fn requested_report(
+    kind: ReportKind,
+    message: &DeviceMessage,
+    turn: &Turn,
+) -> Option<RequestedReport> {
     kind.is_wanted(&message.descriptor).then(|| {
         let expiry = message.to_mq(turn.now.wall_ms).map_or(FALLBACK_EXPIRY, |md| md.expiry);
         let (md, data) = message.to_mq_with_descriptor(Mqmd { expiry, ..message.descriptor.clone() });
