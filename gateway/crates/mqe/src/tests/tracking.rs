@@ -329,6 +329,28 @@ fn summary_is_due_once_when_the_last_copy_ends() {
 }
 
 #[test]
+fn refused_summaries_take_turns_until_one_is_sent() {
+    let mut pair = fleet(1);
+    let mut messages = [1, 2, 3].map(|number| with_property(number, "mqe_summary", Value::Boolean(true)));
+    messages.iter_mut().for_each(|message| message.descriptor.reply_to_q = QName::new("REPORTS").unwrap());
+    pair.send(device_name(0), &messages);
+    pair.turn(|area, _, batch, _| area.clear(&device_name(0), batch)).unwrap();
+    let attempts = [false, false, false, true].map(|is_accepted| {
+        pair.run_for(1);
+        Vec::from_iter(std::iter::from_fn(|| {
+            let summary = pair.area.next_summary()?;
+            if is_accepted {
+                pair.area.summary_sent(&summary, &mut Commit::default());
+            } else {
+                pair.area.summary_failed(&summary);
+            }
+            Some(summary.msg_id.0[0])
+        }))
+    });
+    assert_eq!(attempts, [vec![1, 2, 3], vec![1], vec![2], vec![3, 1, 2]]);
+}
+
+#[test]
 fn memory_limit_keeps_messages_to_groups() {
     let mut pair = fleet(1);
     pair.track(|rules| rules.retained_bytes_max = 3_000);

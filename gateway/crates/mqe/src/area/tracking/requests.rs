@@ -1,7 +1,7 @@
 //! The stored requests about a MsgId: cancellations, which proceed in bounded steps, and summaries for applications.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Bound, RangeInclusive};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -67,6 +67,7 @@ pub(super) struct Requests {
     unchecked: BTreeSet<RequestKey>,
     /// The requests whose summary was refused.
     delayed: BTreeSet<RequestKey>,
+    last_retried: Option<RequestKey>,
 }
 
 impl Requests {
@@ -103,10 +104,12 @@ impl Requests {
         self.unchecked.extend(self.all.range(RequestKey::all_about(msg_id)).map(|(key, _)| *key));
     }
 
+    /// Retries the next refused summary. They take turns, because each attempt visits all copies of its message.
     pub(super) fn retry_delayed(&mut self) {
-        if self.unchecked.is_empty() {
-            self.unchecked.append(&mut self.delayed);
-        }
+        let after = self.last_retried.map_or(Bound::Unbounded, Bound::Excluded);
+        self.last_retried =
+            self.delayed.range((after, Bound::Unbounded)).chain(&self.delayed).next().copied();
+        self.unchecked.extend(self.last_retried.and_then(|key| self.delayed.take(&key)));
     }
 
     fn add(&mut self, key: RequestKey, request: Request, commit: &mut Commit) {
@@ -123,6 +126,7 @@ impl Requests {
 
     fn remove(&mut self, key: RequestKey, commit: &mut Commit) {
         self.all.remove(&key);
+        self.delayed.remove(&key);
         commit.remove(key.to_bytes());
     }
 }
@@ -172,7 +176,11 @@ impl Area {
     /// Completes a request in the unit that puts its summary.
     #[doc(hidden)]
     pub fn summary_sent(&mut self, summary: &DueSummary, commit: &mut Commit) {
-        self.tracking.requests.remove(summary.key, commit);
+        let requests = &mut self.tracking.requests;
+        requests.remove(summary.key, commit);
+        if requests.last_retried == Some(summary.key) {
+            requests.retry_delayed();
+        }
     }
 
     /// Schedules another attempt at a summary.
