@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Chars, MessageFlags, Mqxqh, QMgrName, QName, Reader, Reason, field_text};
+use mq_wire::{Chars, Mqxqh, QMgrName, QName, Reader, Reason, field_text};
 use mqe::{DeviceMessage, DeviceName};
 use mqe_exits::ExitMessage;
 
@@ -33,10 +33,7 @@ pub(crate) fn resolve_delivery(
     let Some((mut xqh, payload)) = split_xqh(message) else {
         return undeliverable(Reason::XQH_ERROR, "the transmission queue header is missing or malformed");
     };
-    let flags = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT | MessageFlags::MSG_IN_GROUP;
-    if addressing.refuses_segments
-        && xqh.msg_desc.msg_flags.intersects(flags | MessageFlags::LAST_MSG_IN_GROUP)
-    {
+    if addressing.refuses_segments && xqh.msg_desc.msg_flags.is_partial() {
         return undeliverable(Reason::SEGMENTS_NOT_SUPPORTED, "grouped and segmented messages are refused");
     }
     let (queue, q_mgr) = (xqh.remote_q_name, addressing.q_mgr);

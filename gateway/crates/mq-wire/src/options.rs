@@ -290,6 +290,14 @@ flags! {
     }
 }
 
+impl MessageFlags {
+    /// Returns whether the message is a segment, or a member of a message group.
+    #[doc(hidden)]
+    pub fn is_partial(self) -> bool {
+        self.intersects(Self::SEGMENT | Self::LAST_SEGMENT | Self::MSG_IN_GROUP | Self::LAST_MSG_IN_GROUP)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -101,8 +101,8 @@ pub(super) struct OffloadedQueues {
     /// The number of outstanding loads.
     loading: usize,
     /// Devices to load in the background, because an offloaded message has expired or was withdrawn.
-    expired: BTreeSet<u32>,
-    /// Devices with withdrawn messages that are not in `expired` yet.
+    background_loads: BTreeSet<u32>,
+    /// Devices with withdrawn messages that are not in `background_loads` yet.
     with_withdrawn: BTreeSet<u32>,
     /// The nonzero delivery counts of offloaded entries, which the store does not record.
     deliveries: BTreeMap<(u32, Id), u8>,
@@ -168,7 +168,7 @@ impl OffloadedQueues {
             pending_hellos: BTreeMap::new(),
             hello_conns: BTreeMap::new(),
             loading: 0,
-            expired: BTreeSet::new(),
+            background_loads: BTreeSet::new(),
             with_withdrawn: BTreeSet::new(),
             deliveries: BTreeMap::new(),
             cursor: 0,
@@ -222,13 +222,13 @@ impl OffloadedQueues {
         if next_ms > wall_ms {
             return Some(next_ms);
         }
-        self.expired.insert(number);
+        self.background_loads.insert(number);
         None
     }
 
     /// Requests a load immediately if it was only queued for the expiry sweep.
     pub(super) fn expedite_load(&mut self, number: u32) {
-        if self.expired.contains(&number) {
+        if self.background_loads.contains(&number) {
             self.request_load(number);
         }
     }
@@ -264,7 +264,7 @@ impl OffloadedQueues {
 
     /// Queues the devices with withdrawn messages for loading, which deletes those messages.
     pub(super) fn load_withdrawn(&mut self) {
-        self.expired.append(&mut self.with_withdrawn);
+        self.background_loads.append(&mut self.with_withdrawn);
     }
 
     fn take_hellos(&mut self, number: u32) -> Vec<(ConnId, RequestId, Hello)> {
@@ -306,7 +306,7 @@ impl OffloadedQueues {
         if let Some(offloaded) = self.queues.get_mut(&number).filter(|offloaded| !offloaded.loading) {
             offloaded.loading = true;
             self.loading += 1;
-            self.expired.remove(&number);
+            self.background_loads.remove(&number);
             // `poll_offload_request` fills in the completed messages.
             let ended = Vec::new();
             self.work.push_back(OffloadRequest::Load {
@@ -325,7 +325,7 @@ impl Area {
         if self.offloaded.work.is_empty()
             && self.offloaded.loading < SWEEP_LOADS_MAX
             && (self.offloaded.loading == 0 || !self.is_over_budget())
-            && let Some(number) = self.offloaded.expired.pop_first()
+            && let Some(number) = self.offloaded.background_loads.pop_first()
         {
             self.offloaded.request_load(number);
         }
@@ -411,7 +411,7 @@ impl Area {
         self.offloaded.loading -= 1;
         if withdrawn > 0 {
             self.offloaded.with_withdrawn.remove(&number);
-            self.offloaded.expired.remove(&number);
+            self.offloaded.background_loads.remove(&number);
             self.collect_loaded(number, &mut entries, withdrawn_bytes, batch);
         }
         if has_expired && self.offload.is_some() {

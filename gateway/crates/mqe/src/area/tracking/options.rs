@@ -1,6 +1,6 @@
 //! Reads the message properties with which a sender requests tracking, replacement and a summary.
 
-use mq_wire::{MessageFlags, MsgId, Reason, UserId};
+use mq_wire::{MsgId, Reason, UserId};
 
 use crate::DeviceMessage;
 use crate::fields::Value;
@@ -78,7 +78,7 @@ impl Options {
         };
         let key = message.properties.get(REPLACE).map(read_key).transpose()?;
         let options = Self { key, wants_summary: flag(SUMMARY)?, wants_record: flag(TRACK)? };
-        if options.key.is_some() && is_partial(message) {
+        if options.key.is_some() && message.descriptor.msg_flags.is_partial() {
             return Err(TrackingError::Partial);
         }
         if options.wants_summary && message.descriptor.reply_to_q.is_blank() {
@@ -86,15 +86,6 @@ impl Options {
         }
         Ok(options)
     }
-}
-
-/// Returns whether a message is a segment, or a member of an MQ message group.
-pub(super) fn is_partial(message: &DeviceMessage) -> bool {
-    let segment = MessageFlags::SEGMENT | MessageFlags::LAST_SEGMENT;
-    message
-        .descriptor
-        .msg_flags
-        .intersects(segment | MessageFlags::MSG_IN_GROUP | MessageFlags::LAST_MSG_IN_GROUP)
 }
 
 fn read_key(value: &Value) -> Result<Box<str>, TrackingError> {

@@ -7,7 +7,6 @@ use bytes::{Buf, BufMut};
 use mq_wire::{Chars, MsgId, QName, UserId};
 use store::Id;
 
-use super::options::is_partial;
 use crate::area::{Counter, keys};
 use crate::{DeviceMessage, DeviceName};
 
@@ -149,7 +148,7 @@ impl Record {
             put_at: put_at(message).unwrap_or(0),
             arrived_ms,
             finished_ms: None,
-            is_partial: is_partial(message),
+            is_partial: message.descriptor.msg_flags.is_partial(),
             is_copying: address.is_class(),
             is_cancelled: false,
             totals: Totals::default(),
