@@ -104,6 +104,8 @@ pub(crate) struct Core {
     pub(super) dead_letter_refusal: Option<Reason>,
     /// The message whose pending report or dead letter was refused last, and why.
     pub(super) last_report_refusal: Option<(Id, Reason)>,
+    /// The message that is being copied to a group, so that not every step reads it.
+    pub(super) cached_original: Option<(Id, store::ShareableRecord)>,
     /// The last summary that could not be put, and the reason.
     pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
     /// The message channels that are waiting for messages.
@@ -242,6 +244,7 @@ impl Core {
             reads: PendingReads::new(),
             dead_letter_refusal: None,
             last_report_refusal: None,
+            cached_original: None,
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: PeerLinks::default(),
@@ -459,6 +462,8 @@ impl Core {
         }
         if maintain {
             self.last_maintenance = now;
+            // The copying may be blocked for a long time.
+            self.cached_original = None;
             self.space.needs_measuring = true;
             self.record_history(1);
             DESCRIPTORS.set_segments(self.store.stat().segments);

@@ -284,6 +284,13 @@ impl Batch {
         self.shared_body = Some(body);
     }
 
+    /// Adds the place of the offered body to the record that it came from, for offering it to a later batch.
+    #[doc(hidden)]
+    pub fn with_offered_place(&self, record: Record) -> ShareableRecord {
+        let place = self.shared_body.as_ref().and_then(|offered| offered.place_of(&record.body));
+        ShareableRecord { record, place }
+    }
+
     /// Lets the next message share an equal body, or its file, with a recent message that was added in this way.
     /// That costs a digest of the body, so prefer [`Batch::share_body`] if the original is at hand.
     #[doc(hidden)]

@@ -54,6 +54,11 @@ impl SharedBody {
         length >= SHARED_BYTES_MIN && have_same_end(&self.bytes, body, length)
     }
 
+    /// Returns the place if `body` is the same memory as this one.
+    pub(crate) fn place_of(&self, body: &[u8]) -> Option<BodyPlace> {
+        self.place.filter(|_| std::ptr::eq(&self.bytes[..], body))
+    }
+
     pub(crate) fn is_in(&self, journal: u64, segment: u32) -> bool {
         self.place.is_some_and(|place| place.is_in(journal, segment))
     }

@@ -9,7 +9,7 @@ use mqe::area::PendingReport;
 use mqe::outbox::{EntryKind, OutboxEntry};
 use mqe::{DeviceMessage, DeviceName};
 use qmgr::{ReportKind, ReportMessage, Rights, TransactionalPut, report_message};
-use store::{BodyRef, Commit, Id, Record, ShareableRecord, StoreError};
+use store::{BodyRef, Commit, Id, ShareableRecord, StoreError};
 
 use super::transfer::gateway_put_identity;
 use crate::core::DeviceCommand;
@@ -59,16 +59,20 @@ pub(crate) fn entry_reporter(entry: &OutboxEntry) -> Option<QMgrName> {
 impl Core {
     /// Spawns a job that reads the message for a pending report.
     pub(in crate::core) fn read_for_pending_report(
-        &self,
+        &mut self,
         id: Id,
         device: DeviceName,
         pending: PendingReport,
         body: BodyRef,
     ) {
         let (sender, bodies) = (self.sender(), self.context.bodies.clone());
+        let cached = self.cached_original.take_if(|(original, _)| *original == id);
         self.context.tasks.spawn_job("reader for a pending report", async move {
             let permit = bodies.acquire(mqe::frame::FRAME_BYTES_MAX).await;
-            let record = crate::core::read_shareable(body).await;
+            let record = match cached {
+                Some((_, record)) => Ok(record),
+                None => crate::core::read_shareable(body).await,
+            };
             let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
             // Ignore a failed send: if the service is stopping, the report is still pending at the next
             // start.
@@ -81,15 +85,15 @@ impl Core {
     /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
     pub(in crate::core) fn send_pending_report(&mut self, pending: PendingReportRecord, turn: &mut Turn) {
         let PendingReportRecord { id, device, pending, record, .. } = pending;
-        let message = record.map_err(|error| error.to_string()).and_then(|read| {
-            let (Record { envelope, body, file, .. }, shared_body) = read.into_parts();
+        let read = record.map_err(|error| error.to_string()).and_then(|read| {
+            let (record, shared_body) = read.into_parts();
             turn.batch.share_body(shared_body);
-            DeviceMessage::from_envelope(&envelope, body)
-                .map(|message| message.with_file(file))
+            DeviceMessage::from_envelope(&record.envelope, record.body.clone())
+                .map(|message| (message.with_file(record.file.clone()), record))
                 .map_err(|error| error.to_string())
         });
-        let message = match message {
-            Ok(message) => message,
+        let (message, record) = match read {
+            Ok(read) => read,
             Err(error) => {
                 let description =
                     format!("message {id} of device {device}, with pending {pending:?}: {error}");
@@ -99,13 +103,16 @@ impl Core {
         };
         if pending == PendingReport::Copies {
             self.space.needs_measuring = true;
-            return self.area.fan_out(
+            self.area.fan_out(
                 turn.mqe_now(),
                 (id, device),
                 &message,
                 &mut turn.batch,
                 &mut turn.area_effects,
             );
+            let has_more = self.area.pending_report(id) == Some(pending);
+            self.cached_original = has_more.then(|| (id, turn.batch.with_offered_place(record)));
+            return;
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };

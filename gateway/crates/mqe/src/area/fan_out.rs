@@ -8,6 +8,7 @@
 //! with the name of the last member served, so that a crash neither skips a member nor gives it two copies.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::BufMut;
 use mq_wire::{QName, Reason};
@@ -25,9 +26,11 @@ use crate::{DeviceMessage, DeviceName, Now};
 /// The maximum number of copies in one step.
 const STEP_COPIES_MAX: usize = 500;
 /// The number of copies in a step while devices are connected, whose requests wait for it.
-const SHORT_STEP_COPIES: usize = 32;
-/// Each step reads the original again, so it makes at least one copy for this many bytes of it.
-const READ_BYTES_PER_COPY: usize = 8 << 10;
+const SHORT_STEP_COPIES: usize = 16;
+/// The interval between short steps, so that a request seldom waits for more than one.
+const SHORT_STEP_INTERVAL: Duration = Duration::from_millis(1);
+/// Each step computes the body's checksum, so it makes at least one copy for this many bytes of it.
+const CHECKED_BYTES_PER_COPY: usize = 32 << 10;
 /// The number of bytes written at which a step stops, not counting the first copy.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
@@ -97,8 +100,12 @@ impl Area {
         let progress = self.fan_outs.get(&number).copied().flatten();
         let Some(mut progress) = progress.filter(|progress| progress.id == id) else { return };
         let short_step =
-            (message.payload.len() / READ_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
-        let max = if self.links.is_empty() { STEP_COPIES_MAX } else { short_step };
+            (message.payload.len() / CHECKED_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
+        let (max, pause) = if self.links.is_empty() {
+            (STEP_COPIES_MAX, Duration::ZERO)
+        } else {
+            (short_step, SHORT_STEP_INTERVAL)
+        };
         let group = self.group(&address);
         let page = group.map(|group| self.members_for(&group, Some(id), progress.last, max));
         let (group_exists, page) = (page.is_some(), page.unwrap_or_default());
@@ -151,7 +158,7 @@ impl Area {
             }
             self.report_failed(id, now.instant);
         } else if more {
-            self.pending_reports.renew(id, PendingReport::Copies, now.instant, &mut commit);
+            self.pending_reports.renew(id, PendingReport::Copies, now.instant + pause, &mut commit);
         } else if progress.copies > 0 && group_exists {
             self.report_sent(id, &mut commit);
         } else if let Some(record) = self.devices.get_mut(number) {
@@ -287,14 +294,14 @@ impl Area {
             step.copies.push(NewCopy { number, entry: None, state });
             return true;
         }
-        let freed = |area: &Self| area.freed(number, Incoming::Copy(step.original), Some(step.unit));
-        let excluded = step.originals.combine(freed(self).total, u64::saturating_add);
+        let mut freed = self.freed(number, Incoming::Copy(step.original), Some(step.unit));
+        let excluded = step.originals.combine(freed.total, u64::saturating_add);
         let checked = self.check_message(name, copy);
         let envelope = checked.clone().unwrap_or_else(|_| copy.envelope());
         let length = envelope.len() + copy.payload.len();
         let capacity = checked
             .and_then(|_| self.check_total_capacity(length as u64, excluded))
-            .and_then(|()| self.ensure_capacity(number, now, length as u64, freed, *name, batch));
+            .and_then(|()| self.ensure_capacity(number, now, length as u64, &mut freed, *name, batch));
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
         }
@@ -309,7 +316,7 @@ impl Area {
         let new_bytes = step.bytes.map_or(length, |_| written.min(length));
         step.bytes = Some(step.bytes.map_or(0, |bytes| bytes + written));
         if capacity.is_ok() && !entry.is_expired(now.wall_ms) {
-            self.credit(number, Incoming::Copy(step.original), step.unit);
+            self.credit(number, freed);
         }
         let state = if capacity.is_ok() { CopyState::Waiting } else { CopyState::DeadLettered };
         step.copies.push(NewCopy { number, entry: Some(entry), state });

@@ -280,15 +280,15 @@ impl Area {
         }
         let to = Recipient { number, device };
         let record = self.plan_record(now, to, message, Origin::Local).map_err(EnqueueError::Tracking)?;
-        let freed = |area: &Self| area.freed(number, Incoming::Message(record.as_deref()), Some(unit));
-        self.ensure_capacity(number, now, bytes as u64, freed, *device, batch)?;
+        let mut freed = self.freed(number, Incoming::Message(record.as_deref()), Some(unit));
+        self.ensure_capacity(number, now, bytes as u64, &mut freed, *device, batch)?;
         if !record.as_ref().is_some_and(|new| self.may_exceed_total(new, unit)) {
-            self.check_total_capacity(bytes as u64, freed(self).total)?;
+            self.check_total_capacity(bytes as u64, freed.total)?;
         }
         let entry = self.write_record(now, to, message, envelope, unit, batch);
         self.count_in_unit(number, entry, entry.length().into(), unit);
         if let Some(new) = record {
-            self.credit(number, Incoming::Message(Some(&new)), unit);
+            self.credit(number, freed);
             self.stage_record(number, &entry, new, unit);
         }
         Ok(EnqueueOutcome::Stored(self.uid(entry.id)))

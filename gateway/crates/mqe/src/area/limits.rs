@@ -62,14 +62,14 @@ impl Area {
     }
 
     /// Checks that a device can accept a message of `bytes` bytes, removing expired messages if the policy
-    /// allows. Counts the refusal if the device is disabled, or if it or its class is full. `freed` returns the
+    /// allows. Counts the refusal if the device is disabled, or if it or its class is full. `freed` has the
     /// messages that it replaces.
     pub(super) fn ensure_capacity(
         &mut self,
         number: u32,
         now: Now,
         bytes: u64,
-        freed: impl Fn(&Self) -> Freed,
+        freed: &mut Freed,
         name: DeviceName,
         batch: &mut Batch,
     ) -> Result<(), EnqueueError> {
@@ -85,18 +85,17 @@ impl Area {
             return Ok(());
         }
         let policy = self.classes().policy(&name);
-        let limit_error = |area: &Self| {
-            let freed = freed(area);
+        let limit_error = |area: &Self, freed: &Freed| {
             area.device_limit_error(number, bytes, freed.device, &policy)
                 .or_else(|| area.class_limit_error(number, bytes, freed.class))
         };
-        let mut full = limit_error(self);
+        let mut full = limit_error(self, freed);
         if full.is_some() && policy.when_full != QueueFullPolicy::Reject && self.may_have_expired(number, now)
         {
             self.expire_messages(number, STEP_MAX, now, batch);
-            full = limit_error(self);
+            self.exclude_expired(number, freed);
+            full = limit_error(self, freed);
         }
-        let freed = freed(self);
         if freed.device.messages == 0 || full.is_some() {
             self.report_queue_level(number, bytes, &policy, full.as_ref());
         }

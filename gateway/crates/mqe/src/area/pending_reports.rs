@@ -109,10 +109,10 @@ impl PendingReports {
         self.by_device.insert((device, id));
     }
 
-    /// Replaces the pending action for a message, and makes it due immediately.
-    pub(super) fn renew(&mut self, id: Id, report: PendingReport, now: Instant, commit: &mut Commit) {
+    /// Replaces the pending action for a message.
+    pub(super) fn renew(&mut self, id: Id, report: PendingReport, due: Instant, commit: &mut Commit) {
         if let Some(ReportEntry { device, location: Some(location), .. }) = self.remove(id) {
-            self.add(id, location, device, report, now, commit);
+            self.add(id, location, device, report, due, commit);
         }
     }
 

@@ -191,8 +191,8 @@ impl Area {
                 } else {
                     let to = Recipient { number, device: &device };
                     let record = self.plan_record(now, to, first, Origin::Forwarded).ok().flatten();
-                    let freed = |area: &Self| area.freed(number, Incoming::Message(record.as_deref()), None);
-                    self.ensure_capacity(number, now, bytes, freed, device, batch)
+                    let mut freed = self.freed(number, Incoming::Message(record.as_deref()), None);
+                    self.ensure_capacity(number, now, bytes, &mut freed, device, batch)
                 }
             })
             .map_err(RequestError::Undelivered)

@@ -19,8 +19,11 @@ pub(in crate::area) enum Incoming<'a> {
 }
 
 /// The messages that do not count towards each limit.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 pub(in crate::area) struct Freed {
+    /// The id and length of those that the new message itself replaces.
+    replaced: Vec<(Id, u32)>,
+    unit: Option<UnitId>,
     pub(in crate::area) device: Usage,
     pub(in crate::area) class: Usage,
     pub(in crate::area) total: Usage,
@@ -38,22 +41,27 @@ pub(super) struct Credits {
 impl Area {
     /// Returns what a message, together with the earlier ones of its unit, will replace.
     pub(in crate::area) fn freed(&self, number: u32, incoming: Incoming<'_>, unit: Option<UnitId>) -> Freed {
-        let mut freed = self.credits(unit).map_or_else(Freed::default, |credits| Freed {
-            device: credits.by_device.get(&number).copied().unwrap_or_default(),
-            class: credits.by_class.get(&self.class_index(number)).copied().unwrap_or_default(),
-            total: credits.total,
+        self.sum_freed(number, self.replaced_by(number, incoming, unit), unit)
+    }
+
+    /// Stops counting the replaced messages that have just expired, because their space is free already.
+    pub(in crate::area) fn exclude_expired(&self, number: u32, freed: &mut Freed) {
+        let (records, mut replaced) = (&self.tracking.records, std::mem::take(&mut freed.replaced));
+        replaced.retain(|(id, _)| {
+            let is_staged = |unit| self.staged_messages(unit).any(|(_, staged, ..)| staged == *id);
+            freed.unit.is_some_and(is_staged)
+                || records
+                    .find(*id)
+                    .and_then(|at| records.copy(at))
+                    .is_some_and(|(_, copy)| copy.state == CopyState::Waiting)
         });
-        for (_, length) in self.replaced_by(number, incoming, unit) {
-            [&mut freed.device, &mut freed.class, &mut freed.total]
-                .into_iter()
-                .for_each(|usage| usage.add_message(length));
-        }
-        freed
+        *freed = self.sum_freed(number, replaced, freed.unit);
     }
 
     /// Credits what an accepted message will replace to the later messages of its unit.
-    pub(in crate::area) fn credit(&mut self, number: u32, incoming: Incoming<'_>, unit: UnitId) {
-        for (id, length) in self.replaced_by(number, incoming, Some(unit)) {
+    pub(in crate::area) fn credit(&mut self, number: u32, freed: Freed) {
+        let Some(unit) = freed.unit else { return };
+        for (id, length) in freed.replaced {
             let class = self.class_index(number);
             let credits = &mut self.tracking.staged.entry(unit).or_default().credits;
             credits.ids.insert(id);
@@ -102,6 +110,22 @@ impl Area {
         let credits = self.credits(unit);
         let is_new = |id: &Id| credits.is_none_or(|credits| !credits.ids.contains(id));
         stored.chain(staged).filter(|(id, _)| is_new(id) && self.can_withdraw(number, *id)).collect()
+    }
+
+    fn sum_freed(&self, number: u32, replaced: Vec<(Id, u32)>, unit: Option<UnitId>) -> Freed {
+        let mut usage = self.credits(unit).map_or_else(Default::default, |credits| {
+            [
+                credits.by_device.get(&number),
+                credits.by_class.get(&self.class_index(number)),
+                Some(&credits.total),
+            ]
+            .map(|usage| usage.copied().unwrap_or_default())
+        });
+        for (_, length) in &replaced {
+            usage.iter_mut().for_each(|usage| usage.add_message(*length));
+        }
+        let [device, class, total] = usage;
+        Freed { replaced, unit, device, class, total }
     }
 
     fn credits(&self, unit: Option<UnitId>) -> Option<&Credits> {

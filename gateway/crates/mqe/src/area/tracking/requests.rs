@@ -14,7 +14,7 @@ use crate::area::{Area, keys};
 use crate::{DeviceMessage, Now};
 
 /// The maximum number of copies that one step of a cancellation examines.
-const STEP_MAX: usize = 64;
+const STEP_MAX: usize = 32;
 /// The pause between steps, which keeps them from filling the batches that devices wait for.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
