@@ -125,7 +125,7 @@ enum Work {
 impl Work {
     fn run(self, service: &Service, id: &str) {
         match self {
-            Self::Rest => wait::pause(Duration::from_millis(300)),
+            Self::Rest => wait::pause(Duration::from_secs(1)),
             Self::Replace => drop(put_list(service)),
             Self::Cancel => {
                 let mut app = Mq::connect(&service.connect_options("DEV.APP.SVRCONN")).unwrap();

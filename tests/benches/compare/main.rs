@@ -12,7 +12,9 @@
 //! | `bytes` | Bytes written from put to confirm |
 //! | `class` | Bytes written for one message to a class |
 //! | `backlog` | Bytes written, memory and start time with a backlog |
-//! | `fleet` | One message to 16,000 devices against a put for each, and the cost of presence events |
+//! | `fleet` | One message to 16,000 devices against a put for each |
+//! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
+//! | `presence` | The cost of presence events in a reconnect storm |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
 //! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
@@ -34,7 +36,8 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 8] = ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog", "fleet"];
+const PARTS: [&str; 10] =
+    ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog", "fleet", "withdrawal", "presence"];
 /// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
 const DEVICES: usize = 2_000;
 const MESSAGES: usize = 10;
@@ -55,11 +58,9 @@ fn main() {
                 "jms" => jms::run(&mut table).await,
                 "bytes" => space::put_to_confirm(&mut table).await,
                 "class" => space::class(&mut table).await,
-                "fleet" => {
-                    fleet::group(&mut table).await;
-                    fleet::withdrawal(&mut table).await;
-                    fleet::presence(&mut table).await;
-                }
+                "fleet" => fleet::group(&mut table).await,
+                "withdrawal" => fleet::withdrawal(&mut table).await,
+                "presence" => fleet::presence(&mut table).await,
                 _ => space::backlog(&mut table).await,
             }
         }
