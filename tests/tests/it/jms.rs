@@ -53,7 +53,9 @@ fn check_all(api: Api, with_user: bool, with_tls: bool) {
         );
         options.extend(pki.java_options("TLS_AES_256_GCM_SHA384", None));
     }
-    run(java, &service, options, "Checks", ALL_CHECKS);
+    // TLS changes only the transport, so the short run leaves the other checks to the plain connections.
+    let checks = if with_tls && !tools::is_full_run() { &["Consuming"] } else { ALL_CHECKS };
+    run(java, &service, options, "Checks", checks);
 }
 
 #[test]
