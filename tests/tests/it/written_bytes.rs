@@ -134,6 +134,26 @@ fn large_class_writes_body_once_in_each_segment() {
 }
 
 #[test]
+fn check_and_salvage_handle_shared_file_once() {
+    let mut gateway = crate::groups::start(&[crate::groups::DEVICES]);
+    let bodies = ["firmware ", "pictures "].map(|word| word.repeat(150_000));
+    bodies.iter().for_each(|body| _ = app(&gateway).put_one("FILES%/all", "GATE1", body.clone()).unwrap());
+    crate::groups::wait_for_copies(&gateway, 8);
+    gateway.stop().assert_success();
+    let mut saved = Service::prepare(GATEWAY);
+    let salvage = format!("{GATEWAY} store salvage {} {}", gateway.data().display(), saved.data().display());
+    crate::inputs::assert_shell(&gateway, &salvage, true, "");
+    saved.restart();
+    assert!(["SHOPN1", "VAN1"].iter().all(|device| pull(&saved, device, 2) == bodies));
+
+    let file = std::fs::read_dir(gateway.data().join("bodies")).unwrap().next().unwrap().unwrap();
+    std::fs::write(file.path(), "damaged").unwrap();
+    let report = crate::inputs::assert_shell(&gateway, "gw store check", false, "");
+    let findings = report.matches("its body cannot be read").count();
+    assert_eq!((findings, saved.status()["store"]["body_files"].as_u64()), (1, Some(2)), "{report}");
+}
+
+#[test]
 fn moved_devices_share_bodies_again() {
     let peers = Peers::start(GATEWAY);
     let [old, new] = &peers.gateways;

@@ -24,7 +24,7 @@ pub(crate) fn body_file_path(number: u64) -> String {
 }
 
 /// A record's reference to a body file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BodyFileRef {
     pub(crate) number: u64,
     pub(crate) length: u64,

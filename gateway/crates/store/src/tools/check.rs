@@ -1,6 +1,6 @@
 //! `store check`: reports every problem in a stopped store or a backup, with its impact and a remedy.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 
 use super::bodies;
@@ -359,17 +359,21 @@ impl Checker {
     }
 
     fn check_bodies(&mut self, survey: &StoreScan) -> Result<(), StoreError> {
-        let mut referenced = HashSet::new();
+        let mut users = BTreeMap::<_, Vec<_>>::new();
         for message in survey.contents.messages.values() {
             let Some(name) = &message.file else { continue };
-            referenced.insert(name.number);
+            users.entry(name).or_default().push(&message.entry);
+        }
+        let referenced: HashSet<u64> = users.keys().map(|name| name.number).collect();
+        for (name, entries) in users {
             self.report.bytes += name.length;
             if let Some(description) = bodies::find_fault(&self.source, name)? {
+                let owners = BTreeSet::from_iter(entries.iter().map(|entry| entry.owner));
                 let affected = AffectedMessages {
                     meaning: "the message exists, but its body cannot be read".to_owned(),
-                    records: 1,
-                    ids: vec![message.entry.id],
-                    owners: vec![message.entry.owner],
+                    records: entries.len() as u64,
+                    ids: entries.iter().map(|entry| entry.id).take(LISTED_MAX).collect(),
+                    owners: owners.into_iter().take(LISTED_MAX).collect(),
                 };
                 let path = crate::bodies::body_file_path(name.number);
                 self.add_finding(Severity::Damage, &path, Some(0), description, RESTORE_OR_SALVAGE, affected);

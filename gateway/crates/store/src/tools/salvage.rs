@@ -8,6 +8,7 @@
 //! missing segment. Such a unit is assumed to be committed, because a duplicate can be found and corrected
 //! but a lost message cannot. A prepared unit stays prepared.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -337,6 +338,8 @@ fn populate_store(
         deletions.extend(pending.prepared.iter().flat_map(|p| &p.0).map(|id| (*id, None)));
     }
     let mut reader = Reader { source, segments: BTreeMap::new() };
+    // The copies of a message to a group share a body file, and must do so in the new store too.
+    let mut new_files = BTreeMap::new();
     for (id, message) in &contents.messages {
         let entry = &message.entry;
         let Content { envelope, inline, file, form } = match reader.read(message)? {
@@ -349,7 +352,10 @@ fn populate_store(
         let (body, file) = match file {
             None => (inline, None),
             Some(tail) => {
-                let file = store.write_body_file(&tail)?;
+                let file = match new_files.entry(message.file) {
+                    Entry::Vacant(entry) => entry.insert(store.write_body_file(&tail)?).clone(),
+                    Entry::Occupied(entry) => entry.get().clone(),
+                };
                 (Bytes::from([inline.as_ref(), &tail].concat()), Some(file))
             }
         };
