@@ -310,7 +310,7 @@ impl OutboxTask {
                 Err(failure) => return Ok(Err(failure)),
             };
             tracing::info!(source, %id, %queue, why = detail, "outbox entry deferred");
-            self.deferral_reason = Some(format!("a device's puts to {queue} are blocked: {detail}"));
+            self.deferral_reason = Some(format!("puts to {queue} are blocked: {detail}"));
             defer_device_entries(core, source, id).await?;
             held.insert(ordering_key);
         }

@@ -208,6 +208,21 @@ fn remote_application_replaces_cancels_and_gets_replies() {
 }
 
 #[test]
+fn blocked_remote_summary_holds_back_no_other_queue() {
+    let mut hq = remote::queue_manager(GATEWAY);
+    hq.restart();
+    hq.mqsc("DEFINE QLOCAL(FULL) MAXDEPTH(0)");
+    hq.mqsc("ALTER QMGR DEADQ(FULL)");
+    let mut gateway = remote::gateway(GATEWAY, &hq, "", DEVICES);
+    gateway.restart();
+    put(&hq, "PRICES%VAN1", "first", "--property mqe_summary=true --reply-to FULL");
+    pull(&gateway, "VAN1", 1);
+    let second = put(&hq, "PRICES%VAN1", "second", SUMMARY);
+    pull(&gateway, "VAN1", 1);
+    assert_eq!(replies(&hq, 1)[0]["message_id"], second);
+}
+
+#[test]
 fn redriven_list_does_not_replace_newer_one() {
     let gateway = start(&[DEVICES, NORTH]);
     let old = send(&gateway, "/north", "old", KEY);

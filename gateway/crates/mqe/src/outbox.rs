@@ -113,7 +113,7 @@ pub struct OutboxDepth {
 struct Entry {
     location: Location,
     bytes: u32,
-    /// A hash of the device's name. Entries with the same key are put in order.
+    /// A hash of the device's name, or of a summary's destination. Entries with the same key are put in order.
     ordering_key: u64,
 }
 
@@ -265,7 +265,12 @@ impl Outbox {
         if bounded && full {
             return Err(OutboxError::Full { target: target.to_owned(), messages, bytes: held });
         }
-        let ordering_key = device.map_or(0, device_ordering_key);
+        let ordering_key = match (device, entry.kind) {
+            (Some(device), _) => device_ordering_key(device),
+            // A full reply-to queue must not hold back the summaries of other applications.
+            (None, EntryKind::Report) => digest(&[message.queue.trimmed(), entry.q_mgr.trimmed()].join(&0)),
+            (None, _) => 0,
+        };
         let stored = batch.message(NewMessage {
             unit: Some(unit),
             owner: OwnerId(OUTBOX_BITS | u64::from(found.number)),
@@ -403,7 +408,7 @@ impl Outbox {
             .any(|entry| entry.ordering_key == lane)
     }
 
-    /// Returns an entry's ordering key. Entries with the same key belong to one device, and are put in order.
+    /// Returns an entry's ordering key. Entries with the same key are put in order.
     pub fn lane(&self, target: &str, id: Id) -> Option<u64> {
         Some(self.targets.get(target)?.entries.get(&id)?.ordering_key)
     }
