@@ -58,13 +58,10 @@ fn states(gateway: &Service, id: &str) -> Vec<Value> {
 }
 
 #[track_caller]
-pub(crate) fn replies(queue_manager: &Service, count: u64) -> Vec<Value> {
-    wait::until("the replies", TIMEOUT, || (queue_manager.depth("DEV.QUEUE.1") == count).then_some(()));
-    app(queue_manager)
-        .drain("DEV.QUEUE.1")
-        .iter()
-        .map(|reply| serde_json::from_slice(&reply.data).unwrap())
-        .collect()
+pub(crate) fn replies(queue_manager: &Service, count: usize) -> Vec<Value> {
+    let replies = receive(&mut app(queue_manager), "DEV.QUEUE.1", count);
+    assert_eq!(replies.len(), count);
+    replies.iter().map(|reply| serde_json::from_slice(&reply.data).unwrap()).collect()
 }
 
 #[test]
