@@ -103,6 +103,8 @@ fn offloaded_queues_are_not_loaded() {
     pair.send(all(), &[version(3, "a")]);
     pair.cancel(2);
     pair.crash_gateway();
+    // A cancellation makes one step each time the clock advances.
+    (0..60).for_each(|_| pair.run_for(1));
     pair.wait_until_offloaded();
     pair.crash_gateway();
     assert_eq!(
