@@ -413,7 +413,7 @@ impl Outbox {
         Some(self.targets.get(target)?.entries.get(&id)?.ordering_key)
     }
 
-    /// Delays all entries of this entry's device, because its put was refused temporarily. Returns the delay,
+    /// Delays all entries with this entry's key, because its put was refused temporarily. Returns the delay,
     /// which grows exponentially.
     pub fn hold(&mut self, now: Now, target: &str, id: Id) -> Option<Duration> {
         let found = self.targets.get_mut(target)?;
@@ -509,7 +509,7 @@ fn read_state(mut value: &[u8]) -> Option<(u32, TargetState)> {
     Some((number, TargetState { q_mgr_id, committed, in_flight }))
 }
 
-/// Returns the ordering key for a device's entries. Key 0 is reserved for entries without a device.
+/// Returns the ordering key for a device's entries. Key 0 is reserved for puts without a device.
 fn device_ordering_key(device: &DeviceName) -> u64 {
     digest(device.trimmed()).max(1)
 }
