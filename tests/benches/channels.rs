@@ -2,8 +2,9 @@
 //! local queue and a bare TCP round trip in the same run. Then measures many channels at once. Prints results
 //! and ratios, and asserts no timings.
 //!
-//! `cargo bench -p integration-tests --bench channels [-- MESSAGES]`. The data directories are under
-//! `TMPDIR`, which must be on a disk for the results to be meaningful.
+//! `cargo bench -p integration-tests --bench channels [-- [exits] [MESSAGES]]`. With `exits`, it measures
+//! only the cost of idle exits. The data directories are under `TMPDIR`, which must be on a disk for the
+//! results to be meaningful.
 
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
@@ -23,6 +24,7 @@ const LATENCY_SAMPLES: usize = 200;
 const CHANNELS: usize = 200;
 const MESSAGES_PER_CHANNEL: usize = 500;
 const ROUNDS: usize = 9;
+const EXIT_ROUNDS: usize = 21;
 const PING: PacketSizes = PacketSizes { request: 64, response: 64 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -79,14 +81,12 @@ fn main() {
     one.mqsc("ALTER QLOCAL(QM.TWO) MAXDEPTH(999999999)");
     let mut sender = app(&one);
     let mut pair = QueueManagerPair { one, two };
+    measure_exits(&pair, messages);
+    if std::env::args().any(|arg| arg == "exits") {
+        return;
+    }
     let fast = Mqmd { persistence: Persistence::NOT_PERSISTENT, ..persistent() };
-    let variants = [
-        ("BATCHSZ(50)", persistent()),
-        ("MSGEXIT('when-told','when-told','when-told')", persistent()),
-        ("SENDEXIT('idle','idle') RCVEXIT('idle','idle')", persistent()),
-        ("BATCHSZ(200)", persistent()),
-        ("NPMSPEED(FAST)", fast),
-    ];
+    let variants = [("BATCHSZ(50)", persistent()), ("BATCHSZ(200)", persistent()), ("NPMSPEED(FAST)", fast)];
     let (mut local, mut rates) = (Vec::new(), variants.each_ref().map(|_| Vec::new()));
     for _ in 0..ROUNDS {
         local.push(put(&mut sender, "DEV.QUEUE.1", "", &persistent(), messages));
@@ -112,6 +112,26 @@ fn main() {
     }
     measure_latency(&pair.one, &pair.two, &mut sender);
     measure_many_channels(&pair.one, &mut pair.two, &mut sender);
+}
+
+/// Compares a channel with idle exits at both ends with the same channel without exits, round by round.
+fn measure_exits(pair: &QueueManagerPair, messages: usize) {
+    let variants = [
+        "MSGEXIT(' ')",
+        "MSGEXIT('when-told','when-told','when-told')",
+        "SENDEXIT('idle','idle') RCVEXIT('idle','idle')",
+    ];
+    let rounds: [_; EXIT_ROUNDS] =
+        std::array::from_fn(|_| variants.map(|exits| drain(pair, exits, &persistent(), messages)));
+    let quartiles = |mut values: [f64; EXIT_ROUNDS]| {
+        values.sort_by(f64::total_cmp);
+        [1, 2, 3].map(|quarter| values[EXIT_ROUNDS * quarter / 4])
+    };
+    for (index, exits) in variants.iter().enumerate() {
+        let [_, rate, _] = quartiles(rounds.map(|rates| rates[index]));
+        let [low, ratio, high] = quartiles(rounds.map(|rates| rates[index] / rates[0]));
+        println!("{exits:48}{rate:8.0}/s, {ratio:.2} of no exits (quartiles {low:.2} and {high:.2})");
+    }
 }
 
 /// Measures latency by putting one message at a time, and getting it at the other end before the next put.
