@@ -37,7 +37,7 @@ use user_input::CappedErrors;
 use mq::unsupported::UnsupportedCommand;
 
 use crate::settings::Problems;
-use crate::telemetry;
+use crate::{program, telemetry};
 
 /// The program's name in its messages.
 const PROGRAM: &str = "mqe-gateway";
@@ -46,7 +46,7 @@ const PROGRAM: &str = "mqe-gateway";
 #[derive(Debug, Parser)]
 #[command(
     name = PROGRAM,
-    version = mqe_version::VERSION,
+    version = program::version(),
     propagate_version = true,
     about = "MQ to MQ Everyplace gateway with an embedded queue manager",
     after_help = "Example:\n  mqe-gateway run\n  echo hello | mqe-gateway amqsput 'ORDERS%DEV00042' GATE1"
@@ -162,7 +162,11 @@ impl Cli {
     /// Parses `args` as the program's command line, or as that of an MQ tool if the program was invoked under
     /// the tool's name.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
-        let (mut command, args) = links::command_line(definition(), args);
+        let named = match program::CUSTOM.get() {
+            Some(custom) => definition().display_name(&custom.name),
+            None => definition(),
+        };
+        let (mut command, args) = links::command_line(named, args);
         let matches = user_input::args::parse(command.clone(), mq::authority::escape_revocations(args))?;
         Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     }

@@ -46,6 +46,7 @@ mod message_dump;
 mod mq;
 mod net;
 mod outbox;
+mod program;
 mod released;
 mod remote;
 mod schema;
@@ -64,6 +65,10 @@ use std::sync::Arc;
 use mqe_exits::channel::ChannelExitConstructor;
 use mqe_exits::{ExitConfig, ExitError, ReceiveExit, Registry, UndeliveredRule};
 
+/// The standard gateway's allocator. Unlike the system's, it returns memory after startup has read a large
+/// store. A custom gateway declares it as its `#[global_allocator]`.
+pub use tikv_jemallocator::Jemalloc as Allocator;
+
 /// The entry point for programs that run the gateway with their own exits.
 #[derive(Debug)]
 pub struct Gateway;
@@ -71,7 +76,7 @@ pub struct Gateway;
 impl Gateway {
     /// Returns a builder with the shipped exits already registered.
     pub fn builder() -> GatewayBuilder {
-        GatewayBuilder { registry: Registry::with_shipped() }
+        GatewayBuilder { registry: Registry::with_shipped(), program: None }
     }
 }
 
@@ -79,9 +84,18 @@ impl Gateway {
 #[derive(Debug)]
 pub struct GatewayBuilder {
     registry: Registry,
+    program: Option<program::CustomProgram>,
 }
 
 impl GatewayBuilder {
+    /// Sets the program's own name and version, for `--version`, the log, `status`, the metrics and its
+    /// package. They are usually `env!("CARGO_PKG_NAME")` and `env!("CARGO_PKG_VERSION")`.
+    #[must_use]
+    pub fn program(mut self, name: &str, version: &str) -> Self {
+        self.program = Some(program::CustomProgram { name: name.to_owned(), version: version.to_owned() });
+        self
+    }
+
     /// Registers a receive exit, which the configuration selects with `[[exit]] kind = "..."`.
     #[must_use]
     pub fn exit(
@@ -117,6 +131,9 @@ impl GatewayBuilder {
 
     /// Parses the process arguments, runs the command and returns its exit status.
     pub fn run_from_args(self) -> ExitCode {
+        if let Some(custom) = self.program {
+            program::CUSTOM.get_or_init(|| custom);
+        }
         cli::main(self.registry)
     }
 }

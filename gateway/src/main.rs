@@ -5,10 +5,8 @@ use std::process::ExitCode;
 
 use mqe_gateway::Gateway;
 
-/// jemalloc returns memory to the system after startup has read a large store (see store.md). A custom
-/// program can use it too.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: mqe_gateway::Allocator = mqe_gateway::Allocator;
 
 fn main() -> ExitCode {
     Gateway::builder().run_from_args()

@@ -60,8 +60,11 @@ pub(crate) struct StatusReport {
     pub(crate) queue_manager: String,
     /// Name of the gateway.
     pub(crate) gateway: String,
-    /// Version of the program.
+    /// Version of mqe-gateway.
     pub(crate) version: String,
+    /// The name and version of a custom gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) program: Option<crate::program::CustomProgram>,
     /// Seconds since the service started.
     pub(crate) uptime_s: u64,
     /// Listen addresses.

@@ -441,6 +441,12 @@ impl Collector for StatusCollector {
         let mut family =
             encode_descriptor("mqe_build_info", Gauge, "Version and identity of the service.", out)?;
         family.encode_family(&names)?.encode_gauge(&1_i64)?;
+        if let Some(program) = &report.program {
+            let labels = [("name", &program.name), ("version", &program.version)];
+            let mut family =
+                encode_descriptor("mqe_program_info", Gauge, "Name and version of a custom gateway.", out)?;
+            family.encode_family(&labels)?.encode_gauge(&1_i64)?;
+        }
         encode_unlabelled(METRICS, report, out)?;
         encode_labelled(SOURCES, &report.sources, out, |s| vec![("source", &s.name), ("kind", &s.kind)])?;
         let health = &self.1;

@@ -11,7 +11,7 @@ use super::PROGRAM;
 use super::location::LocationArgs;
 use crate::service::{self, Invocation};
 use crate::settings::{Config, LogFormat, Overrides, QueueManager, Section};
-use crate::{telemetry, users};
+use crate::{program, telemetry, users};
 
 #[derive(Debug, Args)]
 #[command(
@@ -91,6 +91,7 @@ pub(super) fn run(args: &RunArgs, registry: Registry) -> anyhow::Result<()> {
     super::owner::adopt_file_owner(&config.store.directory, &[]);
     ensure_not_exposed(&config)?;
     telemetry::init_buffered(&config.log)?;
+    tracing::info!(program = program::name(), version = program::version(), "starting");
     log_exposure_warnings(&config);
     let invocation = Invocation { file, overrides, registry: Arc::new(registry), is_tool: super::is_tool };
     service::run(config, invocation, super::check::ensure_usable)

@@ -13,6 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["net", "audit", "users", "telemetry", "supervisor"],
     &["report"],
     &["settings", "schema", "clock", "system", "command_line", "message_dump"],
+    &["program"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

@@ -73,10 +73,14 @@ fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[L
 
 fn service_lines(r: &StatusReport, listening: &[ListenerReport]) -> Lines {
     let (known, connected, total) = (r.area.devices, r.device_connections, r.device_connections_total);
+    let custom = r.program.as_ref().map(|p| format!("{} {} on mqe-gateway ", p.name, p.version));
     vec![
         ("queue manager", r.queue_manager.clone()),
         ("gateway", r.gateway.clone()),
-        ("version", format!("{}, up {}", r.version, format_duration(r.uptime_s))),
+        (
+            "version",
+            format!("{}{}, up {}", custom.unwrap_or_default(), r.version, format_duration(r.uptime_s)),
+        ),
         ("listeners", format_listeners(&r.listeners, listening)),
         ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
         ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),

@@ -87,6 +87,7 @@ impl AdminService for Backend {
             self.core.call_with_retry(|responder| Command::Admin(AdminCommand::Status { responder })).await?;
         let mut report = StatusReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            program: crate::program::CUSTOM.get().cloned(),
             uptime_s: clock::instant().duration_since(self.started_at).as_secs(),
             listeners: self.listeners.clone(),
             mq_connections: self.mq_server.count.current(),
