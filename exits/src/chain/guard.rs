@@ -2,6 +2,7 @@
 //! The pool handles calls that block or spin forever.
 
 use std::any::Any;
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -26,8 +27,13 @@ pub(crate) async fn guarded<'a, T>(
     limit: Duration,
     make: impl FnOnce() -> Call<'a, T>,
 ) -> Result<T, ExitError> {
-    let future = Guarded { call, future: Some(catch_panic(call, make)?) };
-    match tokio::time::timeout(limit, future).await {
+    let mut future = Guarded { call, future: Some(catch_panic(call, make)?) };
+    let started = tokio::time::Instant::now();
+    // Most calls finish in their first poll, and need no timer.
+    if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(Pin::new(&mut future).poll(cx))).await {
+        return result;
+    }
+    match tokio::time::timeout(limit.saturating_sub(started.elapsed()), future).await {
         Ok(result) => result,
         Err(_) => Err(ExitError::Late { call, limit }),
     }
