@@ -32,6 +32,7 @@ pub mod cli;
 pub mod config;
 pub mod report;
 pub mod telemetry;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
@@ -127,6 +128,15 @@ impl GatewayBuilder {
     ) -> Self {
         self.registry.register_rule(kind, constructor);
         self
+    }
+
+    /// Starts a gateway inside this process, with `config` as the text of its configuration file. Several can
+    /// run at once; see [`testing`].
+    ///
+    /// The file and the data are in a temporary directory, so name other files by absolute paths. Each
+    /// configured listener gets a free loopback port. `[log]` and `[ha]` are ignored.
+    pub async fn start_for_test(self, config: &str) -> Result<testing::TestGateway, testing::TestError> {
+        testing::TestGateway::start(self.registry, config).await
     }
 
     /// Parses the process arguments, runs the command and returns its exit status.

@@ -2,6 +2,7 @@
 //! and shuts down cleanly.
 
 pub(crate) mod api;
+pub(crate) mod embedded;
 mod listeners;
 mod node;
 pub(crate) mod objects;

@@ -4,7 +4,7 @@ use crate::tidy::{File, Source};
 
 /// The module layers, from highest to lowest.
 const LAYERS: &[&[&str]] = &[
-    &["cli", "config"],
+    &["cli", "config", "testing"],
     &["service"],
     &["outbox", "standby"],
     &["mq", "source", "dead_letters"],

@@ -1,0 +1,41 @@
+//! Runs the service inside another program, without signal handlers, systemd or other process-wide state.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Invocation, Service, Sockets, close_store, offline, runtime, start_chain, start_core, undelivered_rule,
+};
+use crate::channels::exit_names;
+use crate::schema::ListenerReport;
+use crate::settings::Config;
+
+/// Blocks until `stop` is cancelled or the service fails. Sends the listeners to `ready` once they are open.
+pub(crate) fn run(
+    config: Config,
+    invocation: Invocation,
+    ready: oneshot::Sender<Vec<ListenerReport>>,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    runtime()?.block_on(async {
+        let (config, registry) = (Arc::new(config), &invocation.registry);
+        let rule = Arc::new(undelivered_rule(&config, registry)?);
+        let chain = Arc::new(start_chain(&config, registry).await?);
+        let open = offline::open_indexed(&config, None);
+        let (mut core, parts) = start_core(&config, exit_names(registry), open, None).await?;
+        core.start_history(&config)?;
+        let mut service = Service::new(&config, parts, chain, rule, invocation, Sockets::listen(&config)?)?;
+        let core_task = tokio::spawn(core.serve());
+        let serve = stop.run_until_cancelled(async {
+            service.start(&config).await?;
+            service.set_serving(true);
+            let _ = ready.send(service.backend.open_listeners.report());
+            Err(service.tasks.failure().await.into())
+        });
+        let outcome = serve.await.unwrap_or(Ok(()));
+        service.abort().await;
+        close_store(core_task).await.and(outcome)
+    })
+}
