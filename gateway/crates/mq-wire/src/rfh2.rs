@@ -13,6 +13,7 @@ mod value;
 
 pub use self::deliver::{PropertyControl, deliver};
 pub use self::folder::{Folder, FolderError, Property};
+pub use self::properties::edit::PropertyHeaders;
 pub use self::properties::{
     Properties, PropertyNameError, check_folders, check_property_name, parse_properties, prepend_properties,
     properties_length, skip_properties, without_properties,

@@ -1,5 +1,7 @@
 //! Reading, measuring, removing and adding the properties of a message.
 
+pub(super) mod edit;
+
 use bytes::{Bytes, BytesMut};
 
 use super::folder::FolderSummary;

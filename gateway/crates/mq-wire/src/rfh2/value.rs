@@ -80,6 +80,28 @@ impl PropertyValue {
     }
 }
 
+/// Formats bytes in hexadecimal, and a null value as an empty string.
+impl std::fmt::Display for PropertyValue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Boolean(value) => value.fmt(f),
+            other => f.pad(&other.text()),
+        }
+    }
+}
+
+macro_rules! from_types {
+    ($($type:ty => $variant:ident),*) => {$(
+        impl From<$type> for PropertyValue {
+            fn from(value: $type) -> Self {
+                Self::$variant(value.into())
+            }
+        }
+    )*};
+}
+
+from_types!(&str => String, String => String, bool => Boolean, i32 => Int32, i64 => Int64, f64 => Float64, Vec<u8> => Bytes);
+
 #[cfg(test)]
 mod tests {
     use super::*;
