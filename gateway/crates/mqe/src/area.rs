@@ -63,7 +63,6 @@ use store::{DiskSpace, Id, Location, Position, UnitId};
 use crate::frame::{ErrorCode, Frame, Limits, MessageHead};
 use crate::{ConnId, DeviceId, DeviceName, RequestId, StoreIdentity, Uid};
 
-#[doc(hidden)]
 pub use crate::released::area::*;
 pub use access::{Access, AccessState, Credential, TOKEN_BYTES_MIN, TokenDigest};
 pub use classes::{Class, Classes, Policy, QueueFullPolicy, matches};
@@ -71,6 +70,8 @@ pub use clear::PurgeSummary;
 pub use counters::{Counter, Counters, DeferredRefusals};
 pub use device::{owner as owner_of, owner_device_number as device_of_owner};
 pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
+#[doc(hidden)]
+pub use fan_out::CopyDecision;
 #[doc(hidden)]
 pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};

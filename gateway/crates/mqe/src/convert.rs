@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Ccsid, DataDescription, Encoding, Mqmd, Properties, PropertyValue, Reason, check_property_name,
-    parse_properties, prepend_properties, properties_length,
+    Ccsid, DataDescription, Encoding, Mqmd, Properties, PropertyHeaders, PropertyValue, Reason,
+    check_property_name, parse_properties, prepend_properties, properties_length,
 };
 
 use crate::DeviceMessage;
@@ -68,6 +68,41 @@ impl DeviceMessage {
     pub fn to_mq_with_properties(&self, wall_ms: u64) -> Option<(Mqmd, Bytes)> {
         let md = self.to_mq(wall_ms)?;
         Some(self.to_mq_with_descriptor(md))
+    }
+
+    /// Returns the properties, with nested fields and arrays flattened as they are for MQ.
+    #[doc(hidden)]
+    pub fn flat_properties(&self) -> Vec<(String, PropertyValue)> {
+        flatten_fields(&self.properties)
+    }
+
+    /// Applies the differences between [`Self::flat_properties`] and `new` to the fields and the original headers.
+    #[doc(hidden)]
+    pub fn set_flat_properties(&mut self, new: &[(String, PropertyValue)]) -> Result<(), Reason> {
+        let old = self.flat_properties();
+        let removed = Vec::from_iter(old.iter().filter(|property| !new.contains(property)));
+        let added = Vec::from_iter(new.iter().filter(|property| !old.contains(property)));
+        // A member of a nested field or an array has no field of its own, so changing it flattens them all.
+        let is_flat = removed.iter().all(|(name, _)| self.properties.remove(name).is_some());
+        if !is_flat {
+            self.properties = Fields::new();
+        }
+        for (name, value) in new.iter().filter(|property| !is_flat || added.contains(property)) {
+            self.properties.set(name, to_field_value(value)).map_err(|_| Reason::PROPERTY_NAME_ERROR)?;
+        }
+        let Some(RawHeaders { encoding, ccsid, bytes }) = self.headers.take() else { return Ok(()) };
+        let format = mq_wire::FormatName::RF_HEADER_2;
+        let mut headers = PropertyHeaders::parse(DataDescription { format, encoding, ccsid }, &bytes);
+        headers.data_description = DataDescription::from_md(&self.descriptor);
+        for (name, _) in removed {
+            headers.remove(name);
+        }
+        for (name, value) in added {
+            headers.set(name, value.clone()).map_err(|_| Reason::PROPERTY_NAME_ERROR)?;
+        }
+        let (DataDescription { encoding, ccsid, .. }, bytes) = headers.encode();
+        self.headers = (!bytes.is_empty()).then(|| RawHeaders { encoding, ccsid, bytes: bytes.freeze() });
+        Ok(())
     }
 
     /// Checks that MQ can hold every property of a device's put under its own name.

@@ -71,6 +71,23 @@ impl FanOutProgress {
     }
 }
 
+/// The caller's decision about the copy for one member.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CopyDecision {
+    /// Stores the copy for the member.
+    Store,
+    /// Makes the copy a dead letter.
+    Refuse(Reason),
+    /// Makes no copy, and records it as cancelled.
+    Skip,
+    /// Ends the step. The next one starts with this member.
+    NextStep,
+    /// Like `NextStep`, after this delay. Later messages to groups wait too.
+    Wait(Duration),
+}
+
 /// The transaction of one step.
 struct Step {
     original: Id,
@@ -96,12 +113,35 @@ impl Area {
         batch: &mut Batch,
         out: &mut Vec<AreaEffect>,
     ) {
+        self.fan_out_with(now, (id, address), message, &mut |_, _| CopyDecision::Store, batch, out);
+    }
+
+    /// Returns up to `max` members that the next steps of a message will serve, unless the group changes first.
+    #[doc(hidden)]
+    pub fn next_recipients(&self, id: Id, address: &DeviceName, max: usize) -> Vec<DeviceName> {
+        let progress = self.fan_outs.values().flatten().find(|progress| progress.id == id);
+        let Some((progress, group)) = progress.zip(self.group(address)) else { return Vec::new() };
+        let members = self.members_for(&group, Some(id), progress.last, max).members.into_iter();
+        members.filter(|(_, number)| *number < progress.first_excluded).map(|(name, _)| name).collect()
+    }
+
+    /// Like [`Self::fan_out`], but lets `prepare` decide about each copy and change its properties.
+    #[doc(hidden)]
+    pub fn fan_out_with(
+        &mut self,
+        now: Now,
+        (id, address): (Id, DeviceName),
+        message: &DeviceMessage,
+        prepare: &mut dyn FnMut(&DeviceName, &mut DeviceMessage) -> CopyDecision,
+        batch: &mut Batch,
+        out: &mut Vec<AreaEffect>,
+    ) {
         let Some(number) = self.devices.number(&address) else { return };
         let progress = self.fan_outs.get(&number).copied().flatten();
         let Some(mut progress) = progress.filter(|progress| progress.id == id) else { return };
         let short_step =
             (message.payload.len() / CHECKED_BYTES_PER_COPY).clamp(SHORT_STEP_COPIES, STEP_COPIES_MAX);
-        let (max, pause) = if self.links.is_empty() {
+        let (max, mut pause) = if self.links.is_empty() {
             (STEP_COPIES_MAX, Duration::ZERO)
         } else {
             (short_step, SHORT_STEP_INTERVAL)
@@ -127,10 +167,26 @@ impl Area {
             }
             let is_retiring = self.devices.get(member).is_some_and(|device| device.access.is_retiring());
             if member < progress.first_excluded && !is_retiring {
-                let copy = copy_for_device(message, &address, &name);
+                let mut copy = copy_for_device(message, &address, &name);
                 let to = Recipient { number: member, device: &name };
-                waits = !self.write_copy(now, to, &copy, &mut step, batch);
-                if waits {
+                // An obsolete copy needs no decision, so that cancelling a message ends a wait for one.
+                let obsolete = self.skipped_copy_state(id, member);
+                match obsolete.map_or_else(|| prepare(&name, &mut copy), |_| CopyDecision::Skip) {
+                    CopyDecision::Store => waits = !self.write_copy(now, to, &copy, None, &mut step, batch),
+                    CopyDecision::Refuse(reason) => {
+                        waits = !self.write_copy(now, to, &copy, Some(reason), &mut step, batch);
+                    }
+                    CopyDecision::Skip => {
+                        if obsolete.is_none() {
+                            self.note_discarded(&name, &copy.descriptor.msg_id);
+                        }
+                        let state = obsolete.unwrap_or(CopyState::Cancelled);
+                        step.copies.push(NewCopy { number: member, entry: None, state });
+                    }
+                    CopyDecision::NextStep => is_full = true,
+                    CopyDecision::Wait(delay) => (is_full, pause) = (true, delay),
+                }
+                if waits || is_full {
                     break;
                 }
                 progress.copies += 1;
@@ -286,14 +342,11 @@ impl Area {
         now: Now,
         to: Recipient<'_>,
         copy: &DeviceMessage,
+        refusal: Option<Reason>,
         step: &mut Step,
         batch: &mut Batch,
     ) -> bool {
         let Recipient { number, device: name } = to;
-        if let Some(state) = self.skipped_copy_state(step.original, number) {
-            step.copies.push(NewCopy { number, entry: None, state });
-            return true;
-        }
         let mut freed = self.freed(number, Incoming::Copy(step.original), Some(step.unit));
         let excluded = step.originals.combine(freed.total, u64::saturating_add);
         let checked = self.check_message(name, copy);
@@ -305,6 +358,7 @@ impl Area {
         if capacity.as_ref().is_err_and(EnqueueError::is_temporary) {
             return false;
         }
+        let capacity = refusal.map_or(capacity.map_err(|error| error.reason()), Err);
         if step.bytes.is_none() && copy.file.is_none() {
             // If the original is in an earlier segment, an earlier step has written the body to this one.
             batch.deduplicate_offered();
@@ -324,13 +378,13 @@ impl Area {
             // A copy that has already expired is queued anyway, so that it expires normally and gets its
             // report.
             Ok(()) => self.count_in_unit(number, entry, new_bytes as u64, step.unit),
-            Err(refusal) => {
+            Err(reason) => {
                 self.history.record(
                     number,
                     entry.id,
-                    TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(refusal.reason())),
+                    TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason)),
                 );
-                let report = PendingReport::DeadLetter(refusal.reason());
+                let report = PendingReport::DeadLetter(reason);
                 self.pending_reports.add(
                     entry.id,
                     entry.location,

@@ -31,7 +31,7 @@ pub enum TraceEventKind {
     WaitsAgain,
     /// The message reached this final outcome, with a reason code if one is known.
     Ended(Counter, Option<NonZeroU16>),
-    /// No device accepted the message, and it was discarded with this reason code.
+    /// No device accepted the message, and it was discarded with this reason code. Without one, an exit discarded it.
     Discarded(Option<NonZeroU16>),
 }
 
@@ -228,6 +228,13 @@ impl Area {
     /// Records the outcome of a message that was never stored for a device.
     pub fn note_undelivered(&mut self, msg_id: &MsgId, kind: TraceEventKind) {
         self.history.record_first(0, NO_ID, msg_id, kind);
+    }
+
+    /// Records that an exit discarded a device's put, or its copy of a group message.
+    #[doc(hidden)]
+    pub fn note_discarded(&mut self, device: &DeviceName, msg_id: &MsgId) {
+        let number = self.devices.number(device).unwrap_or(0);
+        self.history.record_first(number, NO_ID, msg_id, TraceEventKind::Discarded(None));
     }
 
     /// Records that a device's put was accepted, or refused with a reason code.
