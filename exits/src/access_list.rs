@@ -105,10 +105,9 @@ impl ReceiveExit for AccessList {
         cx: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let header = message.xqh()?;
-        let (queue, user) = (header.remote_q_name.to_string(), header.msg_desc.user_identifier.text());
+        let (queue, user) = (message.queue()?, message.xqh()?.msg_desc.user_identifier.text());
         let device = match cx.direction() {
-            Direction::FromMq => header.remote_q_mgr_name.to_string(),
+            Direction::FromMq => message.device()?,
             Direction::FromDevice => cx.source().to_owned(),
         };
         let checks =

@@ -1,41 +1,76 @@
 //! The exit chain: runs the configured exits on batches of messages and returns a verdict for each.
 //!
 //! ```text
-//!  run(batch) --slices--> pool: queue --> instance (thread + runtime): exit 1, exit 2, ... for each message
-//!      ^                                     |  hung: abandoned and replaced (pool.rs)
-//!      '------ verdicts, put back in order <-'
+//!  batch --> stage 1 --> stage 2 --> outcomes, in order
+//!              |  quick exits run in the caller's task; the rest is sliced into jobs
+//!              '--> pool: queue --> instance (thread + runtime); a hung one is abandoned and replaced
 //! ```
 //!
-//! `guard` catches the panics and timeouts of one call, `job` tracks a slice of a batch, `instance` is a
-//! worker thread, `pool` queues work and replaces hung instances, and `stats` counts calls. If no exit can
-//! block, `inline` runs the batch in the caller's task instead. The gateway handles undelivered messages.
+//! `stages` divides the exits, `pool` queues a stage's work, `instance` is a worker thread, and `job` is a slice of
+//! a batch. `call` runs one message under `guard`, `progress` collects the results, and `retry` computes back-offs.
 
+mod call;
 mod guard;
-mod inline;
 mod instance;
 mod job;
 mod pool;
-mod stats;
+mod progress;
+mod retry;
+mod stages;
 #[cfg(test)]
 mod tests;
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mq_wire::{QMgrName, Reason};
-
-pub(crate) use guard::{catch_panic, guarded};
-pub(crate) use pool::lock;
-pub use stats::{ChainStatus, ExitStatus};
-
-use crate::registry::Constructor;
-use crate::{ExitConfig, ExitError, ExitMessage, Registry};
-use pool::Pool;
 use tokio::sync::RwLock;
 
-/// The chain's result for one message.
+pub(crate) use guard::{catch_panic, guarded, guarded_since};
+pub(crate) use pool::lock;
+
+use crate::devices::NoDevices;
+use crate::{
+    ChainStatus, DeviceDirectory, Direction, ExitActivity, ExitConfig, ExitError, ExitMessage, ExitSection,
+    Registry, STOPPED_BY_MSG_EXIT, Tap,
+};
+use call::ExitSpec;
+use progress::Halt;
+use retry::Retries;
+use stages::{Settings, Stages};
+
+/// The result of [`Chain::process`] for one message. Each explanation names the exit.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum ChainOutcome {
+    /// The message has passed all exits.
+    Passed {
+        /// The message with the exits' changes, or `None` if one discarded it.
+        message: Option<ExitMessage>,
+        /// The further messages that exits emitted for it, in order.
+        emitted: Vec<ExitMessage>,
+    },
+    /// An exit refused the message or one that was emitted for it, or failed.
+    Refused {
+        /// The reason or feedback code for the dead-letter header.
+        reason: Reason,
+        /// A human-readable explanation.
+        why: String,
+    },
+    /// This message and all later ones stay at their source.
+    Held {
+        /// The delay before the next attempt, or `None` if an operator must act first.
+        retry_after: Option<Duration>,
+        /// Whether an exit responded with [`crate::ExitResponse::CloseChannel`].
+        is_closed: bool,
+        /// A human-readable explanation.
+        why: String,
+    },
+}
+
+/// The result of [`Chain::run`] for one message.
 #[derive(Debug, Clone)]
 pub enum Verdict {
     /// The message continues, with any changes that the exits made.
@@ -62,18 +97,12 @@ pub enum Verdict {
     },
 }
 
-impl Verdict {
-    /// Returns whether this message and all later ones stay at their source.
-    fn is_stop(&self) -> bool {
-        matches!(self, Self::CloseChannel { .. } | Self::Stopped { .. })
-    }
-}
-
 /// A running chain of exits.
 #[derive(Debug)]
 pub struct Chain {
-    /// The pool that runs the current exits. A reload replaces it.
-    pool: Mutex<Arc<Pool>>,
+    /// The current exits. A reload replaces them.
+    stages: Mutex<Arc<Stages>>,
+    retries: Mutex<Retries>,
     /// The lock that keeps batches and reloads apart. Each batch holds it for reading and a reload for
     /// writing, so that a batch finishes with the exits it started with.
     reload_lock: RwLock<()>,
@@ -83,10 +112,9 @@ pub struct Chain {
 #[derive(Debug)]
 pub struct ChainBuilder<'a> {
     registry: &'a Registry,
-    configs: Vec<ExitConfig>,
-    gateway_names: Vec<QMgrName>,
-    instances: Option<NonZeroUsize>,
-    mode: ExecutionMode,
+    sections: Vec<ExitSection>,
+    settings: Settings,
+    previous: Option<&'a Chain>,
 }
 
 /// Whether instances run on dedicated threads or as tasks.
@@ -106,61 +134,68 @@ impl ExecutionMode {
     }
 }
 
-/// An exit's configuration and constructor.
-#[derive(Clone)]
-pub(crate) struct ExitSpec {
-    config: ExitConfig,
-    constructor: Constructor,
-}
-
 impl<'a> ChainBuilder<'a> {
     /// Sets the names under which the gateway is addressed. The first is its own name.
     pub fn gateway_names(self, names: impl IntoIterator<Item = QMgrName>) -> Self {
-        Self { gateway_names: names.into_iter().collect(), ..self }
+        Self { settings: Settings { gateway_names: names.into_iter().collect(), ..self.settings }, ..self }
     }
 
     /// Sets the number of parallel instances. The default is the number of cores, or one if an exit is
     /// serial.
     pub fn instances(self, instances: Option<NonZeroUsize>) -> Self {
-        Self { instances, ..self }
+        Self { settings: Settings { instances, ..self.settings }, ..self }
     }
 
     /// Runs the instances as tasks on the current runtime instead of on their own threads. An exit that
     /// blocks then stalls that runtime. Intended for deterministic simulations.
     pub fn as_tasks(self) -> Self {
-        Self { mode: ExecutionMode::Tasks, ..self }
+        Self { settings: Settings { mode: ExecutionMode::Tasks, ..self.settings }, ..self }
+    }
+
+    /// Replaces the exits with those of a gateway, whose two directions must not delay each other.
+    #[doc(hidden)]
+    pub fn for_gateway(self, sections: Vec<ExitSection>, devices: Arc<dyn DeviceDirectory>) -> Self {
+        Self { sections, settings: Settings { devices, has_spare_worker: true, ..self.settings }, ..self }
+    }
+
+    /// Continues the statistics, metrics and taps of the exits that have the same names in `previous`.
+    #[doc(hidden)]
+    pub fn continuing(self, previous: Option<&'a Chain>) -> Self {
+        Self { previous, ..self }
     }
 
     /// Starts all exits of all instances.
     pub async fn start(self) -> Result<Chain, ExitError> {
-        let mut exits = Vec::with_capacity(self.configs.len());
-        for config in self.configs {
+        let (mut exits, previous) = (Vec::new(), self.previous.map(Chain::stages));
+        for (number, section) in (1..).zip(self.sections) {
+            let name = section.config.display_name();
             let constructor = self
                 .registry
-                .constructor(&config.kind)
-                .map_err(|error| error.during_startup(config.display_name()))?;
-            exits.push(ExitSpec { config, constructor });
+                .constructor(&section.config.kind)
+                .map_err(|error| error.during_startup(name))?;
+            let same = previous.as_ref().and_then(|stages| stages.exits().find(|exit| exit.name() == name));
+            let monitor = same.map(|exit| Arc::clone(&exit.monitor)).unwrap_or_default();
+            exits.push(ExitSpec::new(number, section, constructor, monitor));
         }
-        let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let instances = self.instances.map_or(cores, NonZeroUsize::get);
-        // Create the chain first, so that if startup fails, dropping the chain shuts down the exits that did
-        // start.
-        let pool = Arc::new(Pool::new(exits, self.gateway_names.into(), cores, self.mode));
-        let chain = Chain { pool: Mutex::new(Arc::clone(&pool)), reload_lock: RwLock::default() };
-        pool.start(instances).await?;
-        Ok(chain)
+        Stages::start(exits, self.settings).await.map(Chain::from_stages)
     }
 }
 
 impl Chain {
     /// Returns a builder for the given exits, in order. With no exits, all messages pass.
     pub fn builder(registry: &Registry, configs: Vec<ExitConfig>) -> ChainBuilder<'_> {
+        let settings = Settings {
+            gateway_names: Arc::default(),
+            devices: Arc::new(NoDevices),
+            instances: None,
+            has_spare_worker: false,
+            mode: ExecutionMode::Threads,
+        };
         ChainBuilder {
             registry,
-            configs,
-            gateway_names: Vec::new(),
-            instances: None,
-            mode: ExecutionMode::Threads,
+            sections: configs.into_iter().map(Into::into).collect(),
+            settings,
+            previous: None,
         }
     }
 
@@ -174,92 +209,155 @@ impl Chain {
         Self::builder(registry, configs).gateway_names(gateway_names).instances(instances).start().await
     }
 
-    /// Runs the exits on a batch and returns one verdict per message, in the same order.
+    /// Runs the exits on a batch and returns one outcome per message, in the same order.
     ///
-    /// After the first [`Verdict::CloseChannel`] or [`Verdict::Stopped`], all remaining verdicts are of these
-    /// kinds. Exits may already have seen those messages, and will see them again.
+    /// After the first [`ChainOutcome::Held`], all remaining outcomes are the same. Exits may already have seen those
+    /// messages, and will see them again.
     ///
     /// Batches from different sources may run concurrently. Each source preserves its order by waiting for
-    /// the verdicts before it submits its next batch. If the future is dropped, exits finish their current
+    /// the outcomes before it submits its next batch. If the future is dropped, exits finish their current
     /// message and skip the rest.
     ///
     /// Requires a tokio runtime with the time driver enabled.
-    pub async fn run(&self, batch: Vec<ExitMessage>) -> Vec<Verdict> {
-        if batch.is_empty() {
-            return Vec::new();
-        }
+    pub async fn process(&self, batch: Vec<ExitMessage>) -> Vec<ChainOutcome> {
+        let Some(origin) = batch.first().map(|message| message.origin().clone()) else { return Vec::new() };
         let _batch = self.reload_lock.read().await;
-        let pool = self.pool();
-        if pool.has_no_exits() {
-            return batch.into_iter().map(Verdict::Pass).collect();
+        let (stages, count) = (self.stages(), batch.len());
+        let mut progress = stages.run(batch).await;
+        let (mut outcomes, mut retries) = (progress.take_outcomes(count), lock(&self.retries));
+        if !matches!(progress.halt, Some((0, Halt::Retry { .. }))) {
+            retries.clear(&origin);
         }
-        if let Some(exits) = pool.inline_exits(&batch) {
-            return inline::run(&pool, exits, batch).await;
-        }
-        let mut verdicts = Vec::with_capacity(batch.len());
-        for slice in pool.submit(batch) {
-            verdicts.extend(pool.wait_for_slice(slice).await);
-        }
-        propagate_first_stop(&mut verdicts);
-        verdicts
+        let Some((_, halt)) = progress.halt else { return outcomes };
+        let is_closed = matches!(halt, Halt::Close(_));
+        let (retry_after, why) = match halt {
+            Halt::Retry { exit, why } => {
+                (Some(retries.record(origin, exit, why.clone(), stages.settings.mode.now())), why)
+            }
+            Halt::Close(why) | Halt::Stop(why) => (None, why),
+        };
+        outcomes.resize(count, ChainOutcome::Held { retry_after, is_closed, why });
+        outcomes
+    }
+
+    /// Like [`Self::process`], for exits that neither discard nor emit messages. If one does, the message is
+    /// undelivered. A request to retry is reported as [`Verdict::Stopped`].
+    pub async fn run(&self, batch: Vec<ExitMessage>) -> Vec<Verdict> {
+        let verdict = |(outcome, message)| match outcome {
+            ChainOutcome::Passed { message: Some(passed), emitted } if emitted.is_empty() => {
+                Verdict::Pass(passed)
+            }
+            ChainOutcome::Passed { .. } => {
+                let why = "an exit discarded or emitted a message, which needs Chain::process".to_owned();
+                Verdict::Undelivered { message, reason: STOPPED_BY_MSG_EXIT, why }
+            }
+            ChainOutcome::Refused { reason, why } => Verdict::Undelivered { message, reason, why },
+            ChainOutcome::Held { is_closed: true, why, .. } => Verdict::CloseChannel { why },
+            ChainOutcome::Held { why, .. } => Verdict::Stopped { why },
+        };
+        self.process(batch.clone()).await.into_iter().zip(batch).map(verdict).collect()
     }
 
     /// Returns the verdict for a message whose origin is a [`crate::Origin::dry_run`]. The message runs
     /// through temporary instances, so the statistics, user areas and message numbers of the running ones do
     /// not change.
     pub async fn dry_run(&self, message: ExitMessage) -> Result<Verdict, ExitError> {
-        let pool = Arc::new(self.pool().clone_unstarted());
-        let chain = Self { pool: Mutex::new(Arc::clone(&pool)), reload_lock: RwLock::default() };
-        pool.start(1).await?;
+        let chain = self.start_temporary().await?;
         let verdict = chain.run(vec![message]).await.pop();
         chain.term().await;
         verdict.ok_or_else(|| ExitError::failed("the exit chain did not respond"))
     }
 
+    /// Starts a separate chain with one instance of the same exits.
+    #[doc(hidden)]
+    pub async fn start_temporary(&self) -> Result<Self, ExitError> {
+        let stages = self.stages();
+        let copy = |exit: &ExitSpec| {
+            ExitSpec::new(exit.number, exit.section.clone(), Arc::clone(&exit.constructor), Arc::default())
+        };
+        let exits = Vec::from_iter(stages.exits().map(copy));
+        let settings = Settings { instances: Some(NonZeroUsize::MIN), ..stages.settings.clone() };
+        Stages::start(exits, settings).await.map(Self::from_stages)
+    }
+
     /// Returns statistics since the chain was started or last reloaded.
     pub fn status(&self) -> ChainStatus {
-        self.pool().status()
+        self.stages().status()
+    }
+
+    /// Returns each exit's status, with the statistics that [`crate::ExitStatus`] has no fields for.
+    #[doc(hidden)]
+    pub fn activity(&self) -> Vec<ExitActivity> {
+        let stages = self.stages();
+        let (status, retries, now) = (stages.status(), lock(&self.retries), stages.settings.mode.now());
+        let activity = |(exit, status): (&ExitSpec, _)| {
+            let (stats, waits) = (&exit.monitor.stats, || retries.for_exit(exit.name(), now));
+            let devices = || waits().filter(|wait| wait.origin.direction() == Direction::FromDevice);
+            ExitActivity {
+                status,
+                retries: stats.retries.get(),
+                discarded: stats.discarded.get(),
+                emitted: stats.emitted.get(),
+                call_seconds: stats.call_seconds.0.clone(),
+                metrics: exit.monitor.metrics.all(),
+                waiting_devices: devices().count(),
+                device_wait_reason: devices().min_by_key(|wait| wait.since).map(|wait| wait.why.clone()),
+            }
+        };
+        stages.exits().zip(status.exits).map(activity).collect()
+    }
+
+    /// Samples up to `count` calls of the named exit, or of each exit, whose message matches `filter`.
+    #[doc(hidden)]
+    pub fn tap(
+        &self,
+        exit: Option<&str>,
+        count: usize,
+        filter: impl Fn(&ExitMessage) -> bool + Send + Sync + 'static,
+    ) -> Tap {
+        let stages = self.stages();
+        let exits = stages.exits().filter(|spec| exit.is_none_or(|name| name == spec.name()));
+        Tap::new(exits.map(|spec| Arc::clone(&spec.monitor)).collect(), count, &(Arc::new(filter) as _))
+    }
+
+    /// Replaces the exits' secrets in a text.
+    #[doc(hidden)]
+    pub fn mask(&self, text: &str) -> String {
+        self.stages().exits().fold(text.to_owned(), |text, exit| exit.monitor.mask(&text))
+    }
+
+    /// Returns whether any exit must be called for the copies of group messages.
+    #[doc(hidden)]
+    pub fn receives_copies(&self) -> bool {
+        self.stages().exits().any(|exit| exit.receives_copies.load(Relaxed))
     }
 
     /// Switches to the exits of another started chain. Running batches finish with the old exits, and later
     /// batches use the new ones. The old exits then shut down, each within its limit. This also revives a
     /// chain that has stopped.
     pub async fn reload(&self, other: Self) {
-        let new = other.pool();
         let old = {
             let _exclusive = self.reload_lock.write().await;
-            std::mem::replace(&mut *lock(&self.pool), Arc::clone(&new))
+            std::mem::replace(&mut *lock(&self.stages), other.stages())
         };
-        // Swap the old pool into `other`, because dropping `other` closes the pool that it holds.
-        *lock(&other.pool) = Arc::clone(&old);
-        old.close();
-        old.wait_terminated().await;
+        old.term().await;
     }
 
     /// Shuts down all exits and waits for them, each within its limit. Running batches finish with
     /// [`Verdict::Stopped`]. Dropping a chain instead shuts its exits down in the background.
     pub async fn term(self) {
-        let pool = self.pool();
-        pool.close();
-        pool.wait_terminated().await;
+        self.stages().term().await;
     }
 
-    fn pool(&self) -> Arc<Pool> {
-        Arc::clone(&lock(&self.pool))
+    fn from_stages(stages: Stages) -> Self {
+        Self {
+            stages: Mutex::new(Arc::new(stages)),
+            retries: Mutex::default(),
+            reload_lock: RwLock::default(),
+        }
     }
-}
 
-impl Drop for Chain {
-    fn drop(&mut self) {
-        self.pool().close();
-    }
-}
-
-/// Replaces every verdict after the first stop with that stop. Slices run concurrently, so later messages may
-/// have passed, but they must also stay at their source.
-fn propagate_first_stop(verdicts: &mut [Verdict]) {
-    if let Some(first) = verdicts.iter().position(Verdict::is_stop) {
-        let stop = verdicts[first].clone();
-        verdicts[first + 1..].fill(stop);
+    fn stages(&self) -> Arc<Stages> {
+        Arc::clone(&lock(&self.stages))
     }
 }

@@ -91,19 +91,19 @@ impl ExitConfig {
     }
 }
 
-fn default_time_limit() -> Duration {
+pub(crate) fn default_time_limit() -> Duration {
     Duration::from_secs(1)
 }
 
-fn default_start_limit() -> Duration {
+pub(crate) fn default_start_limit() -> Duration {
     Duration::from_secs(10)
 }
 
-fn default_message_bytes_max() -> usize {
+pub(crate) fn default_message_bytes_max() -> usize {
     104_857_600
 }
 
-fn millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+pub(crate) fn millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;
     match u64::deserialize(deserializer)? {
         ms @ 1..=DAY_MS => Ok(Duration::from_millis(ms)),

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use mq_wire::QMgrName;
 
+use crate::devices::NoDevices;
+use crate::{DeviceDirectory, DeviceInfo, ExitError, ExitMessage};
+
 /// The direction in which a message travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Direction {
@@ -23,17 +26,40 @@ pub struct Origin {
     source: Arc<str>,
     direction: Direction,
     dry_run: bool,
+    pub(crate) is_copy: bool,
+    /// Whether the source is a queue of the embedded queue manager.
+    is_local: bool,
 }
 
 impl Origin {
     /// Creates an origin from the name of a source or channel, and a direction.
     pub fn new(source: &str, direction: Direction) -> Self {
-        Self { source: source.into(), direction, dry_run: false }
+        Self { source: source.into(), direction, dry_run: false, is_copy: false, is_local: false }
     }
 
     /// Creates the origin of a hypothetical message for [`crate::Chain::dry_run`].
     pub fn dry_run(source: &str, direction: Direction) -> Self {
         Self { dry_run: true, ..Self::new(source, direction) }
+    }
+
+    /// Marks the source as a queue of the embedded queue manager.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+
+    /// Like [`Self::source`], but returns `local` for the embedded queue manager, as the configuration does.
+    #[doc(hidden)]
+    pub fn configured_source(&self) -> &str {
+        if self.is_local { "local" } else { &self.source }
+    }
+
+    /// Marks the messages as copies of a group message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_copies(self) -> Self {
+        Self { is_copy: true, ..self }
     }
 
     /// Returns the name of the source, channel or device.
@@ -114,17 +140,30 @@ pub struct ExitContext {
     origin: Origin,
     message_number: u64,
     user_area: ExitUserArea,
+    pub(crate) devices: Arc<dyn DeviceDirectory>,
+    emitted: Vec<ExitMessage>,
 }
 
 impl ExitContext {
     /// Creates a context as the chain does. Also useful for testing an exit.
     pub fn new(init: InitContext, origin: Origin) -> Self {
-        Self { init, origin, message_number: 0, user_area: ExitUserArea::default() }
+        Self::with_devices(init, origin, Arc::new(NoDevices))
+    }
+
+    fn with_devices(init: InitContext, origin: Origin, devices: Arc<dyn DeviceDirectory>) -> Self {
+        Self {
+            init,
+            origin,
+            message_number: 0,
+            user_area: ExitUserArea::default(),
+            devices,
+            emitted: Vec::new(),
+        }
     }
 
     /// Returns a context for the same exit, with an empty user area.
     pub(crate) fn fork(&self) -> Self {
-        Self::new(self.init.clone(), self.origin.clone())
+        Self::with_devices(self.init.clone(), self.origin.clone(), Arc::clone(&self.devices))
     }
 
     /// Prepares the context for the next message.
@@ -133,6 +172,37 @@ impl ExitContext {
             self.origin = origin.clone();
         }
         self.message_number = message_number;
+        self.emitted.clear();
+    }
+
+    /// Adds a further message, usually a changed clone of the current one. It runs through the later exits, follows
+    /// the current message, and is committed in the same transaction.
+    ///
+    /// It is dropped if the current message is refused or retried, or if the exit fails.
+    pub fn emit(&mut self, mut message: ExitMessage) {
+        message.freeze();
+        message.origin = self.origin.clone();
+        self.emitted.push(message);
+    }
+
+    pub(crate) fn take_emitted(&mut self) -> Vec<ExitMessage> {
+        std::mem::take(&mut self.emitted)
+    }
+
+    /// Looks up a device's class and groups. Pass [`ExitMessage::device`] for the destination, or [`Self::source`]
+    /// for the sender of a device's put.
+    pub fn device_info(
+        &self,
+        device: &str,
+    ) -> impl Future<Output = Result<DeviceInfo, ExitError>> + Send + use<> {
+        let (devices, device) = (Arc::clone(&self.devices), device.to_owned());
+        async move { devices.device_info(&device).await }
+    }
+
+    /// Returns whether the message is one member's copy of a message to a group or class. See
+    /// [`ReceiveExit::receives_copies`](crate::ReceiveExit::receives_copies).
+    pub fn is_copy(&self) -> bool {
+        self.origin.is_copy
     }
 
     /// Returns the exit's configured name.

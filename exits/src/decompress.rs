@@ -4,7 +4,7 @@ use std::io::Read;
 
 use async_trait::async_trait;
 use flate2::read::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
-use mq_wire::{Reason, properties_length};
+use mq_wire::Reason;
 
 use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
@@ -14,7 +14,7 @@ use crate::{DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, Rece
 /// |---|---|
 /// | `format` | `gzip` (RFC 1952; the default), `zlib` (RFC 1950), `deflate` (RFC 1951) |
 /// | `max` | The maximum decompressed size in bytes: 1 to 104857600, default 4194304 (the limit for a device) |
-/// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail_on_other_format` (undelivered with 2110) |
+/// | `other` | For data that is not in this format: `pass` (unchanged; the default) or `fail` (undelivered with 2110) |
 ///
 /// If the message has an MQRFH2 with properties, the data after it is decompressed and the properties are
 /// kept. A message that exceeds `max` is undelivered with 2030; decompression stops at that limit.
@@ -70,10 +70,7 @@ impl ReceiveExit for Decompress {
         _: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
-        let (description, content) = message.payload_after_mqmde()?;
-        let data = content.get(properties_length(description, content)..).unwrap_or(content);
-        let head_length = message.payload()?.len() - data.len();
-        let decompressed = match self.decompress(data) {
+        let decompressed = match self.decompress(message.data()?) {
             Ok(decompressed) if decompressed.len() as u64 > self.max => {
                 let why = format!("the decompressed data exceeds {} bytes", self.max);
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::MSG_TOO_BIG_FOR_Q, why });
@@ -85,9 +82,7 @@ impl ReceiveExit for Decompress {
                 return Ok(ExitResponse::SuppressFunction { reason: Reason::FORMAT_ERROR, why });
             }
         };
-        let mut payload = message.payload_mut()?;
-        payload.truncate(head_length);
-        payload.append(&decompressed);
+        message.set_data(decompressed)?;
         Ok(ExitResponse::Ok)
     }
 }

@@ -1,11 +1,9 @@
 //! The `destination-from` exit.
 
 use async_trait::async_trait;
-use mq_wire::{
-    DataDescription, NameError, PropertyValue, QMgrName, QName, Reason, decode_text, parse_properties,
-    skip_properties,
-};
+use mq_wire::{PropertyValue, QMgrName, Reason};
 
+use crate::message::decode;
 use crate::{DataOptions, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit};
 
 /// The size of the largest message that is parsed in the caller's task. Parsing time grows with the message.
@@ -20,7 +18,7 @@ const INLINE_BYTES_MAX: usize = 4 * 1024;
 /// |---|---|
 /// | `device`, `queue` | `property:NAME`, `bytes:OFFSET+LENGTH`, `json:/POINTER` (RFC 6901) |
 /// | `prefix`, `suffix` | Text added before and after the value to form the device name |
-/// | `on_missing` | `fail` (undelivered with 2087; the default), `pass_if_missing` (the address is unchanged) |
+/// | `on_missing` | `fail` (undelivered with 2087; the default), `pass` (the address is unchanged) |
 ///
 /// `device` is required. Without `queue`, the queue is unchanged. The exit handles only messages from MQ that
 /// are addressed to one of the gateway's names. Values are read in the data's code page, and surrounding
@@ -68,25 +66,21 @@ impl NameLocation {
     }
 
     /// Extracts the trimmed value at this location. Returns `None` if it is missing or empty.
-    fn extract(&self, description: DataDescription, payload: &[u8]) -> Option<String> {
+    fn extract(&self, message: &ExitMessage) -> Option<String> {
+        use PropertyValue::{Int8, Int16, Int32, Int64};
         let found = match self {
-            Self::Property(name) => match parse_properties(description, payload).get(name)? {
-                PropertyValue::String(text) => text.clone(),
-                PropertyValue::Int8(number) => number.to_string(),
-                PropertyValue::Int16(number) => number.to_string(),
-                PropertyValue::Int32(number) => number.to_string(),
-                PropertyValue::Int64(number) => number.to_string(),
+            Self::Property(name) => match message.property(name).ok()?? {
+                value @ (PropertyValue::String(_) | Int8(_) | Int16(_) | Int32(_) | Int64(_)) => {
+                    value.to_string()
+                }
                 _ => return None,
             },
             Self::Bytes { offset, length } => {
-                let (data_description, data) = application_data(description, payload)?;
-                let bytes = data.get(*offset..offset.checked_add(*length)?)?;
-                decode_text(bytes, data_description.ccsid)?.into_owned()
+                let bytes = message.data().ok()?.get(*offset..offset.checked_add(*length)?)?;
+                decode(bytes, message.data_description().ok()?).ok()?.into_owned()
             }
             Self::Json(pointer) => {
-                let (data_description, data) = application_data(description, payload)?;
-                let json = decode_text(data, data_description.ccsid)?;
-                let json: serde_json::Value = serde_json::from_str(&json).ok()?;
+                let json: serde_json::Value = serde_json::from_str(&message.text().ok()?).ok()?;
                 match json.pointer(pointer)? {
                     serde_json::Value::String(text) => text.clone(),
                     serde_json::Value::Number(number) => number.to_string(),
@@ -97,21 +91,6 @@ impl NameLocation {
         let found = found.trim();
         (!found.is_empty()).then(|| found.to_owned())
     }
-}
-
-/// Returns the application data after the properties, with its format, encoding and code page.
-fn application_data(description: DataDescription, payload: &[u8]) -> Option<(DataDescription, &[u8])> {
-    let (data_description, offset) = skip_properties(description, payload);
-    Some((data_description, payload.get(offset..)?))
-}
-
-/// An invalid name in a message.
-#[derive(Debug, thiserror::Error)]
-enum DestinationError {
-    #[error("the device {name:?}: {error}")]
-    Device { name: String, error: NameError },
-    #[error("the queue {name:?}: {error}")]
-    Queue { name: String, error: NameError },
 }
 
 impl DestinationFrom {
@@ -143,22 +122,6 @@ impl DestinationFrom {
         options.finish(&["device", "queue", "prefix", "suffix", "on_missing"])?;
         Ok(exit)
     }
-
-    /// Returns the message's queue and device, or `None` if a value is missing. Fails if a value is not a
-    /// valid name.
-    fn destination(
-        &self,
-        description: DataDescription,
-        payload: &[u8],
-    ) -> Result<Option<(Option<QName>, QMgrName)>, DestinationError> {
-        let Some(device) = self.device.extract(description, payload) else { return Ok(None) };
-        let name = format!("{}{device}{}", self.prefix, self.suffix);
-        let device = QMgrName::new(&name).map_err(|error| DestinationError::Device { name, error })?;
-        let Some(location) = &self.queue else { return Ok(Some((None, device))) };
-        let Some(queue) = location.extract(description, payload) else { return Ok(None) };
-        let queue = QName::new(&queue).map_err(|error| DestinationError::Queue { name: queue, error })?;
-        Ok(Some((Some(queue), device)))
-    }
 }
 
 #[async_trait]
@@ -177,28 +140,23 @@ impl ReceiveExit for DestinationFrom {
         if cx.direction() != Direction::FromMq || !is_for_gateway {
             return Ok(ExitResponse::Ok);
         }
-        let (description, payload) = message.payload_after_mqmde()?;
-        let undelivered =
-            |why| Ok(ExitResponse::SuppressFunction { reason: Reason::UNKNOWN_REMOTE_Q_MGR, why });
-        match self.destination(description, payload) {
-            Ok(Some((queue, device))) => {
-                let mut header = message.xqh_mut()?;
-                header.remote_q_mgr_name = device;
-                if let Some(queue) = queue {
-                    header.remote_q_name = queue;
-                }
-                Ok(ExitResponse::Ok)
-            }
-            Ok(None) if self.pass_if_missing => Ok(ExitResponse::Ok),
-            Ok(None) => undelivered("the message has no device name at the configured location".to_owned()),
-            Err(why) => undelivered(why.to_string()),
-        }
+        let undelivered = |why| ExitResponse::SuppressFunction { reason: Reason::UNKNOWN_REMOTE_Q_MGR, why };
+        let queue = self.queue.as_ref().map(|location| location.extract(message));
+        let Some(device) = self.device.extract(message).filter(|_| queue != Some(None)) else {
+            let why = "the message has no device name at the configured location";
+            return Ok(if self.pass_if_missing { ExitResponse::Ok } else { undelivered(why.to_owned()) });
+        };
+        let result = message
+            .set_device(&format!("{}{device}{}", self.prefix, self.suffix))
+            .and_then(|()| queue.flatten().map_or(Ok(()), |queue| message.set_queue(&queue)));
+        Ok(result.map_or_else(|error| undelivered(error.to_string()), |()| ExitResponse::Ok))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::{Bytes, BytesMut};
+    use mq_wire::DataDescription;
     use mq_wire::{
         Ccsid, Coding, Encoding, FormatName, Mqrfh2, Properties, Writer, encode_text, prepend_properties,
     };

@@ -87,6 +87,19 @@ pub enum ExitError {
     /// A thread could not be created.
     #[error("cannot start a thread for an exit instance: {0}")]
     Thread(#[source] io::Error),
+    /// The exit's section of the configuration is invalid.
+    #[error("{}:{line}:{column}: {why}", file.display())]
+    #[non_exhaustive]
+    Configuration {
+        /// The configuration file.
+        file: std::path::PathBuf,
+        /// The line, from 1.
+        line: usize,
+        /// The column, from 1.
+        column: usize,
+        /// A description of the problem.
+        why: String,
+    },
 }
 
 impl ExitError {
@@ -95,7 +108,7 @@ impl ExitError {
         Self::Failed { reason: STOPPED_BY_MSG_EXIT, why: why.to_string() }
     }
 
-    /// Creates an error for an invalid option in the data string.
+    /// Creates an error for an invalid option in the data string or the options table.
     pub fn option(option: impl Into<String>, why: impl Into<String>) -> Self {
         Self::Option { option: option.into(), why: why.into() }
     }

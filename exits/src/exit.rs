@@ -21,7 +21,7 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 ///         _cx: &mut ExitContext,
 ///         message: &mut ExitMessage,
 ///     ) -> Result<ExitResponse, ExitError> {
-///         if message.payload()?.len() > self.0 {
+///         if message.data()?.len() > self.0 {
 ///             return Ok(ExitResponse::suppress(format!("more than {} bytes", self.0)));
 ///         }
 ///         Ok(ExitResponse::Ok)
@@ -31,10 +31,12 @@ use crate::{ExitContext, ExitError, ExitMessage, InitContext, STOPPED_BY_MSG_EXI
 ///
 /// # Guarantees
 ///
-/// The chain creates one object per instance. There is one instance per core, or a single one if an exit is
+/// The chain creates one object per instance. There is about one instance per core, or a single one if an exit is
 /// [`serial`](Self::serial). An object is called for one message at a time, on a thread with its own
 /// single-threaded tokio runtime. An exit may await timers and sockets, and tasks that it spawns in `init`
 /// keep running between calls. State can be kept between calls in [`ExitContext::user_area`], without locks.
+///
+/// If its section sets `concurrency`, the exit has one object instead, whose calls overlap while they await.
 ///
 /// A panic, an error, an oversized message and a timeout are all failures of the exit. The chain keeps the
 /// original message, and the exit's configuration decides what happens to it.
@@ -70,9 +72,16 @@ pub trait ReceiveExit: Send + Sync + 'static {
     /// Called once at shutdown (MQXR_TERM), even if `init` failed.
     async fn term(&self) {}
 
-    /// Returns whether the exit needs a single instance that sees all messages in order. If so, the whole
-    /// chain processes one message at a time.
+    /// Returns whether the exit needs a single instance that sees all messages in order. If so, the exits
+    /// next to it that serve the same directions also process one message at a time.
     fn serial(&self) -> bool {
+        false
+    }
+
+    /// Returns whether [`Self::receive`] is also called for each member's copy of a message to a group or class,
+    /// after the call for the message itself. The copies share their data, so such a call may change only
+    /// properties. See [`ExitContext::is_copy`].
+    fn receives_copies(&self) -> bool {
         false
     }
 
@@ -86,6 +95,9 @@ pub trait ReceiveExit: Send + Sync + 'static {
         None
     }
 }
+
+/// The result of [`ReceiveExit::receive`], or with another type, of a constructor.
+pub type ExitResult<T = ExitResponse> = Result<T, ExitError>;
 
 /// An exit's decision about a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,9 +118,30 @@ pub enum ExitResponse {
     /// MQXCC_SUPPRESS_EXIT: the message continues, with any changes. Except for [`ReceiveExit::term`], this
     /// exit is not called again until the chain is restarted.
     SuppressExit,
+    /// The message runs through the chain again later, with increasing delays. Later messages of its source or device
+    /// wait for it.
+    Retry {
+        /// The explanation that `status` shows.
+        why: String,
+    },
+    /// The message is dropped on purpose, without a dead letter or report. Emitted messages still continue.
+    Discard {
+        /// The explanation that `route` and `exits tap` show.
+        why: String,
+    },
 }
 
 impl ExitResponse {
+    /// Returns [`Self::Retry`].
+    pub fn retry(why: impl std::fmt::Display) -> Self {
+        Self::Retry { why: why.to_string() }
+    }
+
+    /// Returns [`Self::Discard`].
+    pub fn discard(why: impl std::fmt::Display) -> Self {
+        Self::Discard { why: why.to_string() }
+    }
+
     /// Returns [`Self::SuppressFunction`] with MQ's default feedback code, MQFB_STOPPED_BY_MSG_EXIT.
     pub fn suppress(why: impl Into<String>) -> Self {
         Self::SuppressFunction { reason: STOPPED_BY_MSG_EXIT, why: why.into() }

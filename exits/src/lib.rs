@@ -1,7 +1,7 @@
 //! Exits: plug-ins that inspect each message in transit and can change it, refuse it or stop its source.
 //!
 //! An exit implements [`ReceiveExit`]. A [`Registry`] holds a constructor for each kind of exit. A [`Chain`]
-//! runs the configured exits, on dedicated threads if any of them may block, and returns one [`Verdict`] per
+//! runs the configured exits, on dedicated threads if any of them may block, and returns one [`ChainOutcome`] per
 //! message, in order of arrival. An exit sees only a message and a context, and cannot access the queue
 //! manager. The gateway decides what happens to undelivered messages, using an [`UndeliveredRule`].
 //!
@@ -19,21 +19,25 @@ mod context;
 mod decompress;
 mod destination_from;
 mod destination_rewrite;
+mod devices;
 mod error;
 mod exit;
 mod header_stamp;
 mod message;
+mod monitor;
 mod options;
 mod rate_limit;
 mod registry;
 mod released;
+mod section;
+mod setup;
 mod size_limit;
 pub mod testing;
 mod undelivered;
 
 pub use access_list::AccessList;
 pub use audit::Audit;
-pub use chain::{Chain, ChainBuilder, ChainStatus, ExitStatus, Verdict};
+pub use chain::{Chain, ChainBuilder, ChainOutcome, Verdict};
 pub use config::{ExitConfig, OnFailure};
 pub use context::{Direction, ExitContext, ExitUserArea, InitContext, Origin};
 pub use decompress::Decompress;
@@ -42,16 +46,29 @@ pub use destination_rewrite::{
     Destination, DestinationRewrite, EXACT_MARK, OnError, OnlyIfQMgr, Order, Outcome, Part, RewriteOptions,
     jms_safe_address, rewrite, split,
 };
+pub use devices::{DeviceDirectory, DeviceInfo};
 pub use error::{ExitError, STOPPED_BY_MSG_EXIT};
-pub use exit::{ExitResponse, ReceiveExit};
+pub use exit::{ExitResponse, ExitResult, ReceiveExit};
 pub use header_stamp::HeaderStamp;
 pub use message::{ExitMessage, PayloadMut, XqhMut};
+pub use monitor::{CallSample, ChainStatus, Counter, ExitActivity, ExitStatus, Histogram, Metric, Tap};
 pub use options::DataOptions;
 pub use rate_limit::RateLimit;
 pub use registry::Registry;
+pub use section::{ExitSection, Selector};
+pub use setup::{ConfigPath, ExitSetup, OptionsTable, Secret, read_secret};
 pub use size_limit::SizeLimit;
 pub use undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 
 /// Re-exported for custom exits, along with the crates whose types appear in the traits.
 pub use async_trait::async_trait;
+pub use mq_wire::PropertyValue;
 pub use {bytes, mq_wire};
+
+/// The items that most exits need: `use mqe_exits::prelude::*`.
+pub mod prelude {
+    pub use crate::{
+        ConfigPath, Counter, Direction, ExitContext, ExitError, ExitMessage, ExitResponse, ExitResult,
+        ExitSetup, Histogram, PropertyValue, ReceiveExit, Secret, async_trait,
+    };
+}

@@ -1,5 +1,6 @@
 //! The message passed to an exit, and typed views of its bytes. The views handle byte order and code page.
 
+mod application;
 mod content;
 
 use std::ops::{Deref, DerefMut};
@@ -7,25 +8,35 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Chars, Coding, DataDescription, DecodeError, FieldInfo, FormatName, Mqmd, Mqmde, Mqxqh, Reader, Writer,
+    Chars, Coding, DataDescription, DecodeError, FieldInfo, FormatName, Mqmd, Mqmde, Mqxqh, QMgrName, QName,
+    Reader, Writer,
 };
 
 use crate::{Direction, Origin};
+use application::SeparateProperties;
+pub(crate) use application::decode;
 use content::Content;
 
 /// A message as the channel delivered it: its transmission queue descriptor, and bytes that start with the
 /// MQXQH. Cloning is cheap until the payload is modified.
 #[derive(Debug, Clone)]
 pub struct ExitMessage {
-    origin: Origin,
+    pub(crate) origin: Origin,
     descriptor: Arc<Mqmd>,
     content: Content,
+    separate_properties: Option<SeparateProperties>,
 }
 
+/// # Headers and raw bytes
 impl ExitMessage {
     /// Creates a message as read from a transmission queue.
     pub fn new(origin: Origin, descriptor: Mqmd, bytes: impl Into<Bytes>) -> Self {
-        Self { origin, descriptor: Arc::new(descriptor), content: Content::Shared(bytes.into()) }
+        Self {
+            origin,
+            descriptor: Arc::new(descriptor),
+            content: Content::Shared(bytes.into()),
+            separate_properties: None,
+        }
     }
 
     /// Creates a message by prepending a transmission header in the native encoding.
@@ -51,7 +62,7 @@ impl ExitMessage {
             correl_id: header.msg_desc.msg_id.into(),
             ..header.msg_desc.clone()
         };
-        Self { origin, descriptor: Arc::new(descriptor), content }
+        Self { origin, descriptor: Arc::new(descriptor), content, separate_properties: None }
     }
 
     /// MQFMT_XMIT_Q_HEADER: the format of a message that starts with an MQXQH.
@@ -111,12 +122,23 @@ impl ExitMessage {
     /// Returns whether the bytes start with the MQXQH identifier and are long enough for the header.
     pub fn has_xqh(&self) -> bool {
         let header = self.header_bytes();
-        header.len() == Mqxqh::LENGTH && Reader::new(header, self.coding()).at_struc_id(Mqxqh::ID)
+        header.len() == Mqxqh::LENGTH
+            && (header.starts_with(&Mqxqh::ID) || Reader::new(header, self.coding()).at_struc_id(Mqxqh::ID))
     }
 
     /// Decodes the transmission queue header.
     pub fn xqh(&self) -> Result<Mqxqh, DecodeError> {
         Mqxqh::decode(&mut Reader::new(self.header_bytes(), self.coding()))
+    }
+
+    /// Decodes only the names in the transmission queue header.
+    #[doc(hidden)]
+    pub fn destination(&self) -> Result<(QName, QMgrName), DecodeError> {
+        let mut reader = Reader::new(self.header_bytes(), self.coding());
+        reader.clone().take("MQXQH", "MsgDesc", Mqxqh::LENGTH)?;
+        reader.struc_id("MQXQH", Mqxqh::ID)?;
+        reader.field::<i32>("MQXQH", "Version")?;
+        Ok((reader.field("MQXQH", "RemoteQName")?, reader.field("MQXQH", "RemoteQMgrName")?))
     }
 
     /// Returns a mutable view of the transmission queue header. Changed fields are written back when the view
@@ -126,7 +148,8 @@ impl ExitMessage {
         Ok(XqhMut { header: original.clone(), original, message: self })
     }
 
-    /// Returns the bytes after the MQXQH: an MQMDE, if present, and the application's data.
+    /// Returns the bytes after the MQXQH: any MQMDE and MQRFH2 headers, and the application's data. Most exits
+    /// need [`Self::data`] instead.
     pub fn payload(&self) -> Result<&[u8], DecodeError> {
         if !self.has_xqh() {
             self.xqh()?;
@@ -148,10 +171,12 @@ impl ExitMessage {
         let Ok(Mqmde { format, encoding, ccsid, .. }) = Mqmde::decode(&mut reader) else {
             return Ok((description, payload));
         };
+        let ccsid = if ccsid == mq_wire::Ccsid::INHERIT { description.ccsid } else { ccsid };
         Ok((DataDescription { format, encoding, ccsid }, reader.rest()))
     }
 
-    /// Returns a mutable view of the bytes after the MQXQH.
+    /// Returns a mutable view of the bytes after the MQXQH. Replacing them destroys any headers among them, which
+    /// [`Self::set_data`] keeps.
     pub fn payload_mut(&mut self) -> Result<PayloadMut<'_>, DecodeError> {
         self.payload()?;
         Ok(PayloadMut { bytes: self.bytes_mut() })

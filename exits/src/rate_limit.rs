@@ -117,7 +117,7 @@ impl ReceiveExit for RateLimit {
         }
         let name = match (self.per_device, cx.direction()) {
             (false, _) => SHARED.to_owned(),
-            (true, Direction::FromMq) => message.xqh()?.remote_q_mgr_name.to_string(),
+            (true, Direction::FromMq) => message.device()?,
             (true, Direction::FromDevice) => cx.source().to_owned(),
         };
         let wait = self.take(name, tokio::time::Instant::now().into_std());

@@ -10,13 +10,13 @@ use crate::channel::{AllowPartners, ChannelExitConstructor, Deflate, ExitPoint};
 use crate::undelivered::{Compat, Dlq, Fleet, Rule, UndeliveredRule};
 use crate::{
     AccessList, Audit, DataOptions, Decompress, DestinationFrom, DestinationRewrite, ExitConfig, ExitError,
-    HeaderStamp, RateLimit, ReceiveExit, SizeLimit,
+    ExitSection, ExitSetup, HeaderStamp, RateLimit, ReceiveExit, SizeLimit,
 };
 
 /// Creates an exit. Each chain instance calls it once, so that a hung instance shares nothing with its
 /// replacement. The constructor itself must provide any state that instances share.
 pub(crate) type Constructor =
-    Arc<dyn Fn(&ExitConfig) -> Result<Arc<dyn ReceiveExit>, ExitError> + Send + Sync>;
+    Arc<dyn Fn(&ExitSetup) -> Result<Arc<dyn ReceiveExit>, ExitError> + Send + Sync>;
 
 /// Creates an undelivered rule from its data string.
 type RuleConstructor = Arc<dyn Fn(&str) -> Result<Arc<dyn UndeliveredRule>, ExitError> + Send + Sync>;
@@ -84,7 +84,17 @@ impl Registry {
         kind: &str,
         constructor: impl Fn(&ExitConfig) -> Result<Arc<dyn ReceiveExit>, ExitError> + Send + Sync + 'static,
     ) -> &mut Self {
-        self.constructors.insert(kind.to_owned(), Arc::new(constructor));
+        self.constructors.insert(kind.to_owned(), Arc::new(move |setup| constructor(setup.config())));
+        self
+    }
+
+    /// Like [`Self::register`], for a constructor that reads an options table or registers metrics.
+    pub fn register_with<E: ReceiveExit>(
+        &mut self,
+        kind: &str,
+        constructor: impl Fn(&ExitSetup) -> Result<E, ExitError> + Send + Sync + 'static,
+    ) -> &mut Self {
+        self.constructors.insert(kind.to_owned(), Arc::new(move |setup| Ok(Arc::new(constructor(setup)?))));
         self
     }
 
@@ -143,8 +153,14 @@ impl Registry {
     /// Checks that an exit's kind is known and its data string is valid. The exit is created, but not
     /// started.
     pub fn check(&self, config: &ExitConfig) -> Result<(), ExitError> {
-        let constructor = self.constructor(&config.kind)?;
-        catch_panic("its constructor", || constructor(config)).flatten().map(drop)
+        self.construct(config.clone().into()).map(drop)
+    }
+
+    /// Creates an exit outside a chain, without starting it. Its metrics are not exported.
+    #[doc(hidden)]
+    pub fn construct(&self, section: ExitSection) -> Result<Arc<dyn ReceiveExit>, ExitError> {
+        let constructor = self.constructor(&section.config.kind)?;
+        ExitSetup::new(section, Arc::default()).construct(&constructor)
     }
 
     /// Returns the kinds of exits, sorted.

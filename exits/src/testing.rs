@@ -3,6 +3,7 @@
 //! | Argument | Built with |
 //! |---|---|
 //! | [`ExitMessage`] | [`TestMessage::build`] |
+//! | [`ExitSetup`] | [`setup`] |
 //! | [`ExitContext`], [`InitContext`] | [`Harness`], or their `new` functions |
 //! | [`UndeliveredMessage`] | [`TestMessage::undelivered`] |
 //! | [`FailedPut`] | [`TestMessage::failed_put`] |
@@ -21,18 +22,21 @@
 //! # });
 //! ```
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use mq_wire::{
-    Ccsid, ChannelName, Chars, Coding, Encoding, FormatName, Mqmd, Mqxqh, QMgrName, QName, Reason, Writer,
+    Ccsid, ChannelName, Chars, Coding, DataDescription, Encoding, FormatName, MessageFlags, Mqmd, Mqmde,
+    Mqxqh, Properties, PropertyValue, QMgrName, QName, Reason, Writer, prepend_properties,
 };
 
 use crate::channel::{ChannelContext, ChannelDefinition, FailedPut};
 use crate::{
-    Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, Origin, ReceiveExit,
-    UndeliveredMessage,
+    DeviceInfo, Direction, ExitConfig, ExitContext, ExitError, ExitMessage, ExitResponse, ExitSection,
+    ExitSetup, InitContext, Origin, ReceiveExit, UndeliveredMessage,
 };
 
 /// A builder for a message on a transmission queue. Names are not validated, because exits receive whatever
@@ -45,6 +49,9 @@ pub struct TestMessage {
     source: String,
     coding: Coding,
     dry_run: bool,
+    properties: Properties,
+    is_in_group: bool,
+    is_copy: bool,
 }
 
 impl TestMessage {
@@ -58,7 +65,17 @@ impl TestMessage {
             ..Mqxqh::default()
         };
         let (payload, source) = (Vec::new(), "GATE1".to_owned());
-        Self { header, payload, direction: Direction::FromMq, source, coding: Coding::NATIVE, dry_run: false }
+        Self {
+            header,
+            payload,
+            direction: Direction::FromMq,
+            source,
+            coding: Coding::NATIVE,
+            dry_run: false,
+            properties: Properties::default(),
+            is_in_group: false,
+            is_copy: false,
+        }
     }
 
     /// Sets the message data.
@@ -74,20 +91,27 @@ impl TestMessage {
         self
     }
 
-    /// Puts the message in a group, so that an MQMDE precedes its data. Call it after the payload and
-    /// descriptor are set.
-    #[cfg(test)]
-    pub(crate) fn in_group(mut self) -> Self {
-        let md = &mut self.header.msg_desc;
-        let mqmde = mq_wire::Mqmde {
-            msg_flags: mq_wire::MessageFlags::LAST_MSG_IN_GROUP,
-            ..mq_wire::Mqmde::from_md(md)
-        };
-        (md.format, md.encoding, md.ccsid) = (FormatName::MD_EXTENSION, Encoding::NATIVE, Ccsid::UTF_8);
-        let mut bytes = BytesMut::new();
-        mqmde.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
-        self.payload.splice(..0, bytes);
+    /// Sets a property.
+    ///
+    /// # Panics
+    ///
+    /// If MQ does not allow the name.
+    #[must_use]
+    pub fn property(mut self, name: &str, value: impl Into<PropertyValue>) -> Self {
+        assert_eq!(self.properties.set(name, value.into()), Ok(()), "property {name:?}");
         self
+    }
+
+    /// Puts the message in an MQ message group, so that an MQMDE precedes its data on a transmission queue.
+    #[must_use]
+    pub fn in_group(self) -> Self {
+        Self { is_in_group: true, ..self }
+    }
+
+    /// Marks the message as one member's copy of a message to a group of devices.
+    #[must_use]
+    pub fn copy_for_member(self) -> Self {
+        Self { is_copy: true, ..self }
     }
 
     /// Marks the message as put by `device`.
@@ -116,24 +140,42 @@ impl TestMessage {
     }
 
     /// Builds the message.
-    pub fn build(self) -> ExitMessage {
+    pub fn build(mut self) -> ExitMessage {
+        let has_headers = self.direction == Direction::FromMq && !self.is_copy;
+        if has_headers {
+            self.prepend_headers();
+        }
         let mut bytes = BytesMut::new();
         let mut writer = Writer::new(&mut bytes, self.coding);
         self.header.encode(&mut writer);
         writer.raw(&self.payload);
-        let encoding = match self.coding.order {
-            mq_wire::ByteOrder::Big => Encoding::BIG,
-            mq_wire::ByteOrder::Little => Encoding::LITTLE,
-        };
         let descriptor = Mqmd {
             version: 2,
-            encoding,
+            encoding: encoding(self.coding),
             ccsid: self.coding.ccsid,
             format: ExitMessage::transmission_format(),
             ..self.header.msg_desc.clone()
         };
         let origin = if self.dry_run { Origin::dry_run } else { Origin::new };
-        ExitMessage::new(origin(&self.source, self.direction), descriptor, bytes.freeze())
+        let mut message = ExitMessage::new(origin(&self.source, self.direction), descriptor, bytes.freeze());
+        message.origin.is_copy = self.is_copy;
+        let properties =
+            self.properties.iter().map(|property| (property.full_name(), property.value.clone()));
+        if has_headers { message } else { message.with_separate_properties(properties.collect()) }
+    }
+
+    fn prepend_headers(&mut self) {
+        let (md, mut bytes) = (&mut self.header.msg_desc, BytesMut::new());
+        let data = std::mem::take(&mut self.payload).into();
+        let (description, data) = prepend_properties(&self.properties, DataDescription::from_md(md), &data);
+        description.apply_to(md);
+        if self.is_in_group {
+            let mqmde = Mqmde { msg_flags: MessageFlags::LAST_MSG_IN_GROUP, ..Mqmde::from_md(md) };
+            mqmde.encode(&mut Writer::new(&mut bytes, self.coding));
+            (md.format, md.encoding, md.ccsid) =
+                (FormatName::MD_EXTENSION, encoding(self.coding), self.coding.ccsid);
+        }
+        self.payload = [&bytes[..], &data].concat();
     }
 
     /// Builds the argument of an [`UndeliveredRule`](crate::UndeliveredRule): a permanent failure on the
@@ -169,7 +211,8 @@ impl TestMessage {
     /// let put = TestMessage::to("ORDERS", "GATE1").payload("data").failed_put(Reason::Q_FULL);
     /// assert_eq!((put.count, &put.data[..]), (1, &b"data"[..]));
     /// ```
-    pub fn failed_put(self, reason: Reason) -> FailedPut {
+    pub fn failed_put(mut self, reason: Reason) -> FailedPut {
+        self.prepend_headers();
         let interval = Duration::from_secs(1);
         FailedPut {
             reason,
@@ -180,6 +223,21 @@ impl TestMessage {
             data: self.payload.into(),
         }
     }
+}
+
+fn encoding(coding: Coding) -> Encoding {
+    match coding.order {
+        mq_wire::ByteOrder::Big => Encoding::BIG,
+        mq_wire::ByteOrder::Little => Encoding::LITTLE,
+    }
+}
+
+/// Returns a constructor's argument for the keys of an options table, such as `"limit = 5"`. Paths are relative to the
+/// current directory.
+pub fn setup(options: &str) -> ExitSetup {
+    let mut section = ExitSection::from(ExitConfig::new("test"));
+    section.options.set_source("options".as_ref(), options.into(), None);
+    ExitSetup::new(section, Arc::default())
 }
 
 /// Returns the context of a channel that `partner` opened from the loopback address. For a client, `partner`
@@ -228,6 +286,7 @@ pub struct Harness<E> {
     init: InitContext,
     context: ExitContext,
     calls: u64,
+    devices: BTreeMap<String, DeviceInfo>,
 }
 
 impl<E: ReceiveExit> Harness<E> {
@@ -240,7 +299,20 @@ impl<E: ReceiveExit> Harness<E> {
     pub fn with_gateway(exit: E, data: &str, names: &[QMgrName]) -> Self {
         let init = InitContext::new(data, names);
         let context = ExitContext::new(init.clone(), Origin::new("GATE1", Direction::FromMq));
-        Self { exit, init, context, calls: 0 }
+        Self { exit, init, context, calls: 0, devices: BTreeMap::new() }
+    }
+
+    /// Adds a device for [`ExitContext::device_info`].
+    #[must_use]
+    pub fn device(mut self, name: &str, class: Option<&str>, groups: &[&str]) -> Self {
+        let (class, groups) = (class.map(str::to_owned), groups.iter().map(ToString::to_string).collect());
+        self.devices.insert(name.to_owned(), DeviceInfo { is_known: true, class, groups });
+        self
+    }
+
+    /// Removes and returns the messages that the last call emitted.
+    pub fn emitted(&mut self) -> Vec<ExitMessage> {
+        self.context.take_emitted()
     }
 
     /// Calls [`ReceiveExit::init`].
@@ -251,6 +323,7 @@ impl<E: ReceiveExit> Harness<E> {
     /// Calls [`ReceiveExit::receive`], without the chain's time limit, panic guard and size limit.
     pub async fn run(&mut self, message: &mut ExitMessage) -> Result<ExitResponse, ExitError> {
         self.calls += 1;
+        self.context.devices = Arc::new(self.devices.clone());
         self.context.begin(message.origin(), self.calls);
         self.exit.receive(&mut self.context, message).await
     }

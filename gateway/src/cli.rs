@@ -94,7 +94,7 @@ enum Command {
     Cancel(admin::delivery::CancelArgs),
     /// List, release or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
-    /// List or reload the receive exits
+    /// List, reload or sample the receive exits
     Exits(admin::exits::ExitsArgs),
     /// Show how a message would be routed, without sending it
     Route(admin::route::RouteArgs),

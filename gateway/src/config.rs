@@ -228,7 +228,7 @@ impl Config {
 
     /// Returns the effective exit chain.
     pub fn chain(&self) -> Vec<ExitConfig> {
-        self.to_settings().chain()
+        self.to_settings().chain().into_iter().map(Into::into).collect()
     }
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].

@@ -34,6 +34,7 @@ mod wiring;
 
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, ChannelStarterRequest, NextMessages};
+pub(crate) use command::ExitEffects;
 pub(crate) use command::{
     BatchLimits, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DeviceOutput, DevicePut,
     DevicePutBody, DevicePutOptions, LockedBody, MessageKey, MqReply, MqResponse, MqscResult, RefusalSource,
@@ -41,7 +42,9 @@ pub(crate) use command::{
 };
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
 pub(crate) use delivery::control::is_cancel_queue;
+pub(crate) use delivery::copies::copy_for_exits;
 pub(crate) use delivery::dead_letter::{dead_letter, split_xqh};
+pub(crate) use delivery::explanation::{EXPLANATION_PROPERTY, without_explanation};
 pub(crate) use delivery::outbox::{LocalOutcome, NextBatch, NextEntry, OutboxCommand, OutboxShared};
 pub(crate) use delivery::redrive::redrive_queue;
 pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
@@ -75,3 +78,4 @@ pub(crate) use storage::identity::Identity;
 pub(crate) use storage::recovery::{StateFactory, StateMachines};
 pub(crate) use storage::uptime::Uptime;
 pub(crate) use wiring::CoreContext;
+pub(crate) use wiring::SharedChain;

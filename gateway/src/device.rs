@@ -33,7 +33,7 @@ pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::peers;
 pub(crate) use policy::{fleet_rules, token_digest};
-pub(crate) use puts::AddressingRules;
+pub(crate) use puts::{AddressingRules, wrap_message};
 pub(crate) use traffic::TrafficLimiter;
 
 use crate::clock::ClockReading;

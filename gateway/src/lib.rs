@@ -108,6 +108,17 @@ impl GatewayBuilder {
         self
     }
 
+    /// Like [`Self::exit`], for a constructor that reads an options table or registers metrics.
+    #[must_use]
+    pub fn exit_with<E: ReceiveExit>(
+        mut self,
+        kind: &str,
+        constructor: impl Fn(&mqe_exits::ExitSetup) -> Result<E, ExitError> + Send + Sync + 'static,
+    ) -> Self {
+        self.registry.register_with(kind, constructor);
+        self
+    }
+
     /// Registers a security, send and receive, retry or auto-definition exit, which channel definitions
     /// select in MQSC.
     ///

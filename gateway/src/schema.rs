@@ -7,6 +7,7 @@
 mod dead_letters;
 mod definitions;
 mod delivery;
+mod exits;
 mod groups;
 mod ha;
 mod health;
@@ -25,6 +26,10 @@ pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, Re
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub(crate) use delivery::{
     CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, TrackingReport, parse_msg_id,
+};
+pub(crate) use exits::{
+    ExitCall, ExitHistogram, ExitMetric, ExitReport, MessageDirection, MessageSample, ROUTE_DATA_MIB_MAX,
+    RouteRequest, TapRequest,
 };
 pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, PageQuery};
 pub(crate) use ha::node_problems;
@@ -293,24 +298,4 @@ pub struct MoveReport {
     pub gateway: String,
     /// Why the move or message forwarding is blocked.
     pub trouble: Option<String>,
-}
-
-/// Statistics for one exit in the chain.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(crate) struct ExitReport {
-    /// Exit name.
-    pub(crate) name: String,
-    /// Messages processed.
-    pub(crate) calls: u64,
-    /// Messages refused.
-    pub(crate) refused: u64,
-    /// Failures, including panics and timeouts.
-    pub(crate) failures: u64,
-    /// Calls that timed out; included in `failures`.
-    pub(crate) late: u64,
-    /// Mean call duration, in microseconds.
-    pub(crate) mean_us: u64,
-    /// Maximum call duration, in microseconds.
-    pub(crate) max_us: u64,
 }

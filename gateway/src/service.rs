@@ -3,6 +3,7 @@
 
 pub(crate) mod api;
 pub(crate) mod embedded;
+mod exits;
 mod listeners;
 mod node;
 pub(crate) mod objects;
@@ -35,7 +36,6 @@ use state_factory::ConfigStateFactory;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -112,7 +112,7 @@ async fn serve(
     parts.node.iter().for_each(|node| parts.core.audit().share_in(Arc::clone(&node.audit_database)));
     core.start_history(&config).context("cannot start the message history")?;
     let registry = &invocation.registry;
-    let chain = start_chain(&config, registry).await?;
+    let chain = parts.start_chain(registry).await?;
     let rule = undelivered_rule(&config, registry)?;
     let sockets = term.map_or_else(|| Sockets::listen(&config), |term| term.sockets.duplicate())?;
     let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
@@ -208,16 +208,6 @@ fn prepare_process(config: &Config) {
     }
 }
 
-/// Starts the configured exit chain.
-pub(crate) async fn start_chain(config: &Config, registry: &Registry) -> anyhow::Result<Chain> {
-    let builder = Chain::builder(registry, config.chain())
-        .gateway_names(config.gateway_names().to_vec())
-        .instances(NonZeroUsize::new(config.gateway.exit_instances as usize));
-    #[cfg(test)]
-    let builder = if turmoil::in_simulation() { builder.as_tasks() } else { builder };
-    builder.start().await.context("cannot start the exits")
-}
-
 /// Builds the configured rule for messages that cannot be delivered.
 pub(crate) fn undelivered_rule(config: &Config, registry: &Registry) -> anyhow::Result<Rule> {
     let gateway = &config.gateway;
@@ -245,6 +235,7 @@ pub(crate) struct CoreParts {
     state_factory: ConfigStateFactory,
     outboxes: BTreeMap<String, Arc<OutboxShared>>,
     serving: Arc<AtomicBool>,
+    chain: crate::core::SharedChain,
     node: Option<Arc<node::NodeState>>,
 }
 
@@ -295,6 +286,7 @@ pub(crate) async fn start_core_with_store(
         exits,
         users: Arc::new(Users::open(&config.store.directory)?),
     };
+    let chain = Arc::default();
     let wiring = CoreContext {
         audit: crate::audit::Audit::new(&config.store.directory, config.admin.audit_file_bytes_max),
         notifier,
@@ -312,6 +304,7 @@ pub(crate) async fn start_core_with_store(
         presence: crate::core::PresenceSettings::from_config(config),
         device_rights: crate::core::DeviceRights::from_config(config),
         serving: Arc::clone(&serving),
+        exits: Some(Arc::clone(&chain)),
         lease,
         state_factory: Arc::new(state_factory.clone()),
     };
@@ -329,6 +322,7 @@ pub(crate) async fn start_core_with_store(
         channel_requests,
         outboxes,
         serving,
+        chain,
         node: None,
     };
     Ok((core, parts))
@@ -372,6 +366,7 @@ impl Service {
         let certificates = Arc::new(
             parts.node.as_ref().map_or_else(|| Certificates::load(config), |node| node.certificates())?,
         );
+        parts.chain.get_or_init(|| Arc::downgrade(&chain));
         let (source_tasks, sources) = SourceTasks::new(config, &parts, &chain, &rule)?;
         source_tasks.watch_certificates(&certificates);
         let CoreParts { core, identity, bodies, tasks, state_factory, .. } = parts;

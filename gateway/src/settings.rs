@@ -6,6 +6,7 @@
 mod admin;
 mod changes;
 mod class;
+mod exits;
 mod group;
 mod ha;
 mod nearest;
@@ -30,10 +31,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mq_wire::{QMgrName, QName};
-use mqe_exits::{DataOptions, DestinationRewrite, ExitConfig};
+use mqe_exits::ExitSection;
 use mqsc::Pattern;
-use serde::Deserialize;
-use serde::de::IntoDeserializer;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -59,6 +58,7 @@ pub use values::{
 };
 
 pub(crate) use changes::section_values;
+use exits::{default_exit, read_exits};
 pub(crate) use secret_file::SecretFile;
 use section::read_section;
 
@@ -81,7 +81,7 @@ pub struct Config {
     /// `[[source]]`
     pub sources: Vec<SourceSection>,
     /// `[[exit]]`, in chain order.
-    pub exits: Vec<ExitConfig>,
+    pub exits: Vec<ExitSection>,
     /// `[park]`
     pub park: Park,
     /// `[devices]`
@@ -239,20 +239,6 @@ impl Config {
         std::iter::once(self.gateway.name).chain(self.gateway.aliases.iter().copied()).collect()
     }
 
-    /// Returns the effective exit chain. `destination-rewrite` uses the gateway's separator unless its data
-    /// sets one.
-    pub fn chain(&self) -> Vec<ExitConfig> {
-        let with_separator = |exit: &ExitConfig| {
-            let specified =
-                DataOptions::parse(&exit.data).is_ok_and(|mut options| options.take("sep").is_some());
-            if exit.kind != DestinationRewrite::KIND || specified {
-                return exit.clone();
-            }
-            exit.clone().with_data(format!("sep={} {}", self.gateway.separator, exit.data).trim_end())
-        };
-        self.exits.iter().map(with_separator).collect()
-    }
-
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
         let is_local = self.device_listeners().all(|(_, address, _)| address.ip().is_loopback());
@@ -396,12 +382,7 @@ impl Config {
         self.check_peer_conflicts(&mut problems);
         self.check_tls_conflicts(&mut problems);
         self.check_ha_conflicts(&mut problems);
-        for (index, exit) in self.exits.iter().enumerate() {
-            let name = exit.display_name();
-            if self.exits[..index].iter().any(|earlier| earlier.display_name() == name) {
-                problems.push(Problem::without_location(format!("two exits are named {name:?}; rename one")));
-            }
-        }
+        self.check_exit_conflicts(&mut problems);
         problems
     }
 
@@ -477,11 +458,6 @@ pub(crate) fn file_to_read(specified: Option<&Path>) -> Option<PathBuf> {
     specified.or_else(|| Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())).map(Path::to_owned)
 }
 
-/// Returns the exit used when the file configures none. It splits `QUEUE%DEVICE` into a queue and a device.
-fn default_exit() -> ExitConfig {
-    ExitConfig::new(DestinationRewrite::KIND)
-}
-
 /// Reads the `[[source]]` tables.
 fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<SourceSection> {
     let DeValue::Array(tables) = value.get_ref() else {
@@ -497,38 +473,4 @@ fn read_sources(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<So
         }
     }
     sources
-}
-
-/// Reads the `[[exit]]` tables.
-fn read_exits(value: &Spanned<DeValue<'_>>, source: &mut Source<'_>) -> Vec<ExitConfig> {
-    let DeValue::Array(tables) = value.get_ref() else {
-        source.problem(value.span(), "`exit` must be an array of tables; start each exit with [[exit]]");
-        return Vec::new();
-    };
-    let mut exits = Vec::new();
-    for table in tables {
-        match ExitConfig::deserialize(table.clone().into_deserializer()) {
-            Ok(exit) => exits.push(exit),
-            Err(error) => {
-                let message = format!("[[exit]] {}", rewrite_serde_error(error.message()));
-                source.problem(error.span().unwrap_or(table.span()), message);
-            }
-        }
-    }
-    exits
-}
-
-/// Rewrites serde's error for an unknown key or value, suggesting the closest known one.
-fn rewrite_serde_error(message: &str) -> String {
-    let message = message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
-    let mut words = message.split('`').skip(1).step_by(2);
-    match (message.starts_with("unknown "), words.next()) {
-        (true, Some(unknown)) => match nearest(unknown, words) {
-            Some(known) => {
-                format!("{}, did you mean `{known}`?", message.split(',').next().unwrap_or(&message))
-            }
-            None => message,
-        },
-        _ => message,
-    }
 }

@@ -21,7 +21,7 @@ pub(crate) use address::{AddressSettings, resolve_delivery};
 pub(crate) use control::{
     DesiredState, SourceControl, SourceKind, Sources, State, stop_or_pause_requested, wait_to_resume,
 };
-pub(crate) use exits::{Exits, exit_reports};
+pub(crate) use exits::Exits;
 pub(crate) use fallback::{Fallback, Optimisation};
 pub(crate) use listener::Listener;
 pub(crate) use local::LocalQueue;

@@ -1,16 +1,17 @@
-//! Channel exits that the test binary adds to the built-in ones. They are written as a user would write them.
+//! Exits that the test binary adds to the built-in ones. They are written as a user would write them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use exit_cookbook::{lookup, prefix, sign, split, xml_to_json};
 use mq_wire::UserId;
 use mqe_exits::channel::{
     AutoDefinitionExit, AutoDefinitionResponse, ChannelContext, ChannelDefinition, ChannelExit,
     ChannelExitConstructor, FailedPut, RetryExit, RetryResponse, SecurityExit, SecurityResponse, SegmentExit,
     SegmentResponse,
 };
-use mqe_exits::{ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, async_trait};
+use mqe_exits::prelude::*;
 use mqe_gateway::GatewayBuilder;
 
 /// Registers all test exits.
@@ -28,6 +29,13 @@ pub fn register(gateway: GatewayBuilder) -> GatewayBuilder {
         )
         .channel_exit("by-name", ChannelExitConstructor::auto_definition(|_| Ok(DefineByNameExit)))
         .exit("when-told", |_| Ok(Arc::new(PayloadCommandExit)))
+        .exit_with("by-file", ExitSetup::options::<FileCommandExit>)
+        .exit_with("wait", ExitSetup::options::<WaitExit>)
+        .exit_with("prefix", prefix::Prefix::new)
+        .exit_with("lookup", lookup::Lookup::new)
+        .exit_with("xml-to-json", |_| Ok(xml_to_json::XmlToJson))
+        .exit_with("sign", sign::Sign::new)
+        .exit_with("split", split::Split::new)
 }
 
 /// A security exit. The responder asks for the password given as the exit's data, and accepts a caller that
@@ -148,6 +156,61 @@ impl ReceiveExit for PayloadCommandExit {
                 std::thread::park();
             },
             _ => {}
+        }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+/// A receive exit that sets the property `seen` to a device's name, class and groups, and then executes the command in
+/// the file with the device's name.
+#[derive(serde::Deserialize)]
+struct FileCommandExit {
+    directory: ConfigPath,
+}
+
+#[async_trait]
+impl ReceiveExit for FileCommandExit {
+    fn receives_copies(&self) -> bool {
+        true
+    }
+
+    async fn receive(&self, cx: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        if message.is_for_group() {
+            return Ok(ExitResponse::Ok);
+        }
+        let device =
+            if cx.direction() == Direction::FromMq { message.device()? } else { cx.source().to_owned() };
+        let info = cx.device_info(&device).await?;
+        let command = std::fs::read_to_string(self.directory.join(&device)).unwrap_or_default();
+        message
+            .set_property("seen", [device, info.class.unwrap_or_default(), info.groups.concat()].join("."))?;
+        match command.split_once(' ').unwrap_or((&command, "")) {
+            ("retry", _) => return Ok(ExitResponse::retry("not now")),
+            ("discard", _) => return Ok(ExitResponse::discard("not needed")),
+            ("refuse", _) => return Ok(ExitResponse::suppress("<refused>")),
+            ("rewrite", _) => message.set_text("rewritten")?,
+            ("emit", queue) => {
+                let mut second = message.clone();
+                second.set_queue(queue)?;
+                cx.emit(second);
+            }
+            _ => {}
+        }
+        Ok(ExitResponse::Ok)
+    }
+}
+
+/// A receive exit that awaits a timer, or by default does nothing.
+#[derive(serde::Deserialize)]
+struct WaitExit {
+    ms: Option<u64>,
+}
+
+#[async_trait]
+impl ReceiveExit for WaitExit {
+    async fn receive(&self, _: &mut ExitContext, _: &mut ExitMessage) -> ExitResult {
+        if let Some(ms) = self.ms {
+            _ = tokio::time::timeout(Duration::from_millis(ms), std::future::pending::<()>()).await;
         }
         Ok(ExitResponse::Ok)
     }

@@ -27,13 +27,23 @@ pub(crate) async fn guarded<'a, T>(
     limit: Duration,
     make: impl FnOnce() -> Call<'a, T>,
 ) -> Result<T, ExitError> {
+    guarded_since(tokio::time::Instant::now(), call, limit, make).await
+}
+
+/// Like [`guarded`], for a caller that has just read the clock.
+pub(crate) async fn guarded_since<'a, T>(
+    started: tokio::time::Instant,
+    call: &'static str,
+    limit: Duration,
+    make: impl FnOnce() -> Call<'a, T>,
+) -> Result<T, ExitError> {
     let mut future = Guarded { call, future: Some(catch_panic(call, make)?) };
-    let started = tokio::time::Instant::now();
     // Most calls finish in their first poll, and need no timer.
     if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(Pin::new(&mut future).poll(cx))).await {
         return result;
     }
-    match tokio::time::timeout(limit.saturating_sub(started.elapsed()), future).await {
+    // The timer is boxed, so that the future of a quick call stays small.
+    match Box::pin(tokio::time::timeout(limit.saturating_sub(started.elapsed()), future)).await {
         Ok(result) => result,
         Err(_) => Err(ExitError::Late { call, limit }),
     }

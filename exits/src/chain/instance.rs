@@ -1,171 +1,153 @@
-//! A chain instance: a worker thread with its own runtime (a task in simulations) and its own object for each
-//! exit. The current job is kept in a shared [`WorkerSlot`], so that the pool can take it back after a
-//! timeout.
+//! An instance of a stage: a thread with its own runtime (a task in simulations) and its own object for each exit.
+//!
+//! It has one worker, or one for each call that may overlap. A worker's job is kept in a shared [`WorkerSlot`], so
+//! that the pool can take it back after a timeout.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use tracing::{debug, info};
+use tokio::task::JoinSet;
+use tracing::info;
 
 use super::ExecutionMode;
+use super::call::run_exits;
 use super::guard::{catch_panic, guarded};
-use super::job::{Job, MessageOutcome, WorkItem};
+use super::job::Job;
 use super::pool::{NextAction, Pool, lock};
-use crate::{
-    Direction, ExitContext, ExitError, ExitMessage, ExitResponse, InitContext, OnFailure, Origin, ReceiveExit,
-};
+use super::progress::{Item, Step};
+use crate::{Direction, ExitContext, ExitError, ExitSetup, InitContext, Origin, ReceiveExit};
 
-/// The state that an instance shares with the pool. The lock is held only briefly, and never while an exit
-/// runs.
+/// The state that a worker shares with the pool. The lock is held only briefly, and never while an exit runs.
+#[derive(Default)]
 pub(super) struct WorkerSlot {
-    number: usize,
-    mode: ExecutionMode,
     state: Mutex<WorkerState>,
+    /// Whether the pool has given up on the instance, and ignores any result that it still produces.
+    is_abandoned: AtomicBool,
+    /// Whether exit code is executing for this worker, which identifies the call that blocks a shared thread.
+    is_polling: AtomicBool,
 }
 
+#[derive(Default)]
 enum WorkerState {
     /// The instance is starting its exits.
     Starting { since: Instant },
-    /// The instance is waiting for a job.
+    #[default]
     Idle,
-    /// The instance is running the exit at index `exit` on a message.
+    /// The worker is running the exit at index `exit` on a message.
     Working { job: Box<Job>, exit: usize, since: Instant },
-    /// The pool has abandoned the instance, and ignores any result that it still produces.
-    Abandoned,
-}
-
-/// The result of checking an instance for a timeout.
-pub(super) enum TimeoutCheck {
-    Idle,
-    /// The instance is busy, and times out at this deadline.
-    Deadline(Instant),
-    /// The instance timed out during startup, and has been abandoned.
-    StartupTimedOut,
-    /// The instance timed out in this exit, and has been abandoned. The caller takes over the job.
-    TimedOut {
-        job: Box<Job>,
-        exit: usize,
-    },
 }
 
 impl WorkerSlot {
-    pub(super) fn new(number: usize, mode: ExecutionMode) -> Self {
-        Self { number, mode, state: Mutex::new(WorkerState::Starting { since: mode.now() }) }
+    pub(super) fn starting(since: Instant) -> Self {
+        Self { state: Mutex::new(WorkerState::Starting { since }), ..Self::default() }
     }
 
-    /// Checks whether the instance has timed out, and abandons it if so.
-    pub(super) fn check_timeout(
+    /// Returns the time at which a busy worker times out.
+    pub(super) fn deadline(
         &self,
-        now: Instant,
         start_limit: Duration,
         exit_limit: impl Fn(usize) -> Duration,
-    ) -> TimeoutCheck {
-        let mut state = lock(&self.state);
-        let deadline = match &*state {
-            WorkerState::Idle | WorkerState::Abandoned => return TimeoutCheck::Idle,
-            WorkerState::Starting { since } => *since + start_limit,
-            WorkerState::Working { exit, since, .. } => *since + exit_limit(*exit),
-        };
-        if now < deadline {
-            return TimeoutCheck::Deadline(deadline);
-        }
-        match std::mem::replace(&mut *state, WorkerState::Abandoned) {
-            WorkerState::Working { job, exit, .. } => TimeoutCheck::TimedOut { job, exit },
-            _ => TimeoutCheck::StartupTimedOut,
+    ) -> Option<Instant> {
+        match &*lock(&self.state) {
+            WorkerState::Idle => None,
+            WorkerState::Starting { since } => Some(*since + start_limit),
+            WorkerState::Working { exit, since, .. } => Some(*since + exit_limit(*exit)),
         }
     }
 
-    /// Assigns a job to the instance. Returns the job if the instance has been abandoned.
-    pub(super) fn assign(&self, job: Box<Job>) -> Result<(), Box<Job>> {
+    /// Abandons the worker. Returns its job, with the index of the current exit and the start of that call.
+    pub(super) fn abandon(&self) -> Option<(Box<Job>, usize, Instant)> {
         let mut state = lock(&self.state);
-        if matches!(*state, WorkerState::Abandoned) {
-            return Err(job);
-        }
-        *state = WorkerState::Working { job, exit: 0, since: self.mode.now() };
-        Ok(())
+        self.is_abandoned.store(true, Relaxed);
+        let WorkerState::Working { job, exit, since } = std::mem::take(&mut *state) else { return None };
+        Some((job, exit, since))
+    }
+
+    pub(super) fn assign(&self, job: Box<Job>, since: Instant) {
+        *lock(&self.state) = WorkerState::Working { job, exit: 0, since };
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        matches!(*lock(&self.state), WorkerState::Abandoned)
+        self.is_abandoned.load(Relaxed)
     }
 
-    /// Marks the startup as complete. Returns `false` if the instance has been abandoned.
-    fn finish_startup(&self) -> bool {
-        let mut state = lock(&self.state);
-        if matches!(*state, WorkerState::Abandoned) {
-            return false;
-        }
-        *state = WorkerState::Idle;
-        true
+    pub(super) fn is_starting(&self) -> bool {
+        matches!(*lock(&self.state), WorkerState::Starting { .. })
     }
 
-    /// Records the outcome of the previous message and returns the next one. Returns `None` if the instance
-    /// has been abandoned, or if the job is complete, in which case the verdicts are sent.
-    fn next(&self, outcome: Option<MessageOutcome>) -> Option<WorkItem> {
-        let mut state = lock(&self.state);
-        let WorkerState::Working { job, exit, since } = &mut *state else { return None };
-        if let Some(outcome) = outcome {
-            job.record_outcome(outcome);
+    pub(super) fn is_polling(&self) -> bool {
+        self.is_polling.load(Relaxed)
+    }
+
+    /// Polls an exit's call. The result is `None` once the worker has been abandoned.
+    pub(super) fn poll_call<T>(&self, poll: impl FnOnce() -> Poll<T>) -> Poll<Option<T>> {
+        self.is_polling.store(true, Relaxed);
+        let result = if self.is_abandoned() { Poll::Pending } else { poll() };
+        self.is_polling.store(false, Relaxed);
+        if self.is_abandoned() { Poll::Ready(None) } else { result.map(Some) }
+    }
+
+    /// Records that the current message enters the exit at `index`.
+    pub(super) fn enter_exit(&self, index: usize, input: Option<&Item>, now: Instant) {
+        if let WorkerState::Working { job, exit, since } = &mut *lock(&self.state) {
+            input.inspect(|input| job.save_input(input));
+            (*exit, *since) = (index, now);
         }
+    }
+
+    /// Records the result for the previous message and returns the next one. Returns `None` if the worker has been
+    /// abandoned, or if the job is complete, in which case the results are sent.
+    fn next(&self, step: Option<Step>) -> Option<Item> {
+        let mut state = lock(&self.state);
+        let WorkerState::Working { job, .. } = &mut *state else { return None };
+        step.into_iter().for_each(|step| job.record(step));
         if let Some(item) = job.next() {
-            (*exit, *since) = (item.from_exit, self.mode.now());
             return Some(item);
         }
-        let done = std::mem::replace(&mut *state, WorkerState::Idle);
+        let done = std::mem::take(&mut *state);
         drop(state);
         if let WorkerState::Working { job, .. } = done {
             job.finish();
         }
         None
     }
-
-    /// Records that the current message enters the exit at index `index`. Returns `false` if the instance has
-    /// been abandoned.
-    fn enter_exit(&self, index: usize, input: Option<ExitMessage>, now: Instant) -> bool {
-        let mut state = lock(&self.state);
-        let WorkerState::Working { job, exit, since } = &mut *state else { return false };
-        job.save_input(input);
-        (*exit, *since) = (index, now);
-        true
-    }
 }
 
 /// One exit of an instance, with its context.
 pub(super) struct StartedExit {
-    exit: Arc<dyn ReceiveExit>,
-    context: ExitContext,
+    pub(super) exit: Arc<dyn ReceiveExit>,
+    pub(super) context: ExitContext,
+    /// The size of the largest message for which the exit may run in the caller's task.
+    pub(super) inline_bytes_max: Option<usize>,
 }
 
 impl StartedExit {
-    /// Returns the same object with a context of its own, for inline calls.
+    /// Returns the same object with a context of its own.
     pub(super) fn share(&self) -> Self {
-        Self { exit: Arc::clone(&self.exit), context: self.context.fork() }
+        Self { exit: Arc::clone(&self.exit), context: self.context.fork(), ..*self }
     }
-}
-
-/// How the exits of a chain may be called.
-struct Concurrency {
-    is_serial: bool,
-    /// The size of the largest message for which all exits may run inline.
-    inline_bytes_max: Option<usize>,
 }
 
 /// Spawns the instance's thread or task. `ready` receives whether any exit is serial, or the startup error.
 /// `terminated` is dropped when the instance terminates.
 pub(super) fn spawn(
     pool: &Arc<Pool>,
-    slot: Arc<WorkerSlot>,
+    number: usize,
+    slots: Arc<[WorkerSlot]>,
     ready: oneshot::Sender<Result<bool, ExitError>>,
     terminated: oneshot::Sender<()>,
 ) -> Result<(), ExitError> {
-    let (pool, number) = (Arc::clone(pool), slot.number);
-    if pool.mode == ExecutionMode::Tasks {
+    let pool = Arc::clone(pool);
+    if pool.settings.mode == ExecutionMode::Tasks {
         tokio::spawn(async move {
             let _ended = terminated;
-            serve(&pool, &slot, ready).await;
-            pool.on_terminated(&slot);
+            serve(&pool, number, &slots, ready).await;
+            pool.on_terminated(&slots[0]);
         });
         return Ok(());
     }
@@ -173,33 +155,47 @@ pub(super) fn spawn(
         let _ended = terminated;
         // Enable all drivers, because an exit may use timers and sockets.
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(serve(&pool, &slot, ready)),
+            Ok(runtime) => runtime.block_on(serve(&pool, number, &slots, ready)),
             Err(error) => pool.on_start_failed(ready, ExitError::Thread(error)),
         }
-        pool.on_terminated(&slot);
+        pool.on_terminated(&slots[0]);
     };
     let name = format!("exits-{number}");
     thread::Builder::new().name(name).spawn(body).map(drop).map_err(ExitError::Thread)
 }
 
-async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Result<bool, ExitError>>) {
+async fn serve(
+    pool: &Arc<Pool>,
+    number: usize,
+    slots: &Arc<[WorkerSlot]>,
+    ready: oneshot::Sender<Result<bool, ExitError>>,
+) {
     let mut exits = Vec::with_capacity(pool.exits.len());
-    match start_exits(pool, slot.number, &mut exits).await {
-        Ok(Concurrency { is_serial, inline_bytes_max }) if slot.finish_startup() => {
-            if let Some(bytes_max) = inline_bytes_max.filter(|_| !is_serial) {
-                pool.allow_inline(&exits, bytes_max);
+    let started = start_exits(pool, number, &mut exits).await;
+    slots.iter().for_each(|slot| *lock(&slot.state) = WorkerState::Idle);
+    match started {
+        Ok(_) if slots[0].is_abandoned() => {}
+        Ok(is_serial) => {
+            if !is_serial {
+                pool.allow_inline(&exits);
             }
             let _ = ready.send(Ok(is_serial));
-            run_jobs(pool, slot, &mut exits).await;
+            let worker = |index: usize| {
+                let (pool, slots) = (Arc::clone(pool), Arc::clone(slots));
+                let mut exits = Vec::from_iter(exits.iter().map(|exit| Some(exit.share())));
+                async move {
+                    run_jobs(&pool, &slots[index], &mut exits).await;
+                    exits
+                }
+            };
+            // The workers return their user areas, which must outlive `term`.
+            let workers = JoinSet::from_iter((0..slots.len()).map(worker));
+            exits.extend(workers.join_all().await.into_iter().flatten().flatten());
         }
-        Ok(_) => {}
-        Err(error) => {
-            slot.finish_startup();
-            pool.on_start_failed(ready, error);
-        }
+        Err(error) => pool.on_start_failed(ready, error),
     }
-    for (StartedExit { exit, .. }, plan) in exits.iter_mut().zip(&pool.exits) {
-        if let Err(error) = guarded("term", plan.config.start_limit, || {
+    for (StartedExit { exit, .. }, spec) in exits.iter_mut().zip(&pool.exits) {
+        if let Err(error) = guarded("term", spec.section.config.start_limit, || {
             let term = exit.term();
             Box::pin(async move {
                 term.await;
@@ -208,160 +204,69 @@ async fn serve(pool: &Arc<Pool>, slot: &WorkerSlot, ready: oneshot::Sender<Resul
         })
         .await
         {
-            info!(exit = plan.config.display_name(), %error, "an exit failed during shutdown");
+            info!(exit = spec.name(), error = %spec.monitor.mask_error(error), "an exit failed during shutdown");
         }
     }
     // Destructors are exit code too, and may panic.
     let _ = catch_panic("drop", || drop(exits));
 }
 
-/// Creates and initializes the exits. On failure, `exits` holds the exits created so far.
-async fn start_exits(
-    pool: &Pool,
-    instance: usize,
-    exits: &mut Vec<StartedExit>,
-) -> Result<Concurrency, ExitError> {
-    let (mut is_serial, mut inline_bytes_max) = (false, Some(usize::MAX));
-    for (index, plan) in pool.exits.iter().enumerate() {
-        let config = &plan.config;
-        let startup_error = |error: ExitError| error.during_startup(config.display_name());
-        let exit =
-            catch_panic("its constructor", || (plan.constructor)(config)).flatten().map_err(startup_error)?;
-        is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
-        // `None` is less than any size, so one exit that may block decides for the whole chain.
-        inline_bytes_max = catch_panic("inline_bytes_max", || exit.inline_bytes_max())
-            .map_err(startup_error)?
-            .min(inline_bytes_max);
+/// Creates and initializes the exits, and returns whether any is serial. On failure, `exits` holds the exits
+/// created so far.
+async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>) -> Result<bool, ExitError> {
+    let mut any_is_serial = false;
+    for spec in &pool.exits {
+        let config = &spec.section.config;
+        let startup_error = |error| spec.monitor.mask_error(error).during_startup(spec.name());
+        let setup = ExitSetup::new(spec.section.clone(), Arc::clone(&spec.monitor));
+        let exit = setup.construct(&spec.constructor).map_err(startup_error)?;
+        any_is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;
+        let inline_bytes_max =
+            catch_panic("inline_bytes_max", || exit.inline_bytes_max()).map_err(startup_error)?;
+        let receives_copies =
+            catch_panic("receives_copies", || exit.receives_copies()).map_err(startup_error)?;
+        spec.receives_copies.store(receives_copies, Relaxed);
         let init = InitContext {
-            exit_name: config.display_name().into(),
+            exit_name: spec.name().into(),
             exit_data: config.data.as_str().into(),
-            exit_number: index + 1,
+            exit_number: spec.number,
             instance,
-            gateway_names: Arc::clone(&pool.gateway_names),
+            gateway_names: Arc::clone(&pool.settings.gateway_names),
         };
         // The origin is a placeholder until the first message sets it.
-        let context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
-        exits.push(StartedExit { exit, context });
-        let exit = &exits[index].exit;
+        let mut context = ExitContext::new(init.clone(), Origin::new("", Direction::FromMq));
+        context.devices = Arc::clone(&pool.settings.devices);
+        exits.push(StartedExit { exit: Arc::clone(&exit), context, inline_bytes_max });
         guarded("init", config.start_limit, || exit.init(&init)).await.map_err(startup_error)?;
     }
-    Ok(Concurrency { is_serial, inline_bytes_max })
+    Ok(any_is_serial)
 }
 
 /// Runs jobs until the chain is closed or this instance is abandoned.
-async fn run_jobs(pool: &Arc<Pool>, slot: &WorkerSlot, exits: &mut [StartedExit]) {
+async fn run_jobs(pool: &Pool, slot: &WorkerSlot, exits: &mut [Option<StartedExit>]) {
     loop {
-        // Register before checking for a job, so that no notification is missed.
-        let changed = pool.changed.notified();
-        match pool.next_job(slot) {
-            NextAction::RunJob => {
-                let mut outcome = None;
-                while let Some(WorkItem { message, number, from_exit, .. }) = slot.next(outcome.take()) {
-                    match run_exits(pool, Some(slot), exits, message, number, from_exit).await {
-                        Some(result) => outcome = Some(result),
-                        None => return,
-                    }
+        {
+            // Register before checking for a job, so that no notification is missed.
+            let mut changed = pin!(pool.changed.notified());
+            changed.as_mut().enable();
+            match pool.next_job(slot) {
+                NextAction::RunJob => {}
+                NextAction::Wait => {
+                    changed.await;
+                    continue;
                 }
-                if slot.is_abandoned() {
-                    return;
-                }
-                // Let tasks spawned by exits run, even if the job queue is never empty.
-                tokio::task::yield_now().await;
-            }
-            NextAction::Wait => changed.await,
-            NextAction::Terminate => return,
-        }
-    }
-}
-
-/// Runs a message through the exits, starting at index `from_exit`. An inline call has no `slot`. Returns
-/// `None` if the instance is abandoned in the meantime.
-pub(super) async fn run_exits(
-    pool: &Pool,
-    slot: Option<&WorkerSlot>,
-    exits: &mut [StartedExit],
-    mut message: ExitMessage,
-    number: u64,
-    from_exit: usize,
-) -> Option<MessageOutcome> {
-    let mut now = pool.mode.now();
-    for (index, started) in exits.iter_mut().enumerate().skip(from_exit) {
-        let (config, stats) = (&pool.exits[index].config, &pool.stats[index]);
-        if stats.is_suppressed() {
-            continue;
-        }
-        let input = (config.on_failure == OnFailure::Pass).then(|| {
-            message.freeze();
-            message.clone()
-        });
-        if slot.is_some_and(|slot| !slot.enter_exit(index, input.clone(), now)) {
-            return None;
-        }
-        let had_header = message.has_xqh();
-        started.context.begin(message.origin(), number);
-        let (exit, context) = (&started.exit, &mut started.context);
-        let result = guarded("receive", config.time_limit, || exit.receive(context, &mut message)).await;
-        if slot.is_some_and(WorkerSlot::is_abandoned) {
-            // The pool already counted this call when it abandoned the instance.
-            return None;
-        }
-        let before = std::mem::replace(&mut now, pool.mode.now());
-        stats.record_call(now - before);
-        let bytes = message.byte_count();
-        let result = match result {
-            Ok(_) if bytes > config.message_bytes_max => {
-                Err(ExitError::TooLarge { bytes, bytes_max: config.message_bytes_max })
-            }
-            Ok(ExitResponse::Ok | ExitResponse::SuppressExit) if had_header && !message.has_xqh() => {
-                Err(ExitError::HeaderLost)
-            }
-            result => result,
-        };
-        let name = config.display_name();
-        match result {
-            Ok(ExitResponse::Ok) => {}
-            Ok(ExitResponse::SuppressExit) => {
-                if stats.suppress() {
-                    info!(exit = name, "the exit asked not to be called again");
-                }
-            }
-            Ok(ExitResponse::SuppressFunction { reason, why }) => {
-                stats.refused();
-                return Some(MessageOutcome::Undelivered {
-                    reason,
-                    explanation: format!("exit {name}: {why}"),
-                });
-            }
-            Ok(ExitResponse::CloseChannel) => {
-                return Some(MessageOutcome::Close {
-                    explanation: format!("exit {name} closed the channel"),
-                });
-            }
-            Err(error) => {
-                stats.record_failure(&error);
-                debug!(exit = name, message = number, %error, "an exit failed");
-                match (failure_outcome(config.on_failure, name, &error), input) {
-                    (Some(outcome), _) => return Some(outcome),
-                    (None, Some(input)) => message = input,
-                    (None, None) => {}
-                }
+                NextAction::Terminate => return,
             }
         }
-    }
-    message.freeze();
-    Some(MessageOutcome::Pass(message))
-}
-
-/// Returns the outcome of a message whose exit failed, or `None` if the message continues to the next exit.
-pub(super) fn failure_outcome(
-    on_failure: OnFailure,
-    exit: &str,
-    error: &ExitError,
-) -> Option<MessageOutcome> {
-    let explanation = format!("exit {exit}: {error}");
-    match on_failure {
-        OnFailure::DeadLetter => Some(MessageOutcome::Undelivered { reason: error.reason(), explanation }),
-        OnFailure::Pass => None,
-        OnFailure::Stop => Some(MessageOutcome::Stop { explanation }),
+        let (start, mut count, mut step) = (pool.settings.mode.now(), 0, None);
+        while let Some(item) = slot.next(step) {
+            count += u64::from(!pool.has_passed(&item));
+            step = run_exits(pool, Some(slot), exits, item).await;
+        }
+        pool.record_work(count, pool.settings.mode.now() - start);
+        // Let other workers and the tasks of exits run, even if the job queue is never empty.
+        if pool.has_queued_jobs() {
+            tokio::task::yield_now().await;
+        }
     }
 }

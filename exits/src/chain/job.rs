@@ -1,136 +1,73 @@
-//! A job: one slice of a batch, processed by one instance. Its messages and verdicts are never held only on
-//! the instance's stack, so the pool can recover them from an instance that hangs.
+//! A job: one slice of a batch, processed by one worker. Its messages and results are never held only on the
+//! worker's stack, so the pool can recover them from an instance that hangs.
 
-use std::vec;
+use std::collections::VecDeque;
+use std::sync::Arc;
 
-use mq_wire::Reason;
 use tokio::sync::oneshot;
 
-use super::Verdict;
-use crate::ExitMessage;
+use super::progress::{Halt, Item, Progress, Step};
 
-/// The unprocessed messages of a slice, and the verdicts so far.
+/// The unprocessed messages of a slice, and the results so far.
 pub(super) struct Job {
-    waiting: vec::IntoIter<ExitMessage>,
-    /// A message that resumes after an exit that timed out.
-    resumed: Option<WorkItem>,
-    /// The message that an instance is processing.
-    current: Option<CurrentMessage>,
-    next_number: u64,
-    verdicts: Vec<Verdict>,
-    reply: oneshot::Sender<Vec<Verdict>>,
-}
-
-/// A message for an instance to process.
-pub(super) struct WorkItem {
-    pub(super) message: ExitMessage,
-    /// The message before any exit changed it.
-    original: ExitMessage,
-    pub(super) number: u64,
-    /// The index of the first exit that has yet to run.
-    pub(super) from_exit: usize,
-}
-
-struct CurrentMessage {
-    original: ExitMessage,
-    number: u64,
-    /// The input to the current exit. Kept only if the message passes when that exit fails.
-    input: Option<ExitMessage>,
-}
-
-/// The outcome of running the exits on a message.
-pub(super) enum MessageOutcome {
-    Pass(ExitMessage),
-    Undelivered { reason: Reason, explanation: String },
-    Close { explanation: String },
-    Stop { explanation: String },
-}
-
-impl MessageOutcome {
-    /// Returns the verdict, given the message as it was before any exit changed it.
-    pub(super) fn into_verdict(self, original: ExitMessage) -> Verdict {
-        match self {
-            Self::Pass(message) => Verdict::Pass(message),
-            Self::Undelivered { reason, explanation } => {
-                Verdict::Undelivered { message: original, reason, why: explanation }
-            }
-            Self::Close { explanation } => Verdict::CloseChannel { why: explanation },
-            Self::Stop { explanation } => Verdict::Stopped { why: explanation },
-        }
-    }
+    waiting: VecDeque<Item>,
+    /// The message that a worker is processing. It is the current exit's input if that exit passes failures on.
+    current: Option<Item>,
+    progress: Progress,
+    reply: oneshot::Sender<Progress>,
+    /// Counts the job as running in its direction while a worker has it.
+    pub(super) running: Option<Arc<()>>,
 }
 
 impl Job {
-    pub(super) fn new(
-        messages: Vec<ExitMessage>,
-        first_number: u64,
-        reply: oneshot::Sender<Vec<Verdict>>,
-    ) -> Self {
-        let verdicts = Vec::with_capacity(messages.len());
-        let waiting = messages.into_iter();
-        Self { waiting, resumed: None, current: None, next_number: first_number, verdicts, reply }
+    pub(super) fn new(items: Vec<Item>, reply: oneshot::Sender<Progress>) -> Self {
+        let progress = Progress::with_capacity(items.len());
+        Self { waiting: items.into(), current: None, progress, reply, running: None }
     }
 
-    /// Returns the next message, or `None` if all have a verdict or the caller has stopped waiting.
-    pub(super) fn next(&mut self) -> Option<WorkItem> {
-        if self.reply.is_closed() {
-            return None;
-        }
-        let item = self.resumed.take().or_else(|| {
-            let message = self.waiting.next()?;
-            self.next_number += 1;
-            Some(WorkItem { original: message.clone(), message, number: self.next_number - 1, from_exit: 0 })
-        })?;
+    /// Returns the first message that has no result, if any.
+    pub(super) fn first(&self) -> Option<&Item> {
+        self.current.as_ref().or(self.waiting.front())
+    }
+
+    /// Returns the next message, or `None` if all have a result or the caller has stopped waiting.
+    pub(super) fn next(&mut self) -> Option<Item> {
         self.current =
-            Some(CurrentMessage { original: item.original.clone(), number: item.number, input: None });
-        Some(item)
+            self.current.take().or_else(|| self.waiting.pop_front()).filter(|_| !self.reply.is_closed());
+        self.current.clone()
     }
 
     /// Saves the input to the exit that is about to run.
-    pub(super) fn save_input(&mut self, input: Option<ExitMessage>) {
-        if let Some(current) = &mut self.current {
-            current.input = input;
+    pub(super) fn save_input(&mut self, input: &Item) {
+        self.current = Some(input.clone());
+    }
+
+    /// Records the result for the current message.
+    pub(super) fn record(&mut self, step: Step) {
+        if let Some(current) = self.current.take() {
+            self.progress.record(current.input, step, &mut self.waiting);
         }
     }
 
-    /// Records the verdict for the current message.
-    pub(super) fn record_outcome(&mut self, outcome: MessageOutcome) {
-        let Some(current) = self.current.take() else { return };
-        match outcome.into_verdict(current.original) {
-            verdict if verdict.is_stop() => self.fill_remaining(1, &verdict),
-            verdict => self.verdicts.push(verdict),
+    /// Records a timeout for the current message. Without a result, the message skips the exit that timed out.
+    pub(super) fn fail(&mut self, step: Option<Step>) {
+        match step {
+            Some(step) => self.record(step),
+            None => self.current.iter_mut().for_each(|current| current.next_exit += 1),
         }
     }
 
-    /// Makes the current message resume after `exit`, as if that exit had not been called.
-    pub(super) fn skip_exit(&mut self, exit: usize) {
-        self.resumed = self.current.take().map(|current| WorkItem {
-            message: current.input.unwrap_or_else(|| current.original.clone()),
-            original: current.original,
-            number: current.number,
-            from_exit: exit + 1,
-        });
+    /// Finishes the job without running its remaining messages.
+    pub(super) fn stop(mut self, why: &str) {
+        if let Some(input) = self.first().map(|item| item.input) {
+            self.progress.record(input, Step::Halt(Halt::Stop(why.to_owned())), &mut self.waiting);
+        }
+        self.finish();
     }
 
-    /// Gives every remaining message the verdict [`Verdict::Stopped`].
-    pub(super) fn stop(&mut self, why: &str) {
-        let in_progress =
-            usize::from(self.current.take().is_some()) + usize::from(self.resumed.take().is_some());
-        self.fill_remaining(in_progress, &Verdict::Stopped { why: why.to_owned() });
-    }
-
-    /// Returns whether all messages have a verdict.
-    pub(super) fn is_done(&self) -> bool {
-        self.current.is_none() && self.resumed.is_none() && self.waiting.as_slice().is_empty()
-    }
-
-    /// Sends the verdicts to the caller, if it is still waiting.
+    /// Sends the results to the caller, if it is still waiting.
     pub(super) fn finish(self) {
-        let _ = self.reply.send(self.verdicts);
-    }
-
-    fn fill_remaining(&mut self, in_progress: usize, verdict: &Verdict) {
-        let count = in_progress + self.waiting.by_ref().count();
-        self.verdicts.extend(std::iter::repeat_n(verdict, count).cloned());
+        drop(self.running);
+        let _ = self.reply.send(self.progress);
     }
 }

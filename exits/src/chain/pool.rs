@@ -1,22 +1,23 @@
-//! The job queue, the instances and timeout detection. There is no watchdog thread: every task that waits for
+//! A stage's job queue, instances and timeout detection. There is no watchdog thread: every task that waits for
 //! verdicts checks all instances at the earliest deadline. If one source stops waiting, the remaining ones
 //! still monitor the instances that they depend on.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mq_wire::QMgrName;
 use tokio::sync::{Notify, oneshot};
 use tracing::{error, warn};
 
-use super::instance::{self, StartedExit, TimeoutCheck, WorkerSlot};
+use super::call::{ExitSpec, run_exits};
+use super::instance::{self, StartedExit, WorkerSlot};
 use super::job::Job;
-use super::stats::{ChainStatus, ExitStats, compute_shares};
-use super::{ExecutionMode, ExitSpec, Verdict};
-use crate::{ExitError, ExitMessage};
+use super::progress::{Halt, Item, Progress};
+use super::stages::Settings;
+use crate::{ChainStatus, ExitError};
 
 /// The time after an exit's limit at which its instance is abandoned. An exit that awaits is cancelled at the
 /// limit by its own instance, so this applies only to exits that block.
@@ -24,25 +25,30 @@ const GRACE: Duration = Duration::from_millis(200);
 /// The minimum work per slice that justifies waking another thread.
 const MIN_SLICE_WORK_NS: u64 = 50_000;
 
-/// The state shared by the instances of a chain.
+/// The state shared by the instances of a stage.
 pub(super) struct Pool {
     pub(super) exits: Vec<ExitSpec>,
-    pub(super) stats: Vec<ExitStats>,
-    pub(super) gateway_names: Arc<[QMgrName]>,
-    pub(super) mode: ExecutionMode,
+    pub(super) settings: Settings,
     /// Notified when a job is queued or the chain is closed.
     pub(super) changed: Notify,
     state: Mutex<State>,
-    /// The number of messages submitted so far, used to assign message numbers.
-    submitted: AtomicU64,
-    abandoned_max: usize,
+    /// Whether the workers share one instance, so that the calls of one object overlap.
+    overlaps: bool,
+    workers: usize,
+    /// The number of workers that one direction may occupy.
+    direction_workers_max: usize,
+    /// The number of messages that workers have processed, and the time they took.
+    work_count: AtomicU64,
+    work_ns: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
-    jobs: VecDeque<Box<Job>>,
+    /// One queue for each direction.
+    queues: [JobQueue; 2],
     instances: Vec<InstanceHandle>,
-    inline: Option<InlineExits>,
+    /// The quick exits of the most recently started instance, which callers run in their own task.
+    inline: Vec<Option<StartedExit>>,
     next_instance: usize,
     abandoned: u64,
     abandoned_running: usize,
@@ -51,72 +57,77 @@ struct State {
     closed: bool,
 }
 
-/// The exits of the most recently started instance, which callers may also run in their own task.
-struct InlineExits {
-    exits: Vec<StartedExit>,
-    message_bytes_max: usize,
+#[derive(Default)]
+struct JobQueue {
+    jobs: VecDeque<Box<Job>>,
+    /// Each running job holds a reference.
+    running: Arc<()>,
+}
+
+impl JobQueue {
+    fn running_count(&self) -> usize {
+        Arc::strong_count(&self.running) - 1
+    }
 }
 
 struct InstanceHandle {
-    slot: Arc<WorkerSlot>,
+    slots: Arc<[WorkerSlot]>,
     terminated: oneshot::Receiver<()>,
 }
 
-/// An instance's next action.
+/// A worker's next action.
 pub(super) enum NextAction {
-    /// Run the job assigned to this instance.
+    /// Run the job assigned to this worker.
     RunJob,
     Wait,
     Terminate,
 }
 
-/// A handle to the verdicts of a submitted slice.
-pub(super) struct Slice {
-    count: usize,
-    verdicts: oneshot::Receiver<Vec<Verdict>>,
+/// A handle to the results of a submitted slice.
+struct Slice {
+    first_input: usize,
+    results: oneshot::Receiver<Progress>,
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
+}
+
+/// Allows one abandoned thread per two cores, because a spinning thread occupies a whole core.
+pub(super) fn abandoned_max() -> usize {
+    (cores() / 2).max(1)
 }
 
 impl Pool {
-    pub(super) fn new(
-        exits: Vec<ExitSpec>,
-        gateway_names: Arc<[QMgrName]>,
-        cores: usize,
-        mode: ExecutionMode,
-    ) -> Self {
+    pub(super) fn new(exits: Vec<ExitSpec>, settings: Settings) -> Self {
+        let concurrency = exits.iter().find_map(|exit| exit.section.concurrency);
+        let configured = concurrency.or(settings.instances.map(NonZeroUsize::get));
+        let direction_workers_max = configured.unwrap_or_else(cores);
+        // An operator who asks for one worker relies on there being only one.
+        let has_spare = settings.has_spare_worker
+            && configured != Some(1)
+            && exits.iter().any(|exit| exit.section.selector.only_direction().is_none());
         Self {
-            stats: exits.iter().map(|_| ExitStats::default()).collect(),
             exits,
-            gateway_names,
-            mode,
+            settings,
             changed: Notify::new(),
             state: Mutex::default(),
-            submitted: AtomicU64::new(0),
-            // Allow one abandoned thread per two cores, because a spinning thread occupies a whole core.
-            abandoned_max: (cores / 2).max(1),
+            overlaps: concurrency.is_some(),
+            workers: direction_workers_max + usize::from(has_spare),
+            direction_workers_max,
+            work_count: AtomicU64::new(0),
+            work_ns: AtomicU64::new(0),
         }
     }
 
-    /// Returns a new pool with the same exits and no running instances.
-    pub(super) fn clone_unstarted(&self) -> Self {
-        let new = Self::new(self.exits.clone(), Arc::clone(&self.gateway_names), 1, self.mode);
-        Self { abandoned_max: self.abandoned_max, ..new }
-    }
-
-    pub(super) fn has_no_exits(&self) -> bool {
-        self.exits.is_empty()
-    }
-
-    /// Starts `instances` instances, or only one if the first reports that an exit is serial.
-    pub(super) async fn start(self: &Arc<Self>, instances: usize) -> Result<(), ExitError> {
-        if self.has_no_exits() {
-            return Ok(());
-        }
+    /// Starts the instances, or only one if the first reports that an exit is serial.
+    pub(super) async fn start(self: &Arc<Self>) -> Result<(), ExitError> {
         let spawn = || self.spawn(&mut lock(&self.state));
         let first = spawn()?;
-        if self.wait_started(first).await? {
+        if self.wait_started(first).await? || self.overlaps {
             return Ok(());
         }
-        let starting = (1..instances).map(|_| spawn()).collect::<Result<Vec<_>, _>>()?;
+        let starting = (1..self.workers).map(|_| spawn()).collect::<Result<Vec<_>, _>>()?;
         for ready in starting {
             self.wait_started(ready).await?;
         }
@@ -142,98 +153,125 @@ impl Pool {
     ) -> Result<oneshot::Receiver<Result<bool, ExitError>>, ExitError> {
         let (ready, ready_rx) = oneshot::channel();
         let (terminated_tx, terminated) = oneshot::channel();
-        let slot = Arc::new(WorkerSlot::new(state.next_instance, self.mode));
-        instance::spawn(self, Arc::clone(&slot), ready, terminated_tx)?;
+        let (count, now) = (if self.overlaps { self.workers } else { 1 }, self.settings.mode.now());
+        let slots = Arc::from_iter((0..count).map(|_| WorkerSlot::starting(now)));
+        instance::spawn(self, state.next_instance, Arc::clone(&slots), ready, terminated_tx)?;
         state.next_instance += 1;
-        state.instances.push(InstanceHandle { slot, terminated });
+        state.instances.push(InstanceHandle { slots, terminated });
         Ok(ready_rx)
     }
 
-    /// Lets callers run these exits inline, on messages of up to `message_bytes_max` bytes.
-    pub(super) fn allow_inline(&self, exits: &[StartedExit], message_bytes_max: usize) {
+    /// Lets callers run those of these exits in their own task that never block.
+    pub(super) fn allow_inline(&self, exits: &[StartedExit]) {
         let mut state = lock(&self.state);
-        if !state.closed {
-            let exits = exits.iter().map(StartedExit::share).collect();
-            state.inline = Some(InlineExits { exits, message_bytes_max });
+        if state.stop_reason().is_none() {
+            state.inline = exits.iter().map(|exit| exit.inline_bytes_max.map(|_| exit.share())).collect();
         }
     }
 
-    /// Returns the exits with which the caller may run this batch inline, or `None` if it must submit it.
-    pub(super) fn inline_exits(&self, batch: &[ExitMessage]) -> Option<Vec<StartedExit>> {
-        let largest = batch.iter().map(ExitMessage::byte_count).max()?;
-        let state = lock(&self.state);
-        let inline = state.inline.as_ref().filter(|_| state.stop_reason().is_none())?;
-        (largest <= inline.message_bytes_max).then(|| inline.exits.iter().map(StartedExit::share).collect())
-    }
-
-    /// Assigns consecutive numbers to `count` messages, and returns the first.
-    pub(super) fn reserve_numbers(&self, count: usize) -> u64 {
-        self.submitted.fetch_add(count as u64, Relaxed) + 1
-    }
-
-    /// Splits a batch into slices and queues them.
-    pub(super) fn submit(&self, batch: Vec<ExitMessage>) -> Vec<Slice> {
-        let mut number = self.reserve_numbers(batch.len());
-        let mut state = lock(&self.state);
-        let size = batch.len().div_ceil(self.slice_count(batch.len(), state.instances.len()));
-        let mut slices = Vec::new();
-        let mut rest = batch.into_iter();
-        loop {
-            let messages: Vec<ExitMessage> = rest.by_ref().take(size).collect();
-            if messages.is_empty() {
+    /// Runs a batch's messages through the stage. Selectors and quick exits run in the caller's task first, because
+    /// switching to an instance's thread would cost more than they do.
+    pub(super) async fn run(self: &Arc<Self>, progress: &mut Progress) {
+        let mut exits =
+            Vec::from_iter(lock(&self.state).inline.iter().map(|exit| exit.as_ref().map(StartedExit::share)));
+        let mut waiting = VecDeque::from(progress.take_items());
+        progress.items.reserve(waiting.len());
+        while let Some(item) = waiting.pop_front() {
+            let input = item.input;
+            let step = run_exits(self, None, &mut exits, item).await;
+            // Only a worker can be abandoned, so there is always a result.
+            step.into_iter().for_each(|step| progress.record(input, step, &mut waiting));
+            // Let other tasks run during a long batch.
+            tokio::task::coop::consume_budget().await;
+        }
+        if progress.items.iter().all(|item| self.has_passed(item)) {
+            return;
+        }
+        for slice in self.submit(progress.take_items()) {
+            let results = self.wait_for_slice(slice).await;
+            let is_halted = results.halt.is_some();
+            progress.append(results);
+            if is_halted {
+                // Dropping the later slices cancels them.
                 break;
             }
-            let (reply, verdicts) = oneshot::channel();
-            let count = messages.len();
-            slices.push(Slice { count, verdicts });
-            let mut job = Box::new(Job::new(messages, number, reply));
-            number += count as u64;
-            if let Some(reason) = state.stop_reason() {
-                job.stop(reason);
-                job.finish();
-            } else {
-                state.jobs.push_back(job);
-                self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn has_passed(&self, item: &Item) -> bool {
+        item.next_exit == self.exits.len()
+    }
+
+    pub(super) fn has_queued_jobs(&self) -> bool {
+        lock(&self.state).queues.iter().any(|queue| !queue.jobs.is_empty())
+    }
+
+    pub(super) fn record_work(&self, count: u64, elapsed: Duration) {
+        self.work_count.fetch_add(count, Relaxed);
+        self.work_ns.fetch_add(elapsed.as_nanos() as u64, Relaxed);
+    }
+
+    /// Splits messages into slices and queues them. Those that have already passed are included, to keep the order.
+    fn submit(&self, items: Vec<Item>) -> Vec<Slice> {
+        let mut state = lock(&self.state);
+        let count = items.iter().filter(|item| !self.has_passed(item)).count().max(1);
+        let size = count.div_ceil(self.slice_count(count, state.instances.len()));
+        let (mut slices, mut rest) = (Vec::new(), items.into_iter().peekable());
+        while let Some(first_input) = rest.peek().map(|item| item.input) {
+            let (mut items, mut count) = (Vec::with_capacity(size), 0);
+            while let Some(item) = rest.next_if(|item| count < size || self.has_passed(item)) {
+                count += usize::from(!self.has_passed(&item));
+                items.push(item);
             }
+            let (reply, results) = oneshot::channel();
+            slices.push(Slice { first_input, results });
+            self.enqueue(&mut state, Box::new(Job::new(items, reply)), VecDeque::push_back);
         }
         slices
     }
 
-    /// Returns the number of slices for a batch. Fast exits get one slice. Slow exits get up to one per
-    /// message, so that all instances stay busy until the batch is complete.
-    fn slice_count(&self, messages: usize, instances: usize) -> usize {
-        if instances <= 1 {
-            return 1;
+    /// Queues a job, unless it is complete or the stage has stopped.
+    fn enqueue(&self, state: &mut State, mut job: Box<Job>, push: fn(&mut VecDeque<Box<Job>>, Box<Job>)) {
+        job.running = None;
+        match (job.first().map(|item| item.message.origin().direction()), state.stop_reason()) {
+            (None, _) => job.finish(),
+            (_, Some(reason)) => job.stop(reason),
+            (Some(direction), None) => {
+                push(&mut state.queues[direction as usize].jobs, job);
+                self.changed.notify_one();
+            }
         }
-        let max = messages.max(1);
-        let (calls, total_ns) = self
-            .stats
-            .iter()
-            .map(ExitStats::call_totals)
-            .fold((0, 0), |(calls, sum), (c, ns)| (u64::max(calls, c), u64::saturating_add(sum, ns)));
-        if calls == 0 {
-            return max.min(instances);
-        }
-        let work_ns = (total_ns / calls).saturating_mul(messages as u64);
-        usize::try_from(work_ns / MIN_SLICE_WORK_NS).unwrap_or(max).clamp(1, max)
     }
 
-    /// Waits for a slice's verdicts, checking all instances for timeouts in the meantime.
-    pub(super) async fn wait_for_slice(self: &Arc<Self>, slice: Slice) -> Vec<Verdict> {
-        let Slice { count, mut verdicts } = slice;
-        let mut next_check = self.mode.now() + self.shortest_limit();
+    /// Returns the number of slices for a batch. Fast exits get one slice. Slow exits get up to one per
+    /// message, so that all workers stay busy until the batch is complete.
+    fn slice_count(&self, messages: usize, instances: usize) -> usize {
+        match self.work_ns.load(Relaxed).checked_div(self.work_count.load(Relaxed)) {
+            _ if self.overlaps => messages,
+            _ if instances <= 1 => 1,
+            None => messages.min(self.direction_workers_max),
+            Some(mean_ns) => (mean_ns.saturating_mul(messages as u64) / MIN_SLICE_WORK_NS)
+                .clamp(1, messages as u64) as usize,
+        }
+    }
+
+    /// Waits for a slice's results, checking all instances for timeouts in the meantime.
+    async fn wait_for_slice(self: &Arc<Self>, slice: Slice) -> Progress {
+        let Slice { first_input, mut results } = slice;
+        let mut next_check = self.settings.mode.now() + self.shortest_limit();
         let mut stalled = false;
         loop {
-            let wait = next_check.saturating_duration_since(self.mode.now());
-            match tokio::time::timeout(wait, &mut verdicts).await {
-                Ok(Ok(verdicts)) => return verdicts,
+            let wait = next_check.saturating_duration_since(self.settings.mode.now());
+            match tokio::time::timeout(wait, &mut results).await {
+                Ok(Ok(results)) => return results,
                 Ok(Err(_)) => {
-                    let reason = SHUTDOWN_REASON.to_owned();
-                    return vec![Verdict::Stopped { why: reason }; count];
+                    let mut stopped = Progress::default();
+                    stopped.halt = Some((first_input, Halt::Stop(SHUTDOWN_REASON.to_owned())));
+                    return stopped;
                 }
                 Err(_) => {}
             }
-            let now = self.mode.now();
+            let now = self.settings.mode.now();
             // If the whole process was stalled, for example on a suspended host, give the exits one grace
             // period to catch up.
             stalled = !stalled && now > next_check + GRACE;
@@ -245,94 +283,93 @@ impl Pool {
     fn check_timeouts(self: &Arc<Self>, now: Instant) -> Instant {
         let mut state = lock(&self.state);
         let mut next_check = now + self.shortest_limit();
-        let mut timed_out = Vec::new();
-        state.instances.retain(|handle| {
-            let limit = |exit: usize| self.exits[exit].config.time_limit + GRACE;
-            match handle.slot.check_timeout(now, self.start_limit(), limit) {
-                TimeoutCheck::Idle => true,
-                TimeoutCheck::Deadline(deadline) => {
-                    next_check = next_check.min(deadline);
-                    true
-                }
-                check => {
-                    timed_out.push(check);
-                    false
-                }
+        let deadline = |slot: &WorkerSlot| slot.deadline(self.start_limit(), |exit| self.abandon_after(exit));
+        let timed_out = Vec::from_iter(state.instances.extract_if(.., |handle| {
+            let Some(deadline) = handle.slots.iter().filter_map(deadline).min() else { return false };
+            if now < deadline {
+                next_check = next_check.min(deadline);
             }
-        });
-        for check in timed_out {
-            self.abandon(&mut state, check);
+            deadline <= now
+        }));
+        for handle in timed_out {
+            self.abandon(&mut state, &handle.slots, now);
         }
         next_check
     }
 
-    /// Handles a timed-out instance. Applies the exit's failure policy to the current message and starts a
-    /// replacement, or stops the chain if too many instances are abandoned.
-    fn abandon(self: &Arc<Self>, state: &mut State, check: TimeoutCheck) {
+    fn abandon_after(&self, exit: usize) -> Duration {
+        self.exits[exit].section.config.time_limit + GRACE
+    }
+
+    /// Handles a timed-out instance. Applies the exit's failure policy to the message that blocks it and starts a
+    /// replacement, or stops the stage if too many instances are abandoned.
+    fn abandon(self: &Arc<Self>, state: &mut State, slots: &[WorkerSlot], now: Instant) {
         // The inline exits may be those of this instance. Its replacement provides new ones.
-        state.inline = None;
+        state.inline.clear();
         state.abandoned += 1;
         state.abandoned_running += 1;
-        let job = match check {
-            TimeoutCheck::TimedOut { mut job, exit } => {
-                let (config, stats) = (&self.exits[exit].config, &self.stats[exit]);
-                let error = ExitError::Late { call: "receive", limit: config.time_limit };
-                stats.record_call(config.time_limit + GRACE);
-                stats.record_failure(&error);
+        if slots.iter().any(WorkerSlot::is_starting) {
+            let timed_out =
+                ExitError::Late { call: "startup of a replacement instance", limit: self.start_limit() };
+            self.stop(state, &timed_out.to_string());
+        }
+        let blocking = slots.iter().position(WorkerSlot::is_polling).filter(|_| self.overlaps);
+        let mut jobs = Vec::new();
+        for (index, slot) in slots.iter().enumerate() {
+            let Some((mut job, exit, since)) = slot.abandon() else { continue };
+            // Calls that merely share the blocked thread are repeated.
+            if blocking.map_or(since + self.abandon_after(exit) <= now, |blocking| blocking == index) {
+                let spec = &self.exits[exit];
+                spec.monitor.stats.record_call(self.abandon_after(exit));
                 warn!(
-                    exit = config.display_name(),
+                    exit = spec.name(),
                     abandoned = state.abandoned_running,
-                    abandoned_max = self.abandoned_max,
+                    abandoned_max = abandoned_max(),
                     "an exit did not return; its thread is abandoned and replaced"
                 );
-                match instance::failure_outcome(config.on_failure, config.display_name(), &error) {
-                    Some(outcome) => job.record_outcome(outcome),
-                    None => job.skip_exit(exit),
-                }
-                Some(job)
+                job.fail(
+                    spec.on_failure(&ExitError::Late {
+                        call: "receive",
+                        limit: spec.section.config.time_limit,
+                    }),
+                );
             }
-            _ => {
-                let limit = self.start_limit();
-                let timed_out = ExitError::Late { call: "startup of a replacement instance", limit };
-                self.stop(state, &timed_out.to_string());
-                None
-            }
-        };
+            jobs.push(job);
+        }
+        // The instance's idle workers must not take the notifications for new jobs.
+        self.changed.notify_waiters();
         if state.stop_reason().is_none() {
-            if state.abandoned_running > self.abandoned_max {
+            if state.abandoned_running > abandoned_max() {
                 let number = state.abandoned_running;
                 self.stop(state, &format!("exits do not return: {number} threads were abandoned"));
             } else if let Err(error) = self.spawn(state) {
                 self.stop(state, &error.to_string());
             }
         }
-        let Some(mut job) = job else { return };
-        if let Some(reason) = state.stop_reason() {
-            job.stop(reason);
-        }
-        if job.is_done() {
-            job.finish();
-        } else {
-            state.jobs.push_front(job);
-            self.changed.notify_one();
-        }
+        jobs.into_iter().for_each(|job| self.enqueue(state, job, VecDeque::push_front));
     }
 
-    /// Assigns the next queued job to an instance, if there is one.
+    /// Assigns a queued job to a worker, preferring the direction that occupies fewer workers.
     pub(super) fn next_job(&self, slot: &WorkerSlot) -> NextAction {
         let mut state = lock(&self.state);
         if state.closed || slot.is_abandoned() {
             return NextAction::Terminate;
         }
-        let Some(job) = state.jobs.pop_front() else { return NextAction::Wait };
-        match slot.assign(job) {
-            Ok(()) => NextAction::RunJob,
-            Err(job) => {
-                state.jobs.push_front(job);
-                self.changed.notify_one();
-                NextAction::Terminate
-            }
-        }
+        let is_ready = |queue: &&mut JobQueue| {
+            !queue.jobs.is_empty() && queue.running_count() < self.direction_workers_max
+        };
+        let oldest = |queue: &JobQueue| Some(queue.jobs.front()?.first()?.number);
+        let queue = state
+            .queues
+            .iter_mut()
+            .filter(is_ready)
+            .min_by_key(|queue| (queue.running_count(), oldest(queue)));
+        let Some((mut job, queue)) = queue.and_then(|queue| Some((queue.jobs.pop_front()?, queue))) else {
+            return NextAction::Wait;
+        };
+        job.running = Some(Arc::clone(&queue.running));
+        slot.assign(job, self.settings.mode.now());
+        NextAction::RunJob
     }
 
     /// Reports an instance's startup error to the caller that is waiting for it. A replacement instance has
@@ -357,20 +394,14 @@ impl Pool {
             error!(why = reason, "the exit chain has stopped; fix the cause, then reload the exits");
             state.stopped = Some(reason.to_owned());
         }
-        for mut job in state.jobs.drain(..) {
-            job.stop(reason);
-            job.finish();
-        }
+        state.stop_jobs(reason);
     }
 
     /// Signals all instances to terminate after their current job. Queued jobs are not run.
     pub(super) fn close(&self) {
         let mut state = lock(&self.state);
-        (state.closed, state.inline) = (true, None);
-        for mut job in state.jobs.drain(..) {
-            job.stop(SHUTDOWN_REASON);
-            job.finish();
-        }
+        state.closed = true;
+        state.stop_jobs(SHUTDOWN_REASON);
         drop(state);
         self.changed.notify_waiters();
     }
@@ -378,7 +409,7 @@ impl Pool {
     /// Waits, with a timeout, until all instances that are not abandoned have terminated.
     pub(super) async fn wait_terminated(&self) {
         let handles = std::mem::take(&mut lock(&self.state).instances);
-        let limit = self.start_limit() + self.exits.iter().map(|exit| exit.config.time_limit).sum();
+        let limit = self.start_limit() + self.exits.iter().map(|exit| exit.section.config.time_limit).sum();
         let all = async {
             for handle in handles {
                 let _ = handle.terminated.await;
@@ -389,35 +420,31 @@ impl Pool {
         }
     }
 
-    pub(super) fn status(&self) -> ChainStatus {
-        let named = self.stats.iter().zip(&self.exits);
-        let mut exits: Vec<_> =
-            named.map(|(stats, exit)| stats.status(exit.config.display_name(), &exit.config.kind)).collect();
-        let slowest = compute_shares(&mut exits);
+    pub(super) fn add_status(&self, status: &mut ChainStatus) {
         let state = lock(&self.state);
-        ChainStatus {
-            exits,
-            slowest,
-            instances: state.instances.len(),
-            abandoned: state.abandoned,
-            abandoned_now: state.abandoned_running,
-            abandoned_max: self.abandoned_max,
-            stopped: state.stopped.clone(),
-        }
+        status.instances += state.instances.len();
+        status.abandoned += state.abandoned;
+        status.abandoned_now += state.abandoned_running;
+        status.stopped = status.stopped.take().or_else(|| state.stopped.clone());
     }
 
     fn start_limit(&self) -> Duration {
-        self.exits.iter().map(|exit| exit.config.start_limit).sum::<Duration>() + GRACE
+        self.exits.iter().map(|exit| exit.section.config.start_limit).sum::<Duration>() + GRACE
     }
 
     fn shortest_limit(&self) -> Duration {
-        self.exits.iter().map(|exit| exit.config.time_limit).min().unwrap_or_default() + GRACE
+        self.exits.iter().map(|exit| exit.section.config.time_limit).min().unwrap_or_default() + GRACE
     }
 }
 
 const SHUTDOWN_REASON: &str = "the exit chain has been shut down";
 
 impl State {
+    fn stop_jobs(&mut self, reason: &str) {
+        self.inline.clear();
+        self.queues.iter_mut().flat_map(|queue| queue.jobs.drain(..)).for_each(|job| job.stop(reason));
+    }
+
     fn stop_reason(&self) -> Option<&str> {
         self.stopped.as_deref().or(self.closed.then_some(SHUTDOWN_REASON))
     }
@@ -425,7 +452,7 @@ impl State {
 
 impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pool").field("status", &self.status()).finish_non_exhaustive()
+        f.debug_list().entries(self.exits.iter().map(ExitSpec::name)).finish()
     }
 }
 

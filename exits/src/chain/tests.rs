@@ -2,6 +2,7 @@
 //! does.
 
 mod inline;
+mod sections;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -108,6 +109,11 @@ impl ReceiveExit for ScriptedExit {
             "refuse" => return Ok(ExitResponse::suppress("not wanted")),
             "close" => return Ok(ExitResponse::CloseChannel),
             "leave" => return Ok(ExitResponse::SuppressExit),
+            "retry" => return Ok(ExitResponse::retry("not now")),
+            "discard" => return Ok(ExitResponse::discard("not needed")),
+            text if let Some(parts) = text.strip_prefix("emit ") => {
+                parts.split(',').for_each(|part| cx.emit(self::message(part)));
+            }
             text => {
                 if let Some(ms) = text.strip_prefix("take ") {
                     // Simulate an exit that takes a fixed time.

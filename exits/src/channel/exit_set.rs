@@ -13,7 +13,7 @@ use super::{
     AutoDefinitionExit, ChannelContext, ChannelExit, ChannelExitError, EXIT_SPACE_MAX, ExitPoint,
     FactoryKind, NamedExit, RetryExit, SecurityExit, SegmentExit,
 };
-use crate::chain::{catch_panic, guarded, lock};
+use crate::chain::{catch_panic, guarded, guarded_since, lock};
 use crate::{ExitError, Registry};
 
 /// The time after the limit at which a blocking call is considered hung. A call that awaits is cancelled at
@@ -40,14 +40,14 @@ impl Watchdog {
         (since.elapsed() > self.limit + GRACE).then_some((exit, ExitError::Late { call, limit: self.limit }))
     }
 
-    async fn monitor<T>(
-        &self,
-        exit: &Arc<NamedExit>,
-        call: &'static str,
-        code: impl Future<Output = Result<T, ExitError>>,
-    ) -> Result<T, ChannelExitError> {
-        *lock(&self.current_call) = Some((Arc::clone(exit), call, Instant::now()));
-        let outcome = code.await;
+    /// Records the start of a call, and returns the time.
+    fn begin(&self, exit: &Arc<NamedExit>, call: &'static str) -> Instant {
+        let now = Instant::now();
+        *lock(&self.current_call) = Some((Arc::clone(exit), call, now));
+        now
+    }
+
+    fn finish<T>(&self, exit: &Arc<NamedExit>, outcome: Result<T, ExitError>) -> Result<T, ChannelExitError> {
         *lock(&self.current_call) = None;
         outcome.map_err(|error| ChannelExitError::Failed { exit: Arc::clone(exit), error })
     }
@@ -58,7 +58,7 @@ pub(super) struct ExitInstance<E: ?Sized> {
     pub(super) definition: Arc<NamedExit>,
     /// Whether the exit returned MQXCC_SUPPRESS_EXIT, after which only `term` is called.
     pub(super) suppressed: bool,
-    exit: Box<E>,
+    pub(super) exit: Box<E>,
     watchdog: Arc<Watchdog>,
 }
 
@@ -69,9 +69,9 @@ impl<E: ?Sized> ExitInstance<E> {
         code: impl FnOnce(&'a mut E) -> Call<'a, Result<T, ExitError>>,
     ) -> Result<T, ChannelExitError> {
         let exit = &mut *self.exit;
-        self.watchdog
-            .monitor(&self.definition, call, guarded(call, self.watchdog.limit, move || code(exit)))
-            .await
+        let started = self.watchdog.begin(&self.definition, call).into();
+        let outcome = guarded_since(started, call, self.watchdog.limit, move || code(exit)).await;
+        self.watchdog.finish(&self.definition, outcome)
     }
 
     pub(super) fn closed_error(&self, why: impl Into<String>) -> ChannelExitError {
@@ -173,8 +173,8 @@ async fn start_exit<E: ChannelExit + ?Sized>(
     make: impl FnOnce(&str) -> Result<Box<E>, ExitError>,
 ) -> Result<(), ChannelExitError> {
     let call = "its constructor";
-    let exit =
-        watchdog.monitor(named, call, async { catch_panic(call, || make(&named.data)).flatten() }).await?;
+    watchdog.begin(named, call);
+    let exit = watchdog.finish(named, catch_panic(call, || make(&named.data)).flatten())?;
     let mut instance = ExitInstance {
         definition: Arc::clone(named),
         suppressed: false,
@@ -193,8 +193,9 @@ async fn term<E: ChannelExit + ?Sized>(instances: &mut Vec<ExitInstance<E>>) {
             exit.term().await;
             Ok(())
         };
+        watchdog.begin(&definition, "term");
         if let Err(error) =
-            watchdog.monitor(&definition, "term", guarded("term", watchdog.limit, || Box::pin(term))).await
+            watchdog.finish(&definition, guarded("term", watchdog.limit, || Box::pin(term)).await)
         {
             tracing::warn!("{error}");
         }

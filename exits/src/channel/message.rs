@@ -64,6 +64,11 @@ impl ExitSet {
                     error: error @ (ExitError::Failed { .. } | ExitError::Message(_)),
                     ..
                 }) => ExitResponse::SuppressFunction { reason: error.reason(), why: error.to_string() },
+                Ok(ExitResponse::Ok | ExitResponse::SuppressExit)
+                    if !instance.exit.context.take_emitted().is_empty() =>
+                {
+                    ExitResponse::suppress("a channel's exit cannot emit messages")
+                }
                 other => other?,
             };
             match response {
@@ -75,6 +80,13 @@ impl ExitSet {
                         why: format!("{}: {why}", instance.definition),
                     }));
                 }
+                ExitResponse::Discard { why } => {
+                    let why =
+                        format!("{}: a channel's exit cannot discard messages: {why}", instance.definition);
+                    return Ok(Err(SuppressedMessage { reason: crate::STOPPED_BY_MSG_EXIT, why }));
+                }
+                // The batch is backed out, and the sender retries the channel.
+                ExitResponse::Retry { why } => return Err(instance.failed_error(ExitError::failed(why))),
                 ExitResponse::CloseChannel => {
                     return Err(instance.closed_error("the message stays on its transmission queue"));
                 }
@@ -101,7 +113,7 @@ impl MessageExit {
         registry: &Registry,
         gateway_names: &Arc<[QMgrName]>,
     ) -> Result<Box<Self>, ExitError> {
-        let exit = registry.constructor(&named.name)?(&ExitConfig::new(&named.name).with_data(&named.data))?;
+        let exit = registry.construct(ExitConfig::new(&named.name).with_data(&named.data).into())?;
         let init = InitContext {
             exit_name: named.name.as_str().into(),
             exit_number,

@@ -3,43 +3,40 @@
 use std::time::Duration;
 
 use mqe_exits::mq_wire::Reason;
-use mqe_exits::{
-    DataOptions, ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, UndeliveredAction,
-    UndeliveredMessage, UndeliveredRule, async_trait,
-};
+use mqe_exits::prelude::*;
+use mqe_exits::{DataOptions, UndeliveredAction, UndeliveredMessage, UndeliveredRule};
 
-/// Refuses messages without a put date, which indicates a faulty application.
-#[derive(Debug)]
-pub struct PutTimeLimit {
-    refuse: bool,
+/// The keys of the exit's `options` table.
+#[derive(serde::Deserialize)]
+struct Options {
+    keyword: String,
 }
 
-impl PutTimeLimit {
-    /// The name to use in `[[exit]] kind = "..."`.
-    pub const KIND: &'static str = "put-time-limit";
+/// Gives the highest priority to messages that contain a keyword, and refuses empty ones.
+#[derive(Debug)]
+pub struct Urgent {
+    keyword: String,
+    matches: Counter,
+}
 
-    /// Parses `data = "refuse=yes"`. An error prevents the gateway from starting, and its text is shown.
-    pub fn from_data(data: &str) -> Result<Self, ExitError> {
-        let mut options = DataOptions::parse(data)?;
-        let refuse = options.take_choice("refuse", &[("yes", true), ("no", false)])?;
-        options.finish(&["refuse"])?;
-        Ok(Self { refuse })
+impl Urgent {
+    /// Creates the exit. An error fails `check`, and prevents the gateway from starting.
+    pub fn new(setup: &ExitSetup) -> ExitResult<Self> {
+        let Options { keyword } = setup.options()?;
+        Ok(Self { keyword, matches: setup.counter("urgent_messages", "Messages with the keyword.")? })
     }
 }
 
 #[async_trait]
-impl ReceiveExit for PutTimeLimit {
-    async fn receive(
-        &self,
-        cx: &mut ExitContext,
-        message: &mut ExitMessage,
-    ) -> Result<ExitResponse, ExitError> {
-        // Each instance keeps its own state between calls, so no lock is needed.
-        *cx.user_area().state(|| 0_u64) += 1;
-        // Puts from devices also reach this exit. Use `cx.direction()` to distinguish them.
-        let header = message.xqh()?;
-        if self.refuse && header.msg_desc.put_date.is_blank() {
-            return Ok(ExitResponse::suppress("the message has no put date"));
+impl ReceiveExit for Urgent {
+    async fn receive(&self, _: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
+        if message.data()?.is_empty() {
+            return Ok(ExitResponse::suppress("the message is empty"));
+        }
+        if message.text()?.contains(&self.keyword) {
+            message.set_priority(9)?;
+            message.set_property("urgent", "yes")?;
+            self.matches.inc();
         }
         Ok(ExitResponse::Ok)
     }
@@ -78,23 +75,17 @@ impl UndeliveredRule for SmallHours {
 
 #[cfg(test)]
 mod tests {
-    use mqe_exits::mq_wire::Chars;
-    use mqe_exits::testing::{Harness, TestMessage};
+    use mqe_exits::testing::{Harness, TestMessage, setup};
 
     use super::*;
 
     #[tokio::test]
-    async fn refuses_message_without_put_date() {
-        let mut harness = Harness::new(PutTimeLimit::from_data("").unwrap());
-        let mut bare = TestMessage::to("ORDERS%DEV00042", "GATE1").payload("data").build();
-        assert_ne!(harness.run(&mut bare).await.unwrap(), ExitResponse::Ok);
-        let dated = TestMessage::to("ORDERS%DEV00042", "GATE1");
-        let mut dated = dated.descriptor(|md| md.put_date = Chars::truncated("20300101")).build();
-        assert_eq!(harness.run(&mut dated).await.unwrap(), ExitResponse::Ok);
-    }
-
-    #[test]
-    fn errors_name_the_option() {
-        assert!(PutTimeLimit::from_data("refuse=maybe").unwrap_err().to_string().contains("refuse"));
+    async fn keyword_raises_priority() -> ExitResult<()> {
+        let mut harness = Harness::new(Urgent::new(&setup("keyword = 'RECALL'"))?);
+        let mut message =
+            TestMessage::to("NEWS", "DEV00042").payload("RECALL milk").property("lot", 7).build();
+        assert_eq!(harness.run(&mut message).await?, ExitResponse::Ok);
+        assert_eq!(message.priority()?, 9);
+        Ok(())
     }
 }

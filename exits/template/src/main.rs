@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use my_gateway::{PutTimeLimit, SmallHours};
+use my_gateway::{SmallHours, Urgent};
 
 #[global_allocator]
 static ALLOCATOR: mqe_gateway::Allocator = mqe_gateway::Allocator;
@@ -15,7 +15,7 @@ fn main() -> ExitCode {
 fn gateway() -> mqe_gateway::GatewayBuilder {
     mqe_gateway::Gateway::builder()
         .program(env!("CARGO_PKG_NAME"), env!("CARGO_PKG_VERSION"))
-        .exit(PutTimeLimit::KIND, |config| Ok(Arc::new(PutTimeLimit::from_data(&config.data)?)))
+        .exit_with("urgent", Urgent::new)
         .rule(SmallHours::KIND, |data| Ok(Arc::new(SmallHours::from_data(data)?)))
 }
 
@@ -25,7 +25,8 @@ mod tests {
 
     const CONFIG: &str = r#"
         [[exit]]
-        kind = "put-time-limit"
+        kind = "urgent"
+        options = { keyword = "RECALL" }
         [[exit]]
         kind = "destination-rewrite"
     "#;
@@ -33,11 +34,13 @@ mod tests {
     #[tokio::test]
     async fn delivers_in_both_directions() -> Result<(), TestError> {
         let mut gateway = super::gateway().start_for_test(CONFIG).await?;
-        gateway.put("ORDERS%DEV00042", "GATE1", Message::new("milk").with_property("shop", "7")).await?;
+        gateway
+            .put("ORDERS%DEV00042", "GATE1", Message::new("RECALL milk").with_property("shop", "7"))
+            .await?;
         let order = gateway.device_receive("DEV00042").await?;
-        assert_eq!(order.property("shop"), Some("7"));
+        assert_eq!(order.property("urgent"), Some("yes"));
         gateway.device_put("DEV00042", "DEV.QUEUE.1", order).await?;
-        assert_eq!(gateway.get("DEV.QUEUE.1").await?.data, "milk");
+        assert_eq!(gateway.get("DEV.QUEUE.1").await?.data, "RECALL milk");
         gateway.stop().await
     }
 }

@@ -39,7 +39,8 @@ use view::View;
 
 /// The origin of console requests in the audit trail.
 const AUDIT_INTERFACE: &str = "console";
-const FORM_BYTES_MAX: usize = 16 << 10;
+/// The largest form is that of the route tester, with its payload.
+const FORM_BYTES_MAX: usize = 256 << 10;
 
 const SECURITY_HEADERS: [(&str, &str); 5] = [
     (
@@ -187,6 +188,7 @@ async fn submit(
         "logout" => {
             ([(header::SET_COOKIE, console.sessions.remove(&headers))], Redirect::to("login")).into_response()
         }
+        "route" => console.page(&request, "route", Ok(pages::test_route(&form, &request.api).await)),
         "act" => match action::perform(&form, &request.api).await {
             Ok(ActionOutcome::Confirm(data)) => console.page(&request, "confirm", Ok(data)),
             Ok(ActionOutcome::Done { notice, next_page }) => {

@@ -75,14 +75,29 @@ impl<S: AdminService + ?Sized> RequestContext<S> {
     /// read is recorded in the audit trail.
     pub(crate) async fn audited_read<T>(
         &self,
-        mut details: Value,
+        details: Value,
         read: impl Future<Output = Result<T, Problem>>,
         message_id: fn(&T) -> Option<&String>,
     ) -> Result<T, Problem> {
-        self.require_admin("read-message")?;
+        self.audited_content("read-message", details, read, "message_id", |content| {
+            json!(message_id(content))
+        })
+        .await
+    }
+
+    /// Like [`Self::audited_read`], for any action. The entry gets the content's summary under `key`.
+    pub(crate) async fn audited_content<T>(
+        &self,
+        action: &str,
+        mut details: Value,
+        read: impl Future<Output = Result<T, Problem>>,
+        key: &str,
+        summary: impl FnOnce(&T) -> Value,
+    ) -> Result<T, Problem> {
+        self.require_admin(action)?;
         let content = read.await;
-        details["message_id"] = json!(content.as_ref().ok().and_then(message_id));
-        let entry = self.entry("read-message", details).with_outcome(&content);
+        details[key] = content.as_ref().map(summary).unwrap_or_default();
+        let entry = self.entry(action, details).with_outcome(&content);
         self.backend.audit().record(entry).await.map_err(|error| {
             Problem::unavailable(format!(
                 "messages cannot be shown while the audit trail is not writable: {error}"

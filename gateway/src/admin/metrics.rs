@@ -13,8 +13,8 @@ use prometheus_client::metrics::MetricType::{self as Kind, Counter, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::schema::{
-    CertificateHealth, ChannelHealth, ClassReport, ExitReport, GroupReport, HaReport, HealthReport,
-    HistogramReport, NodeRole, SourceReport, StatusReport,
+    CertificateHealth, ChannelHealth, ClassReport, ExitHistogram, ExitReport, GroupReport, HaReport,
+    HealthReport, HistogramReport, NodeRole, SourceReport, StatusReport,
 };
 
 /// The content type that OpenMetrics requires.
@@ -318,6 +318,12 @@ const EXITS: &[Metric<ExitReport>] = &[
     ("mqe_exit_refused", Counter, "Messages refused by the exit.", |e| e.refused),
     ("mqe_exit_failures", Counter, "Exit failures, including panics and timeouts.", |e| e.failures),
     ("mqe_exit_late", Counter, "Exit calls that timed out.", |e| e.late),
+    ("mqe_exit_retries", Counter, "Exit calls after which the message had to be tried again.", |e| e.retries),
+    ("mqe_exit_discarded", Counter, "Messages that the exit discarded on purpose.", |e| e.discarded),
+    ("mqe_exit_emitted", Counter, "Further messages emitted by the exit.", |e| e.emitted),
+    ("mqe_exit_waiting_devices", Gauge, "Devices whose next put is waiting for a retry by the exit.", |e| {
+        e.waiting_devices
+    }),
     ("mqe_exit_call_mean_seconds", Gauge, "Mean duration of an exit call.", |e| e.mean_us),
     ("mqe_exit_call_longest_seconds", Gauge, "Maximum duration of an exit call.", |e| e.max_us),
 ];
@@ -467,6 +473,7 @@ impl Collector for StatusCollector {
             vec![("channel", &c.name), ("state", &c.state)]
         })?;
         encode_labelled(EXITS, &report.exits, out, |e| vec![("exit", &e.name)])?;
+        encode_exit_metrics(&report.exits, out)?;
         encode_labelled(CLASSES, &report.area.classes, out, |c| vec![("class", &c.name)])?;
         encode_labelled(GROUPS, &health.groups, out, |g| vec![("group", &g.name)])?;
         // Exported as gauges, because these counts can decrease and a histogram's buckets must not.
@@ -526,6 +533,40 @@ fn encode_labelled<T>(
         let mut family = encode_descriptor(name, *kind, help, out)?;
         for item in source {
             encode_sample(name, *kind, value(item), family.encode_family(&labels(item))?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Encodes the exits' call times and their own metrics.
+fn encode_exit_metrics(exits: &[ExitReport], out: &mut DescriptorEncoder) -> fmt::Result {
+    let histogram = |ExitHistogram { bounds, counts, sum }: &ExitHistogram, mut out: MetricEncoder| {
+        let buckets =
+            Vec::from_iter(bounds.iter().copied().chain([f64::INFINITY]).zip(counts.iter().copied()));
+        out.encode_histogram::<NoLabelSet>(*sum, counts.iter().sum(), &buckets, None)
+    };
+    let mut family =
+        encode_descriptor("mqe_exit_call_seconds", Kind::Histogram, "Duration of each exit call.", out)?;
+    for exit in exits.iter().filter(|exit| !exit.call_seconds.counts.is_empty()) {
+        histogram(&exit.call_seconds, family.encode_family(&[("exit", &exit.name)])?)?;
+    }
+    for (key, metric) in BTreeMap::from_iter(exits.iter().flat_map(|exit| &exit.metrics)) {
+        let name = format!("mqe_exit_custom_{}", key.trim_end_matches("_total"));
+        let kind = if metric.histogram.is_some() { Kind::Histogram } else { Counter };
+        // The two exposition formats escape help texts differently.
+        let help = metric.help.replace('"', "'").replace(|it: char| it == '\\' || it.is_control(), " ");
+        let mut family = encode_descriptor(&name, kind, &help, out)?;
+        for (exit, metric) in exits.iter().filter_map(|exit| Some((&exit.name, exit.metrics.get(key)?))) {
+            let labels = [("exit", exit)];
+            match &metric.histogram {
+                Some(values) => histogram(values, family.encode_family(&labels)?)?,
+                None => encode_sample(
+                    &name,
+                    kind,
+                    metric.value.unwrap_or_default(),
+                    family.encode_family(&labels)?,
+                )?,
+            }
         }
     }
     Ok(())

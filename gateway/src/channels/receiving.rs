@@ -168,15 +168,13 @@ impl ChannelReceiver<'_> {
             return Ok(Vec::new());
         }
         let origin = self.channel.origin();
-        let wrap =
-            |message: &ReceivedMessage| ExitMessage::wrap(origin.clone(), &message.header, &message.data);
+        let wrap = |message: &ReceivedMessage| {
+            ExitMessage::wrap_shared(origin.clone(), &message.header, message.data.clone())
+        };
         let wrapped: Vec<_> = received.iter().map(wrap).collect();
-        // The original is kept alive, so an exit that changes the bytes must work on a copy at another
-        // address.
         let outcomes = self.link.exits.messages(wrapped.clone()).await?;
         let changed = |(outcome, original): (Result<ExitMessage, _>, &ExitMessage)| {
-            outcome
-                .map(|passed| Some(passed).filter(|passed| !std::ptr::eq(passed.bytes(), original.bytes())))
+            outcome.map(|passed| Some(passed).filter(|passed| !passed.has_content_of(original)))
         };
         Ok(outcomes.into_iter().zip(&wrapped).map(changed).collect())
     }

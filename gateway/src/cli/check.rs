@@ -132,12 +132,13 @@ fn startup_errors(config: &Config, registry: &Registry) -> Vec<String> {
         found.push(store::StoreError::Mirrored { directory }.to_string());
     }
     let known: Vec<&str> = registry.kinds().collect();
-    for (number, exit) in (1..).zip(&config.exits) {
+    for (number, section) in (1..).zip(&config.exits) {
+        let exit = &section.config;
         if !known.iter().any(|kind| *kind == exit.kind) {
             let (kind, hint) = (&exit.kind, suggestion(&exit.kind, known.iter().copied()));
             let expected = format!("expected one of {}{hint}", known.join(", "));
             found.push(format!("[[exit]] number {number}: unknown kind {kind:?}; {expected}"));
-        } else if let Err(error) = registry.check(exit) {
+        } else if let Err(error) = registry.construct(section.clone()) {
             found.push(format!("[[exit]] number {number}, {}: {error}", exit.display_name()));
         }
     }

@@ -145,6 +145,11 @@ impl ServiceArgs {
         self.request_with_timeout(None, "POST", path, json)?.into_success_body()
     }
 
+    /// Sends a POST request, and returns the body of a successful response.
+    pub(super) fn post_json(&self, path: &str, body: &impl serde::Serialize) -> anyhow::Result<String> {
+        self.request("POST", path, &serde_json::to_string(body)?)?.into_success_body()
+    }
+
     /// Sends a GET request and returns the response.
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Response> {
         self.request("GET", path, "")

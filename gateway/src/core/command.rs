@@ -143,7 +143,7 @@ pub(crate) struct DeviceLogin {
     pub(crate) join: Option<Box<mqe::area::SessionParams>>,
 }
 
-/// The MQTT-specific options of a put.
+/// The options of a put, most of which are specific to MQTT.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DevicePutOptions {
     /// The QoS 2 packet id that the put reserves, for duplicate detection.
@@ -158,6 +158,20 @@ pub(crate) struct DevicePutOptions {
     pub(crate) no_dead_letter_if_forbidden: bool,
     /// Whether a refusal ends the session, because the device's protocol has no other way to report it.
     pub(crate) close_on_refusal: bool,
+    pub(crate) exits: ExitEffects,
+}
+
+/// What the exits did with a device's put, apart from changing it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ExitEffects {
+    /// Whether the put is accepted without being delivered.
+    pub(crate) is_discarded: bool,
+    /// The further messages, which are accepted or refused with the put.
+    pub(crate) emitted: Vec<DevicePutBody>,
+    /// The delay after which the device should repeat the put.
+    pub(crate) retry_after: Duration,
+    /// The explanation of a refusal or retry, for a dead letter.
+    pub(crate) explanation: Option<String>,
 }
 
 /// A device's put that has run through the exits.
@@ -205,7 +219,7 @@ pub(crate) struct LockedBody {
 #[derive(Debug, Clone)]
 pub(crate) struct Transfer {
     pub(crate) key: MessageKey,
-    /// The message as it was on the transmission queue, for use in a dead letter.
+    /// The message as it was on the transmission queue or as it was emitted, for use in a dead letter.
     pub(crate) original: ExitMessage,
     /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
@@ -214,11 +228,24 @@ pub(crate) struct Transfer {
     pub(crate) delivery: Delivery,
     /// The device that the message was for, which an exception report names.
     pub(crate) reporter: Option<QMgrName>,
+    /// The explanation of the exit that refused the message.
+    pub(crate) explanation: Option<String>,
 }
 
 /// Identifies a message while its source is processing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct MessageKey(pub(crate) u64);
+pub(crate) struct MessageKey {
+    /// Identifies the message on the transmission queue.
+    pub(crate) id: u64,
+    /// 0 for that message, and from 1 for those that exits emitted for it.
+    pub(crate) part: u32,
+}
+
+impl MessageKey {
+    pub(crate) fn new(id: u64) -> Self {
+        Self { id, part: 0 }
+    }
+}
 
 /// The destination of a message.
 #[derive(Debug, Clone)]
@@ -238,6 +265,8 @@ pub(crate) enum Delivery {
     DeadLetter(Reason),
     /// Discards the message. If it requests an exception report, the report carries this reason.
     Discard(Reason),
+    /// Discards the message without a report, because an exit has dropped it on purpose.
+    DiscardedByExit,
 }
 
 /// The content of a dead letter, before its MQDLH is added.
@@ -253,6 +282,8 @@ pub(crate) struct DeadLetter {
     pub(crate) body: Bytes,
     /// The body file that holds the tail of the data, if any.
     pub(crate) file: Option<BodyFile>,
+    /// The explanation of the exit that refused the message.
+    pub(crate) explanation: Option<String>,
 }
 
 /// The result of transferring a batch.

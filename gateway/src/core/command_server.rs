@@ -163,7 +163,7 @@ impl Core {
             let TransactionalPut { queue, q_mgr, md, body } = copy;
             outcome = match dead_letter_on_refusal {
                 true => self.put_dead_letter_only(
-                    DeadLetter { reason, queue, q_mgr, md, body, file },
+                    DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None },
                     &mut commit,
                     turn,
                 ),

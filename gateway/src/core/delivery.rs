@@ -1,8 +1,10 @@
 //! Moves messages between transmission queues, devices and outboxes.
 
 pub(super) mod control;
+pub(super) mod copies;
 pub(super) mod dead_letter;
 pub(super) mod dropped_reports;
+pub(super) mod explanation;
 pub(super) mod outbox;
 pub(super) mod redrive;
 pub(super) mod remote;

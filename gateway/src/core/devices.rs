@@ -15,7 +15,8 @@ use qmgr::{PutContext, PutIdentity, Rights, TransactionalPut};
 use store::{BodyRef, Commit, Id, Record, UnitId};
 
 use super::command::{
-    Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, DevicePutOptions, RejectedMessage,
+    Command, DeadLetter, DeviceLogin, DevicePut, DevicePutBody, DevicePutOptions, ExitEffects,
+    RejectedMessage,
 };
 use super::event_loop::{Core, Turn};
 use super::lanes::Lane;
@@ -36,6 +37,8 @@ struct UncommittedPut {
     new_token: Option<QName>,
     /// The reason why the put became a dead letter, if it did.
     dead_letter_reason: Option<Reason>,
+    /// Whether an exit discarded the put.
+    is_discarded: bool,
     /// The outbox entry that the response must wait for, if any, or the reason why nothing was written.
     outcome: Result<Option<Id>, Reason>,
 }
@@ -78,23 +81,20 @@ impl Core {
     /// Applies puts that have run through the exits, in sequence order. After one gets BUSY, so do all later
     /// ones, to preserve their order (exactly-once.md#device-to-mq).
     pub(super) fn apply_device_puts(&mut self, conn: ConnId, puts: Vec<DevicePut>, turn: &mut Turn) {
-        let mut is_busy = false;
+        let mut retry_ms = None;
         for put in puts {
-            if is_busy {
-                self.area.put_busy(
-                    conn,
-                    put.request,
-                    put.sequence,
-                    busy_retry_ms(conn),
-                    &mut turn.area_effects,
-                );
-            } else {
-                is_busy = !self.apply_device_put(conn, put, turn);
+            let (request, sequence) = (put.request, put.sequence);
+            let exit_delay_ms = put.options.exits.retry_after.as_millis() as u32;
+            if retry_ms.is_none() && !self.apply_device_put(conn, put, turn) {
+                retry_ms = Some(busy_retry_ms(conn) + exit_delay_ms);
+            }
+            if let Some(retry_ms) = retry_ms {
+                self.area.put_busy(conn, request, sequence, retry_ms, &mut turn.area_effects);
             }
         }
     }
 
-    /// Applies one put. Returns `false` if it was refused temporarily, and so is still undecided.
+    /// Applies one put. Returns `false`, without responding, if it was refused temporarily and is still undecided.
     fn apply_device_put(&mut self, conn: ConnId, put: DevicePut, turn: &mut Turn) -> bool {
         let DevicePut { request, sequence, device, body, mut options } = put;
         let mut written = self.write_or_dead_letter(device, body, &mut options, true, turn);
@@ -103,7 +103,6 @@ impl Core {
             Err(reason) => {
                 self.discard_put(&written, turn);
                 if is_temporary(reason) {
-                    self.area.put_busy(conn, request, sequence, busy_retry_ms(conn), &mut turn.area_effects);
                     return false;
                 }
                 self.record_refused_put(device, "a put", &written.msg_id, reason);
@@ -162,7 +161,7 @@ impl Core {
         can_wait: bool,
         turn: &mut Turn,
     ) -> UncommittedPut {
-        let unit = turn.batch.new_unit();
+        let mut unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
         let (mut new_token, mut dead_letter_reason) = (None, None);
         let mut msg_id = body.as_ref().map(|body| body.message.descriptor.msg_id).unwrap_or_default();
@@ -173,7 +172,22 @@ impl Core {
             {
                 new_token = Some(token);
             }
-            self.route_device_message(device, body, &mut msg_id, unit, &mut commit, turn)
+            let before = (!options.exits.emitted.is_empty()).then(|| commit.changes.clone());
+            let routed = self.route_with_emitted(
+                device,
+                body,
+                &mut options.exits,
+                &mut msg_id,
+                (unit, &mut commit),
+                turn,
+            );
+            if let (Err(_), Some(changes)) = (routed, before) {
+                // Drop the messages that were accepted, because a dead letter would commit them.
+                self.back_out_unit(unit, turn);
+                unit = turn.batch.new_unit();
+                commit = Commit { unit: Some(unit), changes, ..Commit::default() };
+            }
+            routed
         });
         if let Err(reason) = outcome
             && options.dead_letter_on_refusal
@@ -186,7 +200,36 @@ impl Core {
                 .and_then(|dead_letter| self.put_dead_letter(dead_letter, None, &mut commit, turn))
                 .map(|()| None);
         }
-        UncommittedPut { unit, commit, msg_id, new_token, dead_letter_reason, outcome }
+        UncommittedPut {
+            unit,
+            commit,
+            msg_id,
+            new_token,
+            dead_letter_reason,
+            is_discarded: options.exits.is_discarded,
+            outcome,
+        }
+    }
+
+    /// Routes a put, unless an exit discarded it, and then the messages that exits emitted for it.
+    fn route_with_emitted(
+        &mut self,
+        device: DeviceName,
+        body: &DevicePutBody,
+        exits: &mut ExitEffects,
+        msg_id: &mut MsgId,
+        (unit, commit): (UnitId, &mut Commit),
+        turn: &mut Turn,
+    ) -> Result<Option<Id>, Reason> {
+        let entry = match exits.is_discarded {
+            true => None,
+            false => self.route_device_message(device, body, msg_id, unit, commit, turn)?,
+        };
+        for emitted in &mut exits.emitted {
+            self.add_sender_property(device, &mut emitted.message)?;
+            self.route_device_message(device, emitted, &mut MsgId::default(), unit, commit, turn)?;
+        }
+        Ok(entry)
     }
 
     fn commit_put(&mut self, device: DeviceName, mut written: UncommittedPut, turn: &mut Turn) {
@@ -199,7 +242,12 @@ impl Core {
                     reason,
                 );
             }
-            None => self.area.note_put(&device, &written.msg_id, None),
+            None => {
+                self.area.note_put(&device, &written.msg_id, None);
+                if written.is_discarded {
+                    self.area.note_discarded(&device, &written.msg_id);
+                }
+            }
         }
         if written.dead_letter_reason == Some(Reason::NOT_AUTHORIZED) {
             self.area.count_puts(&device, Counter::PutNotAuthorized, 1, &mut written.commit);
@@ -257,7 +305,15 @@ impl Core {
         let q_mgr = if q_mgr.is_blank() { self.queue_manager.name() } else { q_mgr };
         let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.to_mq_with_descriptor(remaining_md);
-        Ok(DeadLetter { reason, queue, q_mgr, md, body, file: message.file })
+        Ok(DeadLetter {
+            reason,
+            queue,
+            q_mgr,
+            md,
+            body,
+            file: message.file,
+            explanation: options.exits.explanation.clone(),
+        })
     }
 
     /// Records a refused put for the log, `trace` and `devices show`.
@@ -377,6 +433,7 @@ impl Core {
                     md,
                     body,
                     file: message.file.clone(),
+                    explanation: None,
                 };
                 self.put_dead_letter(dead_letter, super::reporter(target), commit, turn)
             }
@@ -433,7 +490,7 @@ impl Core {
         // A rejected message is dead-lettered even if it has expired.
         let remaining_md = message.to_mq(turn.now.wall_ms).unwrap_or_else(|| message.descriptor.clone());
         let (md, body) = message.to_mq_with_descriptor(remaining_md);
-        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file };
+        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None };
         if let Err(reason) =
             self.dead_letter_to_origin(&device, message.origin_qmgr, dead_letter, &mut commit, turn)
         {

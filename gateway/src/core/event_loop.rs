@@ -106,6 +106,7 @@ pub(crate) struct Core {
     pub(super) last_report_refusal: Option<(Id, Reason)>,
     /// The message that is being copied to a group, so that not every step reads it.
     pub(super) cached_original: Option<(Id, store::ShareableRecord)>,
+    pub(super) copy_exits: super::delivery::copies::CopyExits,
     /// The last summary that could not be put, and the reason.
     pub(super) last_summary_refusal: Option<(mq_wire::MsgId, Reason)>,
     /// The message channels that are waiting for messages.
@@ -245,6 +246,7 @@ impl Core {
             dead_letter_refusal: None,
             last_report_refusal: None,
             cached_original: None,
+            copy_exits: Default::default(),
             last_summary_refusal: None,
             channels: channels::WaitingChannels::default(),
             links: PeerLinks::default(),

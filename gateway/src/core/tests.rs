@@ -103,6 +103,7 @@ fn test_context(notifier: Arc<DurabilityNotifier>) -> CoreContext {
             .into(),
         default_source: None,
         serving: Arc::new(AtomicBool::new(true)),
+        exits: None,
         state_factory: Arc::new(DEFAULT_FACTORY),
     }
 }
@@ -237,8 +238,16 @@ impl Harness {
                 refuses_segments: false,
             };
             let delivery = source::resolve_delivery(passed, &addressing, &original, locked.expiry_ms);
-            let key = MessageKey(locked.body.id().as_u64());
-            Transfer { key, original, file: None, shared_body: None, delivery, reporter: None }
+            let key = MessageKey::new(locked.body.id().as_u64());
+            Transfer {
+                key,
+                original,
+                file: None,
+                shared_body: None,
+                delivery,
+                reporter: None,
+                explanation: None,
+            }
         };
         locked.iter().map(deliver).collect()
     }

@@ -1,8 +1,8 @@
 //! The core's connections to the rest of the service.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 
 use mq_wire::QMgrName;
 use qmgr::RunRequest;
@@ -11,6 +11,9 @@ use tokio::sync::{Notify, mpsc};
 use super::{BodyBudget, ChannelStarterRequest, DurabilityNotifier, OutboxShared, StateFactory};
 use crate::audit::Audit;
 use crate::supervisor::Supervisor;
+
+/// The exit chain, once the service has started it.
+pub(crate) type SharedChain = Arc<OnceLock<Weak<mqe_exits::Chain>>>;
 
 /// The handles and settings that connect the core to other tasks.
 #[derive(Debug)]
@@ -47,6 +50,8 @@ pub(crate) struct CoreContext {
     /// Whether the service has started and is not yet stopping. A failed journal is recovered only in that
     /// state.
     pub(crate) serving: Arc<AtomicBool>,
+    /// The exits for the copies of group messages. `None` in tests of the core alone.
+    pub(crate) exits: Option<SharedChain>,
     /// The lease, if the store is mirrored.
     pub(crate) lease: Option<Arc<store::mirror::Lease>>,
     /// Rebuilds the state machines after a journal failure.

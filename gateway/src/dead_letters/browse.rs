@@ -1,10 +1,10 @@
 //! Lists and decodes the messages on a dead-letter queue without removing them.
 
 use mq_client::{ClientError, Connection, GetResult};
-use mq_wire::{GetOptions, MatchOptions, Mqdlh, Mqgmo, Mqmd, Mqod, MsgId, OpenOptions, QName};
+use mq_wire::{GetOptions, MatchOptions, Mqgmo, Mqmd, Mqod, MsgId, OpenOptions, QName};
 
 use super::handler::{describe_reason, format_put_time, suggested_fix};
-use super::rule::ParsedDeadLetter;
+use super::rule::{HEADER_BYTES_MAX, ParsedDeadLetter};
 use crate::message_dump::{Message, text};
 use crate::schema::{DeadLetter, DeadLetterContent, Page};
 
@@ -28,7 +28,7 @@ impl Browser {
     /// Returns up to `limit` dead letters after the first `skip`.
     pub(crate) async fn page(&mut self, skip: usize, limit: usize) -> Result<Page<DeadLetter>, ClientError> {
         let (mut items, mut position) = (Vec::new(), 0);
-        while let Some(browsed) = self.next(MsgId::NONE, Mqdlh::length(1) as u32).await? {
+        while let Some(browsed) = self.next(MsgId::NONE, HEADER_BYTES_MAX).await? {
             if items.len() == limit {
                 return Ok(Page { items, next: Some(position.to_string()) });
             }
@@ -77,7 +77,7 @@ fn summary(browsed: &GetResult) -> DeadLetter {
         bytes: browsed.total_length,
         ..DeadLetter::default()
     };
-    let Some(ParsedDeadLetter { header, .. }) =
+    let Some(ParsedDeadLetter { header, explanation, .. }) =
         ParsedDeadLetter::parse(browsed.md.clone(), browsed.data.clone())
     else {
         return plain;
@@ -87,6 +87,7 @@ fn summary(browsed: &GetResult) -> DeadLetter {
         reason: Some(header.reason.0),
         reason_name,
         meaning,
+        explanation,
         remedy: suggested_fix(header.reason),
         queue: header.dest_q_name.to_string(),
         q_mgr: header.dest_q_mgr_name.to_string(),

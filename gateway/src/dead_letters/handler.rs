@@ -57,6 +57,8 @@ pub(crate) struct Totals {
 /// A group of dead letters with the same predicted outcome.
 #[derive(Debug, Default)]
 struct PredictedGroup {
+    /// The first explanation by an exit.
+    explanation: Option<String>,
     count: u64,
     /// When the oldest of the group was dead-lettered, as (`YYYYMMDD`, `HHMMSSTH`).
     oldest: Option<(String, String)>,
@@ -241,7 +243,7 @@ impl<W: Write> Handler<W> {
         }
     }
 
-    /// Browses the first or next dead letter. Reads only the dead-letter header of its data.
+    /// Browses the first or next dead letter. Reads only the start of its data.
     async fn browse(&mut self, first: bool, wait: Duration) -> Result<Option<GetResult>, ClientError> {
         let cursor = if first { GetOptions::BROWSE_FIRST } else { GetOptions::BROWSE_NEXT };
         let waits = if wait.is_zero() { GetOptions::empty() } else { GetOptions::WAIT };
@@ -252,7 +254,7 @@ impl<W: Write> Handler<W> {
             | self.properties_option();
         let wait_interval = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         let gmo = Mqgmo { version: 3, options, wait_interval, ..Mqgmo::default() };
-        self.connection.get(self.handle, match_any_descriptor(), gmo, Mqdlh::length(1) as u32).await
+        self.connection.get(self.handle, match_any_descriptor(), gmo, super::rule::HEADER_BYTES_MAX).await
     }
 
     async fn handle(&mut self, message: GetResult) -> Result<ScanAction, HandlerError> {
@@ -479,13 +481,14 @@ impl<W: Write> Handler<W> {
         let group = self.predictions.entry((reason, queue, outcome.to_owned())).or_default();
         let put_time = (letter.header.put_date.text(), letter.header.put_time.text());
         group.count += 1;
+        group.explanation = group.explanation.take().or_else(|| letter.explanation.clone());
         group.oldest = Some(group.oldest.take().map_or(put_time.clone(), |oldest| oldest.min(put_time)));
         Ok(())
     }
 
     fn finish(mut self) -> Result<Totals, HandlerError> {
         let mut explained = None;
-        for ((reason, queue, outcome), PredictedGroup { count, oldest }) in &self.predictions {
+        for ((reason, queue, outcome), PredictedGroup { count, oldest, explanation }) in &self.predictions {
             if explained.replace(*reason) != Some(*reason) {
                 let (name, meaning) = describe_reason(*reason);
                 writeln!(self.out, "{} {name}: {meaning}", reason.0)?;
@@ -496,6 +499,9 @@ impl<W: Write> Handler<W> {
                 "{count:8} for {queue}, since {}: {outcome}",
                 format_put_time(oldest.as_ref())
             )?;
+            if let Some(why) = explanation {
+                writeln!(self.out, "         first: {}", user_input::escape(why))?;
+            }
         }
         if self.settings.is_re_drive && self.resubmitted {
             writeln!(

@@ -3,9 +3,16 @@
 use std::fmt;
 
 use bytes::Bytes;
-use mq_wire::{Coding, FormatName, Mqdlh, Mqmd, Mqod, QMgrName, QName, Reader};
+use mq_wire::{
+    Coding, DataDescription, FormatName, Mqdlh, Mqmd, Mqod, PropertyHeaders, QMgrName, QName, Reader,
+    parse_properties,
+};
 
 use super::pattern::{Field, Pattern};
+use crate::core::EXPLANATION_PROPERTY;
+
+/// The number of bytes to read for a dead letter's header and its explanation.
+pub(super) const HEADER_BYTES_MAX: u32 = 4_096;
 
 /// A message with a dead-letter header.
 #[derive(Debug, Clone)]
@@ -14,7 +21,10 @@ pub(super) struct ParsedDeadLetter {
     pub(super) header: Mqdlh,
     /// The message data, including the dead-letter header.
     pub(super) data: Bytes,
-    header_length: usize,
+    /// The offset of the data after the dead-letter header.
+    header_end: usize,
+    /// The explanation of the exit that refused the message.
+    pub(super) explanation: Option<String>,
 }
 
 impl ParsedDeadLetter {
@@ -25,14 +35,24 @@ impl ParsedDeadLetter {
         }
         let mut reader = Reader::new(&data, Coding::detect(md.encoding, md.ccsid, &data));
         let header = Mqdlh::decode(&mut reader).ok()?;
-        let header_length = reader.position();
-        Some(Self { md, header, data, header_length })
+        let header_end = reader.position();
+        let explanation = parse_properties(described_by(&header), reader.rest())
+            .get(EXPLANATION_PROPERTY)
+            .map(ToString::to_string);
+        Some(Self { md, header, data, header_end, explanation })
     }
 
     /// Returns the message as it was before it was dead-lettered.
     pub(super) fn original(&self) -> (Mqmd, Bytes) {
-        let Mqdlh { format, encoding, ccsid, .. } = self.header;
-        (Mqmd { format, encoding, ccsid, ..self.md.clone() }, self.data.slice(self.header_length..))
+        let (mut description, mut data) = (described_by(&self.header), self.data.slice(self.header_end..));
+        let mut headers = PropertyHeaders::parse(description, &data);
+        if headers.remove(EXPLANATION_PROPERTY) {
+            let rest = data.slice(headers.data_offset..);
+            let (first, headers) = headers.encode();
+            (description, data) = (first, [&headers[..], &rest].concat().into());
+        }
+        let DataDescription { format, encoding, ccsid } = description;
+        (Mqmd { format, encoding, ccsid, ..self.md.clone() }, data)
     }
 
     pub(super) fn text(&self, field: Field) -> Option<String> {
@@ -41,7 +61,7 @@ impl ParsedDeadLetter {
             Field::ApplName => self.md.put_appl_name.text(),
             Field::DestQName => self.header.dest_q_name.0.text(),
             Field::DestQMgrName => self.header.dest_q_mgr_name.0.text(),
-            Field::Format => self.header.format.text(),
+            Field::Format => self.original().0.format.text(),
             Field::ReplyToQ => self.md.reply_to_q.0.text(),
             Field::ReplyToQMgr => self.md.reply_to_q_mgr.0.text(),
             Field::UserIdentifier => self.md.user_identifier.text(),
@@ -59,6 +79,10 @@ impl ParsedDeadLetter {
             _ => return None,
         })
     }
+}
+
+fn described_by(header: &Mqdlh) -> DataDescription {
+    DataDescription { format: header.format, encoding: header.encoding, ccsid: header.ccsid }
 }
 
 /// The value of FWDQ or FWDQM.

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mq_wire::{Chars, Mqmd, Mqxqh, QMgrName, QName, Reason};
+use mq_wire::{Chars, DataDescription, Mqmd, Mqxqh, QMgrName, QName, Reason};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceMessage, DeviceName, RequestId};
-use mqe_exits::{Direction, ExitMessage, Origin, Verdict, jms_safe_address};
+use mqe_exits::{ChainOutcome, Direction, ExitMessage, Origin, jms_safe_address};
 use store::BODY_FILE_BYTES;
 
 use super::DeviceServer;
 use crate::clock;
 use crate::core::{
-    Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, Lane, Stopped,
-    reply_token,
+    Command, CoreHandle, DeviceCommand, DevicePut, DevicePutBody, DevicePutOptions, ExitEffects, Lane,
+    Stopped, reply_token,
 };
 use crate::net::MemoryReservation;
 use crate::settings::Config;
@@ -118,14 +118,17 @@ pub(super) async fn prepare(
         let (request, sequence, device, options) = (*request, put.sequence, *device, options.clone());
         puts.push(DevicePut { request, sequence, device, body, options });
     }
-    let mut verdicts = server.chain.run(messages).await.into_iter();
+    let mut outcomes = server.chain.process(messages).await.into_iter();
     // Keep the submissions, which hold memory reservations, until the long payloads are written to files.
     for (put, (device, submission)) in puts.iter_mut().zip(&submissions) {
         if let Ok(body) = &mut put.body {
-            let outcome = match apply_verdict(body, verdicts.next(), device, &submission.put, names) {
-                Ok(()) => write_long_payload(core, &mut body.message).await,
-                refused => refused,
-            };
+            let effects = &mut put.options.exits;
+            let mut outcome = apply_outcome(body, effects, outcomes.next(), device, &submission.put, names);
+            for body in (!effects.is_discarded).then_some(body).into_iter().chain(&mut effects.emitted) {
+                if outcome.is_ok() {
+                    outcome = write_long_payload(core, &mut body.message).await;
+                }
+            }
             outcome.unwrap_or_else(|reason| put.body = Err(reason));
         }
         if put.body.is_err() && put.options.dead_letter_on_refusal {
@@ -136,32 +139,45 @@ pub(super) async fn prepare(
 }
 
 /// Applies the exits' changes to the body of `put`, or returns the reason why they refused it.
-fn apply_verdict(
+fn apply_outcome(
     body: &mut DevicePutBody,
-    verdict: Option<Verdict>,
+    effects: &mut ExitEffects,
+    outcome: Option<ChainOutcome>,
     device: &DeviceName,
     put: &Put,
     names: AddressingRules,
 ) -> Result<(), Reason> {
     let sequence = put.sequence;
-    match verdict.ok_or(Reason::UNEXPECTED_ERROR)? {
-        Verdict::Pass(passed) => {
-            unwrap_from_exits(body, passed)?;
-            // Restore the blank name, because the core decides which queue manager it means.
-            if put.queue_manager.is_blank() && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
-                body.q_mgr = QMgrName::BLANK;
-            }
-            Ok(())
+    let apply = |body: &mut DevicePutBody, passed| {
+        unwrap_from_exits(body, passed)?;
+        // Restore the blank name, because the core decides which queue manager it means.
+        if put.queue_manager.is_blank() && [names.q_mgr, names.gateway].contains(&body.q_mgr) {
+            body.q_mgr = QMgrName::BLANK;
         }
-        Verdict::Undelivered { reason, why: detail, .. } => {
-            tracing::info!(%device, %sequence, %reason, why = detail, "put refused by an exit");
+        Ok(())
+    };
+    match outcome {
+        Some(ChainOutcome::Passed { message, emitted }) => {
+            effects.is_discarded = message.is_none();
+            for message in emitted {
+                apply(effects.emitted.push_mut(body.clone()), message)?;
+            }
+            message.map_or(Ok(()), |passed| apply(body, passed))
+        }
+        Some(ChainOutcome::Refused { reason, why }) => {
+            tracing::info!(%device, %sequence, %reason, why, "put refused by an exit");
+            effects.explanation = Some(why);
             Err(reason)
         }
-        // The put gets no final outcome. It and later puts wait for an operator.
-        Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail } => {
-            tracing::warn!(%device, %sequence, why = detail, "puts are blocked because the exits have stopped");
+        // The put gets no final outcome, so the device repeats it before any later put.
+        Some(ChainOutcome::Held { retry_after, why, .. }) => {
+            if retry_after.is_none() {
+                tracing::warn!(%device, %sequence, why, "puts are blocked because the exits have stopped");
+            }
+            (effects.retry_after, effects.explanation) = (retry_after.unwrap_or_default(), Some(why));
             Err(Reason::Q_MGR_QUIESCING)
         }
+        _ => Err(Reason::UNEXPECTED_ERROR),
     }
 }
 
@@ -200,46 +216,62 @@ fn wrap_for_exits(
     names: AddressingRules,
     now_ms: u64,
 ) -> Result<(DevicePutBody, ExitMessage), Reason> {
-    let mut message = DeviceMessage::from_envelope(&put.envelope, Bytes::new()).map_err(|error| {
+    // Copy a short payload, because the store caches it, and a slice would keep the connection's whole read
+    // buffer in that cache.
+    let is_short = put.payload.len() <= BODY_FILE_BYTES;
+    let payload = if is_short { Bytes::copy_from_slice(&put.payload) } else { put.payload.clone() };
+    let mut message = DeviceMessage::from_envelope(&put.envelope, payload).map_err(|error| {
         tracing::info!(%device, %error, "malformed put");
         Reason::MD_ERROR
     })?;
+    message.queue = put.queue;
+    let origin = Origin::new(device.as_str(), Direction::FromDevice);
+    Ok(wrap_message(origin, device, message, put.queue_manager, names, now_ms))
+}
+
+/// Wraps a message that `device` puts to the queue manager `q_mgr`.
+pub(crate) fn wrap_message(
+    origin: Origin,
+    device: &DeviceName,
+    mut message: DeviceMessage,
+    q_mgr: QMgrName,
+    names: AddressingRules,
+    now_ms: u64,
+) -> (DevicePutBody, ExitMessage) {
     // The sender is always the authenticated name, not what the device claims. The device also cannot set the
     // address in a dead letter, to which an administrator may re-drive it.
     message.descriptor.user_identifier = Chars::truncated(device.as_str());
     message.origin_qmgr = device.queue_manager();
     (message.via_queue, message.via_qmgr) = (QName::BLANK, QMgrName::BLANK);
     let token = rewrite_reply_to(device, &mut message.descriptor, names);
-    let q_mgr = match put.queue_manager.is_blank() {
+    let q_mgr = match q_mgr.is_blank() {
         // At the gateway, a name with the separator is another device's queue.
-        true if put.queue.trimmed().iter().any(|byte| char::from(*byte) == names.separator) => names.gateway,
+        true if message.queue.trimmed().iter().any(|byte| char::from(*byte) == names.separator) => {
+            names.gateway
+        }
         true => names.q_mgr,
-        false => put.queue_manager,
+        false => q_mgr,
     };
     let header = Mqxqh {
-        remote_q_name: put.queue,
+        remote_q_name: message.queue,
         remote_q_mgr_name: q_mgr,
         msg_desc: message.to_mq(now_ms).unwrap_or_else(|| message.descriptor.clone()),
         ..Mqxqh::default()
     };
     // Store the expiry, to detect later whether an exit changed it.
     message.descriptor.expiry = header.msg_desc.expiry;
-    // Copy a short payload, because the store caches it, and a slice would keep the connection's whole read
-    // buffer in that cache.
-    let is_short = put.payload.len() <= BODY_FILE_BYTES;
-    let payload = if is_short { Bytes::copy_from_slice(&put.payload) } else { put.payload.clone() };
-    let wrapped =
-        ExitMessage::wrap_shared(Origin::new(device.as_str(), Direction::FromDevice), &header, payload);
-    Ok((DevicePutBody { queue: put.queue, q_mgr, token, message }, wrapped))
+    let wrapped = ExitMessage::wrap_shared(origin, &header, message.payload.clone())
+        .with_separate_properties(message.flat_properties());
+    (DevicePutBody { queue: message.queue, q_mgr, token, message }, wrapped)
 }
 
-/// Applies the exits' changes to a put. The header has no group fields, segment fields or properties, so
-/// these are unchanged.
+/// Applies the exits' changes to a put. The header has no group or segment fields, so these are unchanged.
 fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -> Result<(), Reason> {
     // Do not use `split_xqh`, because an MQMDE in a device's payload belongs to the payload.
     let xqh = passed.xqh().map_err(|_| Reason::XQH_ERROR)?;
     let message = &mut body.message;
     let before = &message.descriptor;
+    let has_new_format = DataDescription::from_md(before) != DataDescription::from_md(&xqh.msg_desc);
     let expiries = [xqh.msg_desc.expiry, passed.descriptor().expiry];
     if let Some(tenths) = expiries.into_iter().find(|expiry| *expiry != before.expiry) {
         message.expiry_ms = u64::try_from(tenths).ok().map(|tenths| clock::now().wall_ms + tenths * 100);
@@ -254,6 +286,12 @@ fn unwrap_from_exits(body: &mut DevicePutBody, passed: ExitMessage) -> Result<()
         original_length: before.original_length,
         ..xqh.msg_desc
     };
+    match passed.changed_properties() {
+        Some(properties) => message.set_flat_properties(properties)?,
+        // Headers that the device has sent describe the data too.
+        None if has_new_format => message.set_flat_properties(&message.flat_properties())?,
+        None => {}
+    }
     (message.queue, message.payload) = (xqh.remote_q_name, passed.into_payload());
     (body.queue, body.q_mgr) = (xqh.remote_q_name, xqh.remote_q_mgr_name);
     Ok(())

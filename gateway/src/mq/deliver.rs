@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use mq_channel::Reply;
 use mq_wire::{
-    Ccsid, Coding, CompCode, ConvertOptions, DataDescription, EbcdicNewline, Encoding, FormatName, Mqgmo,
-    Mqmd, Mqmde, Reason, Writer,
+    Ccsid, Coding, CompCode, ConvertOptions, DataDescription, EbcdicNewline, Encoding, FormatName,
+    GetOptions, Mqgmo, Mqmd, Mqmde, Reason, Writer,
 };
 use qmgr::{Context, GetResult};
 use store::{Id, Position};
@@ -167,6 +167,13 @@ fn reply(
     if got.skip > 0 {
         (described, data) = mq_wire::without_properties(described, &data);
     }
+    // A dead-letter handler that does not ask for properties expects the original data after the MQDLH.
+    let asks_for_properties =
+        got.gmo.options.contains(GetOptions::PROPERTIES_FORCE_MQRFH2) || got.gmo.msg_handle != 0;
+    let mut omitted = 0;
+    if !asks_for_properties && let Some(letter) = crate::core::without_explanation(described, &data) {
+        (omitted, data) = ((data.len() - letter.len()) as u32, letter);
+    }
     let mut reason = got.reason;
     if let Some(conversion) = &conversion {
         let converted = mq_wire::convert_message(described, &data, conversion);
@@ -189,7 +196,9 @@ fn reply(
     // A message with several records may have been read only in part.
     let is_as_stored = conversion.is_none() && got.skip == 0;
     let data_length = u32::try_from(data.len()).unwrap_or(u32::MAX);
-    let total_length = if is_as_stored { got.body_length } else { data_length };
+    let total_length = if is_as_stored { got.body_length - omitted } else { data_length };
+    // The queue manager counts the explanation, so a truncated get must report the buffer size that it requires.
+    let total_length = total_length + if got.deliver_length < got.body_length { omitted } else { 0 };
     let data = data.slice(..data.len().min(buffer_length as usize));
     let returned_length = i32::try_from(data.len()).unwrap_or(i32::MAX);
     Reply::Get { cc, reason, md, gmo: Mqgmo { returned_length, ..got.gmo.clone() }, total_length, data }

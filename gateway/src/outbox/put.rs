@@ -125,7 +125,7 @@ impl OpenConnection {
             _ => (message.queue, if entry.q_mgr.is_blank() { self.link.q_mgr } else { entry.q_mgr }),
         };
         let discarded = md.report.contains(ReportOptions::DISCARD_MSG);
-        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
+        let letter = DeadLetter { reason, queue, q_mgr, md, body, file: None, explanation: None };
         Ok(match self.dead_letters.put(&mut self.link, &letter, entry_reporter(entry), false).await? {
             None => {
                 PutResult::Done(if discarded { EntryOutcome::Discarded } else { EntryOutcome::DeadLettered })

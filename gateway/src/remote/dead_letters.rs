@@ -127,7 +127,7 @@ impl DeadLetterWriter {
             Err(link_error) => return Err(link_error),
         };
         let ReportMessage { queue, q_mgr, md, body } = report.clone();
-        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None };
+        let dead_letter = DeadLetter { reason, queue, q_mgr, md, body, file: None, explanation: None };
         let (md, body) = dead_letter_message(&dead_letter, clock::now().wall_ms);
         let Some((dead_letter_reason, dead_letter_detail)) = self.put_dead_letter(link, md, body).await?
         else {

@@ -28,6 +28,8 @@ pub(crate) struct DeadLetter {
     pub(crate) reason_name: &'static str,
     /// The meaning of the code.
     pub(crate) meaning: &'static str,
+    /// The explanation of the exit that refused the message.
+    pub(crate) explanation: Option<String>,
     /// The suggested fix to apply before a re-drive.
     pub(crate) remedy: &'static str,
     /// The queue that the message was for.

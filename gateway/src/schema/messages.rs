@@ -168,8 +168,8 @@ pub(crate) struct TraceReport {
 pub(crate) struct TraceEvent {
     /// Time of the event, in Unix milliseconds.
     pub(crate) at_ms: u64,
-    /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, `replaced`, `cancelled`, or the counter
-    /// name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
+    /// `stored`, `parked`, `withdrawn`, `sent`, `waits_again`, `discarded`, `discarded_by_exit`, `replaced`,
+    /// `cancelled`, or the counter name of a final outcome, such as `delivered`, or `puts_accepted` and `put_refused` for a device's put.
     pub(crate) event: String,
     /// The message's id in this gateway, if it was stored for a device.
     pub(crate) id: Option<String>,

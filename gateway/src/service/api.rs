@@ -5,6 +5,8 @@ pub(crate) mod backup_target;
 mod dead_letters;
 mod deliveries;
 pub(super) mod dry_run;
+pub(super) mod exit_calls;
+mod exits;
 mod groups;
 pub(super) mod health;
 pub(crate) mod messages;

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    Invocation, Service, Sockets, close_store, offline, runtime, start_chain, start_core, undelivered_rule,
-};
+use super::{Invocation, Service, Sockets, close_store, offline, runtime, start_core, undelivered_rule};
 use crate::channels::exit_names;
 use crate::schema::ListenerReport;
 use crate::settings::Config;
@@ -22,9 +20,9 @@ pub(crate) fn run(
     runtime()?.block_on(async {
         let (config, registry) = (Arc::new(config), &invocation.registry);
         let rule = Arc::new(undelivered_rule(&config, registry)?);
-        let chain = Arc::new(start_chain(&config, registry).await?);
         let open = offline::open_indexed(&config, None);
         let (mut core, parts) = start_core(&config, exit_names(registry), open, None).await?;
+        let chain = Arc::new(parts.start_chain(registry).await?);
         core.start_history(&config)?;
         let mut service = Service::new(&config, parts, chain, rule, invocation, Sockets::listen(&config)?)?;
         let core_task = tokio::spawn(core.serve());

@@ -16,10 +16,10 @@ use tokio::task::JoinHandle;
 use super::api::dry_run::RouteContext;
 use super::api::{messages, operations};
 use super::objects::execute;
-use super::{CoreParts, close_store, start_chain, start_core};
+use super::{CoreParts, close_store, start_core};
 use crate::audit::Actor;
 use crate::core::{Command, Core, Lane, MergeProgress, MergeReport, Merger, Stopped};
-use crate::schema::{MqscAnswer, MqscRequest, Operation, Problem, RouteReport};
+use crate::schema::{MqscAnswer, MqscRequest, Operation, Problem, RouteReport, RouteRequest};
 use crate::settings::Config;
 
 /// Returns a function that opens the journal with the index of the devices' queues, on the mirror if there is
@@ -77,6 +77,9 @@ impl Offline {
         let progress = merge_progress.clone();
         let open = move |options| open(options).inspect(|(_, recovered)| progress.recover(recovered));
         let (core, parts) = runtime.block_on(start_core(&config, qmgr::ExitNames::default(), open, lease))?;
+        // Unit tests use an offline core in place of a running node.
+        #[cfg(test)]
+        let core = core.without_exits();
         let task = runtime.spawn(core.serve());
         Ok(Self { config, runtime, parts, task, merge_progress })
     }
@@ -115,11 +118,14 @@ impl Offline {
     }
 
     /// Returns how a message would be routed with the configured exits. Blocks.
-    pub(crate) fn route(&self, registry: &Registry, queue: &str, q_mgr: &str) -> anyhow::Result<RouteReport> {
+    pub(crate) fn route(&self, registry: &Registry, request: &RouteRequest) -> anyhow::Result<RouteReport> {
         self.runtime.block_on(async {
-            let chain = Arc::new(start_chain(&self.config, registry).await?);
+            let chain = Arc::new(self.parts.start_chain(registry).await?);
             let routing = RouteContext::new(&self.config, self.parts.core.connection(), chain);
-            routing.explain(queue, q_mgr).await.map_err(anyhow::Error::msg)
+            routing
+                .explain(request, super::api::exit_calls::Detail::Content)
+                .await
+                .map_err(anyhow::Error::msg)
         })
     }
 

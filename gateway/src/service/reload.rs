@@ -10,7 +10,7 @@ use mqe::area::{Classes, TokenDigest};
 use mqe_exits::{Chain, Registry};
 use tokio::sync::{Mutex, Notify};
 
-use super::start_chain;
+use super::exits::start_chain;
 use super::state_factory::ConfigStateFactory;
 use crate::audit::{Actor, Entry};
 use crate::core::{AdminCommand, Command, CoreHandle, DeviceRights, Lane, PresenceSettings, Reconfiguration};
@@ -84,8 +84,14 @@ impl Reloader {
     pub(super) async fn restart_exits(&self) -> anyhow::Result<String> {
         let mut current = self.current.lock().await;
         let config = Config { exits: self.load_config()?.exits, ..Config::clone(&current.config) };
-        let chain = start_chain(&config, &self.invocation.registry).await?;
-        current.config = Arc::new(config);
+        let mut problems = Vec::new();
+        config.check_exit_conflicts(&mut problems);
+        if let Some(problem) = problems.first() {
+            anyhow::bail!("{problem}; `exits reload` applies only the [[exit]] sections");
+        }
+        let new = ConfigStateFactory { config: Arc::new(config), ..current.clone() };
+        let chain = start_chain(&new, &self.invocation.registry, &self.core, Some(&self.chain)).await?;
+        *current = new;
         let summary = self.switch_chain(chain).await;
         tracing::info!("{summary}");
         Ok(summary)
@@ -127,10 +133,13 @@ impl Reloader {
             summary.push("the enrolment keys have changed".to_owned());
         }
         let mut chain = None;
-        // An exit's data may name a file, which is reread only when the exit restarts.
-        let has_data = config.exits.iter().any(|exit| !exit.data.is_empty());
-        if scope == ReloadScope::ChangesAndExits || config.exits != current.config.exits || has_data {
-            chain = Some(start_chain(&config, &self.invocation.registry).await?);
+        // An exit reads its files, and a selector the classes, only when the chain starts.
+        let has_inputs = config.exits.iter().any(|exit| {
+            !exit.config.data.is_empty() || !exit.options.is_empty() || !exit.selector.classes.is_empty()
+        });
+        if scope == ReloadScope::ChangesAndExits || config.exits != current.config.exits || has_inputs {
+            let previous = (!dry_run).then_some(&*self.chain);
+            chain = Some(start_chain(&new, &self.invocation.registry, &self.core, previous).await?);
         }
         let devices = self.reconfigure(&current.config, &new, remove, dry_run).await;
         if let Some(unused) = chain.take_if(|_| dry_run || devices.is_err()) {

@@ -47,6 +47,7 @@ impl SourceTasks {
             chain: Arc::clone(chain),
             names: config.gateway_names(),
             refuses_segments: config.gateway.segments == Segments::Refuse,
+            separator: config.gateway.separator.char(),
             redrives,
         };
         let limits = |messages_max: u32, bytes_max: u64| BatchLimits {

@@ -84,8 +84,7 @@ impl TestService {
         )
         .await
         .unwrap();
-        let names = [config.gateway.name];
-        let chain = Chain::start(&Registry::with_shipped(), config.chain(), names, None).await.unwrap();
+        let chain = parts.start_chain(&Registry::with_shipped()).await.unwrap();
         let registry = Arc::new(Registry::with_shipped());
         let invocation = Invocation {
             file: Some(folder.path().join(reload::FILE)),

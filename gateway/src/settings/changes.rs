@@ -84,7 +84,8 @@ impl Config {
         .concat();
         if *exits != new.exits {
             // List only the exits' names, because their data may be secret.
-            let names: Vec<String> = new.exits.iter().map(|exit| exit.display_name().to_string()).collect();
+            let names: Vec<String> =
+                new.exits.iter().map(|exit| exit.config.display_name().to_string()).collect();
             lines.push(format!("[[exit]]: the chain changed to {}", names.display_value()));
         }
         lines

@@ -51,8 +51,8 @@ pub struct Problems(pub Vec<Problem>);
 /// The text of a file being parsed, and the problems found so far.
 #[derive(Debug)]
 pub struct Source<'a> {
-    file: &'a Path,
-    text: &'a str,
+    pub(super) file: &'a Path,
+    pub(super) text: &'a str,
     /// The problems found so far.
     pub problems: Vec<Problem>,
     /// The number of problems beyond [`PROBLEMS_MAX`].

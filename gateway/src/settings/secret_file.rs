@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
-use user_input::{Kind, ReadError};
 
 /// A function that extracts the secret from the file's contents. Its errors must not reveal the secret.
 type SecretParser = fn(&[u8]) -> anyhow::Result<&[u8]>;
@@ -60,18 +59,7 @@ fn first_line(bytes: &[u8]) -> anyhow::Result<&[u8]> {
 }
 
 fn read(path: &Path, parse: SecretParser) -> anyhow::Result<Vec<u8>> {
-    let bytes = user_input::read_bytes(path, Kind::SECRET)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let bytes = match user_input::decode(&bytes, Kind::SECRET) {
-        Ok(text) => text.into_bytes(),
-        Err(error @ ReadError::Format(_))
-            if matches!(bytes[..], [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [0, 0, 0xFE, 0xFF, ..]) =>
-        {
-            return Err(error).with_context(|| format!("cannot read {}", path.display()));
-        }
-        // Keep undecodable contents unchanged, because a shared secret may be random bytes.
-        Err(_) => bytes,
-    };
+    let bytes = mqe_exits::read_secret(path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok(parse(&bytes).with_context(|| path.display().to_string())?.to_vec())
 }
 

@@ -60,6 +60,8 @@ section! {
         /// Whether to send a batch's MQGETs together instead of one per round trip. IBM does not document
         /// this.
         pipelined_gets: bool = false;
+        /// Whether a dead letter carries the explanation of the exit that refused it, as a message property.
+        explain_dead_letters: bool = true;
         /// Whether the outbox puts a batch asynchronously and checks it with MQSTAT before committing.
         asynchronous_puts: bool = true;
         /// Whether the source starts with the service.

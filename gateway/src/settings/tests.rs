@@ -5,8 +5,21 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// The keys of an `[[exit]]` table, which are declared in the `mqe_exits` crate.
-const EXIT_KEYS: &[&str] =
-    &["kind", "name", "data", "time_limit_ms", "start_limit_ms", "message_bytes_max", "on_failure"];
+const EXIT_KEYS: &[&str] = &[
+    "kind",
+    "name",
+    "data",
+    "time_limit_ms",
+    "start_limit_ms",
+    "message_bytes_max",
+    "on_failure",
+    "direction",
+    "sources",
+    "queues",
+    "classes",
+    "concurrency",
+    "options",
+];
 
 #[test]
 fn annotated_template_equals_defaults() {
@@ -175,7 +188,10 @@ fn parses_exit_tables() {
     let (config, problems) =
         Config::parse(Path::new("x"), "[[exit]]\nkind = 'a'\n[[exit]]\nkind = 'b'\ndata = 'x=1'");
     assert_eq!(problems, []);
-    assert_eq!(config.exits, [ExitConfig::new("a"), ExitConfig::new("b").with_data("x=1")]);
+    assert_eq!(
+        config.exits,
+        [mqe_exits::ExitConfig::new("a"), mqe_exits::ExitConfig::new("b").with_data("x=1")].map(Into::into)
+    );
     let (config, _) = Config::parse(Path::new("x"), "exit = []");
     assert_eq!(config.exits, []);
 }
@@ -307,7 +323,7 @@ fn non_loopback_listener_is_exposed() {
 fn separator_is_passed_to_rewrite_exit() {
     let data = |text: &str| {
         let (config, _) = Config::parse(Path::new("x"), text);
-        config.chain().into_iter().map(|exit| exit.data).collect::<Vec<_>>()
+        config.chain().into_iter().map(|exit| exit.config.data).collect::<Vec<_>>()
     };
     assert_eq!(data(""), ["sep=%"]);
     let slash = "gateway.separator = '/'\n";

@@ -75,14 +75,9 @@ fn changed_expiry(original: &ExitMessage, inner: i32, outer: i32) -> Option<i32>
 
 /// Returns the queue and queue manager that the application originally addressed.
 pub(crate) fn original_destination(original: &ExitMessage) -> (QName, QMgrName) {
-    // Only the names are decoded, because this runs for every message.
-    let names = || {
-        let mut reader = Reader::new(original.bytes().get(..Mqxqh::LENGTH)?, original.coding());
-        reader.struc_id("MQXQH", Mqxqh::ID).ok()?;
-        reader.field::<i32>("MQXQH", "Version").ok()?;
-        Some((reader.field("MQXQH", "RemoteQName").ok()?, reader.field("MQXQH", "RemoteQMgrName").ok()?))
-    };
-    names().unwrap_or_else(|| (QName(Chars::truncated(original.origin().source())), QMgrName::BLANK))
+    original
+        .destination()
+        .unwrap_or_else(|_| (QName(Chars::truncated(original.origin().source())), QMgrName::BLANK))
 }
 
 /// Converts a message that matches no device into one that can be parked. It keeps the original destination,

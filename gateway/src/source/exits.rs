@@ -1,17 +1,16 @@
 //! Runs a batch through the exit chain and determines each message's destination.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use mq_wire::QMgrName;
-use mqe_exits::{Chain, Verdict};
+use mq_wire::{QMgrName, QName};
+use mqe::DeviceName;
+use mqe_exits::{Chain, ChainOutcome};
 
 use super::address::{self, AddressSettings};
 use super::listener::{Interruption, SourceMessage};
 use crate::core::{
-    Command, CoreHandle, Delivery, Lane, OutboxCommand, Transfer, has_same_tail, write_body_file,
+    Command, CoreHandle, Delivery, Lane, MessageKey, OutboxCommand, Transfer, has_same_tail, write_body_file,
 };
-use crate::schema::ExitReport;
 
 /// The exit chain of a source, with its addressing settings.
 #[derive(Debug)]
@@ -21,6 +20,8 @@ pub(crate) struct Exits {
     pub(crate) names: Arc<[QMgrName]>,
     /// Whether grouped and segmented messages are treated as undeliverable.
     pub(crate) refuses_segments: bool,
+    /// The separator between a queue and a device.
+    pub(crate) separator: char,
     /// Whether the messages are retried dead letters, some of which are bound for an outbox.
     pub(crate) redrives: bool,
 }
@@ -61,69 +62,119 @@ impl Exits {
         // Dead letters bound for an outbox bypass the exits, because a device's put has already run through
         // them.
         let inbound = fetched.iter().zip(&outboxes).filter(|(_, outbox)| outbox.is_none());
-        let mut verdicts =
-            self.chain.run(inbound.map(|(fetched, _)| fetched.message.clone()).collect()).await.into_iter();
-        for (SourceMessage { key, message: original, file, shared_body, expiry_ms }, outbox) in
-            fetched.into_iter().zip(outboxes)
-        {
-            let mut delivery = match outbox.ok_or_else(|| verdicts.next()) {
-                Ok(source) => {
-                    let mut message = Box::new(address::to_parkable(&original, q_mgr));
-                    message.expiry_ms = Some(expiry_ms).filter(|at| *at > 0);
-                    Delivery::Outbox { source, message }
+        let mut outcomes = self
+            .chain
+            .process(inbound.map(|(fetched, _)| fetched.message.clone()).collect())
+            .await
+            .into_iter();
+        for (fetched, outbox) in fetched.into_iter().zip(outboxes) {
+            let transfers = &mut resolved.deliveries;
+            let outcome = match outbox {
+                Some(source) => {
+                    let mut message = Box::new(address::to_parkable(&fetched.message, q_mgr));
+                    message.expiry_ms = Some(fetched.expiry_ms).filter(|at| *at > 0);
+                    to_transfer(core, &fetched, Delivery::Outbox { source, message })
+                        .await
+                        .map(|it| transfers.push(it))
                 }
-                Err(None) => break,
-                Err(Some(Verdict::Pass(message))) => {
-                    address::resolve_delivery(message, &addressing, &original, expiry_ms)
-                }
-                Err(Some(Verdict::Undelivered { reason, why: detail, .. })) => {
-                    Delivery::Undeliverable { reason, detail }
-                }
-                Err(Some(Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail })) => {
-                    resolved.interruption = Some(Interruption::Stop(detail));
-                    break;
-                }
+                None => self.add_transfers(core, &fetched, outcomes.next(), &addressing, transfers).await,
             };
-            if let Delivery::Device { message, .. }
-            | Delivery::Queue { message }
-            | Delivery::Outbox { message, .. } = &mut delivery
-            {
-                let reusable =
-                    file.as_ref().filter(|file| has_same_tail(&message.payload, original.bytes(), file));
-                message.file = match reusable {
-                    Some(file) => Some(file.clone()),
-                    None => match write_body_file(core, &message.payload).await {
-                        Ok(file) => file,
-                        Err(error) => {
-                            let detail = format!("large message: {error}");
-                            resolved.interruption =
-                                Some(Interruption::Retry { detail, after: super::RETRY_AFTER });
-                            break;
-                        }
-                    },
-                };
+            if let Err(interruption) = outcome {
+                transfers.retain(|transfer| transfer.key.id != fetched.key.id);
+                resolved.interruption = Some(interruption);
+                break;
             }
-            let reporter = match &delivery {
-                Delivery::Device { device, .. } => crate::core::reporter(device),
-                _ => None,
-            };
-            resolved.deliveries.push(Transfer { key, original, file, shared_body, delivery, reporter });
         }
         resolved
     }
+
+    /// Adds the transfers for a message that has run through the exits, and for those that they emitted.
+    async fn add_transfers(
+        &self,
+        core: &CoreHandle,
+        fetched: &SourceMessage,
+        outcome: Option<ChainOutcome>,
+        addressing: &AddressSettings,
+        transfers: &mut Vec<Transfer>,
+    ) -> Result<(), Interruption> {
+        let resolve =
+            |message| address::resolve_delivery(message, addressing, &fetched.message, fetched.expiry_ms);
+        match outcome {
+            Some(ChainOutcome::Passed { message, emitted }) => {
+                transfers.push(
+                    to_transfer(core, fetched, message.map_or(Delivery::DiscardedByExit, resolve)).await?,
+                );
+                for (part, mut original) in (1..).zip(emitted) {
+                    let mut transfer = to_transfer(core, fetched, resolve(original.clone())).await?;
+                    // Its dead letter has its own address and content, so that a re-drive does not repeat the others.
+                    if let Delivery::Device { device, message } = &transfer.delivery
+                        && let Some(address) = self.address_at_gateway(message.queue, device)
+                        && let Ok(mut header) = original.xqh_mut()
+                    {
+                        (header.remote_q_name, header.remote_q_mgr_name) = address;
+                    }
+                    if let Delivery::Device { message, .. } | Delivery::Queue { message } =
+                        &mut transfer.delivery
+                    {
+                        (message.via_queue, message.via_qmgr) = address::original_destination(&original);
+                    }
+                    transfers.push(Transfer {
+                        key: MessageKey { part, ..fetched.key },
+                        original,
+                        file: None,
+                        ..transfer
+                    });
+                }
+            }
+            Some(ChainOutcome::Refused { reason, why }) => {
+                let transfer =
+                    to_transfer(core, fetched, Delivery::Undeliverable { reason, detail: why.clone() })
+                        .await?;
+                transfers.push(Transfer { explanation: Some(why), ..transfer });
+            }
+            Some(ChainOutcome::Held { retry_after: Some(after), why, .. }) => {
+                let (queue, q_mgr) = address::original_destination(&fetched.message);
+                return Err(Interruption::Retry {
+                    detail: format!("a message for {queue} at {q_mgr} is waiting: {why}"),
+                    after,
+                });
+            }
+            Some(ChainOutcome::Held { why, .. }) => return Err(Interruption::Stop(why)),
+            _ => return Err(Interruption::Stop("the exits returned no outcome".to_owned())),
+        }
+        Ok(())
+    }
+
+    /// Returns the address through which any queue manager reaches a device's queue, unless it is too long.
+    fn address_at_gateway(&self, queue: QName, device: &DeviceName) -> Option<(QName, QMgrName)> {
+        let mark = if device.is_class() { "" } else { mqe_exits::EXACT_MARK };
+        Some((QName::new(&format!("{queue}{}{mark}{device}", self.separator)).ok()?, *self.names.first()?))
+    }
 }
 
-/// Returns the exits' part of the status report.
-pub(crate) fn exit_reports(chain: &Chain) -> Vec<ExitReport> {
-    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let report = |exit: mqe_exits::ExitStatus| ExitReport {
-        name: exit.name,
-        calls: exit.calls,
-        refused: exit.refused,
-        failures: exit.errors + exit.panics + exit.timeouts,
-        late: exit.timeouts,
-        mean_us: micros(exit.total).checked_div(exit.calls).unwrap_or_default(),
-        max_us: micros(exit.max),
+/// Returns the transfer for a delivery, after writing a long payload to a file unless it already has one.
+async fn to_transfer(
+    core: &CoreHandle,
+    fetched: &SourceMessage,
+    mut delivery: Delivery,
+) -> Result<Transfer, Interruption> {
+    let SourceMessage { key, message: original, file, shared_body, .. } = fetched.clone();
+    if let Delivery::Device { message, .. } | Delivery::Queue { message } | Delivery::Outbox { message, .. } =
+        &mut delivery
+    {
+        let retry = |error| Interruption::Retry {
+            detail: format!("large message: {error}"),
+            after: super::RETRY_AFTER,
+        };
+        message.file =
+            match file.as_ref().filter(|file| has_same_tail(&message.payload, original.bytes(), file)) {
+                Some(file) => Some(file.clone()),
+                None => write_body_file(core, &message.payload).await.map_err(retry)?,
+            };
+    }
+    let reporter = match &delivery {
+        Delivery::Device { device, .. } => crate::core::reporter(device),
+        _ => None,
     };
-    chain.status().exits.into_iter().map(report).collect()
+    Ok(Transfer { key, original, file, shared_body, delivery, reporter, explanation: None })
 }

@@ -68,7 +68,7 @@ impl From<Stopped> for Interruption {
 }
 
 /// A message that a source has retrieved from its transmission queue.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct SourceMessage {
     pub(crate) key: MessageKey,
     /// The descriptor, and the data, which begins with the MQXQH.
@@ -237,7 +237,8 @@ impl<Q: TransmissionQueue> Listener<Q> {
         pending_counts: &mut PendingCounts,
     ) -> Interruption {
         // A lower limit for the next batch, so that it ends before a message that must be retried later.
-        let mut next_max = None;
+        // After an exit has asked for a retry, only its message is tried.
+        let mut next_max = self.undelivered.waits_for_exit.then_some(1);
         loop {
             pending_counts.count_durable(core, &self.control);
             if core.disk_space() == DiskSpace::Short {
@@ -265,14 +266,14 @@ impl<Q: TransmissionQueue> Listener<Q> {
                 Ok(first) => first,
                 Err(interruption) => return interruption,
             };
-            let (batch, mut interruption) = match self.fetch_and_resolve(core, first, limits).await {
+            let (batch, interruption) = match self.fetch_and_resolve(core, first, limits).await {
                 Ok(resolved) => resolved,
                 Err(interruption) => return interruption,
             };
             if interruption.is_some() && self.queue.is_all_or_nothing() && !batch.is_empty() {
                 // Commit the messages ahead of the failed one as a smaller batch.
                 self.queue.release().await;
-                next_max = Some(batch.len());
+                next_max = Some(batch.iter().filter(|transfer| transfer.key.part == 0).count());
                 continue;
             }
             if !batch.is_empty() {
@@ -284,12 +285,13 @@ impl<Q: TransmissionQueue> Listener<Q> {
                             next_max = Some(first);
                             continue;
                         }
-                        interruption = Some(cause);
+                        return cause;
                     }
                     Err(interruption) => return interruption,
                 }
             }
             if let Some(interruption) = interruption {
+                self.undelivered.waits_for_exit = matches!(interruption, Interruption::Retry { .. });
                 return interruption;
             }
         }
@@ -379,20 +381,23 @@ impl<Q: TransmissionQueue> Listener<Q> {
         loop {
             let TransferResult { refused, remaining, .. } =
                 pending_counts.add(self.queue.transfer(batch).await?);
-            if refused.is_empty() {
+            if refused.is_empty() && remaining.is_empty() {
                 self.undelivered.reset();
                 return Ok(BatchOutcome::Complete);
             }
             batch = remaining;
-            let mut candidates = batch.iter_mut().enumerate();
+            let mut candidates = batch.iter_mut();
             for refused in &refused {
-                let Some((at, transfer)) = candidates.find(|(_, transfer)| transfer.key == refused.key)
-                else {
+                let Some(transfer) = candidates.find(|transfer| transfer.key == refused.key) else {
                     break;
                 };
                 match self.undelivered.decide(self.queue.q_mgr(), transfer, refused).await {
                     Ok(delivery) => transfer.delivery = delivery,
-                    Err(cause) => return Ok(BatchOutcome::Blocked { movable_count: at, cause }),
+                    Err(cause) => {
+                        let ahead = batch.iter().take_while(|transfer| transfer.key.id != refused.key.id);
+                        let movable_count = ahead.filter(|transfer| transfer.key.part == 0).count();
+                        return Ok(BatchOutcome::Blocked { movable_count, cause });
+                    }
                 }
             }
         }

@@ -49,7 +49,7 @@ impl LocalQueue {
         message_arrived: Arc<Notify>,
         control: Arc<SourceControl>,
     ) -> Self {
-        let origin = Origin::new(&queue.to_string(), Direction::FromMq);
+        let origin = Origin::new(&queue.to_string(), Direction::FromMq).local();
         Self {
             q_mgr,
             queue,
@@ -191,7 +191,7 @@ enum ReadError {
 
 /// Reads a locked message for the exits.
 async fn read_message(origin: Origin, locked: LockedBody) -> Result<SourceMessage, ReadError> {
-    let (key, expiry_ms) = (MessageKey(locked.body.id().as_u64()), locked.expiry_ms);
+    let (key, expiry_ms) = (MessageKey::new(locked.body.id().as_u64()), locked.expiry_ms);
     let (record, shared_body) = crate::core::read_shareable(locked.body).await?.into_parts();
     let mut descriptor = Mqmd::decode(&mut Reader::new(&record.envelope, Coding::NATIVE))?;
     // Use the remaining expiry, as MQGET would.

@@ -182,7 +182,7 @@ impl RemoteQueue {
 
     /// Adds a message to the open unit of work.
     fn accept(&mut self, got: GetResult) -> SourceMessage {
-        let key = MessageKey(self.next_key);
+        let key = MessageKey::new(self.next_key);
         self.next_key += 1;
         self.sizes.record_length(got.total_length);
         self.open.iter_mut().for_each(|open| open.fetched.push((key, got.md.msg_id)));
@@ -466,7 +466,8 @@ impl RemoteQueue {
             if open.handled.contains(&transfer.key) {
                 continue;
             }
-            let letter = crate::core::dead_letter(&transfer.original, None, reason);
+            let mut letter = crate::core::dead_letter(&transfer.original, None, reason);
+            letter.explanation = transfer.explanation.clone().filter(|_| self.settings.explain_dead_letters);
             match open.dead_letters.put(&mut open.link, &letter, transfer.reporter, discard).await? {
                 None => {
                     open.handled.insert(transfer.key);

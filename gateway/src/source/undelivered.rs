@@ -32,11 +32,13 @@ pub(crate) struct UndeliveredHandler {
     rule: Arc<Rule>,
     /// The name under which messages that match no device are parked.
     gateway: DeviceName,
-    /// The messages refused since the last batch was moved, keyed by MsgId because that survives a retry. A
+    /// The messages refused since the last batch was moved, keyed by MsgId and part, which survive a retry. A
     /// remote batch can have several, each with its own attempt count.
-    retries: HashMap<MsgId, RetryState>,
+    retries: HashMap<(MsgId, u32), RetryState>,
     /// The fallbacks already tried for each message of the current batch.
     tried: HashMap<MessageKey, TriedFallbacks>,
+    /// Whether the first message on the queue must run through the exits again.
+    pub(super) waits_for_exit: bool,
 }
 
 #[derive(Debug)]
@@ -57,17 +59,18 @@ struct TriedFallbacks {
 
 impl UndeliveredHandler {
     pub(crate) fn new(rule: Arc<Rule>, gateway: DeviceName) -> Self {
-        Self { rule, gateway, retries: HashMap::new(), tried: HashMap::new() }
+        Self { rule, gateway, retries: HashMap::new(), tried: HashMap::new(), waits_for_exit: false }
     }
 
     /// Returns whether a message is waiting for a retry.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.retries.is_empty()
+        self.waits_for_exit || !self.retries.is_empty()
     }
 
     /// Clears all retry state, once a whole batch has been moved.
     pub(super) fn reset(&mut self) {
         self.retries.clear();
+        self.waits_for_exit = false;
         self.tried.clear();
     }
 
@@ -95,7 +98,7 @@ impl UndeliveredHandler {
             || matches!(refused.refused_by, RefusalSource::Park | RefusalSource::ReportQueues)
                 && refused.temporary
         {
-            self.record_attempt(transfer.original.descriptor().msg_id);
+            self.record_attempt(transfer);
             let (queue, q_mgr) = address::original_destination(&transfer.original);
             let detail = format!("a message for {queue} at {q_mgr} is waiting: {}", refused.detail);
             return Err(Interruption::Retry { detail, after: RETRY_DELAY_MIN });
@@ -124,8 +127,7 @@ impl UndeliveredHandler {
                 return self.fall_back(source_q_mgr, transfer, refused);
             }
         }
-        let id = transfer.original.descriptor().msg_id;
-        let (attempt, waited) = self.record_attempt(id);
+        let (attempt, waited) = self.record_attempt(transfer);
         let (queue, q_mgr) = address::original_destination(&transfer.original);
         let source = transfer.original.origin().source();
         let undelivered = UndeliveredMessage {
@@ -196,7 +198,7 @@ impl UndeliveredHandler {
                 Ok(Delivery::Park { device, message, detail })
             }
             TriedFallbacks { .. } => {
-                let (attempt, _) = self.record_attempt(transfer.original.descriptor().msg_id);
+                let (attempt, _) = self.record_attempt(transfer);
                 let doubled = RETRY_DELAY_MIN.saturating_mul(1 << (attempt - 1).min(10));
                 let detail = format!(
                     "both the dead-letter queue and the park area refused a message: {}",
@@ -215,7 +217,8 @@ impl UndeliveredHandler {
     }
 
     /// Counts an attempt, and returns its number and how long the message has waited.
-    fn record_attempt(&mut self, id: MsgId) -> (u32, Duration) {
+    fn record_attempt(&mut self, transfer: &Transfer) -> (u32, Duration) {
+        let id = (transfer.original.descriptor().msg_id, transfer.key.part);
         let now = clock::instant();
         let retry = self.retries.entry(id).or_insert(RetryState { attempts: 0, since: now });
         retry.attempts = retry.attempts.saturating_add(1);

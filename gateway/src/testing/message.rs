@@ -19,7 +19,8 @@ pub struct Message {
     pub descriptor: Mqmd,
     /// The properties by name, without the prefix `usr.`.
     pub properties: BTreeMap<String, PropertyValue>,
-    /// The data without the properties. That of a dead letter starts with an MQDLH.
+    /// The data without the properties. That of a dead letter starts with an MQDLH, followed by any
+    /// explanation of an exit.
     pub data: Bytes,
 }
 

@@ -130,6 +130,7 @@ fn outcomes(run: &Run) -> Vec<String> {
         | Event::Report(_)
         | Event::Summary
         | Event::StoppedByExit
+        | Event::RetriedByExit
         | Event::ParkedReleased) => Some(format!("{event:?}")),
         _ => None,
     };

@@ -15,6 +15,7 @@
 //! | `fleet` | One message to 16,000 devices against a put for each |
 //! | `withdrawal` | One device's confirms while that message is replaced or cancelled |
 //! | `presence` | The cost of presence events in a reconnect storm |
+//! | `exits` | The cost of idle exits, and the overlap of calls that wait |
 //!
 //! All rows run if none is named. `short` is a smoke test, with two rounds and a twentieth of the load.
 //! `MQE_BASELINE` is optional, and `MQE_PROGRAM` replaces this build. The data is under `TMPDIR`, which must
@@ -23,6 +24,7 @@
 #![expect(clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 mod chart;
+mod exits;
 mod fleet;
 mod jms;
 mod rates;
@@ -36,8 +38,19 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 10] =
-    ["mqtt", "native", "mirrored", "jms", "bytes", "class", "backlog", "fleet", "withdrawal", "presence"];
+const PARTS: [&str; 11] = [
+    "mqtt",
+    "native",
+    "mirrored",
+    "jms",
+    "bytes",
+    "class",
+    "backlog",
+    "fleet",
+    "withdrawal",
+    "presence",
+    "exits",
+];
 /// The number of offline devices, each of which gets `MESSAGES` messages of `BYTES` bytes in a round.
 const DEVICES: usize = 2_000;
 const MESSAGES: usize = 10;
@@ -61,6 +74,7 @@ fn main() {
                 "fleet" => fleet::group(&mut table).await,
                 "withdrawal" => fleet::withdrawal(&mut table).await,
                 "presence" => fleet::presence(&mut table).await,
+                "exits" => exits::run(&mut table).await,
                 _ => space::backlog(&mut table).await,
             }
         }

@@ -194,8 +194,10 @@ class Console(unittest.TestCase):
     def test_routes_and_traces(self):
         self.log_in()
         self.press("Route tester")
+        self.find("[name=data]").send_keys("</textarea>" + MARKUP)
         self.enter("queue", "ORDERS%MARKUP")
         self.assertIn("MARKUP", self.text("#ends"))
+        self.assertEqual(self.find("[name=data]").get_property("value"), "</textarea>" + MARKUP)
         self.press("Trace")
         self.enter("id", "MARKUP")
         self.assertIn("stored", self.text("tbody"))

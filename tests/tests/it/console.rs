@@ -20,7 +20,7 @@ use crate::{DEVICE_SIM, GATEWAY, run_tool};
 const TIMEOUT: Duration = Duration::from_secs(300);
 const MARKUP: &str = "<script>document.title='run'</script><img src=x onerror=alert(1)><b>bold</b>";
 
-fn add_operator(service: &Service, name: &str, role: &str) -> String {
+pub(crate) fn add_operator(service: &Service, name: &str, role: &str) -> String {
     run_tool(service, &["operators", "add", name, "--role", role]).trim().to_owned()
 }
 

@@ -18,7 +18,7 @@ use crate::run_tool;
 
 #[derive(Debug)]
 pub(crate) struct Response {
-    status: u16,
+    pub(crate) status: u16,
     head: String,
     pub(crate) body: String,
 }

@@ -35,6 +35,7 @@ mod device_reports;
 mod differential;
 mod dry_run;
 mod escalation;
+mod exits;
 mod failover;
 mod first_contact;
 mod graceful_stop;

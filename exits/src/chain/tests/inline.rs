@@ -2,7 +2,10 @@
 
 use mq_wire::{Ccsid, Encoding};
 
+use std::thread;
+
 use super::*;
+use crate::ExitStatus;
 use crate::testing::TestMessage;
 
 /// Wraps an exit to choose where it runs, and counts the calls on the test's own thread.
@@ -36,9 +39,9 @@ async fn observed_chain(
     let (plain, mut observed) = (registry(&Arc::default()), Registry::new());
     let (caller, count) = (thread::current().id(), Arc::<AtomicUsize>::default());
     for config in configs {
-        let (constructor, count) = (plain.constructor(&config.kind).unwrap(), Arc::clone(&count));
+        let (plain, count) = (plain.clone(), Arc::clone(&count));
         observed.register(&config.kind, move |config| {
-            let (exit, inline_calls) = (constructor(config)?, Arc::clone(&count));
+            let (exit, inline_calls) = (plain.construct(config.clone().into())?, Arc::clone(&count));
             Ok(Arc::new(Observed { inline_bytes_max: limit(&*exit), exit, caller, inline_calls }))
         });
     }
@@ -99,23 +102,23 @@ async fn failures_agree_both_ways() {
 async fn only_quick_exits_run_inline() {
     let (rewrite, from) =
         (shipped("destination-rewrite", ""), shipped("destination-from", "device=json:/to"));
-    for (second, bytes, is_inline) in [
-        (rewrite.clone(), 100_000, true),
-        (shipped("access-list", ""), 100_000, true),
-        (shipped("header-stamp", ""), 100_000, true),
-        (shipped("size-limit", "max=1"), 100_000, true),
-        (shipped("rate-limit", "per_second=9 action=refuse"), 100_000, true),
-        (from.clone(), 1_000, true),
-        (from, 100_000, false),
-        (shipped("rate-limit", "per_second=9"), 1, false),
-        (shipped("decompress", ""), 1, false),
-        (shipped("audit", ""), 1, false),
-        (exit("custom"), 1, false),
+    for (second, bytes, inline_calls) in [
+        (rewrite.clone(), 100_000, 4),
+        (shipped("access-list", ""), 100_000, 4),
+        (shipped("header-stamp", ""), 100_000, 4),
+        (shipped("size-limit", "max=1"), 100_000, 4),
+        (shipped("rate-limit", "per_second=9 action=refuse"), 100_000, 4),
+        (from.clone(), 1_000, 4),
+        (from, 100_000, 3),
+        (shipped("rate-limit", "per_second=9"), 1, 2),
+        (shipped("decompress", ""), 1, 2),
+        (shipped("audit", ""), 1, 2),
+        (exit("custom"), 1, 2),
     ] {
         let (chain, calls) =
             observed_chain(&[rewrite.clone(), second.clone()], ReceiveExit::inline_bytes_max).await;
         chain.run(vec![message("a"), message(&"x".repeat(bytes))]).await;
-        assert_eq!(calls.load(SeqCst), if is_inline { 4 } else { 0 }, "{} with {bytes} bytes", second.kind);
+        assert_eq!(calls.load(SeqCst), inline_calls, "{} with {bytes} bytes", second.kind);
     }
     let (serial, calls) = observed_chain(&[ExitConfig::new("serial")], |_| Some(usize::MAX)).await;
     assert_eq!((run(&serial, &["a"]).await, calls.load(SeqCst)), (vec!["a!".to_owned()], 0));
@@ -129,6 +132,6 @@ async fn reload_replaces_inline_exits() {
     chain.reload(other).await;
     run(&chain, &["b", "c"]).await;
     assert_eq!((old.load(SeqCst), new.load(SeqCst), chain.status().exits[0].calls), (1, 2, 2));
-    chain.pool().close();
+    chain.stages().term().await;
     assert_eq!(run(&chain, &["d"]).await, ["stopped: the exit chain has been shut down"]);
 }

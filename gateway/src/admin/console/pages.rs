@@ -122,6 +122,21 @@ pub(super) async fn page_data(
     })
 }
 
+/// Returns the route tester's context for a submitted test message.
+pub(super) async fn test_route(form: &Fields, api: &ApiClient) -> Value {
+    let field = |name: &str| form.get(name).map_or("", String::as_str);
+    let request = json!({
+        "queue": field("queue").trim(),
+        "q_mgr": field("q_mgr"),
+        "direction": form.get("direction").map_or("from-mq", String::as_str),
+        "from": form.get("from").map(|from| from.trim()),
+        // Browsers submit every line break as CRLF.
+        "data_base64": BASE64_STANDARD.encode(field("data").replace("\r\n", "\n")),
+        "properties": Vec::from_iter(field("properties").lines().filter(|line| !line.trim().is_empty())),
+    });
+    json!({ "query": form, "route": page_section(api.post("/route/test", &request).await) })
+}
+
 /// Converts a result into a page section that shows its own error, so that the rest of the page stays usable.
 fn page_section(result: Result<Value, Problem>) -> Value {
     result.unwrap_or_else(|problem| json!({ "error": problem.detail }))

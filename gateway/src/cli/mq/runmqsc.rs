@@ -23,7 +23,7 @@ use super::connect::{ADMIN_CHANNEL, ConnectArgs};
 use crate::cli::http::{ServiceArgs, percent_encode};
 use crate::cli::response;
 use crate::schema::definition_filter;
-use crate::schema::{MqscAnswer, MqscRequest, RouteReport};
+use crate::schema::{MqscAnswer, MqscRequest, RouteReport, RouteRequest};
 use crate::service::Offline;
 use crate::settings::Config;
 
@@ -310,21 +310,27 @@ impl Target {
         }
     }
 
-    /// Explains how a message for `queue` at `q_mgr` would be routed.
+    /// Explains how a message would be routed.
     pub(in crate::cli) fn route(
         &self,
         registry: &Registry,
-        queue: &str,
-        q_mgr: &str,
+        request: &RouteRequest,
     ) -> anyhow::Result<RouteReport> {
+        let RouteRequest { queue, q_mgr, .. } = request;
+        let address_only =
+            RouteRequest { queue: queue.clone(), q_mgr: q_mgr.clone(), ..RouteRequest::default() };
         match self {
             // `route` is never called for a syntax-only or command server target.
             Self::Verify | Self::CommandServer(_) => Ok(RouteReport::default()),
+            Self::Running(service) if *request != address_only => {
+                response::parse(&service.post_json("/route/test", request)?)
+            }
+            // This route needs only the read-only role.
             Self::Running(service) => {
                 let path = format!("/route?queue={}&q_mgr={}", percent_encode(queue), percent_encode(q_mgr));
                 response::parse(&service.get_json(&path)?)
             }
-            Self::Stopped(offline) => offline.route(registry, queue, q_mgr),
+            Self::Stopped(offline) => offline.route(registry, request),
         }
     }
 

@@ -22,11 +22,12 @@ pub(crate) fn dead_letter(original: &ExitMessage, file: Option<BodyFile>, reason
             // The embedded descriptor has the expiry at put time. The outer one has the remaining expiry.
             md: Mqmd { expiry: original.descriptor().expiry, ..xqh.msg_desc },
             body,
+            explanation: None,
         },
         None => {
             let queue = QName(Chars::truncated(original.origin().source()));
             let (md, body) = original.clone().into_parts();
-            DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file }
+            DeadLetter { reason, queue, q_mgr: QMgrName::BLANK, md, body, file, explanation: None }
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) struct RemoteState {
     pub(crate) after_durable: Option<Position>,
     /// The device refusals in the current batch, by message key. They are counted when the batch commits, and
     /// are not stored.
-    refusals: BTreeMap<u64, DeferredRefusals>,
+    refusals: BTreeMap<MessageKey, DeferredRefusals>,
 }
 
 /// A batch that is durable but not yet visible.
@@ -186,7 +186,7 @@ impl Core {
             self.area.defer_refusals();
             let disposition = self.deliver_remote(transfer, unit, &mut reports, turn);
             // A refused batch is offered again with the same keys, but a backed-out batch gets new keys.
-            let (MessageKey(key), now) = (transfer.key, self.area.take_refusals());
+            let (key, now) = (transfer.key, self.area.take_refusals());
             let refused = Some(now).filter(|now| *now != DeferredRefusals::default());
             refusals.extend(earlier.remove(&key).or(refused).map(|refused| (key, refused)));
             match disposition {
@@ -201,6 +201,11 @@ impl Core {
             let result =
                 TransferResult { refused, remaining: deliveries, after_durable, ..TransferResult::default() };
             return PreparedOutcome { number, result, reports: Vec::new() };
+        }
+        for transfer in
+            deliveries.iter().filter(|transfer| matches!(transfer.delivery, Delivery::DiscardedByExit))
+        {
+            self.trace_undelivered(transfer, Disposition::Discarded);
         }
         let note = encode_prepare_metadata(&source, number, &self.area.unit_expired(unit), &msg_ids);
         self.area.prepare_unit(unit, &mut turn.batch);
@@ -277,7 +282,7 @@ impl Core {
                     *reason,
                 )));
             }
-            Delivery::Discard(_) => return Ok(Disposition::Discarded),
+            Delivery::Discard(_) | Delivery::DiscardedByExit => return Ok(Disposition::Discarded),
             Delivery::Undeliverable { reason, detail } => {
                 return Err(Refusal::undeliverable(*reason, detail));
             }

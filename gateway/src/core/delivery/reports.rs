@@ -26,19 +26,20 @@ pub(crate) struct PendingReportRecord {
     device: DeviceName,
     pending: PendingReport,
     record: Result<ShareableRecord, StoreError>,
+    /// The exits' outcomes for the next copies of a group message.
+    pub(super) copy_outcomes: Option<super::copies::CopyOutcomes>,
     /// The memory permit, held until the core has processed the record.
     _permit: Option<MemoryPermit>,
 }
 
 impl PendingReportRecord {
-    #[cfg(test)]
     pub(in crate::core) fn new(
         id: Id,
         device: DeviceName,
         pending: PendingReport,
         record: Result<ShareableRecord, StoreError>,
     ) -> Self {
-        Self { id, device, pending, record, _permit: None }
+        Self { id, device, pending, record, copy_outcomes: None, _permit: None }
     }
 }
 
@@ -73,7 +74,14 @@ impl Core {
                 Some((_, record)) => Ok(record),
                 None => crate::core::read_shareable(body).await,
             };
-            let pending = Box::new(PendingReportRecord { id, device, pending, record, _permit: permit });
+            let pending = Box::new(PendingReportRecord {
+                id,
+                device,
+                pending,
+                record,
+                copy_outcomes: None,
+                _permit: permit,
+            });
             // Ignore a failed send: if the service is stopping, the report is still pending at the next
             // start.
             let _ = sender
@@ -84,7 +92,7 @@ impl Core {
 
     /// Sends a pending report, dead letter or retry. If that fails, it stays pending.
     pub(in crate::core) fn send_pending_report(&mut self, pending: PendingReportRecord, turn: &mut Turn) {
-        let PendingReportRecord { id, device, pending, record, .. } = pending;
+        let PendingReportRecord { id, device, pending, record, copy_outcomes, .. } = pending;
         let read = record.map_err(|error| error.to_string()).and_then(|read| {
             let (record, shared_body) = read.into_parts();
             turn.batch.share_body(shared_body);
@@ -102,17 +110,8 @@ impl Core {
             }
         };
         if pending == PendingReport::Copies {
-            self.space.needs_measuring = true;
-            self.area.fan_out(
-                turn.mqe_now(),
-                (id, device),
-                &message,
-                &mut turn.batch,
-                &mut turn.area_effects,
-            );
-            let has_more = self.area.pending_report(id) == Some(pending);
-            self.cached_original = has_more.then(|| (id, turn.batch.with_offered_place(record)));
-            return;
+            copy_outcomes.into_iter().for_each(|outcomes| self.set_copy_outcomes(id, outcomes));
+            return self.make_copies((id, device), message, record, turn);
         }
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
@@ -147,7 +146,7 @@ impl Core {
             PendingReport::DeadLetter(reason) => {
                 let (queue, q_mgr) = message.address(device);
                 let DeviceMessage { file, origin_qmgr, .. } = message;
-                let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file };
+                let letter = DeadLetter { reason, queue, q_mgr, md, body: data, file, explanation: None };
                 return self.dead_letter_to_origin(device, origin_qmgr, letter, commit, turn);
             }
             PendingReport::Displaced => ReportKind::Exception(Feedback(Reason::Q_FULL.0)),
@@ -217,7 +216,8 @@ impl Core {
             Ok(_) => Ok(()),
             Err(reason) if is_temporary(reason) => Err(reason),
             Err(reason) => {
-                let letter = DeadLetter { reason, queue, q_mgr, md, body, file: message.file };
+                let letter =
+                    DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None };
                 self.put_dead_letter(letter, None, commit, turn)
             }
         }
@@ -235,7 +235,7 @@ impl Core {
         let (Some(source), Some(unit)) = (self.source_for(&origin), commit.unit) else {
             return self.put_dead_letter(letter, reporter(device), commit, turn);
         };
-        let DeadLetter { reason, queue, q_mgr, md, body, file } = letter;
+        let DeadLetter { reason, queue, q_mgr, md, body, file, .. } = letter;
         let message = DeviceMessage::from_mq(queue, origin, &md, body, turn.now.wall_ms);
         let message = message.with_via(queue, q_mgr).with_file(file);
         let entry = OutboxEntry {

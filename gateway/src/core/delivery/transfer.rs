@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use mq_wire::{
-    Coding, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions, UserId, Writer,
+    Coding, DataDescription, Encoding, Feedback, FormatName, Mqdlh, Mqmd, QMgrName, Reason, ReportOptions,
+    UserId, Writer,
 };
 use mqe::area::{Counter, EnqueueError, EnqueueOutcome, TraceEventKind};
 use mqe::{DeviceMessage, DeviceName};
@@ -13,6 +14,7 @@ use qmgr::{LockOwner, PutContext, PutIdentity, ReportKind, Rights, RouteOutcome,
 use store::{Commit, Id, UnitId};
 
 use super::control::is_cancel_queue;
+use super::explanation::explanation_header;
 use super::reports::{FALLBACK_EXPIRY, reporter};
 use crate::core::command::{
     DeadLetter, Delivery, MessageKey, RefusalSource, RefusedMessage, Transfer, TransferResult,
@@ -84,17 +86,24 @@ impl TransferResult {
 impl Core {
     /// Transfers locked messages in order, up to the first that is refused. That message and all later ones
     /// stay locked, because nothing may overtake a message whose outcome is undecided.
+    ///
+    /// A message for which exits emitted others is transferred by a call of its own, which keeps the turn short.
     pub(in crate::core) fn transfer(
         &mut self,
         lock_owner: LockOwner,
         mut deliveries: VecDeque<Transfer>,
         turn: &mut Turn,
     ) -> TransferResult {
+        let has_emitted =
+            |deliveries: &VecDeque<Transfer>| deliveries.get(1).is_some_and(|next| next.key.part > 0);
+        if has_emitted(&deliveries) {
+            return self.transfer_with_emitted(lock_owner, deliveries, turn);
+        }
         let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
         let unit = turn.batch.new_unit();
         let mut commit = Commit { unit: Some(unit), ..Commit::default() };
-        while let Some(transfer) = deliveries.front() {
-            let id = Id::from_u64(transfer.key.0);
+        while let Some(transfer) = deliveries.front().filter(|_| !has_emitted(&deliveries)) {
+            let id = Id::from_u64(transfer.key.id);
             // Skip a message that has lost its lock: an application may have retrieved it, so it would be
             // duplicated.
             if self.queue_manager.is_locked(lock_owner, id) {
@@ -116,14 +125,58 @@ impl Core {
         TransferResult { remaining: deliveries, ..result }
     }
 
+    /// Transfers the first message with those that exits emitted for it. If any is refused, none is transferred.
+    fn transfer_with_emitted(
+        &mut self,
+        lock_owner: LockOwner,
+        mut deliveries: VecDeque<Transfer>,
+        turn: &mut Turn,
+    ) -> TransferResult {
+        let mut result = TransferResult { after_durable: turn.batch.position(), ..TransferResult::default() };
+        let first = deliveries[0].key.id;
+        let (id, count) =
+            (Id::from_u64(first), deliveries.iter().take_while(|it| it.key.id == first).count());
+        if self.queue_manager.is_locked(lock_owner, id) {
+            let unit = turn.batch.new_unit();
+            let (mut commit, mut dispositions) =
+                (Commit { unit: Some(unit), ..Commit::default() }, Vec::new());
+            for transfer in deliveries.range(..count) {
+                match self.deliver(transfer, unit, &mut commit, turn) {
+                    Ok(disposition) => dispositions.push(disposition),
+                    Err(refusal) => result.refused.push(refusal.for_message(transfer.key)),
+                }
+            }
+            if !result.refused.is_empty() {
+                self.back_out_unit(unit, turn);
+                return TransferResult { remaining: deliveries, ..result };
+            }
+            for (transfer, disposition) in deliveries.iter().zip(dispositions) {
+                result.count(disposition);
+                self.trace_undelivered(transfer, disposition);
+            }
+            self.queue_manager.take_locked(lock_owner, &[id], &mut commit);
+            self.commit_unit(commit, turn);
+        }
+        deliveries.drain(..count);
+        TransferResult { remaining: deliveries, ..result }
+    }
+
     /// Records a dead-lettered or discarded message in the message history.
-    fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
-        let (Delivery::DeadLetter(reason) | Delivery::Discard(reason)) = transfer.delivery else { return };
+    pub(super) fn trace_undelivered(&mut self, transfer: &Transfer, disposition: Disposition) {
+        let reason = match transfer.delivery {
+            Delivery::DeadLetter(reason) | Delivery::Discard(reason) => reason,
+            Delivery::DiscardedByExit => Reason::NONE,
+            _ => return,
+        };
         let event = match disposition {
             Disposition::DeadLettered => {
                 TraceEventKind::Ended(Counter::DeadLettered, TraceEventKind::reason(reason))
             }
-            _ => TraceEventKind::Discarded(TraceEventKind::reason(reason)),
+            _ if matches!(transfer.delivery, Delivery::DiscardedByExit) => TraceEventKind::Discarded(None),
+            // An exit's own reason code may not fit an event.
+            _ => TraceEventKind::Discarded(
+                TraceEventKind::reason(reason).or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)),
+            ),
         };
         self.area
             .note_undelivered(&crate::core::dead_letter(&transfer.original, None, reason).md.msg_id, event);
@@ -163,9 +216,11 @@ impl Core {
                 Ok(Disposition::Moved)
             }
             Delivery::Queue { message } => self.deliver_to_gateway_queue(message, unit, commit, turn),
+            Delivery::DiscardedByExit => Ok(Disposition::Discarded),
             Delivery::Undeliverable { reason, detail } => Err(Refusal::undeliverable(*reason, detail)),
             Delivery::DeadLetter(reason) | Delivery::Discard(reason) => {
-                let letter = crate::core::dead_letter(original, file.clone(), *reason);
+                let mut letter = crate::core::dead_letter(original, file.clone(), *reason);
+                letter.explanation.clone_from(&transfer.explanation);
                 if matches!(delivery, Delivery::Discard(_))
                     || Disposition::for_dead_letter(&letter) == Disposition::Discarded
                 {
@@ -428,13 +483,15 @@ pub(crate) fn dead_letter_message_with_appl_name(
 ) -> (Mqmd, Bytes) {
     let DeadLetter { reason, queue, q_mgr, md, body, .. } = letter;
     let (put_date, put_time) = qmgr::put_date_time(wall_ms);
+    let (DataDescription { format, encoding, ccsid }, explanation) =
+        explanation_header(letter.explanation.as_deref(), DataDescription::from_md(md));
     let header = Mqdlh {
         reason: *reason,
         dest_q_name: *queue,
         dest_q_mgr_name: *q_mgr,
-        encoding: md.encoding,
-        ccsid: md.ccsid,
-        format: md.format,
+        encoding,
+        ccsid,
+        format,
         put_appl_type: mq_wire::ApplType::UNIX,
         put_appl_name: mq_wire::ApplName::truncated(appl_name),
         put_date,
@@ -442,17 +499,12 @@ pub(crate) fn dead_letter_message_with_appl_name(
         ..Mqdlh::default()
     };
     let format = FormatName::DEAD_LETTER_HEADER;
-    let md = Mqmd { format, encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..md.clone() };
-    (md, with_header(&header, body))
+    let mut bytes = BytesMut::with_capacity(Mqdlh::length(1) + explanation.len() + body.len());
+    header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
+    bytes.extend_from_slice(&explanation);
+    bytes.extend_from_slice(body);
+    (Mqmd { format, encoding: Encoding::NATIVE, ccsid: Coding::NATIVE.ccsid, ..md.clone() }, bytes.freeze())
 }
 
 /// The putting application's name in dead letters and reports.
 pub(crate) const APPL_NAME: &str = "mqe-gateway";
-
-fn with_header(header: &Mqdlh, body: &Bytes) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(Mqdlh::length(1) + body.len());
-    let mut writer = Writer::new(&mut bytes, Coding::NATIVE);
-    header.encode(&mut writer);
-    writer.raw(body);
-    bytes.freeze()
-}

@@ -65,6 +65,37 @@ impl Core {
         self.context.device_rights.for_class(self.area.classes().index_of(device))
     }
 
+    /// Checks a destination against a device's `may_put`, without recording a refusal.
+    pub(crate) fn may_put(
+        &self,
+        device: &DeviceName,
+        queue: &mq_wire::QName,
+        q_mgr: QMgrName,
+    ) -> Result<(), ForbiddenDestination> {
+        self.rules(device).may_put(queue, self.classify_queue_manager(q_mgr))
+    }
+
+    /// Returns a device's class and groups, for an exit.
+    pub(crate) fn device_info(&self, name: &DeviceName) -> mqe_exits::DeviceInfo {
+        let (area, mut info) = (&self.area, mqe_exits::DeviceInfo::default());
+        info.is_known = area.device(name).is_some();
+        info.class = area.classes().class_for(name).map(|class| class.name.clone());
+        let groups =
+            area.groups_of(name).chain(area.groups().filter(|group| !info.is_known && group.matches(name)));
+        let groups = groups.filter(|group| group.class.is_none() && !group.is_all_devices());
+        info.groups = groups.map(|group| group.address.group_name().to_owned()).collect();
+        info
+    }
+
+    /// Returns a page with at most one member of a group, or `None` if there is no such group.
+    pub(crate) fn next_member(
+        &self,
+        group: &DeviceName,
+        after: Option<DeviceName>,
+    ) -> Option<mqe::area::MemberPage> {
+        Some(self.area.members(&self.area.group(group)?, after, 1))
+    }
+
     pub(crate) fn topic_rules(&self, device: &DeviceName) -> Arc<TopicRules> {
         Arc::clone(&self.rules(device).topics)
     }

@@ -91,7 +91,7 @@ impl Core {
                 let Err(reason) = written else { return Ok(Outcome::Queue) };
                 let TransactionalPut { queue, q_mgr, md, body } = put;
                 return Ok(self.merge_dead_letter(
-                    DeadLetter { reason, queue, q_mgr, md, body, file },
+                    DeadLetter { reason, queue, q_mgr, md, body, file, explanation: None },
                     commit,
                     turn,
                 ));
@@ -101,7 +101,7 @@ impl Core {
         let md = unexpired.unwrap_or_else(|| Mqmd { expiry: FALLBACK_EXPIRY, ..message.descriptor.clone() });
         let (md, body) = message.to_mq_with_descriptor(md);
         Ok(self.merge_dead_letter(
-            DeadLetter { reason, queue, q_mgr, md, body, file: message.file },
+            DeadLetter { reason, queue, q_mgr, md, body, file: message.file, explanation: None },
             commit,
             turn,
         ))

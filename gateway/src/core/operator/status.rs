@@ -120,6 +120,7 @@ impl Core {
                  total_messages_max, free disk space, or wait for devices to pull their messages"
             )
         }));
+        report.problems.extend(self.copy_exits.problem.clone());
         report.problems.extend(self.unroutable_parked_problem());
         report.problems.extend(self.presence_problem());
         report.problems.extend(self.tracking_problems());

@@ -332,7 +332,7 @@ fn units_that_are_open_at_the_fork_are_merged() {
     lost.put("ORDERS%DEV1", "prepared");
     lost.apply(|core, turn| {
         let deliveries = lock_deliveries(core, turn);
-        let ids: Vec<_> = deliveries.iter().map(|transfer| store::Id::from_u64(transfer.key.0)).collect();
+        let ids: Vec<_> = deliveries.iter().map(|transfer| store::Id::from_u64(transfer.key.id)).collect();
         let mut commit = Commit::default();
         core.queue_manager.take_locked(LOCK_OWNER, &ids, &mut commit);
         turn.batch.commit(commit);

@@ -164,6 +164,7 @@ impl InboundPublishes {
                 let claim = claimed.map(|id| (id, PacketIdClaim::new(sequence, digest)));
                 self.packet_id_claims.extend(claim);
                 let options = DevicePutOptions {
+                    exits: Default::default(),
                     packet_id_claim: claim,
                     correlation,
                     dead_letter_on_refusal: !self.refusal_mode.has_reason_code(qos),

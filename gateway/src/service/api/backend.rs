@@ -30,7 +30,7 @@ use crate::service::node::NodeState;
 use crate::service::objects::execute;
 use crate::service::reload::Reloader;
 use crate::service::startup;
-use crate::source::{self, Sources};
+use crate::source::Sources;
 use crate::supervisor::Supervisor;
 
 /// The parts of the service that the admin API's handlers use.
@@ -95,7 +95,7 @@ impl AdminService for Backend {
             device_connections: self.device_connections.current(),
             device_connections_total: self.device_connections.total(),
             sources: self.source_reports().await?,
-            exits: source::exit_reports(&self.chain),
+            exits: super::exits::reports(&self.chain),
             ..core
         };
         report.gateway.clone_from(&self.gateway);
@@ -106,6 +106,7 @@ impl AdminService for Backend {
             .problems
             .extend(self.reloader.problem().into_iter().chain(self.open_listeners.problem.get().cloned()));
         report.problems.extend(account_problems(&self.directory));
+        report.problems.extend(report.exits.iter().filter_map(super::exits::problem));
         for source in &report.sources {
             if let Some(reason) = source.reason.as_ref().filter(|reason| !report.problems.contains(reason)) {
                 let (name, kind, queue) = (&source.name, &source.kind, &source.queue);

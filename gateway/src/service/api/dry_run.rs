@@ -3,15 +3,19 @@
 
 use std::sync::Arc;
 
-use mq_wire::{Mqmd, Mqxqh, QMgrName, QName};
-use mqe_exits::{Chain, Direction, ExitMessage, Origin, Verdict};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use mq_wire::{Ccsid, FormatName, Mqmd, Mqxqh, QMgrName, QName};
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin};
 use mqsc::{Name, Pattern};
 use qmgr::RouteOutcome;
 
+use super::exit_calls::{Detail, EMITTED_SHOWN_MAX, describe_call};
 use crate::clock;
-use crate::core::{CoreHandle, Delivery};
-use crate::schema::{Problem, RouteReport};
-use crate::settings::Config;
+use crate::core::{CoreHandle, Delivery, copy_for_exits};
+use crate::device::{AddressingRules, wrap_message};
+use crate::schema::{MessageDirection, Problem, RouteReport, RouteRequest};
+use crate::settings::{Config, LOCAL_SOURCE};
 use crate::source::{AddressSettings, resolve_delivery};
 
 /// The context that is needed to explain a route.
@@ -26,6 +30,8 @@ pub(in crate::service) struct RouteContext {
     queue: QName,
     /// The patterns of additional transmission queues that the gateway drains.
     extra_queues: Arc<[Pattern]>,
+    sources: Vec<String>,
+    device_rules: AddressingRules,
 }
 
 impl RouteContext {
@@ -37,6 +43,8 @@ impl RouteContext {
             q_mgr: config.queue_manager.name,
             queue: config.transmission_queue(),
             extra_queues: config.extra_queue_patterns(),
+            sources: config.source_names(),
+            device_rules: AddressingRules::from_config(config),
         }
     }
 
@@ -46,13 +54,37 @@ impl RouteContext {
     }
 
     /// Describes each routing step, and the message's final destination.
-    pub(in crate::service) async fn explain(&self, queue: &str, q_mgr: &str) -> Result<RouteReport, Problem> {
+    pub(in crate::service) async fn explain(
+        &self,
+        request: &RouteRequest,
+        detail: Detail,
+    ) -> Result<RouteReport, Problem> {
+        let RouteRequest { queue, q_mgr, .. } = request;
         let queue = QName::new(queue)
             .map_err(|error| Problem::refused(format!("invalid queue name {queue:?}: {error}")))?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
             name => QMgrName::new(name)
                 .map_err(|error| Problem::refused(format!("invalid queue manager name {name:?}: {error}")))?,
+        };
+        let (mut content, now_ms) = (test_message(request, queue)?, clock::now().wall_ms);
+        if request.direction == MessageDirection::FromDevice {
+            let device = super::messages::device_name(request.from.as_deref().unwrap_or("DEV00001"))?;
+            let origin = Origin::dry_run(device.as_str(), Direction::FromDevice);
+            let (body, message) = wrap_message(origin, &device, content, q_mgr, self.device_rules, now_ms);
+            let step = format!("Device {device} puts the message to {queue} at {}.", body.q_mgr);
+            return self.run(message, vec![step], detail).await;
+        }
+        let origin = match request.from.as_ref().or(self.sources.first()).filter(|name| *name != LOCAL_SOURCE)
+        {
+            None => Origin::dry_run(&self.queue.to_string(), Direction::FromMq).local(),
+            Some(name) if self.sources.contains(name) => Origin::dry_run(name, Direction::FromMq),
+            Some(name) => {
+                let sources = self.sources.join(", ");
+                return Err(Problem::refused(format!(
+                    "there is no source {name:?}; the sources are {sources}"
+                )));
+            }
         };
         let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
         let found = found.await?;
@@ -72,54 +104,176 @@ impl RouteContext {
             outcome => return Ok(RouteReport { steps, ends: outcome.to_string() }),
         };
         // Use the current put time, because exits may inspect it.
-        let (put_date, put_time) = qmgr::put_date_time(clock::now().wall_ms);
-        let header = Mqxqh {
-            remote_q_name: queue,
-            remote_q_mgr_name: q_mgr,
-            msg_desc: Mqmd { put_date, put_time, ..Mqmd::default() },
-            ..Mqxqh::default()
-        };
-        let message = ExitMessage::wrap(Origin::dry_run("route", Direction::FromMq), &header, b"");
-        let passed = match self.chain.dry_run(message.clone()).await.map_err(Problem::refused)? {
-            Verdict::Pass(passed) => passed,
-            Verdict::Undelivered { reason, why: detail, .. } => {
-                steps.push(format!("The exits refuse the message: {detail} ({reason})."));
-                let destination = "undelivered: handled by the undelivered rule".to_owned();
-                return Ok(RouteReport { steps, ends: destination });
-            }
-            Verdict::CloseChannel { why: detail } | Verdict::Stopped { why: detail } => {
-                steps.push(format!("The exits stop: {detail}."));
-                let destination = "the message stays on the transmission queue".to_owned();
-                return Ok(RouteReport { steps, ends: destination });
-            }
-        };
-        if let Ok(after) = passed.xqh() {
-            let (queue, q_mgr) = (after.remote_q_name, after.remote_q_mgr_name);
-            steps.push(format!("After the exits, the message is for {queue} at {q_mgr}."));
+        (content.descriptor.put_date, content.descriptor.put_time) = qmgr::put_date_time(now_ms);
+        let (msg_desc, payload) = content.to_mq_with_descriptor(content.descriptor.clone());
+        let header = Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, msg_desc, ..Mqxqh::default() };
+        self.run(ExitMessage::wrap(origin, &header, &payload), steps, detail).await
+    }
+
+    /// Runs a message through temporary instances of the exits, so that the running ones are not affected.
+    async fn run(
+        &self,
+        message: ExitMessage,
+        steps: Vec<String>,
+        detail: Detail,
+    ) -> Result<RouteReport, Problem> {
+        let chain = self.chain.start_temporary().await.map_err(Problem::refused)?;
+        let mut run = DryRun { context: self, chain, detail, steps };
+        let ends = run.route(&message).await;
+        run.chain.term().await;
+        Ok(RouteReport { steps: run.steps, ends: ends? })
+    }
+}
+
+/// Returns the data and properties of a request as a message.
+fn test_message(request: &RouteRequest, queue: QName) -> Result<DeviceMessage, Problem> {
+    let data = BASE64_STANDARD
+        .decode(&request.data_base64)
+        .map_err(|error| Problem::malformed(format!("invalid data_base64: {error}")))?;
+    let is_text = request.ccsid.is_some() || str::from_utf8(&data).is_ok();
+    let format = if is_text { FormatName::STRING } else { FormatName::NONE };
+    let ccsid = request.ccsid.map_or(Ccsid::UTF_8, |ccsid| Ccsid(ccsid.into()));
+    let mut message = DeviceMessage::new(queue, data.into());
+    message.descriptor = Mqmd { format, ccsid, ..message.descriptor };
+    for property in &request.properties {
+        let invalid = |why: String| Problem::malformed(format!("invalid property {property:?}: {why}"));
+        let (name, value) =
+            property.split_once('=').ok_or_else(|| invalid("expected NAME=VALUE".to_owned()))?;
+        if request.direction == MessageDirection::FromMq {
+            mq_wire::check_property_name(name).map_err(|error| invalid(error.to_string()))?;
         }
-        let addressing =
-            AddressSettings { q_mgr: self.q_mgr, names: Arc::clone(&self.names), refuses_segments: false };
-        let destination = match resolve_delivery(passed, &addressing, &message, 0) {
+        let value = mqe::fields::Value::Unicode(value.to_owned());
+        message.properties.set(name, value).map_err(|error| invalid(error.to_string()))?;
+    }
+    Ok(message)
+}
+
+/// The part of a route that starts at the exits.
+struct DryRun<'a> {
+    context: &'a RouteContext,
+    chain: Chain,
+    detail: Detail,
+    steps: Vec<String>,
+}
+
+impl DryRun<'_> {
+    /// Returns the message's final destinations or outcome.
+    async fn route(&mut self, original: &ExitMessage) -> Result<String, Problem> {
+        let (refused, held) = match original.origin().direction() {
+            Direction::FromMq => (
+                "undelivered: handled by the undelivered rule",
+                "the message stays on the transmission queue",
+            ),
+            Direction::FromDevice => ("the put is refused", "the message stays on the device"),
+        };
+        let messages = match self.run_exits(original.clone()).await {
+            Some(ChainOutcome::Passed { message, emitted }) => {
+                Vec::from_iter(message.into_iter().chain(emitted))
+            }
+            Some(ChainOutcome::Refused { reason, why }) => {
+                self.steps.push(format!("The exits refuse the message: {why} ({reason})."));
+                return Ok(refused.to_owned());
+            }
+            Some(ChainOutcome::Held { retry_after: Some(_), .. }) => {
+                return Ok(format!("{held}, and is tried again"));
+            }
+            Some(ChainOutcome::Held { why, .. }) => {
+                self.steps.push(format!("The exits stop: {why}."));
+                return Ok(held.to_owned());
+            }
+            _ => return Err(Problem::unavailable("the exits returned no outcome")),
+        };
+        let (mut ends, count) = (Vec::new(), messages.len());
+        for message in messages.into_iter().take(EMITTED_SHOWN_MAX) {
+            if let (1, Ok((queue, q_mgr))) = (count, message.destination()) {
+                self.steps.push(format!("After the exits, the message is for {queue} at {q_mgr}."));
+            }
+            ends.push(match original.origin().direction() {
+                Direction::FromMq => self.destination(message, original).await?,
+                Direction::FromDevice => self.put_destination(&message).await?,
+            });
+        }
+        if count > ends.len() {
+            ends.push(format!("and {} more", count - ends.len()));
+        }
+        Ok(if count == 0 { "discarded by an exit".to_owned() } else { ends.join("; ") })
+    }
+
+    /// Runs the exits, and adds a step for each change and for each exit that was skipped.
+    async fn run_exits(&mut self, message: ExitMessage) -> Option<ChainOutcome> {
+        let mut tap = self.chain.tap(None, EMITTED_SHOWN_MAX, |_| true);
+        let is_first_run = self.chain.status().exits.iter().all(|exit| exit.calls == 0);
+        let outcome = self.chain.process(vec![message]).await.pop();
+        let samples = Vec::from_iter(std::iter::from_fn(|| tap.try_next()));
+        let lists_skipped =
+            is_first_run && matches!(outcome, Some(ChainOutcome::Passed { message: Some(_), .. }));
+        for name in self.chain.status().exits.into_iter().map(|exit| exit.name) {
+            let calls = Vec::from_iter(samples.iter().filter(|sample| sample.exit == name));
+            if calls.is_empty() && lists_skipped {
+                self.steps.push(format!("Exit {name}: does not select this message"));
+            }
+            for call in calls.iter().map(|sample| describe_call(&self.chain, sample, self.detail)) {
+                let part = if calls.len() > 1 {
+                    format!(", for {} at {}", call.before.queue, call.before.device)
+                } else {
+                    String::new()
+                };
+                self.steps.extend(call.lines().iter().map(|line| format!("Exit {name}{part}: {line}")));
+            }
+        }
+        outcome
+    }
+
+    async fn destination(&mut self, passed: ExitMessage, original: &ExitMessage) -> Result<String, Problem> {
+        let RouteContext { core, q_mgr, names, .. } = self.context;
+        let addressing = AddressSettings { q_mgr: *q_mgr, names: Arc::clone(names), refuses_segments: false };
+        Ok(match resolve_delivery(passed, &addressing, original, 0) {
             Delivery::Device { device, message } if device.is_class() => {
-                let (route, is_delivered) = super::groups::describe_route(&self.core, device).await?;
-                steps.extend(route);
+                let (route, is_delivered) = super::groups::describe_route(core, device).await?;
+                self.steps.extend(route);
+                if self.chain.receives_copies()
+                    && let Some(member) = first_member(core, device).await?
+                {
+                    self.steps
+                        .push(format!("The exits are called for each copy, for example that for {member}."));
+                    self.run_exits(copy_for_exits(original.origin(), &message, &member)).await;
+                }
                 match is_delivered {
                     true => format!("queue {} at each member of {device}", message.queue),
                     false => "undelivered: no device would get a copy".to_owned(),
                 }
             }
             Delivery::Device { device, message } => {
-                let route = self.core.query(move |core| core.describe_device_route(&device)).await?;
-                steps.push(format!("{route}."));
+                let route = core.query(move |core| core.describe_device_route(&device)).await?;
+                self.steps.push(format!("{route}."));
                 format!("queue {} at device {device}", message.queue)
             }
             Delivery::Queue { message } => {
                 let queue = message.queue;
-                self.core.query(move |core| core.describe_gateway_queue_route(&queue)).await?
+                core.query(move |core| core.describe_gateway_queue_route(&queue)).await?
             }
             Delivery::Undeliverable { reason, detail } => format!("undelivered: {detail} ({reason})"),
             other => format!("{other:?}"),
-        };
-        Ok(RouteReport { steps, ends: destination })
+        })
+    }
+
+    async fn put_destination(&self, passed: &ExitMessage) -> Result<String, Problem> {
+        let (queue, q_mgr) = passed.destination().map_err(Problem::refused)?;
+        let device = super::messages::device_name(passed.origin().source())?;
+        Ok(match self.context.core.query(move |core| core.may_put(&device, &queue, q_mgr)).await? {
+            Ok(()) => format!("a put to {queue} at {q_mgr}"),
+            Err(forbidden) => format!("the put is refused: {forbidden}"),
+        })
+    }
+}
+
+async fn first_member(core: &CoreHandle, group: DeviceName) -> Result<Option<DeviceName>, Problem> {
+    let mut after = None;
+    loop {
+        let page = core.query(move |core| core.next_member(&group, after)).await?.unwrap_or_default();
+        if !page.members.is_empty() || page.next.is_none() {
+            return Ok(page.members.first().map(|(name, _)| *name));
+        }
+        after = page.next;
     }
 }

@@ -206,6 +206,7 @@ fn event_name(kind: TraceEventKind) -> (&'static str, Option<NonZeroU16>) {
         TraceEventKind::REPLACED => ("replaced", None),
         TraceEventKind::CANCELLED => ("cancelled", None),
         TraceEventKind::Ended(outcome, reason) => (outcome.name(), reason),
+        TraceEventKind::Discarded(None) => ("discarded_by_exit", None),
         TraceEventKind::Discarded(reason) => ("discarded", reason),
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::backend::Backend;
+use super::exit_calls::Detail;
 use super::{dead_letters, deliveries, groups, messages, operations, trigger};
 use crate::admin::params::{
     BACKUP, BACKUP_BYTES_MAX, COMMAND_BYTES_MAX, DefinitionsQuery, DevicePath, MQSC, MessagePath, NoParams,
@@ -15,15 +16,15 @@ use crate::admin::params::{
 };
 use crate::admin::{AdminService, ApiBuilder, RequestContext};
 use crate::audit::action_and_details;
+use crate::clock;
 use crate::core::{Core, MessageOwner};
 use crate::schema::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DeviceQuery, DeviceReport, ExitReport,
-    HaReport, HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer,
-    MqscRequest, Operation, OperationReport, Page, ParkedReport, Problem, RouteReport, SourceReport,
-    StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DeviceQuery, DeviceReport, HaReport,
+    HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
+    Operation, OperationReport, Page, ParkedReport, Problem, ROUTE_DATA_MIB_MAX, RouteReport, RouteRequest,
+    SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
 };
 use crate::service::objects::execute;
-use crate::{clock, source};
 
 pub(super) type Context = RequestContext<Backend>;
 type Response<T> = Result<T, Problem>;
@@ -36,7 +37,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/health", "health", "Get the measurements behind the problems in status", health);
     api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
     api.get("/sources", "sources", "List sources and outboxes", sources);
-    api.get("/exits", "exits", "List the exits", exits);
+    super::exits::routes(api);
 
     api.get("/store", "store", "Get store statistics", store);
     api.get("/store/index", "store-index", "Get what sled holds", index);
@@ -49,6 +50,13 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/devices/{device}/messages/{id}", "message", "Get a message and its content", device_message);
     api.get("/trace/{id}", "trace", "Get the delivery history of a message", trace);
     api.get("/route", "route", "Show how a message would be routed", route);
+    api.post(
+        "/route/test",
+        "test-route",
+        "Show what the exits do with a test message",
+        2 * (ROUTE_DATA_MIB_MAX << 20),
+        test_route,
+    );
     groups::routes(api);
     deliveries::routes(api);
 
@@ -100,10 +108,6 @@ async fn sources(context: Context, _: NoParams, _: NoParams) -> Response<Vec<Sou
     context.backend.source_reports().await
 }
 
-async fn exits(context: Context, _: NoParams, _: NoParams) -> Response<Vec<ExitReport>> {
-    Ok(source::exit_reports(&context.backend.chain))
-}
-
 async fn store(context: Context, _: NoParams, _: NoParams) -> Response<StoreReport> {
     context.backend.store().await
 }
@@ -152,7 +156,15 @@ async fn trace(context: Context, path: TracePath, _: NoParams) -> Response<Trace
 }
 
 async fn route(context: Context, _: NoParams, to: RouteQuery) -> Response<RouteReport> {
-    context.backend.routing.explain(&to.queue, &to.q_mgr).await
+    let request = RouteRequest { queue: to.queue, q_mgr: to.q_mgr, ..RouteRequest::default() };
+    context.backend.routing.explain(&request, Detail::NoContent).await
+}
+
+/// Audited, because the response can hold what only an exit can produce, such as a signature.
+async fn test_route(context: Context, request: RouteRequest) -> Response<RouteReport> {
+    let details = json!({ "queue": request.queue, "q_mgr": request.q_mgr, "direction": request.direction, "from": request.from });
+    let report = context.backend.routing.explain(&request, Detail::Content);
+    context.audited_content("test-route", details, report, "ends", |report| json!(report.ends)).await
 }
 
 async fn parked(context: Context, _: NoParams, _: NoParams) -> Response<Vec<ParkedReport>> {

@@ -196,7 +196,7 @@ impl CommandServer {
         let origin = Origin::new(&QueueManager::command_queue().to_string(), Direction::FromMq);
         let original = ExitMessage::new(origin, md, body);
         for delivery in [Delivery::DeadLetter(reason), Delivery::Discard(reason)] {
-            let key = MessageKey(id.as_u64());
+            let key = MessageKey::new(id.as_u64());
             let transfer = Transfer {
                 key,
                 original: original.clone(),
@@ -204,6 +204,7 @@ impl CommandServer {
                 shared_body: None,
                 delivery,
                 reporter: None,
+                explanation: None,
             };
             let transfer_command = |responder| {
                 Command::Source(SourceCommand::Transfer {

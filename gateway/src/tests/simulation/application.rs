@@ -84,8 +84,9 @@ impl Application {
     async fn send_units(&self) -> Result<(), ClientError> {
         let mut session = self.connect("SENDER.UNITS").await?;
         let messages = self.run.scenario.messages.iter();
-        let unsent =
-            messages.filter(|message| !message.recipients().is_empty() && !self.run.is_sent(message.number));
+        let unsent = messages.filter(|message| {
+            !matches!(message.route, Route::FromDevice { .. }) && !self.run.is_sent(message.number)
+        });
         while let Some(first) = unsent.clone().next() {
             self.run.sleep_until_due(first).await;
             let unit = unsent.clone().take_while(|message| message.due <= first.due.max(self.run.now()));
@@ -279,7 +280,7 @@ fn is_complete_data(message: &Message, data: &[u8]) -> bool {
     data == message.data() || data == message.changed_data()
 }
 
-fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
+pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     let address = match message.route {
         Route::ToDevice(device) => device_name(device),
         Route::ToGroup => "/north".to_owned(),

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mq_wire::{Mqmd, Mqxqh};
 use mqe_exits::{
     ExitContext, ExitError, ExitMessage, ExitResponse, ReceiveExit, Registry, UndeliveredAction,
     UndeliveredMessage, UndeliveredRule, async_trait,
 };
 
+use super::application::{PROPERTY, to_mq};
+use super::feature::Feature;
 use super::history::Event;
 use super::run::Run;
 use super::scenario::{EXIT_TIME_LIMIT_MS, device_name};
@@ -43,15 +46,13 @@ impl ScriptedExit {
     /// Returns `true`, and records the event, if the exit is to stop the message. It stops the first
     /// `attempts` attempts, but none after `REPAIRED_AT`.
     fn should_stop(&self, message: &Message, attempts: u32) -> bool {
-        let earlier = self
-            .0
-            .history()
-            .events_for_message(message.number)
-            .filter(|event| **event == Event::StoppedByExit)
-            .count();
+        let is_retry = matches!(message.exit, ExitAction::Retry(_));
+        let stop = if is_retry { Event::RetriedByExit } else { Event::StoppedByExit };
+        let earlier =
+            self.0.history().events_for_message(message.number).filter(|event| **event == stop).count();
         let stops = earlier < attempts as usize && self.0.now() < REPAIRED_AT;
         if stops {
-            self.0.record(message.number, Event::StoppedByExit);
+            self.0.record(message.number, stop);
         }
         stops
     }
@@ -59,14 +60,45 @@ impl ScriptedExit {
 
 #[async_trait]
 impl ReceiveExit for ScriptedExit {
+    fn receives_copies(&self) -> bool {
+        self.0.scenario.has(Feature::ExitPerCopy)
+    }
+
     async fn receive(
         &self,
-        _: &mut ExitContext,
+        cx: &mut ExitContext,
         message: &mut ExitMessage,
     ) -> Result<ExitResponse, ExitError> {
         let Some(planned) = self.planned_message(message) else { return Ok(ExitResponse::Ok) };
         let limit = Duration::from_millis(EXIT_TIME_LIMIT_MS);
+        // Devices check the property, which only the call for their copy restores.
+        if cx.is_copy() {
+            if planned.has_property {
+                message.set_property(PROPERTY, planned.number as i32)?;
+            }
+            let retries = !self.0.faults_have_stopped() && super::context::chance(20);
+            return Ok(if retries { ExitResponse::retry("scripted retry") } else { ExitResponse::Ok });
+        } else if self.receives_copies() && message.is_for_group() && planned.recipients().len() > 1 {
+            message.remove_property(PROPERTY)?;
+        }
         match planned.exit {
+            ExitAction::Retry(attempts) if self.should_stop(planned, attempts) => {
+                return Ok(ExitResponse::retry("scripted retry"));
+            }
+            ExitAction::Split(count) => {
+                for part in &self.0.scenario.messages[planned.number + 1..][..count] {
+                    let ((od, md, data), Mqmd { reply_to_q_mgr, put_date, put_time, .. }) =
+                        (to_mq(part), message.xqh()?.msg_desc);
+                    let header = Mqxqh {
+                        msg_desc: Mqmd { reply_to_q_mgr, put_date, put_time, ..md },
+                        ..message.xqh()?
+                    };
+                    let mut part = ExitMessage::wrap(message.origin().clone(), &header, &data);
+                    part.set_device(od.object_name.to_string().trim_start_matches("ORDERS%"))?;
+                    cx.emit(part);
+                }
+                return Ok(ExitResponse::discard("scripted split"));
+            }
             ExitAction::Refuse(attempts) if self.should_stop(planned, attempts) => {
                 return Ok(ExitResponse::suppress("scripted refusal"));
             }

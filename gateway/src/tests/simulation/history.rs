@@ -28,6 +28,8 @@ pub(super) enum Event {
     SentAtQos0,
     /// The exit refused the message, failed or stalled.
     StoppedByExit,
+    /// An exit asked for a retry, which must not change the outcome.
+    RetriedByExit,
     /// A device read the message. It may still release or reject it.
     Read {
         device: usize,

@@ -13,7 +13,7 @@ use super::{context, exits};
 use crate::core::DurabilityNotifier;
 use crate::core::tests::faulty::{Disk, FaultyStore};
 use crate::net;
-use crate::service::{Invocation, Service, Sockets, start_chain, start_core_with_store, undelivered_rule};
+use crate::service::{Invocation, Service, Sockets, start_core_with_store, undelivered_rule};
 use crate::settings::{Config, Overrides};
 
 pub(super) const MQ_PORT: u16 = 1414;
@@ -91,7 +91,7 @@ impl Host {
         )
         .await?;
         let registry = Arc::new(exits::registry(&self.run));
-        let (chain, rule) = (start_chain(&config, &registry).await?, undelivered_rule(&config, &registry)?);
+        let (chain, rule) = (parts.start_chain(&registry).await?, undelivered_rule(&config, &registry)?);
         let invocation = Invocation { file: Some(file), overrides, registry, is_tool: |_| false };
         let listen = async |port| Listener::bind(port).await.map(net::Listener::Simulated);
         let sockets = Sockets {

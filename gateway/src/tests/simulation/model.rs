@@ -23,7 +23,7 @@ use mq_wire::Reason;
 use super::feature::Feature;
 use super::history::{Entry, Event};
 use super::scenario::{Device, Scenario, Session};
-use super::workload::{Message, Route};
+use super::workload::{ExitAction, Message, Route};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Violation {
@@ -75,6 +75,7 @@ pub(super) fn check(scenario: &Scenario, history: &[Entry], counters: Counters) 
     }
     model.check_durability();
     model.check_order();
+    model.check_discards();
     model.check_presence();
     let observed: Vec<_> = observed.collect();
     // A run that has stopped early has messages without an outcome.
@@ -135,6 +136,19 @@ impl Model<'_> {
         }
     }
 
+    fn check_discards(&mut self) {
+        for message in
+            self.scenario.messages.iter().filter(|message| matches!(message.exit, ExitAction::Split(_)))
+        {
+            let has_arrived = self.events[message.number].iter().any(|event| match event {
+                // `check_device_puts` checks the dead letters of puts that never reached the exit.
+                Event::DeadLetter { .. } => !matches!(message.route, Route::FromDevice { .. }),
+                _ => matches!(event, Event::Read { .. } | Event::Retrieved | Event::Report(_)),
+            });
+            self.require(message, !has_arrived, "an exit discarded it, but it has another outcome");
+        }
+    }
+
     fn check_device_puts(&mut self) {
         for message in &self.scenario.messages {
             let Route::FromDevice { device, over_http, to_unknown_queue } = message.route else { continue };
@@ -151,7 +165,7 @@ impl Model<'_> {
             // stopped.
             let stopped_exits = Event::DeadLetter { device: None, reason: Reason::Q_MGR_QUIESCING };
             let was_blocked = self.count(message, &stopped_exits) > 0
-                && self.occurred(|event| *event == Event::StoppedByExit);
+                && self.occurred(|event| matches!(event, Event::StoppedByExit | Event::RetriedByExit));
             let may_be_full = [Feature::BlockedPutQueue, Feature::RemoteSource, Feature::FullDisk];
             let has_cause = to_unknown_queue
                 || self.count(message, &Event::StoppedByExit) > 0
@@ -162,7 +176,12 @@ impl Model<'_> {
                 has_cause || refused + dead_letters == 0,
                 "the put was refused without a cause",
             );
-            self.require(message, accepted == 0 || copies > 0, "the put was acknowledged, but is lost");
+            let is_discarded = message.exit == ExitAction::Split(0);
+            self.require(
+                message,
+                accepted == 0 || copies > 0 || is_discarded,
+                "the put was acknowledged, but is lost",
+            );
             if guarantee != Guarantee::AtLeastOnce {
                 self.require(message, copies <= 1, format!("the put arrived {copies} times"));
                 self.require(

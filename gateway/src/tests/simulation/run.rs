@@ -86,9 +86,11 @@ impl Run {
 
     /// Returns `true` if the sender of a message has finished sending it.
     pub(super) fn is_sent(&self, message: usize) -> bool {
-        self.history()
-            .events_for_message(message)
-            .any(|event| matches!(event, Event::Accepted | Event::Refused | Event::SentAtQos0))
+        self.scenario.messages[message].is_emitted
+            || self
+                .history()
+                .events_for_message(message)
+                .any(|event| matches!(event, Event::Accepted | Event::Refused | Event::SentAtQos0))
     }
 
     pub(super) async fn sleep_until_due(&self, message: &Message) {

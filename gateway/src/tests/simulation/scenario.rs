@@ -159,6 +159,9 @@ impl Scenario {
             ExitFails,
             ExitStalls,
             ExitChanges,
+            ExitRetries,
+            ExitSplits,
+            ExitPerCopy,
             Priorities,
             Expiry,
             Properties,
@@ -264,11 +267,12 @@ impl Scenario {
         let mut text = format!(
             "[gateway]\nlocal = {}\nbatch_messages_max = {batch}\nundelivered = {rule}\nsegments = '{segments}'\n\
              exit_instances = {}\n[[exit]]\nkind = 'destination-rewrite'\n[[exit]]\nkind = 'scripted'\n\
-             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n\
+             time_limit_ms = {EXIT_TIME_LIMIT_MS}\non_failure = '{}'\n{}\n\
              [mqtt]\nack_seconds_max = 8\n",
             self.has(LocalSource),
             1 + random_below(3),
-            pick(&["dead-letter", "dead-letter", "pass", "stop"]),
+            pick(&["dead-letter", "dead-letter", "pass", "stop", "retry"]),
+            pick(&["", "", "concurrency = 4"]),
         );
         if self.has(ByteRate) {
             let (scope, rate) = pick(&[("device", 2_000), ("device", 8_000), ("fleet", 8_000)]);

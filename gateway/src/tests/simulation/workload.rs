@@ -48,6 +48,9 @@ pub(super) enum ExitAction {
     SetExpiry,
     SetPriority(i32),
     Redirect(usize),
+    Retry(u32),
+    /// Discards the message, and emits this many of the following ones.
+    Split(usize),
 }
 
 /// A device's reaction to a message. A reaction that its protocol cannot express becomes `Store`.
@@ -82,6 +85,8 @@ pub(super) struct Message {
     /// A message that the sender cancels right after it has put this one.
     pub(super) cancels: Option<usize>,
     pub(super) exit: ExitAction,
+    /// Whether an exit emits the message, instead of a sender putting it.
+    pub(super) is_emitted: bool,
     pub(super) reaction: Reaction,
 }
 
@@ -104,7 +109,7 @@ impl Message {
     /// Returns the devices that should receive the message.
     pub(super) fn recipients(&self) -> std::ops::Range<usize> {
         match (self.route, self.exit) {
-            (Route::FromDevice { .. }, _) => 0..0,
+            (Route::FromDevice { .. }, _) | (_, ExitAction::Split(_)) => 0..0,
             (_, ExitAction::Redirect(device)) | (Route::ToDevice(device), _) => device..device + 1,
             (Route::ToClass, _) => 0..MEMBERS,
             (Route::ToGroup, _) => GROUP_MEMBERS,
@@ -128,6 +133,9 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         for _ in 0..=random_below(8) {
             let route = if chance(60) { favourite } else { recipient(scenario) };
             messages.push(Message { route, due, ..random_device_message(scenario) });
+            if scenario.has(ExitSplits) && chance(12) {
+                add_split(scenario, due, &mut messages);
+            }
         }
     }
     for (device, plan) in scenario.devices.iter().enumerate() {
@@ -171,6 +179,26 @@ pub(super) fn generate(scenario: &Scenario) -> Vec<Message> {
         messages[random_below(count) as usize].reaction = Reaction::Crash;
     }
     messages
+}
+
+/// Adds a message that the exit discards, and the parts that it emits instead.
+fn add_split(scenario: &Scenario, due: Duration, messages: &mut Vec<Message>) {
+    let count = random_below(4) as usize;
+    let (route, exit) = (Route::ToDevice(0), ExitAction::Split(count));
+    messages.push(Message { route, due, exit, report: report_options(), ..Message::default() });
+    for _ in 0..count {
+        let Message { report, has_property, reaction, .. } = random_device_message(scenario);
+        let route = recipient(scenario);
+        messages.push(Message {
+            route,
+            due,
+            report,
+            has_property,
+            reaction,
+            is_emitted: true,
+            ..Message::default()
+        });
+    }
 }
 
 fn recipient(scenario: &Scenario) -> Route {
@@ -238,6 +266,8 @@ fn exit_action(scenario: &Scenario, is_to_device: bool) -> ExitAction {
             ExitAction::SetPriority(7),
             ExitAction::Redirect(random_below(scenario.devices.len() as u64) as usize),
         ]),
+        24..=27 if scenario.has(ExitRetries) => ExitAction::Retry(attempts),
+        28..=31 if scenario.has(ExitSplits) && !is_to_device => ExitAction::Split(0),
         _ => ExitAction::Pass,
     }
 }

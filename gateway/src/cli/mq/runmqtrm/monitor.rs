@@ -151,6 +151,7 @@ impl Monitor {
             md: received.md.clone(),
             body: received.data.clone(),
             file: None,
+            explanation: None,
         };
         let (md, body) = dead_letter_message_with_appl_name("runmqtrm", &dead_letter, clock::now().wall_ms);
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };

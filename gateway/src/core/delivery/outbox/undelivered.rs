@@ -103,7 +103,15 @@ impl Core {
             LocalOutcome::Discarded
         } else {
             let file = message.file.clone();
-            let letter = DeadLetter { reason, queue, q_mgr, md: md.clone(), body: body.clone(), file };
+            let letter = DeadLetter {
+                reason,
+                queue,
+                q_mgr,
+                md: md.clone(),
+                body: body.clone(),
+                file,
+                explanation: None,
+            };
             match self.put_dead_letter_only(letter, commit, turn) {
                 Ok(()) => LocalOutcome::DeadLettered,
                 Err(refused) => {

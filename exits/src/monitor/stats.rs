@@ -1,77 +1,88 @@
 //! Exit statistics: the counters that instances update, and the status built from them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
-use crate::ExitError;
+use super::{Counter, Histogram, Metric};
+use crate::{ExitConfig, ExitError};
 
 /// The counters of one exit, summed over all instances.
 #[derive(Debug, Default)]
-pub(super) struct ExitStats {
-    calls: AtomicU64,
-    errors: AtomicU64,
-    panics: AtomicU64,
-    timeouts: AtomicU64,
-    refused: AtomicU64,
-    total_ns: AtomicU64,
+pub(crate) struct ExitStats {
+    pub(crate) refused: Counter,
+    pub(crate) retries: Counter,
+    pub(crate) discarded: Counter,
+    pub(crate) emitted: Counter,
+    pub(crate) call_seconds: CallTimes,
+    errors: Counter,
+    panics: Counter,
+    timeouts: Counter,
     max_ns: AtomicU64,
-    /// Whether the exit has returned MQXCC_SUPPRESS_EXIT.
-    suppressed: AtomicBool,
+}
+
+#[derive(Debug)]
+pub(crate) struct CallTimes(pub(crate) Histogram);
+
+impl Default for CallTimes {
+    fn default() -> Self {
+        Self(Histogram::new(&[
+            1e-5, 1e-4, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+        ]))
+    }
 }
 
 impl ExitStats {
-    pub(super) fn record_call(&self, elapsed: Duration) {
+    pub(crate) fn record_call(&self, elapsed: Duration) {
+        self.call_seconds.0.observe(elapsed.as_secs_f64());
         let ns = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        self.calls.fetch_add(1, Relaxed);
-        self.total_ns.fetch_add(ns, Relaxed);
-        self.max_ns.fetch_max(ns, Relaxed);
-    }
-
-    pub(super) fn record_failure(&self, error: &ExitError) {
-        let counter = match error {
-            ExitError::Panicked { .. } => &self.panics,
-            ExitError::Late { .. } => &self.timeouts,
-            _ => &self.errors,
-        };
-        counter.fetch_add(1, Relaxed);
-    }
-
-    pub(super) fn refused(&self) {
-        self.refused.fetch_add(1, Relaxed);
-    }
-
-    /// Marks the exit as suppressed. Returns `true` if it was not suppressed before.
-    pub(super) fn suppress(&self) -> bool {
-        !self.suppressed.swap(true, Relaxed)
-    }
-
-    pub(super) fn is_suppressed(&self) -> bool {
-        self.suppressed.load(Relaxed)
-    }
-
-    /// Returns the number of calls and their total duration in nanoseconds.
-    pub(super) fn call_totals(&self) -> (u64, u64) {
-        (self.calls.load(Relaxed), self.total_ns.load(Relaxed))
-    }
-
-    pub(super) fn status(&self, name: &str, kind: &str) -> ExitStatus {
-        let (calls, total_ns) = self.call_totals();
-        ExitStatus {
-            name: name.to_owned(),
-            kind: kind.to_owned(),
-            calls,
-            refused: self.refused.load(Relaxed),
-            errors: self.errors.load(Relaxed),
-            panics: self.panics.load(Relaxed),
-            timeouts: self.timeouts.load(Relaxed),
-            total: Duration::from_nanos(total_ns),
-            max: Duration::from_nanos(self.max_ns.load(Relaxed)),
-            share: 0.0,
-            suppressed: self.is_suppressed(),
+        if ns > self.max_ns.load(Relaxed) {
+            self.max_ns.fetch_max(ns, Relaxed);
         }
     }
+
+    pub(crate) fn record_failure(&self, error: &ExitError) {
+        match error {
+            ExitError::Panicked { .. } => self.panics.inc(),
+            ExitError::Late { .. } => self.timeouts.inc(),
+            _ => self.errors.inc(),
+        }
+    }
+
+    pub(crate) fn status(&self, config: &ExitConfig, suppressed: bool) -> ExitStatus {
+        ExitStatus {
+            name: config.display_name().to_owned(),
+            kind: config.kind.clone(),
+            calls: self.call_seconds.0.count(),
+            refused: self.refused.get(),
+            errors: self.errors.get(),
+            panics: self.panics.get(),
+            timeouts: self.timeouts.get(),
+            total: Duration::from_secs_f64(self.call_seconds.0.sum()),
+            max: Duration::from_nanos(self.max_ns.load(Relaxed)),
+            share: 0.0,
+            suppressed,
+        }
+    }
+}
+
+/// All statistics of one exit.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ExitActivity {
+    pub status: ExitStatus,
+    pub retries: u64,
+    pub discarded: u64,
+    pub emitted: u64,
+    pub call_seconds: Histogram,
+    pub metrics: BTreeMap<String, Metric>,
+    /// The number of devices whose next put the exit has asked to retry.
+    pub waiting_devices: usize,
+    /// The explanation for the device that has waited longest.
+    pub device_wait_reason: Option<String>,
 }
 
 /// A chain's statistics since it was started.
@@ -123,7 +134,7 @@ pub struct ExitStatus {
 }
 
 /// Sets each exit's share of the total time, and returns the name of the slowest exit.
-pub(super) fn compute_shares(exits: &mut [ExitStatus]) -> Option<String> {
+pub(crate) fn compute_shares(exits: &mut [ExitStatus]) -> Option<String> {
     let total: Duration = exits.iter().map(|exit| exit.total).sum();
     if total.is_zero() {
         return None;

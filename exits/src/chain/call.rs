@@ -1,0 +1,204 @@
+//! Calls the exits of a stage for one message, and checks and counts their results.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use tracing::{debug, info};
+
+use super::guard::guarded_since;
+use super::instance::{StartedExit, WorkerSlot};
+use super::pool::Pool;
+use super::progress::{EMITTED_MAX, Halt, Item, Step};
+use crate::monitor::ExitMonitor;
+use crate::registry::Constructor;
+use crate::{CallSample, ExitError, ExitMessage, ExitResponse, ExitSection, OnFailure};
+
+/// An exit of a running chain.
+pub(super) struct ExitSpec {
+    pub(super) section: ExitSection,
+    pub(super) constructor: Constructor,
+    /// The position in the chain, from 1.
+    pub(super) number: usize,
+    pub(super) monitor: Arc<ExitMonitor>,
+    /// Whether the exit has returned MQXCC_SUPPRESS_EXIT.
+    pub(super) is_suppressed: AtomicBool,
+    /// Whether the exit is called for group copies. Set when an instance starts.
+    pub(super) receives_copies: AtomicBool,
+}
+
+/// Runs a message through the remaining exits of the stage. Returns `None` if the worker is abandoned meanwhile.
+///
+/// Without a `slot`, the call is in the caller's task, and stops before the first exit that may block.
+pub(super) async fn run_exits(
+    pool: &Pool,
+    slot: Option<&WorkerSlot>,
+    exits: &mut [Option<StartedExit>],
+    mut item: Item,
+) -> Option<Step> {
+    // These are known from the previous call, if there was one.
+    let (mut now, mut has_header) = (None, None);
+    while let Some(spec) = pool.exits.get(item.next_exit) {
+        let (config, is_copy) = (&spec.section.config, item.message.origin().is_copy);
+        if spec.is_suppressed.load(Relaxed)
+            || is_copy && !spec.receives_copies.load(Relaxed)
+            || !spec.section.selector.selects(&item.message, &*pool.settings.devices)
+        {
+            item.next_exit += 1;
+            continue;
+        }
+        let started = exits.get_mut(item.next_exit).and_then(Option::as_mut);
+        let may_run =
+            |it: &&mut StartedExit| slot.is_some() || Some(item.message.byte_count()) <= it.inline_bytes_max;
+        let Some(StartedExit { exit, context, .. }) = started.filter(may_run) else { break };
+
+        let is_tapped = spec.monitor.taps.is_active();
+        let before = (config.on_failure == OnFailure::Pass || is_tapped || is_copy).then(|| {
+            item.message.freeze();
+            item.clone()
+        });
+        let start = now.unwrap_or_else(|| pool.settings.mode.now());
+        slot.inspect(|slot| slot.enter_exit(item.next_exit, before.as_ref(), start));
+        let had_header = has_header.unwrap_or_else(|| item.message.has_xqh());
+        context.begin(item.message.origin(), item.number);
+        let result = {
+            let mut call = pin!(guarded_since(start.into(), "receive", config.time_limit, || exit
+                .receive(context, &mut item.message)));
+            poll_fn(|cx| match slot {
+                Some(slot) => slot.poll_call(|| call.as_mut().poll(cx)),
+                None => call.as_mut().poll(cx).map(Some),
+            })
+            .await?
+        };
+        let elapsed = *now.insert(pool.settings.mode.now()) - start;
+        spec.monitor.stats.record_call(elapsed);
+
+        let emitted = context.take_emitted();
+        let lost_header = !*has_header.insert(item.message.has_xqh()) && had_header;
+        let copy = before.as_ref().filter(|_| is_copy).map(|copy| &copy.message);
+        let result =
+            result.and_then(|response| spec.check(response, &item.message, &emitted, lost_header, copy));
+        if let Some(before) = before.as_ref().filter(|_| is_tapped) {
+            item.message.freeze();
+            spec.monitor.taps.offer(&CallSample {
+                exit: spec.name().to_owned(),
+                message_number: item.number,
+                before: before.message.clone(),
+                after: item.message.clone(),
+                emitted: emitted.clone(),
+                response: result.as_ref().ok().cloned(),
+                failure: result.as_ref().err().map(ToString::to_string),
+                elapsed,
+            });
+        }
+        let step = match result {
+            Ok(ExitResponse::Ok) if emitted.is_empty() => None,
+            Ok(response) => return Some(spec.on_response(response, item, emitted)),
+            Err(error) => {
+                (item, has_header) = (before.unwrap_or(item), None);
+                spec.on_failure(&error)
+            }
+        };
+        if step.is_some() {
+            return step;
+        }
+        item.next_exit += 1;
+    }
+    item.message.freeze();
+    Some(Step::Done(item))
+}
+
+impl ExitSpec {
+    pub(super) fn new(
+        number: usize,
+        section: ExitSection,
+        constructor: Constructor,
+        monitor: Arc<ExitMonitor>,
+    ) -> Self {
+        let (is_suppressed, receives_copies) = Default::default();
+        Self { section, constructor, number, monitor, is_suppressed, receives_copies }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.section.config.display_name()
+    }
+
+    /// Counts a failure and returns its result, or `None` if the message continues to the next exit.
+    pub(super) fn on_failure(&self, error: &ExitError) -> Option<Step> {
+        self.monitor.stats.record_failure(error);
+        let why = self.explain(&error.to_string());
+        debug!(why, "an exit failed");
+        match self.section.config.on_failure {
+            _ if self.section.retries_failures => Some(self.retry(why)),
+            OnFailure::DeadLetter => Some(Step::Refuse(error.reason(), why)),
+            OnFailure::Pass => None,
+            OnFailure::Stop => Some(Step::Halt(Halt::Stop(why))),
+        }
+    }
+
+    /// Turns an invalid result into a failure. `copy` is the exit's input, if that was a group message's copy.
+    fn check(
+        &self,
+        response: ExitResponse,
+        message: &ExitMessage,
+        emitted: &[ExitMessage],
+        lost_header: bool,
+        copy: Option<&ExitMessage>,
+    ) -> Result<ExitResponse, ExitError> {
+        let bytes = message.byte_count().max(emitted.iter().map(ExitMessage::byte_count).sum());
+        let bytes_max = self.section.config.message_bytes_max;
+        let continues = matches!(response, ExitResponse::Ok | ExitResponse::SuppressExit);
+        if bytes > bytes_max {
+            Err(ExitError::TooLarge { bytes, bytes_max })
+        } else if continues && lost_header || !emitted.iter().all(ExitMessage::has_xqh) {
+            Err(ExitError::HeaderLost)
+        } else if emitted.len() > EMITTED_MAX {
+            Err(ExitError::failed(format!("emitted more than {EMITTED_MAX} messages")))
+        } else if copy.is_some_and(|copy| !emitted.is_empty() || continues && !message.has_content_of(copy)) {
+            Err(ExitError::failed("a call for a group message's copy may only change its properties"))
+        } else {
+            Ok(response)
+        }
+    }
+
+    fn on_response(&self, response: ExitResponse, mut item: Item, emitted: Vec<ExitMessage>) -> Step {
+        let (stats, exit) = (&self.monitor.stats, self.name());
+        item.message.freeze();
+        item.next_exit += 1;
+        let mut items = match response {
+            ExitResponse::Ok => vec![item.clone()],
+            ExitResponse::SuppressExit => {
+                if !self.is_suppressed.swap(true, Relaxed) {
+                    info!(exit, "the exit asked not to be called again");
+                }
+                vec![item.clone()]
+            }
+            ExitResponse::Discard { why } => {
+                stats.discarded.inc();
+                debug!(why = self.explain(&why), message = item.number, "discarded a message");
+                Vec::new()
+            }
+            ExitResponse::SuppressFunction { reason, why } => {
+                stats.refused.inc();
+                return Step::Refuse(reason, self.explain(&why));
+            }
+            ExitResponse::Retry { why } => return self.retry(self.explain(&why)),
+            ExitResponse::CloseChannel => {
+                return Step::Halt(Halt::Close(format!("exit {exit} closed the channel")));
+            }
+        };
+        stats.emitted.inc_by(emitted.len() as u64);
+        items.extend(emitted.into_iter().map(|message| Item { message, is_emitted: true, ..item }));
+        Step::Replace(items)
+    }
+
+    fn retry(&self, why: String) -> Step {
+        self.monitor.stats.retries.inc();
+        Step::Halt(Halt::Retry { exit: self.name().to_owned(), why })
+    }
+
+    fn explain(&self, why: &str) -> String {
+        format!("exit {}: {}", self.name(), self.monitor.mask(why))
+    }
+}

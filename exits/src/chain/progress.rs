@@ -1,0 +1,108 @@
+//! The progress of a batch through the chain. An input becomes any number of messages, which succeed or fail together.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mq_wire::Reason;
+
+use super::ChainOutcome;
+use crate::{ExitMessage, STOPPED_BY_MSG_EXIT};
+
+/// The maximum number of messages that exits may emit for one input, because they share a transaction.
+pub(super) const EMITTED_MAX: usize = 20_000;
+
+/// A message in the chain.
+#[derive(Clone)]
+pub(super) struct Item {
+    pub(super) message: ExitMessage,
+    /// The index in the batch of the input that this message is, or was emitted for.
+    pub(super) input: usize,
+    /// The input's number since the chain was started.
+    pub(super) number: u64,
+    pub(super) is_emitted: bool,
+    /// The index within the current stage of the first exit that has yet to run.
+    pub(super) next_exit: usize,
+}
+
+/// The result of running a message through some exits.
+pub(super) enum Step {
+    /// The message has passed all exits that the caller can run.
+    Done(Item),
+    /// An exit discarded the message or emitted others. These messages continue in its place.
+    Replace(Vec<Item>),
+    Refuse(Reason, String),
+    Halt(Halt),
+}
+
+/// The reason why an input and all later ones stay at their source. The text names the exit.
+pub(super) enum Halt {
+    Retry { exit: String, why: String },
+    Close(String),
+    Stop(String),
+}
+
+/// The results for consecutive messages.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The messages that continue, in order.
+    pub(super) items: Vec<Item>,
+    refused: BTreeMap<usize, ChainOutcome>,
+    /// The first input that stays at its source.
+    pub(super) halt: Option<(usize, Halt)>,
+}
+
+impl Progress {
+    pub(super) fn with_capacity(count: usize) -> Self {
+        Self { items: Vec::with_capacity(count), ..Self::default() }
+    }
+
+    /// Records the result for a message of `input`, which was at the front of `waiting`.
+    pub(super) fn record(&mut self, input: usize, step: Step, waiting: &mut VecDeque<Item>) {
+        match step {
+            Step::Done(item) => self.items.push(item),
+            Step::Replace(items) => items.into_iter().rev().for_each(|item| waiting.push_front(item)),
+            Step::Refuse(reason, why) => {
+                while waiting.pop_front_if(|item| item.input == input).is_some() {}
+                self.refused.entry(input).or_insert(ChainOutcome::Refused { reason, why });
+            }
+            Step::Halt(halt) => {
+                waiting.clear();
+                self.halt = Some((input, halt));
+            }
+        }
+    }
+
+    /// Adds the results for messages from [`Self::take_items`], which precede any earlier halt.
+    pub(super) fn append(&mut self, other: Self) {
+        self.items.extend(other.items);
+        for (input, outcome) in other.refused {
+            self.refused.entry(input).or_insert(outcome);
+        }
+        self.halt = other.halt.or(self.halt.take());
+    }
+
+    /// Removes the messages, and returns those whose input is neither refused nor halted.
+    pub(super) fn take_items(&mut self) -> Vec<Item> {
+        let mut items = std::mem::take(&mut self.items);
+        let end = self.halt.as_ref().map_or(usize::MAX, |(input, _)| *input);
+        items.retain(|item| item.input < end && !self.refused.contains_key(&item.input));
+        items
+    }
+
+    /// Returns the outcomes of the `count` inputs, or of those before the halt.
+    pub(super) fn take_outcomes(&mut self, count: usize) -> Vec<ChainOutcome> {
+        let mut items = self.take_items().into_iter().peekable();
+        let end = self.halt.as_ref().map_or(count, |(input, _)| *input);
+        let outcome = |input| {
+            let message =
+                items.next_if(|item| item.input == input && !item.is_emitted).map(|item| item.message);
+            let emitted = std::iter::from_fn(|| items.next_if(|item| item.input == input));
+            let emitted = Vec::from_iter(emitted.map(|item| item.message));
+            if emitted.len() > EMITTED_MAX {
+                let why = format!("the exits emitted more than {EMITTED_MAX} messages");
+                return ChainOutcome::Refused { reason: STOPPED_BY_MSG_EXIT, why };
+            }
+            self.refused.remove(&input).unwrap_or(ChainOutcome::Passed { message, emitted })
+        };
+        (0..end).map(outcome).collect()
+    }
+}

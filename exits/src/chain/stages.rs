@@ -1,0 +1,112 @@
+//! The exits of one configuration, divided into stages. Each stage has its own pool of instances.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use mq_wire::QMgrName;
+
+use super::ExecutionMode;
+use super::call::ExitSpec;
+use super::pool::Pool;
+use super::progress::{Item, Progress};
+use crate::monitor::compute_shares;
+use crate::{ChainStatus, DeviceDirectory, ExitError, ExitMessage};
+
+/// The settings that all stages share.
+#[derive(Debug, Clone)]
+pub(super) struct Settings {
+    pub(super) gateway_names: Arc<[QMgrName]>,
+    pub(super) devices: Arc<dyn DeviceDirectory>,
+    pub(super) instances: Option<NonZeroUsize>,
+    /// Whether a stage that serves both directions has one more worker than a direction may use.
+    pub(super) has_spare_worker: bool,
+    pub(super) mode: ExecutionMode,
+}
+
+/// Dropping this shuts the exits down in the background.
+#[derive(Debug)]
+pub(super) struct Stages {
+    pools: Vec<Arc<Pool>>,
+    pub(super) settings: Settings,
+    /// The number of messages submitted so far, used to assign message numbers.
+    submitted: AtomicU64,
+}
+
+impl Stages {
+    /// Starts the exits. Neighbours share a stage if they serve the same directions and their calls do not overlap.
+    pub(super) async fn start(exits: Vec<ExitSpec>, settings: Settings) -> Result<Self, ExitError> {
+        let mut stages = Self { pools: Vec::new(), settings, submitted: AtomicU64::new(0) };
+        let stage_key = |exit: &ExitSpec| {
+            (exit.section.selector.only_direction(), exit.section.concurrency.map(|_| exit.number))
+        };
+        let mut exits = exits.into_iter().peekable();
+        while let Some(key) = exits.peek().map(stage_key) {
+            let members = std::iter::from_fn(|| exits.next_if(|exit| stage_key(exit) == key)).collect();
+            let pool = Arc::new(Pool::new(members, stages.settings.clone()));
+            stages.pools.push(Arc::clone(&pool));
+            pool.start().await?;
+        }
+        let names = Vec::from_iter(stages.exits().flat_map(|exit| exit.monitor.metrics.all().into_keys()));
+        match names.iter().find(|name| names.contains(&format!("{name}_total"))) {
+            Some(name) => Err(ExitError::failed(format!("metric {name} is both a counter and a histogram"))),
+            None => Ok(stages),
+        }
+    }
+
+    pub(super) fn exits(&self) -> impl Iterator<Item = &ExitSpec> {
+        self.pools.iter().flat_map(|pool| &pool.exits)
+    }
+
+    pub(super) async fn run(&self, batch: Vec<ExitMessage>) -> Progress {
+        let first = self.submitted.fetch_add(batch.len() as u64, Relaxed) + 1;
+        let item = |(input, message)| Item {
+            message,
+            input,
+            number: first + input as u64,
+            is_emitted: false,
+            next_exit: 0,
+        };
+        let mut progress = Progress::default();
+        progress.items = batch.into_iter().enumerate().map(item).collect();
+        for pool in &self.pools {
+            progress.items.iter_mut().for_each(|item| item.next_exit = 0);
+            pool.run(&mut progress).await;
+        }
+        progress
+    }
+
+    pub(super) fn status(&self) -> ChainStatus {
+        let status = |exit: &ExitSpec| {
+            exit.monitor.stats.status(&exit.section.config, exit.is_suppressed.load(Relaxed))
+        };
+        let mut exits = Vec::from_iter(self.exits().map(status));
+        let slowest = compute_shares(&mut exits);
+        let abandoned_max = super::pool::abandoned_max();
+        let mut status = ChainStatus {
+            exits,
+            slowest,
+            instances: 0,
+            abandoned: 0,
+            abandoned_now: 0,
+            abandoned_max,
+            stopped: None,
+        };
+        self.pools.iter().for_each(|pool| pool.add_status(&mut status));
+        status
+    }
+
+    /// Shuts down all exits and waits for them, each within its limit.
+    pub(super) async fn term(&self) {
+        self.pools.iter().for_each(|pool| pool.close());
+        for pool in &self.pools {
+            pool.wait_terminated().await;
+        }
+    }
+}
+
+impl Drop for Stages {
+    fn drop(&mut self) {
+        self.pools.iter().for_each(|pool| pool.close());
+    }
+}

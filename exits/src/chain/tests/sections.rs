@@ -1,0 +1,116 @@
+//! Tests of selectors, overlapping calls, taps, and the outcomes that only `process` reports.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::testing::TestMessage;
+
+/// Starts scripted exits named a, b and so on, each with the given keys.
+async fn start_sections(probe: &Arc<Probe>, keys: &[&str], mode: ExecutionMode) -> Chain {
+    let section =
+        |(name, keys)| toml::from_str(&format!("kind = 'scripted'\nname = '{name}'\n{keys}")).unwrap();
+    let shop = crate::DeviceInfo { class: Some("shops".into()), ..Default::default() };
+    let (registry, devices) = (registry(probe), Arc::new(BTreeMap::from([("SHOP1".to_owned(), shop)])));
+    let mut builder = Chain::builder(&registry, Vec::new()).instances(NonZeroUsize::new(2));
+    builder.settings.mode = mode;
+    builder.for_gateway(('a'..).zip(keys).map(section).collect(), devices).start().await.unwrap()
+}
+
+async fn tasks(keys: &[&str]) -> Chain {
+    start_sections(&Arc::default(), keys, ExecutionMode::Tasks).await
+}
+
+async fn process(chain: &Chain, batch: impl IntoIterator<Item = ExitMessage>) -> Vec<String> {
+    let describe = |outcome| match outcome {
+        ChainOutcome::Passed { message, emitted } => {
+            Vec::from_iter(message.iter().chain(&emitted).map(payload)).join("+")
+        }
+        ChainOutcome::Refused { why, .. } => why,
+        ChainOutcome::Held { retry_after, .. } => format!("held {retry_after:?}"),
+    };
+    chain.process(Vec::from_iter(batch)).await.into_iter().map(describe).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn emitted_messages_share_their_outcome() {
+    for second in ["", "concurrency = 3", "direction = 'from-mq'"] {
+        let batch = [
+            "a: emit x,discard,y",
+            "discard",
+            "a: emit x,refuse",
+            "z",
+            "a: emit refuse,x",
+            "a: emit x,retry",
+            "z",
+        ];
+        let (refused, held) = ("exit b: not wanted", "held Some(250ms)");
+        let expected = ["a: emit x,discard,y!!+x!+y!", "", refused, "z!!", refused, held, held];
+        assert_eq!(process(&tasks(&["", second]).await, batch.map(message)).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_back_off_until_progress() {
+    let chain = tasks(&["on_failure = 'retry'"]).await;
+    for (seconds, action, expected) in [(0, "fail", "250ms"), (4, "retry", "2s"), (25, "await", "10s")] {
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        assert_eq!(process(&chain, [message(action)]).await, [format!("held Some({expected})")]);
+    }
+    assert_eq!(process(&chain, ["z", "retry"].map(message)).await, ["z!", "held Some(250ms)"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_overlap_up_to_the_limit() {
+    let (chain, start) = (tasks(&["concurrency = 10"]).await, tokio::time::Instant::now());
+    process(&chain, ["take 100"; 31].map(message)).await;
+    assert_eq!(start.elapsed().as_millis() / 100, 4, "in simulated time");
+    assert_eq!(process(&chain, ["take 9", "take 1"].map(message)).await, ["take 9!", "take 1!"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn directions_do_not_delay_each_other() {
+    for keys in ["", "concurrency = 3", "direction = 'from-mq'"] {
+        let chain = tasks(&[keys, ""]).await;
+        let put = async {
+            _ = tokio::time::timeout(Duration::from_millis(10), std::future::pending::<()>()).await;
+            let put = process(&chain, [TestMessage::to("Q", "QM1").from_device("DEV1").build()]);
+            tokio::time::timeout(Duration::from_millis(10), put).await
+        };
+        assert!(tokio::join!(process(&chain, ["take 500"; 9].map(message)), put).1.is_ok(), "{keys}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_blocking_call_fails() {
+    let probe = Arc::default();
+    let chain = start_sections(&probe, &["concurrency = 4"], ExecutionMode::Threads).await;
+    let outcomes = process(&chain, ["take 20", "spin", "z"].map(message)).await;
+    probe.release.store(true, SeqCst);
+    assert_eq!(outcomes, ["take 20!", "exit a: receive timed out after 1s", "z!"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn selectors_choose_messages() {
+    let to = TestMessage::to;
+    for (keys, expected) in [
+        ("direction = 'from-device'", ["", "", "!"]),
+        ("sources = ['GATE1', 'SHOP1']", ["!", "!", ""]),
+        ("queues = ['ORD*', 'X']", ["!", "", ""]),
+        ("classes = ['shops']", ["", "!", "!"]),
+        ("classes = ['shops']\nqueues = ['SALES']", ["", "", "!"]),
+    ] {
+        let batch = [to("ORDERS", "VAN1"), to("PRICES", "SHOP1"), to("SALES", "QM1").from_device("SHOP1")];
+        assert_eq!(process(&tasks(&[keys]).await, batch.map(TestMessage::build)).await, expected, "{keys}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_tap_is_bounded() {
+    let chain = tasks(&["", ""]).await;
+    let mut tap = chain.tap(Some("b"), 2, |message| payload(message).starts_with('y'));
+    process(&chain, ["x", "y", "y", "y"].map(message)).await;
+    let samples = std::iter::from_fn(|| tap.try_next()).map(|it| [payload(&it.before), payload(&it.after)]);
+    assert_eq!(Vec::from_iter(samples), [["y!", "y!!"]; 2]);
+    drop(chain.tap(None, 2, |_| true));
+    assert!(chain.stages().exits().all(|exit| !exit.monitor.taps.is_active()));
+}

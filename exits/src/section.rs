@@ -1,0 +1,170 @@
+//! A whole `[[exit]]` section: the released [`ExitConfig`], and the keys that it has no fields for.
+
+use std::time::Duration;
+
+use mq_wire::field_text;
+use serde::{Deserialize, Deserializer, de};
+
+use crate::access_list::{matches, name_pattern};
+use crate::config::{default_message_bytes_max, default_start_limit, default_time_limit, millis};
+use crate::{DeviceDirectory, Direction, ExitConfig, ExitMessage, OnFailure, OptionsTable};
+
+/// The maximum number of overlapping calls.
+const CONCURRENCY_MAX: usize = 1_000;
+
+/// The configuration of an exit in the chain.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(from = "Keys")]
+#[non_exhaustive]
+pub struct ExitSection {
+    pub config: ExitConfig,
+    pub selector: Selector,
+    /// The number of calls that one object may have in progress in each direction. With `None`, each instance has
+    /// its own object, with one call at a time.
+    pub concurrency: Option<usize>,
+    /// Whether `on_failure` is `retry`, which overrides the value in `config`.
+    pub retries_failures: bool,
+    pub options: OptionsTable,
+}
+
+/// The messages that an exit is called for. An empty list selects all.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Selector {
+    pub direction: Option<Direction>,
+    /// The sources of messages from MQ.
+    pub sources: Vec<String>,
+    /// Patterns for the destination queue.
+    pub queues: Vec<String>,
+    /// The classes of the receiving device, or for a device's put, of the sending one.
+    pub classes: Vec<String>,
+}
+
+impl Selector {
+    /// Returns the only direction that can be selected, if there is one.
+    pub(crate) fn only_direction(&self) -> Option<Direction> {
+        self.direction.or((!self.sources.is_empty()).then_some(Direction::FromMq))
+    }
+
+    pub(crate) fn selects(&self, message: &ExitMessage, devices: &dyn DeviceDirectory) -> bool {
+        let (direction, source) = (message.origin().direction(), message.origin().configured_source());
+        if self.only_direction().is_some_and(|only| only != direction)
+            || !allows(&self.sources, |it| it == source)
+        {
+            return false;
+        }
+        if self.queues.is_empty() && self.classes.is_empty() {
+            return true;
+        }
+        let Ok((queue, q_mgr)) = message.destination() else { return false };
+        allows(&self.queues, |pattern| matches(pattern, &field_text(queue.trimmed())))
+            && allows(&self.classes, |class| match direction {
+                Direction::FromMq => devices.class_of(&field_text(q_mgr.trimmed())) == Some(class),
+                Direction::FromDevice => devices.class_of(source) == Some(class),
+            })
+    }
+}
+
+fn allows(list: &[String], is_match: impl Fn(&str) -> bool) -> bool {
+    list.is_empty() || list.iter().any(|entry| is_match(entry))
+}
+
+impl From<ExitConfig> for ExitSection {
+    fn from(config: ExitConfig) -> Self {
+        let (selector, options) = Default::default();
+        Self { config, selector, concurrency: None, retries_failures: false, options }
+    }
+}
+
+impl From<ExitSection> for ExitConfig {
+    fn from(section: ExitSection) -> Self {
+        section.config
+    }
+}
+
+/// The keys of the section. They repeat those of [`ExitConfig`], because `serde(flatten)` loses error positions.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Keys {
+    kind: String,
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    data: String,
+    #[serde(default = "default_time_limit", deserialize_with = "millis")]
+    time_limit_ms: Duration,
+    #[serde(default = "default_start_limit", deserialize_with = "millis")]
+    start_limit_ms: Duration,
+    #[serde(default = "default_message_bytes_max")]
+    message_bytes_max: usize,
+    on_failure: Option<FailureAction>,
+    direction: Option<Directions>,
+    #[serde(default)]
+    sources: Vec<String>,
+    #[serde(default, deserialize_with = "queue_patterns")]
+    queues: Vec<String>,
+    #[serde(default)]
+    classes: Vec<String>,
+    #[serde(default, deserialize_with = "concurrency")]
+    concurrency: Option<usize>,
+    #[serde(default)]
+    options: toml::Table,
+}
+
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case")]
+enum FailureAction {
+    DeadLetter,
+    Pass,
+    Stop,
+    Retry,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Directions {
+    Both,
+    FromMq,
+    FromDevice,
+}
+
+impl From<Keys> for ExitSection {
+    fn from(keys: Keys) -> Self {
+        let Keys { kind, name, data, message_bytes_max, sources, queues, classes, .. } = keys;
+        let (time_limit, start_limit) = (keys.time_limit_ms, keys.start_limit_ms);
+        let direction = match keys.direction {
+            None | Some(Directions::Both) => None,
+            Some(Directions::FromMq) => Some(Direction::FromMq),
+            Some(Directions::FromDevice) => Some(Direction::FromDevice),
+        };
+        let on_failure = match keys.on_failure {
+            None | Some(FailureAction::DeadLetter) => OnFailure::DeadLetter,
+            Some(FailureAction::Pass) => OnFailure::Pass,
+            Some(FailureAction::Stop | FailureAction::Retry) => OnFailure::Stop,
+        };
+        Self {
+            config: ExitConfig { kind, name, data, time_limit, start_limit, message_bytes_max, on_failure },
+            selector: Selector { direction, sources, queues, classes },
+            concurrency: keys.concurrency,
+            retries_failures: keys.on_failure == Some(FailureAction::Retry),
+            options: OptionsTable::new(keys.options),
+        }
+    }
+}
+
+fn queue_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let check = |pattern: &String| {
+        name_pattern(pattern).map_err(|why| de::Error::custom(format!("{pattern:?} can never match: {why}")))
+    };
+    Vec::deserialize(deserializer)?.iter().map(check).collect()
+}
+
+fn concurrency<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
+    match usize::deserialize(deserializer)? {
+        0 => Ok(None),
+        calls @ 1..=CONCURRENCY_MAX => Ok(Some(calls)),
+        calls => Err(de::Error::custom(format!("{calls} is not between 0 and {CONCURRENCY_MAX}"))),
+    }
+}

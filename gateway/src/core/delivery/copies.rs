@@ -1,0 +1,154 @@
+//! Runs the copies of a group message through the exits that ask for them.
+//!
+//! Exits may wait, so they run outside the core, for a page of members at a time. The results are only in memory
+//! until a step commits its copies. After a crash, the exits are called again for the remaining members.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mq_wire::{Mqmd, Mqxqh, PropertyValue};
+use mqe::area::{CopyDecision, PendingReport};
+use mqe::{DeviceMessage, DeviceName};
+use mqe_exits::{Chain, ChainOutcome, Direction, ExitMessage, Origin};
+use store::{Id, Record};
+
+use super::explanation::{EXPLANATION_PROPERTY, explanation_value};
+use crate::clock;
+use crate::core::event_loop::{Core, Turn};
+use crate::core::{Command, DeviceCommand, Lane};
+use crate::settings::LOCAL_SOURCE;
+
+/// The number of members for which the exits run at a time.
+const PAGE_MEMBERS: usize = 500;
+/// The interval at which stopped exits are tried again.
+const STOPPED_RETRY: Duration = Duration::from_secs(10);
+
+/// The exits' outcomes for the next members of one message.
+pub(crate) type CopyOutcomes = BTreeMap<DeviceName, ChainOutcome>;
+
+/// The state of the exits for the message that is being copied.
+#[derive(Debug, Default)]
+pub(in crate::core) struct CopyExits {
+    outcomes: Option<(Id, CopyOutcomes)>,
+    /// The reason why the copying waits, for `status`.
+    pub(in crate::core) problem: Option<String>,
+}
+
+/// Returns a member's copy as the exits see it. It shares the original's data.
+pub(crate) fn copy_for_exits(origin: &Origin, message: &DeviceMessage, member: &DeviceName) -> ExitMessage {
+    let msg_desc = message
+        .to_mq(clock::now().wall_ms)
+        .unwrap_or_else(|| Mqmd { expiry: 0, ..message.descriptor.clone() });
+    let header = Mqxqh {
+        remote_q_name: message.queue,
+        remote_q_mgr_name: member.queue_manager(),
+        msg_desc,
+        ..Mqxqh::default()
+    };
+    ExitMessage::wrap_shared(origin.clone().for_copies(), &header, message.payload.clone())
+        .with_separate_properties(message.flat_properties())
+}
+
+impl Core {
+    /// Lets a core that has no exit chain make copies.
+    #[cfg(test)]
+    pub(crate) fn without_exits(mut self) -> Self {
+        self.context.exits = None;
+        self
+    }
+
+    /// Makes the next copies of a group message, or first asks the exits about them.
+    pub(super) fn make_copies(
+        &mut self,
+        (id, address): (Id, DeviceName),
+        message: DeviceMessage,
+        record: Record,
+        turn: &mut Turn,
+    ) {
+        // Without the exits, in an offline command or during shutdown, the copies stay pending until the next start.
+        let chain = match self.context.exits.as_ref().map(|exits| exits.get()?.upgrade()) {
+            Some(None) => return,
+            chain => chain.flatten(),
+        };
+        // An expired copy is never delivered, so it must not wait for an exit.
+        let chain =
+            chain.filter(|chain| chain.receives_copies() && message.to_mq(turn.now.wall_ms).is_some());
+        let outcomes = self.copy_exits.outcomes.take().filter(|(original, _)| *original == id);
+        if let (Some(chain), None) = (chain, &outcomes) {
+            let original = turn.batch.with_offered_place(record);
+            return self.run_copy_exits(chain, (id, address), &message, original);
+        }
+        let (mut problem, mut is_exhausted) = (None, false);
+        let mut prepare = |member: &DeviceName, copy: &mut DeviceMessage| {
+            let Some((_, outcomes)) = &outcomes else { return CopyDecision::Store };
+            match outcomes.get(member) {
+                Some(ChainOutcome::Passed { message: Some(passed), .. }) => {
+                    let changed =
+                        passed.changed_properties().map_or(Ok(()), |new| copy.set_flat_properties(new));
+                    changed.map_or_else(CopyDecision::Refuse, |()| CopyDecision::Store)
+                }
+                Some(ChainOutcome::Passed { message: None, .. }) => CopyDecision::Skip,
+                Some(ChainOutcome::Refused { reason, why }) => {
+                    let explanation: (_, PropertyValue) =
+                        (EXPLANATION_PROPERTY.to_owned(), explanation_value(why));
+                    // With too many properties, the dead letter has no explanation.
+                    _ = copy.set_flat_properties(&[copy.flat_properties(), vec![explanation]].concat());
+                    CopyDecision::Refuse(*reason)
+                }
+                Some(ChainOutcome::Held { retry_after, why, .. }) => {
+                    let id = copy.descriptor.msg_id;
+                    problem = Some(format!("message {id} to {address} is waiting at member {member}: {why}"));
+                    CopyDecision::Wait(retry_after.unwrap_or(STOPPED_RETRY))
+                }
+                _ => {
+                    is_exhausted = true;
+                    CopyDecision::NextStep
+                }
+            }
+        };
+        self.space.needs_measuring = true;
+        self.area.fan_out_with(
+            turn.mqe_now(),
+            (id, address),
+            &message,
+            &mut prepare,
+            &mut turn.batch,
+            &mut turn.area_effects,
+        );
+        let has_more = self.area.pending_report(id) == Some(PendingReport::Copies);
+        self.cached_original = has_more.then(|| (id, turn.batch.with_offered_place(record)));
+        let outcomes = outcomes.filter(|_| has_more && !is_exhausted && problem.is_none());
+        self.copy_exits = CopyExits { outcomes, problem };
+    }
+
+    /// Stores the result of [`Self::run_copy_exits`] for the next steps.
+    pub(super) fn set_copy_outcomes(&mut self, id: Id, outcomes: CopyOutcomes) {
+        self.copy_exits.outcomes = Some((id, outcomes));
+    }
+
+    /// Spawns a job that runs the exits for the next members, and returns the original with their outcomes.
+    fn run_copy_exits(
+        &self,
+        chain: Arc<Chain>,
+        (id, address): (Id, DeviceName),
+        message: &DeviceMessage,
+        original: store::ShareableRecord,
+    ) {
+        let members = self.area.next_recipients(id, &address, PAGE_MEMBERS);
+        let source = self.source_for(&message.origin_qmgr);
+        let origin = Origin::new(source.as_deref().unwrap_or(LOCAL_SOURCE), Direction::FromMq);
+        let (message, sender, stopping) =
+            (message.clone(), self.sender(), self.context.tasks.stopping.clone());
+        self.context.tasks.spawn_job("exits for group copies", async move {
+            let copies = members.iter().map(|member| copy_for_exits(&origin, &message, member)).collect();
+            let Some(outcomes) = stopping.run_until_cancelled(chain.process(copies)).await else { return };
+            let mut pending =
+                super::reports::PendingReportRecord::new(id, address, PendingReport::Copies, Ok(original));
+            pending.copy_outcomes = Some(members.into_iter().zip(outcomes).collect());
+            let command = DeviceCommand::PendingReport { pending: Box::new(pending) };
+            // If the core has stopped, the copies are still pending at the next start.
+            _ = sender.send(Lane::Completion, Command::Device(command)).await;
+        });
+    }
+}
