@@ -124,6 +124,10 @@ impl Model<'_> {
 
     fn check_durability(&mut self) {
         for message in self.scenario.messages.iter().filter(|message| !message.is_non_persistent) {
+            // A put that an exit discards is never stored.
+            if matches!((message.route, message.exit), (Route::FromDevice { .. }, ExitAction::Split(_))) {
+                continue;
+            }
             let is_written = |event: &&&Event| matches!(event, Event::Written { .. });
             let first = self.events[message.number]
                 .iter()
