@@ -3,7 +3,6 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use anyhow::Context;
 use mqe::DeviceName;
 use mqe::area::Classes;
 use mqe_exits::{Chain, DeviceDirectory, DeviceInfo, ExitError, Registry, async_trait};
@@ -27,7 +26,8 @@ pub(crate) async fn start_chain(
         .instances(NonZeroUsize::new(config.gateway.exit_instances as usize));
     #[cfg(test)]
     let builder = if turmoil::in_simulation() { builder.as_tasks() } else { builder };
-    builder.start().await.context("cannot start the exits")
+    // The error's text already includes its cause, which a context would repeat.
+    builder.start().await.map_err(|error| anyhow::anyhow!("cannot start the exits: {error}"))
 }
 
 impl super::CoreParts {

@@ -206,3 +206,13 @@ fn check_refuses_invalid_sections() {
         fails(&gateway, "check --config bad.toml", expected);
     }
 }
+
+#[test]
+fn refused_reload_states_its_cause_once() {
+    let gateway = start(&[BY_FILE]);
+    fs::write(gateway.config_file(), BY_FILE.replace("directory", "folder")).unwrap();
+    assert_eq!(
+        assert_shell(&gateway, "gw exits reload", false, "").matches("unknown option `folder`").count(),
+        1
+    );
+}
