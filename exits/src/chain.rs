@@ -320,12 +320,6 @@ impl Chain {
         Tap::new(exits.map(|spec| Arc::clone(&spec.monitor)).collect(), count, &(Arc::new(filter) as _))
     }
 
-    /// Replaces the exits' secrets in a text.
-    #[doc(hidden)]
-    pub fn mask(&self, text: &str) -> String {
-        self.stages().exits().fold(text.to_owned(), |text, exit| exit.monitor.mask(&text))
-    }
-
     /// Returns whether any exit must be called for the copies of group messages.
     #[doc(hidden)]
     pub fn receives_copies(&self) -> bool {

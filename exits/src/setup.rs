@@ -39,7 +39,7 @@ impl ExitSetup {
     pub fn options<T: DeserializeOwned>(&self) -> Result<T, ExitError> {
         self.has_read_options.set(true);
         let table = &self.section.options;
-        files::with_directory(table.directory(), &self.monitor, || table.deserialize())
+        files::DIRECTORY.sync_scope(table.directory().to_owned(), || table.deserialize())
     }
 
     /// Returns the section's `data` string, or a channel's MSGDATA.
@@ -73,9 +73,9 @@ impl ExitSetup {
         }
         let exit = exit.map_err(|error| match error {
             ExitError::Option { option, why } if self.has_read_options.get() => {
-                options.error_at_key(Some(&option), &self.monitor.mask(&format!("option {option}: {why}")))
+                options.error_at_key(Some(&option), &crate::mask_secrets(&format!("option {option}: {why}")))
             }
-            error => self.monitor.mask_error(error),
+            error => crate::masking::mask_error(error),
         })?;
         let problem = if ignores_options {
             "this exit takes no options"

@@ -46,7 +46,7 @@ pub(crate) fn init_buffered(log: &Log) -> anyhow::Result<()> {
         tracing::error!(
             backtrace = captured.then(|| backtrace.to_string()),
             "{}",
-            panic.to_string().replace('\n', " ")
+            mqe_exits::mask_secrets(&panic.to_string()).replace('\n', " ")
         );
     }));
     Ok(())

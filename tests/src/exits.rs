@@ -166,6 +166,7 @@ impl ReceiveExit for PayloadCommandExit {
 #[derive(serde::Deserialize)]
 struct FileCommandExit {
     directory: ConfigPath,
+    key_file: Option<Secret>,
 }
 
 #[async_trait]
@@ -188,6 +189,7 @@ impl ReceiveExit for FileCommandExit {
             ("retry", _) => return Ok(ExitResponse::retry("not now")),
             ("discard", _) => return Ok(ExitResponse::discard("not needed")),
             ("refuse", _) => return Ok(ExitResponse::suppress("<refused>")),
+            ("panic", _) => panic!("the key is {:?}", self.key_file.as_ref().map(Secret::text)),
             ("rewrite", _) => message.set_text("rewritten")?,
             ("emit", queue) => {
                 let mut second = message.clone();

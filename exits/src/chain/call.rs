@@ -199,6 +199,6 @@ impl ExitSpec {
     }
 
     fn explain(&self, why: &str) -> String {
-        format!("exit {}: {}", self.name(), self.monitor.mask(why))
+        format!("exit {}: {}", self.name(), crate::mask_secrets(why))
     }
 }

@@ -204,7 +204,7 @@ async fn serve(
         })
         .await
         {
-            info!(exit = spec.name(), error = %spec.monitor.mask_error(error), "an exit failed during shutdown");
+            info!(exit = spec.name(), error = %crate::masking::mask_error(error), "an exit failed during shutdown");
         }
     }
     // Destructors are exit code too, and may panic.
@@ -217,7 +217,7 @@ async fn start_exits(pool: &Pool, instance: usize, exits: &mut Vec<StartedExit>)
     let mut any_is_serial = false;
     for spec in &pool.exits {
         let config = &spec.section.config;
-        let startup_error = |error| spec.monitor.mask_error(error).during_startup(spec.name());
+        let startup_error = |error| crate::masking::mask_error(error).during_startup(spec.name());
         let setup = ExitSetup::new(spec.section.clone(), Arc::clone(&spec.monitor));
         let exit = setup.construct(&spec.constructor).map_err(startup_error)?;
         any_is_serial |= catch_panic("serial", || exit.serial()).map_err(startup_error)?;

@@ -9,15 +9,11 @@ use serde::{Deserialize, Deserializer, de};
 use user_input::{Kind, ReadError};
 
 use crate::ExitError;
-use crate::monitor::{ExitMonitor, MASK};
+use crate::masking::{MASK, add_secret};
 
 tokio::task_local! {
-    /// The configuration's directory and the exit whose options are being read. `Deserialize` takes no context.
-    static CONTEXT: (PathBuf, Arc<ExitMonitor>);
-}
-
-pub(super) fn with_directory<T>(directory: &Path, monitor: &Arc<ExitMonitor>, read: impl FnOnce() -> T) -> T {
-    CONTEXT.sync_scope((directory.to_owned(), Arc::clone(monitor)), read)
+    /// The configuration's directory while options are being read, because `Deserialize` takes no context.
+    pub(super) static DIRECTORY: PathBuf;
 }
 
 /// An option that is a path. A relative path starts at the configuration file's directory.
@@ -28,7 +24,7 @@ impl<'de> Deserialize<'de> for ConfigPath {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let path =
             user_input::value::path(&PathBuf::deserialize(deserializer)?).map_err(de::Error::custom)?;
-        Ok(Self(CONTEXT.try_with(|(directory, _)| directory.join(&path)).unwrap_or(path)))
+        Ok(Self(DIRECTORY.try_with(|directory| directory.join(&path)).unwrap_or(path)))
     }
 }
 
@@ -77,7 +73,13 @@ impl<'de> Deserialize<'de> for Secret {
             if text.trim().is_empty() {
                 return Err(de::Error::custom("the secret's file is empty"));
             }
-            _ = CONTEXT.try_with(|(_, monitor)| monitor.add_secret(text));
+            // An invisible blank is more often a mistake than a part of the secret.
+            if text.trim() != text {
+                return Err(de::Error::custom(
+                    "the secret starts or ends with white space; remove it from the file",
+                ));
+            }
+            add_secret(text);
             bytes.truncate(text.len());
         }
         Ok(Self(bytes.into()))

@@ -33,7 +33,9 @@ fn secrets_are_read_and_masked() {
         assert_eq!((limit, format!("{key:?}")), (1, "Some(********)".to_owned()));
         assert_eq!(key.unwrap().bytes(), secret);
     }
-    assert_eq!(setup.monitor.mask("?key=hush"), "?key=********");
+    assert_eq!(crate::mask_secrets("?key=hush"), "?key=********");
+    std::fs::write(&file, "hush \n").unwrap();
+    assert!(setup.options::<Options>().unwrap_err().to_string().contains("white space"));
 }
 
 #[test]

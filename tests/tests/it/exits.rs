@@ -216,3 +216,16 @@ fn refused_reload_states_its_cause_once() {
         1
     );
 }
+
+#[test]
+fn panic_does_not_reveal_a_secret() {
+    let mut gateway = Service::prepare(GATEWAY).with_config(&BY_FILE.replace('}', ", key_file = 'key' }"));
+    instruct(&gateway, "key", "hush-hush");
+    instruct(&gateway, "GATE1", "panic");
+    gateway.restart();
+    put(&gateway, "ORDERS", "a", "");
+    wait_for_explanation(&gateway, "********");
+    gateway.wait_until_logged("panicked at");
+    let route = assert_shell(&gateway, "gw route ORDERS GATE1 --file input", true, "********");
+    assert!(!(gateway.log() + &route).contains("hush-hush"));
+}

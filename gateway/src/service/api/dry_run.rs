@@ -212,7 +212,7 @@ impl DryRun<'_> {
             if calls.is_empty() && lists_skipped {
                 self.steps.push(format!("Exit {name}: does not select this message"));
             }
-            for call in calls.iter().map(|sample| describe_call(&self.chain, sample, self.detail)) {
+            for call in calls.iter().map(|sample| describe_call(sample, self.detail)) {
                 let part = if calls.len() > 1 {
                     format!(", for {} at {}", call.before.queue, call.before.device)
                 } else {

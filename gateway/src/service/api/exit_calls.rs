@@ -1,6 +1,6 @@
 //! Describes what an exit did with a message, for `route` and `exits tap`.
 
-use mqe_exits::{CallSample, Chain, ExitMessage, ExitResponse};
+use mqe_exits::{CallSample, ExitMessage, ExitResponse, mask_secrets};
 
 use crate::schema::{ExitCall, MessageSample};
 
@@ -18,7 +18,7 @@ pub(in crate::service) enum Detail {
     NoContent,
 }
 
-pub(super) fn describe_call(chain: &Chain, sample: &CallSample, detail: Detail) -> ExitCall {
+pub(super) fn describe_call(sample: &CallSample, detail: Detail) -> ExitCall {
     let (outcome, why) = match &sample.response {
         Some(ExitResponse::SuppressFunction { why, .. }) => ("refused", Some(why.as_str())),
         Some(ExitResponse::Discard { why }) => ("discarded", Some(why.as_str())),
@@ -28,7 +28,7 @@ pub(super) fn describe_call(chain: &Chain, sample: &CallSample, detail: Detail) 
         None => ("failed", sample.failure.as_deref()),
     };
     let content =
-        |text: &str| if detail == Detail::Content { excerpt(chain, text) } else { "(not shown)".to_owned() };
+        |text: &str| if detail == Detail::Content { excerpt(text) } else { "(not shown)".to_owned() };
     let after = why.is_none().then(|| describe_message(&sample.after, content));
     let mut changes = after.as_ref().map(|after| changes(sample, after, content)).unwrap_or_default();
     if after.is_some() || matches!(sample.response, Some(ExitResponse::Discard { .. })) {
@@ -42,11 +42,11 @@ pub(super) fn describe_call(chain: &Chain, sample: &CallSample, detail: Detail) 
         direction: sample.before.origin().direction().into(),
         from: sample.before.origin().configured_source().to_owned(),
         outcome: outcome.to_owned(),
-        explanation: why.map(|why| excerpt(chain, why)),
+        explanation: why.map(excerpt),
         elapsed_us: sample.elapsed.as_micros() as u64,
         before: describe_message(&sample.before, content),
         after,
-        changes: changes.iter().map(|change| chain.mask(change)).collect(),
+        changes: changes.iter().map(|change| mask_secrets(change)).collect(),
     }
 }
 
@@ -110,8 +110,8 @@ fn fields(message: &ExitMessage) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn excerpt(chain: &Chain, text: &str) -> String {
-    let mut text = chain.mask(&text[..text.floor_char_boundary(MASKED_BYTES_MAX)]);
+fn excerpt(text: &str) -> String {
+    let mut text = mask_secrets(&text[..text.floor_char_boundary(MASKED_BYTES_MAX)]);
     if let Some((end, _)) = text.char_indices().nth(EXCERPT_CHARS_MAX) {
         text.replace_range(end.., "...");
     }

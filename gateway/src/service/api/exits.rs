@@ -1,6 +1,5 @@
 //! The routes for exits: their statistics, and samples of their calls.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mqe::area::matches;
@@ -115,8 +114,7 @@ async fn sample(backend: &Backend, request: TapRequest) -> Result<Vec<ExitCall>,
             deadline = clock::instant() + TAP_PERIOD;
         }
         // Describing a large message takes time, and releases its memory.
-        let chain = Arc::clone(chain);
-        let call = system::blocking(move || describe_call(&chain, &sample, Detail::Content)).await;
+        let call = system::blocking(move || describe_call(&sample, Detail::Content)).await;
         calls.push(call.map_err(Problem::unavailable)?);
     }
     calls.sort_by_key(|call| call.message_number);
