@@ -39,7 +39,8 @@ impl ReceiveExit for Lookup {
         // This client blocks, so it must leave the exit's thread for calls to overlap.
         let response = tokio::task::spawn_blocking(|| request.call()?.body_mut().read_to_string());
         match response.await.map_err(ExitError::failed)? {
-            Ok(device) => message.set_device(device.trim())?,
+            Ok(device) if message.set_device(device.trim()).is_ok() => {}
+            Ok(_) => return Ok(ExitResponse::suppress("the lookup returned no device name")),
             Err(ureq::Error::StatusCode(404)) => {
                 self.unknown.inc();
                 return Ok(ExitResponse::suppress(format!("customer {customer} is unknown")));

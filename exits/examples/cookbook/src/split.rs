@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mqe_exits::mq_wire::QName;
 use mqe_exits::prelude::*;
 
 #[derive(Debug, serde::Deserialize)]
@@ -11,7 +12,9 @@ pub struct Split {
 
 impl Split {
     pub fn new(setup: &ExitSetup) -> ExitResult<Self> {
-        setup.options()
+        let exit: Self = setup.options()?;
+        QName::new(&exit.queue).map_err(|error| ExitError::option("queue", error.to_string()))?;
+        Ok(exit)
     }
 }
 
@@ -22,10 +25,13 @@ impl ReceiveExit for Split {
         let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines());
         let mut shops = BTreeMap::<&str, Vec<&str>>::new();
         for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
-            let Some((shop, rest)) = line.split_once(',') else {
-                return Ok(ExitResponse::suppress(format!("line {number} has no comma")));
+            let Some((shop, rest)) = line.split_once(',').filter(|(shop, _)| is_shop(shop.trim())) else {
+                return Ok(ExitResponse::suppress(format!("line {number} does not start with a shop")));
             };
             shops.entry(shop.trim()).or_default().push(rest);
+        }
+        if shops.is_empty() {
+            return Ok(ExitResponse::suppress("the batch is empty"));
         }
         for (shop, lines) in shops {
             let mut part = message.clone();
@@ -36,4 +42,9 @@ impl ReceiveExit for Split {
         }
         Ok(ExitResponse::discard("split by shop"))
     }
+}
+
+/// Excludes addresses such as `/all`, so that a line cannot reach a whole group.
+fn is_shop(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }

@@ -5,6 +5,12 @@ use std::num::NonZeroU32;
 use mqe_exits::prelude::*;
 use serde::{Deserialize, Serialize};
 
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Root {
+    Order(Order),
+}
+
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Order {
@@ -29,11 +35,15 @@ pub struct XmlToJson;
 #[async_trait]
 impl ReceiveExit for XmlToJson {
     async fn receive(&self, _: &mut ExitContext, message: &mut ExitMessage) -> ExitResult {
-        let order: Order = match quick_xml::de::from_str(&message.text()?) {
-            Ok(order) => order,
+        // Reading a list makes the parser check the text after the first element too.
+        let roots = match quick_xml::de::from_str::<Vec<Root>>(&message.text()?) {
+            Ok(roots) => roots,
             Err(error) => return Ok(ExitResponse::suppress(format!("invalid order: {error}"))),
         };
-        message.set_text(serde_json::to_string(&order).map_err(ExitError::failed)?)?;
+        let [Root::Order(order)] = &roots[..] else {
+            return Ok(ExitResponse::suppress("expected one order"));
+        };
+        message.set_text(serde_json::to_string(order).map_err(ExitError::failed)?)?;
         Ok(ExitResponse::Ok)
     }
 }

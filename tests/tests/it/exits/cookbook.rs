@@ -49,6 +49,15 @@ fn routes_and_converts_an_order() {
     succeeds(&gateway, "route PRICES/42 GATE1", "Exit xml-to-json: does not select this message");
     put(&gateway, "ORDERS/42", r#"<order id="7"><item quantity="2"/></order>"#, "");
     wait_for_explanation(&gateway, "invalid order: missing field `@sku`");
+    let order = "<?xml version='1.0'?>\n<order id='7'><item sku='M' quantity='2'/></order>\n";
+    for (xml, end) in [
+        (order.to_owned(), "=> queue"),
+        (order.replace("order", "bill"), "=> undelivered"),
+        (format!("{order}<a"), "=> undelivered"),
+    ] {
+        fs::write(gateway.folder().join("input"), xml).unwrap();
+        succeeds(&gateway, "route ORDERS/42 GATE1 --file input", end);
+    }
 }
 
 #[test]
@@ -116,8 +125,8 @@ fn split_dead_letters_only_the_refused_part() {
             );
             re_drive(queue_manager);
             assert_eq!(pull(gateway, "SHOPN2", 1), ["b"]);
-            put(queue_manager, "BATCH", "SHOPN1,a\nSHOPN2!,b", "");
-            wait_for_explanation(queue_manager, "exit split: the device");
+            put(queue_manager, "BATCH", "SHOPN1,a\n/all,b", "");
+            wait_for_explanation(queue_manager, "exit split: line 2");
             wait_for_copies(gateway, 0);
         },
     );
