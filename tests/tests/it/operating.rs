@@ -194,7 +194,10 @@ fn lists_sources_and_exits() {
     ");
     let exits = run_tool(&gateway, &["exits", "list"]);
     let words: Vec<Vec<&str>> = exits.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(words[0].join(" "), "EXIT CALLS REFUSED FAILURES TIMEOUTS MEAN US MAX US RETRIES DISCARDED EMITTED");
+    assert_eq!(
+        words[0].join(" "),
+        "EXIT CALLS REFUSED FAILURES TIMEOUTS MEAN US MAX US RETRIES DISCARDED EMITTED"
+    );
     // The remaining columns are timings, which vary.
     assert_eq!(words[1][..5], ["destination-rewrite", "6", "0", "0", "0"]);
 }

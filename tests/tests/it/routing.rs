@@ -213,3 +213,16 @@ fn status_lists_stalled_channel_and_outbox() {
         (pair.one.problems() + &gateway.problems()).is_empty().then_some(())
     });
 }
+
+#[test]
+fn status_lists_closed_queue_with_uncommitted_get() {
+    let service = start("");
+    let mut app = app(&service);
+    app.put_one("DEV.QUEUE.1", "", "held").unwrap();
+    let handle = app.open("DEV.QUEUE.1", "", OpenOptions::INPUT_SHARED).unwrap();
+    app.get(handle, mq_wire::GetOptions::SYNCPOINT, TIMEOUT).unwrap().unwrap();
+    app.close(handle).unwrap();
+    let status = service.status();
+    let queue = status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "DEV.QUEUE.1");
+    assert_eq!(queue.map(|queue| &queue["uncommitted"]), Some(&1.into()));
+}

@@ -79,8 +79,9 @@ impl Core {
 
     /// Builds the status report, given the totals over all devices.
     pub(in crate::core) fn status(&self, area: AreaReport) -> StatusReport {
-        let is_active =
-            |view: &qmgr::QueueView| view.depth > 0 || view.open_input > 0 || view.open_output > 0;
+        let is_active = |view: &qmgr::QueueView| {
+            view.depth > 0 || view.uncommitted > 0 || view.open_input > 0 || view.open_output > 0
+        };
         let queues = self.queue_manager.queues().filter(is_active).map(|view| QueueReport {
             name: view.name.to_string(),
             depth: view.depth,
