@@ -19,7 +19,7 @@ use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output, RetryDelayTracker, SuspectAddresses, entries};
+use super::link::{Link, LinkEvent, Output, Relay, RetryDelayTracker, SuspectAddresses, entries};
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, NewPut, ReceiveMode, Received, Status};
@@ -69,6 +69,7 @@ pub(super) struct Driver<S> {
     options: DeviceOptions,
     id: DeviceId,
     tls: Option<Connector>,
+    relay: Option<Relay>,
     protocol: StateMachine,
     store: S,
     link: Link,
@@ -100,7 +101,7 @@ pub(super) struct Driver<S> {
     refusals: RetryDelayTracker,
     status: Status,
     commands: mpsc::Receiver<Command>,
-    inbox: mpsc::UnboundedSender<Received>,
+    inbox: mpsc::UnboundedSender<Box<Received>>,
     outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     status_sender: watch::Sender<Status>,
 }
@@ -108,7 +109,7 @@ pub(super) struct Driver<S> {
 /// The driver's ends of the channels to the application.
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<Command>,
-    pub(super) inbox: mpsc::UnboundedSender<Received>,
+    pub(super) inbox: mpsc::UnboundedSender<Box<Received>>,
     pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     pub(super) status_sender: watch::Sender<Status>,
 }
@@ -118,6 +119,7 @@ impl<S: DeviceStore> Driver<S> {
         id: DeviceId,
         options: DeviceOptions,
         tls: Option<Connector>,
+        relay: Option<Relay>,
         store: S,
         Channels { commands, inbox, outcomes, status_sender }: Channels,
     ) -> Self {
@@ -127,6 +129,7 @@ impl<S: DeviceStore> Driver<S> {
             options,
             id,
             tls,
+            relay,
             protocol,
             store,
             link: Link::Waiting(Instant::now()),
@@ -155,7 +158,8 @@ impl<S: DeviceStore> Driver<S> {
         driver
     }
 
-    pub(super) async fn run(mut self) {
+    /// Takes a box, because a future holds two copies of an argument that it takes by value.
+    pub(super) async fn run(mut self: Box<Self>) {
         if let Err(error) = self.drive().await {
             tracing::debug!(device = %self.options.name, %error, "device ended");
             self.status.error = Some(error);
@@ -189,7 +193,7 @@ impl<S: DeviceStore> Driver<S> {
             // Decoding should not fail, because each message was decoded before it was stored.
             if let Ok(message) = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone()) {
                 let (uid, deliveries) = (stored.uid, stored.deliveries);
-                let _ = self.inbox.send(Received { uid, deliveries, again: true, message });
+                let _ = self.inbox.send(Box::new(Received { uid, deliveries, again: true, message }));
             }
         }
     }
@@ -212,6 +216,9 @@ impl<S: DeviceStore> Driver<S> {
                 );
             }
             LinkEvent::Connected(address) => {
+                if let Some(relay) = &self.relay {
+                    self.link.pass_through(relay);
+                }
                 self.peer = Some(address);
                 increment(&self.options.counts.connections, 1);
                 self.drained = false;
@@ -229,7 +236,7 @@ impl<S: DeviceStore> Driver<S> {
 
     /// Handles a lost connection, and schedules a reconnect after a delay.
     fn on_disconnect(&mut self, trouble: String, retry_after: Option<Duration>) {
-        if matches!(self.link, Link::Up(_)) {
+        if matches!(self.link, Link::Up(_) | Link::Relayed(..)) {
             increment(&self.options.counts.breaks, 1);
         }
         tracing::debug!(device = %self.options.name, trouble, "connection over");
@@ -345,7 +352,7 @@ impl<S: DeviceStore> Driver<S> {
             // Deliver the messages and replies after updating the status, so that their receivers see the new
             // status. A receiver may have been dropped.
             for received in pending.deliveries {
-                let _ = self.inbox.send(received);
+                let _ = self.inbox.send(Box::new(received));
             }
             for (reply, sequences) in pending.changes {
                 let _ = reply.send(sequences);

@@ -32,6 +32,8 @@ use tokio::task::JoinHandle;
 use tokio::time;
 
 pub use file::{FileStore, decode_group, encode_group};
+#[doc(hidden)]
+pub use link::{Relay, RelayedSocket};
 pub use memory::{MemoryDisk, MemoryStore};
 pub use options::{DeviceOptions, ReceiveMode, Route, StateLocation};
 pub use poller::{PollFailurePolicy, Poller, Trigger};
@@ -130,7 +132,8 @@ fn error_hint(code: ErrorCode) -> &'static str {
 #[derive(Debug)]
 pub struct Device {
     commands: mpsc::Sender<Command>,
-    inbox: mpsc::UnboundedReceiver<Received>,
+    /// The messages are boxed, because even an empty channel has room for 32.
+    inbox: mpsc::UnboundedReceiver<Box<Received>>,
     outcomes: mpsc::UnboundedReceiver<(Sequence, PutOutcome)>,
     status: watch::Receiver<Status>,
     task: JoinHandle<()>,
@@ -185,6 +188,18 @@ impl Device {
         store: impl DeviceStore,
         tls: Option<Connector>,
     ) -> Self {
+        Self::open_with_relay(id, options, store, tls, None)
+    }
+
+    /// Like [`Device::open_on_as`], but passes each connection through `relay`.
+    #[doc(hidden)]
+    pub fn open_with_relay(
+        id: DeviceId,
+        options: DeviceOptions,
+        store: impl DeviceStore,
+        tls: Option<Connector>,
+        relay: Option<Relay>,
+    ) -> Self {
         let options = DeviceOptions { name: id.name(), ..options };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
@@ -194,6 +209,7 @@ impl Device {
             id,
             options,
             tls,
+            relay,
             store,
             driver::Channels {
                 commands: command_receiver,
@@ -202,25 +218,31 @@ impl Device {
                 status_sender,
             },
         );
-        let task = tokio::spawn(driver.run());
+        let task = tokio::spawn(Box::new(driver).run());
         Self { commands, inbox, outcomes, status, task }
     }
 
     /// Returns the next message, or `None` if none arrives within `wait`. This method is cancel safe.
     pub async fn next(&mut self, wait: Duration) -> Result<Option<Received>, DeviceError> {
         if let Ok(received) = self.inbox.try_recv() {
-            return Ok(Some(received));
+            return Ok(Some(*received));
         }
         match time::timeout(wait, self.inbox.recv()).await {
             Err(_) => Ok(None),
-            Ok(Some(received)) => Ok(Some(received)),
+            Ok(Some(received)) => Ok(Some(*received)),
             Ok(None) => Err(self.stopped_error()),
         }
     }
 
     /// Returns the next message if one is available, without waiting.
     pub fn try_next(&mut self) -> Option<Received> {
-        self.inbox.try_recv().ok()
+        self.inbox.try_recv().ok().map(|received| *received)
+    }
+
+    /// Takes one of the outcomes that [`Device::flush`] would return, without waiting.
+    #[doc(hidden)]
+    pub fn try_outcome(&mut self) -> Option<(Sequence, PutOutcome)> {
+        self.outcomes.try_recv().ok()
     }
 
     /// Marks messages as processed by the application. The change is durable when this returns.

@@ -10,12 +10,15 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use mqe_tls::{Connector, TlsError};
-use tokio::io::{Interest, Ready};
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Interest, ReadHalf, Ready, WriteHalf,
+};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
 /// The maximum number of bytes per socket read.
 const READ_BYTES_MAX: usize = 16 * 1024;
+const RELAY_READ_BYTES: usize = 1024;
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send>>;
 
@@ -24,7 +27,17 @@ pub(super) enum Link {
     Waiting(Instant),
     Connecting(Connecting),
     Up(Socket),
+    /// Connected through a [`Relay`], with the input that [`Link::read`] has not taken yet.
+    Relayed(ReadHalf<DuplexStream>, WriteHalf<DuplexStream>, Vec<u8>),
 }
+
+/// Takes over a new connection, and returns the stream to use instead. The simulator slows links down with it.
+pub type Relay = Box<dyn Fn(Box<dyn RelayedSocket>) -> DuplexStream + Send + Sync>;
+
+/// A connection that is given to a [`Relay`].
+pub trait RelayedSocket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> RelayedSocket for T {}
 
 /// A connection, with or without TLS.
 pub(super) enum Socket {
@@ -115,6 +128,17 @@ impl Link {
         }))
     }
 
+    /// Hands a new connection to `relay`.
+    pub(super) fn pass_through(&mut self, relay: &Relay) {
+        if let Self::Up(socket) = std::mem::replace(self, Self::Waiting(Instant::now())) {
+            let (reader, writer) = tokio::io::split(match socket {
+                Socket::Tcp(stream) => relay(Box::new(stream)),
+                Socket::Tls(stream) => relay(stream),
+            });
+            *self = Self::Relayed(reader, writer, Vec::new());
+        }
+    }
+
     /// Waits for the next event, writing pending output if possible. Cancel safe.
     pub(super) async fn event(&mut self, out: &mut Output) -> LinkEvent {
         match self {
@@ -129,6 +153,17 @@ impl Link {
                 }
                 Err(error) => LinkEvent::Broken(error),
             },
+            Self::Relayed(reader, writer, input) => {
+                input.reserve(RELAY_READ_BYTES);
+                let piece = out.pieces.front().cloned().unwrap_or_default();
+                tokio::select! {
+                    read = reader.read_buf(input) => if !matches!(read, Ok(1..)) {
+                        return LinkEvent::Broken(closed_by_gateway());
+                    },
+                    Ok(written) = writer.write(&piece), if !piece.is_empty() => out.advance(written),
+                }
+                LinkEvent::Progress
+            }
             Self::Up(socket) => {
                 // `ready` never yields if the socket is always ready.
                 tokio::task::coop::consume_budget().await;
@@ -161,15 +196,24 @@ impl Link {
                 let mut buffer = BytesMut::new();
                 stream.try_read_buf(&mut buffer).inspect(|_| on_bytes(&buffer))
             }
-            Self::Waiting(_) | Self::Connecting(_) => return Ok(()),
+            Self::Relayed(.., input) if !input.is_empty() => {
+                on_bytes(input);
+                input.clear();
+                return Ok(());
+            }
+            Self::Relayed(..) | Self::Waiting(_) | Self::Connecting(_) => return Ok(()),
         };
         match read {
-            Ok(0) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the gateway closed the connection")),
+            Ok(0) => Err(closed_by_gateway()),
             Ok(_) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error),
         }
     }
+}
+
+fn closed_by_gateway() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the gateway closed the connection")
 }
 
 async fn with_timeout<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
