@@ -3,9 +3,13 @@
 
 mod fleet;
 mod json;
+mod output;
+mod progress;
 mod pull;
 mod push;
+mod scenario;
 mod security;
+mod simulation;
 mod stderr;
 mod token;
 
@@ -55,6 +59,14 @@ enum Command {
         after_help = "Example: device-sim fleet --devices 2000 --messages 20 --faults cut=0.1 --direction both --report fleet.json"
     )]
     Fleet(Box<fleet::FleetArgs>),
+    /// Run a scenario file, verify its deliveries and check its thresholds.
+    #[command(after_help = "Example: device-sim run retail-day.toml --html day.html
+
+Exit status: 0 passed, 1 not exact or not finished, 2 invalid arguments or scenario, 3 a threshold was not met")]
+    Run(Box<scenario::RunArgs>),
+    /// Combine the reports of a scenario's shards, and check its thresholds.
+    #[command(after_help = "Example: device-sim merge 1.json 2.json --html day.html")]
+    Merge(scenario::MergeArgs),
     /// Print a shell completion script.
     #[command(after_help = "Example: source <(device-sim completions bash)")]
     Completions {
@@ -153,6 +165,8 @@ fn run(command: Command) -> ExitCode {
             Command::Pull(args) => pull::run(args).await,
             Command::Push(args) => push::run(args).await,
             Command::Fleet(args) => fleet::run(args).await,
+            Command::Run(args) => scenario::run(args).await,
+            Command::Merge(args) => scenario::merge(args),
             Command::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Cli::command(), "device-sim", &mut script);

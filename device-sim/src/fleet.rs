@@ -10,25 +10,41 @@
 //! This module prints nothing. [`run`] returns a [`Report`], and [`Progress`] tracks a run in progress.
 
 mod application;
+mod bottleneck;
 mod chart;
 mod client;
+mod content;
 mod devices;
 mod disk;
+mod external;
 mod faults;
 mod getter;
+mod html;
 mod inject;
 mod journal;
 mod ledger;
+mod leftovers;
 mod limits;
+mod link;
+mod live;
+mod merge;
+mod mq_reports;
+mod online;
 mod options;
 mod pattern;
 mod payload;
+mod plan;
 mod protocols;
 mod putter;
 mod queue_capacity;
 mod report;
+mod results;
 mod run_state;
+mod scenario;
+mod schedule;
 mod shared;
+mod table;
+mod thresholds;
 mod tls;
 mod tokens;
 mod units;
@@ -48,17 +64,24 @@ pub use options::{Direction, FleetOptions};
 pub use pattern::Pattern;
 pub use payload::{Id, Label, LabelError, MessageDirection, Stream};
 pub use protocols::{FleetProtocols, Protocol};
-pub use report::{DirectionReport, Latency, Report};
-pub use run_state::{DirectionSample, Sample};
+pub use report::{DirectionReport, DirectionSample, Latency, Report, Sample};
 pub use shared::Progress;
 pub use tls::FleetTls;
 pub use tokens::Tokens;
 pub use units::UnitsError;
 
-use shared::Shared;
+pub(crate) use live::Monitor;
+pub(crate) use merge::merge;
+pub(crate) use plan::{Plan, Shard};
+pub(crate) use results::{Ending, Results};
+pub(crate) use scenario::load as load_scenario;
+pub(crate) use thresholds::Threshold;
 
-/// The sample interval is the elapsed time divided by this number, within the bounds below. Short runs thus
-/// have detail, while the timelines of long runs stay small.
+use journal::Journal;
+use shared::{Shared, lock, wall_us};
+
+/// The sample interval is a scenario's duration, or else the elapsed time, divided by this number, within the
+/// bounds below. Short runs thus have detail, while the timelines of long runs stay small.
 const SAMPLE_DIVISOR: u32 = 200;
 const SAMPLE_EVERY_MIN: Duration = Duration::from_millis(50);
 const SAMPLE_EVERY_MAX: Duration = Duration::from_secs(10);
@@ -93,19 +116,77 @@ impl Fleet {
 
     /// Like [`Fleet::open_with`], for devices that use MQTT or HTTP.
     pub async fn open_with_protocols(
-        mut options: FleetOptions,
+        options: FleetOptions,
         tls: FleetTls,
         protocols: FleetProtocols,
     ) -> anyhow::Result<Self> {
-        options.check()?;
-        anyhow::ensure!(
-            tls.devices.is_none() || options.faults.reconfirm == 0.0,
-            "the fault reconfirm cannot be injected into TLS connections; name the other faults one by one"
-        );
-        let descriptors = limits::fit_open_file_limit(&mut options, protocols.sockets_per_device());
-        let shared = Arc::new(Shared::open(options, tls, protocols).await?);
+        let plan = Plan::for_fleet(&options, &protocols)?;
+        Self::open_plan(options, tls, protocols, plan).await
+    }
+
+    async fn open_plan(
+        mut options: FleetOptions,
+        tls: FleetTls,
+        protocols: FleetProtocols,
+        plan: Plan,
+    ) -> anyhow::Result<Self> {
+        plan.check(&options, &tls)?;
+        let descriptors = limits::fit_open_file_limit(&mut options, &plan);
+        let shared = Arc::new(Shared::open(options, tls, protocols, plan).await?);
         shared.sample()?;
         Ok(Self { shared, descriptors })
+    }
+
+    /// Opens a run. A new one first checks for leftovers, and then waits for its start time.
+    pub(crate) async fn prepare(
+        options: FleetOptions,
+        tls: FleetTls,
+        protocols: FleetProtocols,
+        plan: Plan,
+    ) -> anyhow::Result<Self> {
+        if options.state.as_deref().is_some_and(Journal::has_unfinished_run) {
+            return Self::open_plan(options, tls, protocols, plan).await;
+        }
+        plan.check(&options, &tls)?;
+        let seconds_late = || plan.start_at_us.map_or(0.0, |at_us| (wall_us() as f64 - at_us as f64) / 1e6);
+        anyhow::ensure!(
+            seconds_late() < 60.0,
+            "--start-at passed {:.0} s ago; name a time in the future",
+            seconds_late()
+        );
+        // The check uses a fleet without state, so that neither its time nor its failure is part of the run.
+        let stateless =
+            FleetOptions { state: None, faults: Faults { kill: 0, ..options.faults }, ..options.clone() };
+        let Self { shared, descriptors } =
+            Self::open_plan(stateless, tls.clone(), protocols.clone(), plan.clone()).await?;
+        let mut warnings = leftovers::check(shared).await?;
+        match seconds_late() {
+            late @ 0.1.. => warnings
+                .push(format!("the simulator was ready {late:.1} s after --start-at; name a later time")),
+            late => time::sleep(Duration::from_secs_f64((-late).max(0.0))).await,
+        }
+        let Self { shared, .. } = Self::open_plan(options, tls, protocols, plan).await?;
+        *lock(&shared.warnings) = warnings;
+        Ok(Self { shared, descriptors })
+    }
+
+    pub(crate) fn monitor(&self) -> Monitor {
+        Monitor(Arc::clone(&self.shared))
+    }
+
+    /// Runs until the fleet has finished or stalled. Dropping the future stops it.
+    pub(crate) async fn drive(&self) -> anyhow::Result<Ending> {
+        run_to_completion(&self.shared).await
+    }
+
+    pub(crate) fn results(&self, ending: &Ending) -> anyhow::Result<Results> {
+        self.shared.sample()?;
+        Ok(Results::collect(&self.shared, ending))
+    }
+
+    /// Removes the state of a run that has completed.
+    pub(crate) fn finish(self) {
+        self.shared.finish();
     }
 
     /// Returns the effective options. A resumed run keeps its original seed.
@@ -120,9 +201,7 @@ impl Fleet {
 
     /// Runs the fleet to completion, like [`run`], but keeps its state until [`Fleet::close`] is called.
     pub async fn run_to_completion(&self) -> anyhow::Result<Report> {
-        let abandon_reason = run_to_completion(&self.shared).await?;
-        self.shared.sample()?;
-        Ok(report::build(&self.shared, abandon_reason))
+        Ok(Report::new(&self.shared, self.results(&self.drive().await?)?))
     }
 
     /// Returns the time that devices took to establish a session after switching on or losing the previous
@@ -140,9 +219,8 @@ impl Fleet {
     }
 }
 
-/// Runs the devices and MQ applications until they finish or stop making progress. Returns the reason if the
-/// run was abandoned.
-async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Option<String>> {
+/// Runs the devices and MQ applications until they finish or stop making progress.
+async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Ending> {
     let mut tasks: JoinSet<anyhow::Result<()>> = JoinSet::new();
     let options = &shared.options;
     // Run the applications on their own thread, or thousands of busy devices would delay each of their round
@@ -158,28 +236,39 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Option<String
         })
     });
     tasks.spawn(devices::run(Arc::clone(shared)));
-    let (mut last_total, mut last_progress) = (shared.progress.total(), Instant::now());
-    let stall_limit = options
-        .give_up
-        .saturating_add(options.arrivals.max_delay(options.unit_messages) + options.connect.max_delay(1));
+    let mut watcher = JoinSet::new();
+    let watched = Arc::clone(shared);
+    watcher.spawn(async move { watched.bottlenecks.watch_runtime().await });
+    let (mut last_steps, mut last_progress) = (shared.steps(), Instant::now());
+    let paused_for = options.arrivals.max_delay(if options.holds_units { options.unit_messages } else { 1 });
+    let stall_limit = options.give_up.saturating_add(paused_for + options.connect.max_delay(1));
+    let (duration, mut abort) =
+        (shared.plan.duration().map(Duration::from_secs_f64), shared.abort.subscribe());
+    abort.mark_changed();
     loop {
-        let pause = (shared.elapsed() / SAMPLE_DIVISOR).clamp(SAMPLE_EVERY_MIN, SAMPLE_EVERY_MAX);
+        let pause = (duration.unwrap_or_default().max(shared.elapsed()) / SAMPLE_DIVISOR)
+            .clamp(SAMPLE_EVERY_MIN, SAMPLE_EVERY_MAX);
         tokio::select! {
             result = tasks.join_next() => match result {
-                None => return Ok(None),
+                None => return Ok(Ending::Completed),
                 Some(result) => result.context("a fleet task failed")??,
             },
-            () = time::sleep(pause) => {
-                shared.sample()?;
-                let total = shared.progress.total();
-                if total != last_total {
-                    (last_total, last_progress) = (total, Instant::now());
-                }
-                if last_progress.elapsed() >= stall_limit {
-                    let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
-                    let seconds = stall_limit.as_secs();
-                    return Ok(Some(format!("no progress for {seconds} s; last error: {last_error}")));
-                }
+            _ = abort.changed() => if let Some(reason) = abort.borrow().clone() {
+                return Ok(Ending::Interrupted(reason));
+            },
+            () = time::sleep(pause) => shared.sample()?,
+        }
+        // A scenario may be quiet for any time before its end.
+        if shared.steps() != last_steps || duration.is_some_and(|duration| shared.elapsed() < duration) {
+            (last_steps, last_progress) = (shared.steps(), Instant::now());
+        } else if last_progress.elapsed() >= stall_limit {
+            let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
+            mq_reports::probe(shared).await;
+            if shared.steps() == last_steps {
+                return Ok(Ending::Stalled(format!(
+                    "no progress for {} s; last error: {last_error}",
+                    stall_limit.as_secs()
+                )));
             }
         }
     }
@@ -188,11 +277,18 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Option<String
 /// Runs the MQ applications that put and get.
 async fn run_applications(shared: Arc<Shared>) -> anyhow::Result<()> {
     let workers = |is_enabled: bool| 0..if is_enabled { shared.options.mq_connections } else { 0 };
-    let direction = shared.options.direction;
-    let putters = workers(direction.is_down()).map(|worker| putter::run(Arc::clone(&shared), worker));
-    let getters = workers(direction.is_up()).map(|worker| getter::run(Arc::clone(&shared), worker));
+    let has_puts = !shared.plan.flows(MessageDirection::Down).is_empty();
+    if shared.plan.external.is_some() {
+        shared.queue_capacity.set_capacity(None);
+    }
+    let putters = workers(has_puts).map(|worker| putter::run(Arc::clone(&shared), worker));
+    let getters = workers(has_puts || shared.plan.needs_reply_queue())
+        .map(|worker| getter::run(Arc::clone(&shared), worker));
     let put = async { join(putters.collect()).await.map(|()| shared.puts_done.send_replace(true)) };
-    tokio::try_join!(put, join(getters.collect())).map(drop)
+    tokio::select! {
+        outcome = async { tokio::try_join!(put, join(getters.collect())) } => outcome.map(drop),
+        never = shared.bottlenecks.watch_runtime() => match never {},
+    }
 }
 
 async fn join(mut tasks: JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! The login and TLS options of `device-sim fleet`.
+//! The login and TLS options of `device-sim fleet` and `run`.
 
 use std::path::PathBuf;
 

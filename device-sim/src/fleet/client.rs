@@ -7,31 +7,36 @@
 mod http;
 mod mqtt;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use mq_client::Transport;
-use mq_wire::{CorrelId, MsgType, QMgrName, QName, ReportOptions};
+use mq_wire::{CorrelId, MsgType, Reason, ReportOptions};
 use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_device::{
-    Connector, Device, DeviceError, DeviceOptions, DeviceStore, Entry, NewPut, Received, Route, StateError,
-    Status,
+    Connector, Device, DeviceError, DeviceOptions, DeviceStore, Entry, NewPut, PutOutcome, Received, Relay,
+    Route, StateError, Status,
 };
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time;
 
+use super::content::{device_properties, property_text};
 use super::disk::Store;
+use super::link::Link;
 use super::protocols::DeviceProtocol;
+use super::shared::lock;
 use crate::proxy::nth_address;
 
 pub(super) enum Client {
     Native(Device),
-    Standard { endpoint: Arc<Endpoint>, inbox: mpsc::UnboundedReceiver<Received>, task: JoinSet<()> },
+    Standard { endpoint: Arc<Endpoint>, inbox: mpsc::UnboundedReceiver<Box<Received>>, task: JoinSet<()> },
 }
 
 impl Client {
@@ -43,19 +48,21 @@ impl Client {
         store: Store,
         tls: Option<Connector>,
         timeout: Option<Duration>,
+        link: Option<Link>,
     ) -> anyhow::Result<Self> {
         if protocol == DeviceProtocol::Native {
-            return Ok(Self::Native(Device::open_on_as(id, options, store, tls)));
+            let relay = link.map(|link| Box::new(move |socket| link.clone().relay(socket)) as Relay);
+            return Ok(Self::Native(Device::open_with_relay(id, options, store, tls, relay)));
         }
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
         for stored in store.content().unused() {
             let message = DeviceMessage::from_envelope(&stored.envelope, stored.payload.clone())?;
-            inbox_sender.send(Received {
+            inbox_sender.send(Box::new(Received {
                 uid: stored.uid,
                 deliveries: stored.deliveries,
                 again: true,
                 message,
-            })?;
+            }))?;
         }
         let status =
             watch::Sender::new(Status { open_puts: store.content().state.outbox.len(), ..Status::default() });
@@ -67,6 +74,8 @@ impl Client {
             tls,
             store,
             inbox_sender,
+            outcomes: std::sync::Mutex::default(),
+            link,
             status,
             outbox_notify,
             connections,
@@ -76,10 +85,12 @@ impl Client {
         let (mut task, running) = (JoinSet::new(), Arc::clone(&endpoint));
         task.spawn(async move {
             let error = match protocol {
-                DeviceProtocol::Mqtt(qos) => running.run_with_reconnect(|| mqtt::run(&running, qos)).await,
+                DeviceProtocol::Mqtt(qos) => {
+                    running.run_with_reconnect(|| Box::pin(mqtt::run(&running, qos))).await
+                }
                 _ => tokio::select! {
-                    error = running.run_with_reconnect(|| http::receive(&running)) => error,
-                    error = running.run_with_reconnect(|| http::send(&running)) => error,
+                    error = running.run_with_reconnect(|| Box::pin(http::receive(&running))) => error,
+                    error = running.run_with_reconnect(|| Box::pin(http::send(&running))) => error,
                 },
             };
             running.status.send_modify(|status| status.error = Some(error));
@@ -95,14 +106,23 @@ impl Client {
                     return Ok(received);
                 }
             },
-            Self::Standard { inbox, .. } => inbox.recv().await.ok_or(DeviceError::Closed),
+            Self::Standard { inbox, .. } => {
+                inbox.recv().await.map(|received| *received).ok_or(DeviceError::Closed)
+            }
         }
     }
 
     pub(super) fn try_next(&mut self) -> Option<Received> {
         match self {
             Self::Native(device) => device.try_next(),
-            Self::Standard { inbox, .. } => inbox.try_recv().ok(),
+            Self::Standard { inbox, .. } => inbox.try_recv().ok().map(|received| *received),
+        }
+    }
+
+    pub(super) fn try_outcome(&mut self) -> Option<(Sequence, PutOutcome)> {
+        match self {
+            Self::Native(device) => device.try_outcome(),
+            Self::Standard { endpoint, .. } => lock(&endpoint.outcomes).pop_front(),
         }
     }
 
@@ -148,7 +168,9 @@ pub(super) struct Endpoint {
     options: DeviceOptions,
     tls: Option<Connector>,
     store: Mutex<Store>,
-    inbox_sender: mpsc::UnboundedSender<Received>,
+    inbox_sender: mpsc::UnboundedSender<Box<Received>>,
+    outcomes: std::sync::Mutex<VecDeque<(Sequence, PutOutcome)>>,
+    link: Option<Link>,
     status: watch::Sender<Status>,
     /// Notified when a put is added to the outbox.
     outbox_notify: Notify,
@@ -198,14 +220,10 @@ impl Endpoint {
             Route::To(address) => address.clone(),
             Route::Each(choose) => choose(self.connections.fetch_add(1, Ordering::Relaxed)),
         };
-        let (address, limit) =
-            (nth_address(&list, self.node.load(Ordering::Relaxed)), self.options.connect_timeout);
-        let socket = time::timeout(limit, TcpStream::connect(address)).await??;
-        socket.set_nodelay(true)?;
+        let address = nth_address(&list, self.node.load(Ordering::Relaxed));
+        let socket = Box::pin(connect(address, self.tls.as_ref(), self.options.connect_timeout)).await?;
         add(&self.options.counts.connections, 1);
-        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
-        let (host, _) = address.rsplit_once(':').context("the address has no port")?;
-        Ok(Box::new(tls.connect(socket, host.trim_matches(['[', ']']), limit).await?))
+        Ok(if let Some(link) = self.link.clone() { Box::new(link.relay(socket)) } else { socket })
     }
 
     /// Fails if `step` takes longer than `wait` plus the timeout.
@@ -244,13 +262,18 @@ impl Endpoint {
         .await?;
         add(&self.options.counts.stored, 1);
         // The send cannot fail, because the application outlives this task.
-        let _ = self.inbox_sender.send(Received { uid, deliveries: 1, again: false, message });
+        let _ = self.inbox_sender.send(Box::new(Received { uid, deliveries: 1, again: false, message }));
         Ok(())
     }
 
-    async fn record_put_outcome(&self, sequence: Sequence, is_taken: bool) -> Result<(), StateError> {
+    async fn record_put_outcome(
+        &self,
+        sequence: Sequence,
+        refusal: Option<Reason>,
+    ) -> Result<(), StateError> {
         let counts = &self.options.counts;
-        add(if is_taken { &counts.taken } else { &counts.put_refused }, 1);
+        lock(&self.outcomes).push_back((sequence, refusal.map_or(PutOutcome::Taken, PutOutcome::Refused)));
+        add(if refusal.is_none() { &counts.taken } else { &counts.put_refused }, 1);
         self.record(DeviceRecord::PutDecided { sequence }).await
     }
 
@@ -270,6 +293,18 @@ impl Endpoint {
     }
 }
 
+pub(super) async fn connect(
+    address: &str,
+    tls: Option<&Connector>,
+    limit: Duration,
+) -> anyhow::Result<Box<dyn Transport>> {
+    let socket = time::timeout(limit, TcpStream::connect(address)).await??;
+    socket.set_nodelay(true)?;
+    let Some(tls) = tls else { return Ok(Box::new(socket)) };
+    let (host, _) = address.rsplit_once(':').context("the address has no port")?;
+    Ok(Box::new(tls.connect(socket, host.trim_matches(['[', ']']), limit).await?))
+}
+
 struct SessionGuard<'a>(&'a Endpoint);
 
 impl Drop for SessionGuard<'_> {
@@ -283,10 +318,13 @@ fn build_message(
     queue: &str,
     reply_to: Option<&str>,
     correl_id: Option<CorrelId>,
-    payload: bytes::Bytes,
+    properties: Vec<(String, String)>,
+    payload: Bytes,
 ) -> anyhow::Result<DeviceMessage> {
     let mut message = DeviceMessage::new(queue.parse()?, payload);
     let md = &mut message.descriptor;
+    let own = properties.into_iter().filter(|(name, _)| !name.starts_with("mq-"));
+    message.properties = device_properties(own);
     md.correl_id = correl_id.unwrap_or_default();
     if let Some(address) = reply_to {
         let (queue, q_mgr) = address.split_once('@').context("the reply-to address has no queue manager")?;
@@ -296,13 +334,34 @@ fn build_message(
     Ok(message)
 }
 
-/// Returns a put's destination and correlation id.
-fn put_destination(put: &OutboxPut) -> anyhow::Result<(String, CorrelId)> {
-    let address = |queue: QName, q_mgr: QMgrName| {
-        if q_mgr.is_blank() { queue.to_string() } else { format!("{queue}@{q_mgr}") }
-    };
-    let message = DeviceMessage::from_envelope(&put.envelope, put.payload.clone())?;
-    Ok((address(put.queue, put.queue_manager), message.descriptor.correl_id))
+/// The parts of a put that MQTT and HTTP carry.
+struct OutgoingPut {
+    address: String,
+    correl_id: CorrelId,
+    properties: Vec<(String, String)>,
+    is_text: bool,
+    payload: Bytes,
+}
+
+impl OutgoingPut {
+    fn new(OutboxPut { queue, queue_manager, envelope, payload }: &OutboxPut) -> anyhow::Result<Self> {
+        let DeviceMessage { descriptor: md, properties, payload, .. } =
+            DeviceMessage::from_envelope(envelope, payload.clone())?;
+        Ok(Self {
+            address: if queue_manager.is_blank() {
+                queue.to_string()
+            } else {
+                format!("{queue}@{queue_manager}")
+            },
+            correl_id: md.correl_id,
+            properties: properties
+                .iter()
+                .filter_map(|(name, _)| Some((name.to_owned(), property_text(&properties, name)?)))
+                .collect(),
+            is_text: !md.format.is_blank(),
+            payload,
+        })
+    }
 }
 
 fn add(counter: &AtomicU64, count: usize) {

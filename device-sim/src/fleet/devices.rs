@@ -1,5 +1,6 @@
-//! Runs the devices of a fleet. They share the available connections until each has received and put all of
-//! its messages. Finally, each connects once more to check that no message is delivered again.
+//! Runs the devices of a fleet. They follow their online schedules, and then share the available connections
+//! until each has received and put all of its messages. Finally, each connects once more to check that no message
+//! is delivered again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use mqe::{DeviceId, DeviceName};
+use mqe::DeviceId;
 use mqe_device::{Connector, DeviceError, DeviceOptions, DeviceStore, Received, Route, StateError};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -18,10 +19,14 @@ use tokio::time::{self, Instant};
 use super::application::Application;
 use super::client::Client;
 use super::disk::Disk;
+use super::leftovers;
+use super::link::Link;
+use super::online::Window;
 use super::pattern::Pattern;
 use super::payload::MessageDirection;
+use super::plan::Flow;
 use super::protocols::DeviceProtocol;
-use super::shared::Shared;
+use super::shared::{Shared, lock};
 
 /// The time that a GET waits at the gateway.
 const GET_WAIT: Duration = Duration::from_secs(30);
@@ -31,11 +36,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const CRASH_WITHIN_US: u64 = 20_000;
 /// The number of unconfirmed puts at which a device stops putting.
 const OPEN_PUTS_MAX: usize = 64;
-/// The number of puts per batch, unless the arrival pattern is steady.
+/// The maximum number of puts per batch.
 const PUT_BATCH: u64 = 16;
 /// The maximum number of devices that run their final check at once, so that it does not become a second
 /// connection storm.
 const FINAL_CHECKS_MAX: usize = 1_000;
+/// The same for the devices that are offline at the end of a scenario, and connect to collect what is left.
+const CATCHING_UP_MAX: usize = 100;
+/// The time for which a device stays beyond its window to finish an exchange.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// Runs all devices to completion.
 pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
@@ -43,33 +52,41 @@ pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     while shared.progress.put.load(Ordering::Relaxed) < options.devices_after {
         time::sleep(Duration::from_millis(10)).await;
     }
-    let connection_slots = Arc::new(Semaphore::new(options.connections));
+    let slots = Arc::new(Slots {
+        connections: Semaphore::new(options.connections),
+        catching_up: Semaphore::new(CATCHING_UP_MAX),
+    });
     let mut devices = JoinSet::new();
-    for number in 1..=options.devices {
-        let (mut device, connection_slots) =
-            (SimulatedDevice::new(Arc::clone(&shared), number)?, Arc::clone(&connection_slots));
+    for number in shared.plan.devices() {
+        let (mut device, slots) =
+            (Box::new(SimulatedDevice::new(Arc::clone(&shared), number)?), Arc::clone(&slots));
         devices.spawn(async move {
-            device.wait_for_power_on().await;
-            device.run_phase(&connection_slots, Phase::Transfer).await
+            match device.shared.plan.duration() {
+                Some(duration) => device.follow_scenario(&slots, duration).await?,
+                None => device.follow_pattern(&slots).await?,
+            }
+            Ok(device)
         });
     }
     let finished = join(devices, &shared.progress.devices_done).await?;
     // Nothing is in transit now, so any message that still arrives is a duplicate.
-    let connection_slots = Arc::new(Semaphore::new(options.connections.min(FINAL_CHECKS_MAX)));
+    slots.connections.forget_permits(options.connections.saturating_sub(FINAL_CHECKS_MAX));
     let mut final_checks = JoinSet::new();
-    for device in finished {
-        let connection_slots = Arc::clone(&connection_slots);
-        final_checks.spawn(async move { device.run_phase(&connection_slots, Phase::FinalCheck).await });
+    for mut device in finished {
+        let slots = Arc::clone(&slots);
+        final_checks.spawn(async move { device.connect(&slots, &Phase::FinalCheck).await.map(|_| device) });
     }
     join(final_checks, &shared.progress.looked_again).await?;
     shared.devices_done.send_replace(true);
     Ok(())
 }
 
-async fn join(
-    mut tasks: JoinSet<anyhow::Result<SimulatedDevice>>,
-    done: &AtomicU64,
-) -> anyhow::Result<Vec<SimulatedDevice>> {
+struct Slots {
+    connections: Semaphore,
+    catching_up: Semaphore,
+}
+
+async fn join<T: 'static>(mut tasks: JoinSet<anyhow::Result<T>>, done: &AtomicU64) -> anyhow::Result<Vec<T>> {
     let mut finished = Vec::new();
     while let Some(result) = tasks.join_next().await {
         finished.push(result.context("a device's task failed")??);
@@ -81,7 +98,7 @@ async fn join(
 /// A simulated device. This state is preserved across the device's crashes and reconnects.
 struct SimulatedDevice {
     shared: Arc<Shared>,
-    name: DeviceName,
+    number: u32,
     id: DeviceId,
     protocol: DeviceProtocol,
     connector: Option<Connector>,
@@ -93,100 +110,167 @@ struct SimulatedDevice {
     connecting_since: Instant,
     /// The number of messages received and put after which the device loses its store.
     wipe_threshold: Option<u64>,
-    /// The time when the device's next puts are due.
-    next_put_time: Option<Instant>,
+    /// The time when the device was switched off, in microseconds since the start of the run.
+    offline_since_us: Option<u64>,
+    /// Whether the gateway had acknowledged everything when the device was last connected.
+    is_settled: bool,
 }
 
 /// The purpose of a device's connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 enum Phase {
-    /// Receive and put all of the device's messages.
+    /// Stay for one window of a scenario. A window that reaches the end lasts until the device is done.
+    Window(Window),
+    /// Receive and put all of the device's messages, as `fleet` does.
     Transfer,
+    /// The same after the end of a scenario.
+    CatchUp,
     /// Check for duplicates, until a GET returns nothing.
     FinalCheck,
 }
 
 /// The reason why a device went offline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StopReason {
     Done,
-    /// The device is switched off, or yields its connection to others, for at least this time.
-    Offline(Duration),
-    Crash,
+    /// The device is switched off, or yields its connection to others.
+    Offline,
+    /// The device crashed or lost its store, and starts again at once.
+    Restart,
 }
 
 impl SimulatedDevice {
     fn new(shared: Arc<Shared>, number: u32) -> anyhow::Result<Self> {
-        let options = &shared.options;
-        let name = options.device_name(number)?;
-        let mut random =
-            StdRng::seed_from_u64(options.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let (plan, id) = (&shared.plan, shared.plan.device_id(number)?);
+        let mut random = StdRng::seed_from_u64(device_seed(&shared, number));
         let was_wiped = shared.run_state().device(number).puts_before_wipe.is_some();
-        let messages = options.messages_per_device(MessageDirection::Down)
-            + options.messages_per_device(MessageDirection::Up);
+        let weight = |flow: &Flow| flow.count_for(number) * (1 + u64::from(flow.delivery.reply.is_some()));
+        let messages: u64 = plan.flows.iter().flatten().map(weight).sum();
         let wipe_at =
-            random.random_bool(options.faults.wipe).then(|| random.random_range(0..messages.max(1)));
+            random.random_bool(shared.options.faults.wipe).then(|| random.random_range(0..messages.max(1)));
         let wipe_at = wipe_at.filter(|_| !was_wiped);
         let mut application = Application::new(Arc::clone(&shared), number);
         application.ids = wipe_at.map(|_| HashMap::new());
-        let disk = shared.disk(name, was_wiped);
         Ok(Self {
-            id: options.device_id(number)?,
-            protocol: shared.protocols.protocol_for(number),
-            connector: shared.tls.connector_for(name)?,
+            id,
+            protocol: plan.protocol(number),
+            connector: shared.tls.connector_for(id.name())?,
+            disk: shared.disk(id.name(), was_wiped),
             shared,
-            name,
-            disk,
+            number,
             random,
             application,
             is_connected: false,
             connecting_since: Instant::now(),
             wipe_threshold: wipe_at,
-            next_put_time: None,
+            offline_since_us: Some(0),
+            is_settled: true,
         })
     }
 
-    /// Waits until the device is due to connect for the first time.
-    async fn wait_for_power_on(&mut self) {
-        let shared = &self.shared;
+    /// Connects as the options of `fleet` say, until the device is done.
+    async fn follow_pattern(&mut self, slots: &Slots) -> anyhow::Result<()> {
+        let shared = Arc::clone(&self.shared);
         if !self.random.random_bool(shared.options.online) {
-            // The wait cannot fail, because the sender lives as long as `shared`.
-            let _ = shared.puts_done.subscribe().wait_for(|all_put| *all_put).await;
+            wait_for_puts(&shared).await;
         }
-        let at = match shared.options.connect {
+        let first = match shared.options.connect {
             // Each device starts at a random phase of the duty cycle.
             Pattern::Duty { on, off } => Instant::now() + (on + off).mul_f64(self.random.random()),
             Pattern::Storm | Pattern::Steady(_) => shared.reserve_connect_time(),
         };
-        time::sleep_until(at).await;
-        self.application.powered_on_us = shared.elapsed_us();
+        self.switch_on(first).await;
+        while self.connect(slots, &Phase::Transfer).await? == StopReason::Offline {
+            if let Pattern::Duty { off, .. } = shared.options.connect {
+                self.offline_since_us = Some(shared.elapsed_us());
+                self.switch_on(Instant::now() + off).await;
+            }
+        }
+        Ok(())
     }
 
-    async fn run_phase(mut self, connection_slots: &Semaphore, phase: Phase) -> anyhow::Result<Self> {
+    /// Connects in each window of the device's schedule, and afterwards until it is done.
+    async fn follow_scenario(&mut self, slots: &Slots, duration: f64) -> anyhow::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let (online, seed) = (&shared.plan.kind(self.number).online, device_seed(&shared, self.number));
+        while let Some(window) =
+            online.next_window(seed, shared.elapsed().as_secs_f64()).filter(|it| it.period.start < duration)
+        {
+            self.switch_on(shared.instant(window.period.start)).await;
+            let stop_reason = self.connect(slots, &Phase::Window(window)).await?;
+            self.offline_since_us = Some(shared.elapsed_us());
+            if stop_reason == StopReason::Done {
+                return Ok(());
+            }
+        }
+        time::sleep_until(shared.instant(duration)).await;
+        wait_for_puts(&shared).await;
+        let mut is_done = self.is_settled && self.has_all_messages(false);
+        while !is_done {
+            let _permit = slots.catching_up.acquire().await?;
+            self.switch_on(Instant::now()).await;
+            is_done = self.connect(slots, &Phase::CatchUp).await? == StopReason::Done;
+            self.offline_since_us = Some(shared.elapsed_us());
+        }
+        Ok(())
+    }
+
+    /// Waits until `at`, when the time offline ends even if the simulator is late.
+    async fn switch_on(&mut self, at: Instant) {
+        time::sleep_until(at).await;
+        let now_us = self.shared.elapsed().saturating_sub(at.elapsed()).as_micros() as u64;
+        if let Some(since_us) = self.offline_since_us.take() {
+            lock(&self.shared.device(self.number).offline).add(since_us..now_us);
+        }
+    }
+
+    /// Takes a connection slot, and runs the device until it is done or goes offline.
+    async fn connect(&mut self, slots: &Slots, phase: &Phase) -> anyhow::Result<StopReason> {
+        if slots.connections.available_permits() == 0 && matches!(phase, Phase::Window(_) | Phase::Transfer) {
+            self.shared.bottlenecks.connection_waits.fetch_add(1, Ordering::Relaxed);
+        }
+        let _permit = slots.connections.acquire().await?;
+        if self.offline_since_us.is_some() {
+            self.switch_on(Instant::now()).await;
+        }
         loop {
-            let permit = connection_slots.acquire().await.context("the fleet has stopped")?;
-            // Box the future to keep waiting tasks small, because most of a large fleet is waiting for a
-            // connection.
+            // Box the future to keep waiting tasks small, because most of a large fleet is offline.
             let stop_reason = Box::pin(self.run_until_power_off(phase)).await;
-            drop(permit);
-            match stop_reason.with_context(|| format!("device {}", self.name))? {
-                StopReason::Done => return Ok(self),
-                StopReason::Offline(time) => time::sleep(time).await,
-                StopReason::Crash => {
-                    self.shared.fault_counts.crashes.fetch_add(1, Ordering::Relaxed);
-                }
+            match stop_reason.with_context(|| format!("device {}", self.id.name()))? {
+                StopReason::Restart => {}
+                stop_reason => return Ok(stop_reason),
             }
         }
     }
 
+    /// Returns whether the device has nothing more to receive or put. If `ends_waiting` is set, it gives up on the
+    /// messages of the user's application.
+    fn has_all_messages(&self, ends_waiting: bool) -> bool {
+        let application = &self.application;
+        application.next_put().is_none()
+            && (ends_waiting && self.shared.plan.external.is_some()
+                || application.resolved_count() >= application.expected)
+    }
+
     /// Runs the device from opening its store until it loses power.
-    async fn run_until_power_off(&mut self, phase: Phase) -> anyhow::Result<StopReason> {
+    async fn run_until_power_off(&mut self, phase: &Phase) -> anyhow::Result<StopReason> {
         let mut store = self.disk.open()?;
         self.application.recover(store.content())?;
-        let processed = self.application.received_count() + self.application.put;
-        store.fails_after =
-            self.wipe_threshold.filter(|_| phase == Phase::Transfer).map(|at| at.saturating_sub(processed));
+        store.filter = leftovers::filter(&self.shared, self.number, self.id);
+        let processed = self.application.resolved_count() + self.application.put;
+        store.fails_after = self
+            .wipe_threshold
+            .filter(|_| *phase != Phase::FinalCheck)
+            .map(|at| at.saturating_sub(processed));
         let stored_count = store.content().unused().len();
         self.connecting_since = Instant::now();
+        let link = self
+            .shared
+            .plan
+            .kind(self.number)
+            .link
+            .filter(|_| matches!(phase, Phase::Window(_)))
+            .map(Link::new);
         let mut device = Client::open(
             self.protocol,
             self.id,
@@ -194,15 +278,21 @@ impl SimulatedDevice {
             store,
             self.connector.clone(),
             self.shared.protocols.timeout,
+            link.clone(),
         )?;
-        let stop_reason = self.exchange_messages(&mut device, stored_count, phase).await;
+        let stop_reason = self.exchange_messages(&mut device, stored_count, phase, link).await;
+        self.application.record_outcomes(&mut device)?;
         device.crash().await;
-        self.set_connected(false);
+        // An attempt that the gateway left unanswered for a whole window must not vanish from the figures.
+        if !self.is_connected && matches!(phase, Phase::Window(window) if !window.is_cut) {
+            self.record_connect_time();
+        }
+        self.set_connected(false, phase);
         match stop_reason {
             Err(error) if error.downcast_ref() == Some(&DeviceError::State(StateError::Failed)) => {
                 self.application.handle_store_loss(self.disk.open()?.content())?;
-                (self.disk, self.wipe_threshold) = (self.shared.disk(self.name, true), None);
-                Ok(StopReason::Offline(Duration::ZERO))
+                (self.disk, self.wipe_threshold) = (self.shared.disk(self.id.name(), true), None);
+                Ok(StopReason::Restart)
             }
             stop_reason => stop_reason,
         }
@@ -212,7 +302,8 @@ impl SimulatedDevice {
         &mut self,
         device: &mut Client,
         stored_count: usize,
-        phase: Phase,
+        phase: &Phase,
+        link: Option<Link>,
     ) -> anyhow::Result<StopReason> {
         // Consume all messages left in the store as one batch, because the run's state clears its list of
         // allowed duplicates all at once.
@@ -224,65 +315,83 @@ impl SimulatedDevice {
 
         let shared = Arc::clone(&self.shared);
         let options = &shared.options;
-        let is_scarce = options.connections < options.devices as usize && phase == Phase::Transfer;
-        let (duty, off) = match options.connect {
-            Pattern::Duty { on, off } if phase == Phase::Transfer => (Some(on), off),
+        let duration = shared.plan.duration().unwrap_or(0.0);
+        let yields_when_idle = *phase == Phase::CatchUp
+            || *phase == Phase::Transfer && options.connections < shared.plan.devices().len();
+        // The device leaves at `off_at` if it has finished its exchange, and `linger` later in any case.
+        let (mut off_at, linger) = match phase {
+            Phase::Window(Window { period, is_cut }) if period.end < duration => {
+                (Some(shared.instant(period.end)), if *is_cut { Duration::ZERO } else { LINGER })
+            }
             _ => (None, Duration::ZERO),
         };
-        let batch_size = if matches!(options.arrivals, Pattern::Steady(_)) { 1 } else { PUT_BATCH };
-        let mut watch = device.watch();
-        let (mut crash_at, mut off_at) = (None, None);
+        let (end, mut watch, mut crash_at) = (shared.instant(duration), device.watch(), None);
         loop {
-            let status = watch.borrow_and_update().clone();
-            self.set_connected(status.ready);
+            let (status, now) = (watch.borrow_and_update().clone(), Instant::now());
+            self.set_connected(status.ready, phase);
+            self.is_settled = status.settled;
+            self.application.record_outcomes(device)?;
             if let Some(error) = status.error {
                 return Err(error.into());
             }
             if let Some(last_error) = status.trouble {
-                shared.record_error(format!("device {}: {last_error}", self.name));
+                shared.record_error(format!("device {}: {last_error}", self.id.name()));
             }
-            let to_put =
-                options.messages_per_device(MessageDirection::Up).saturating_sub(self.application.put);
-            let to_put = if options.request_reply { 0 } else { to_put.min(batch_size) };
-            let has_all = match phase {
-                Phase::Transfer => {
-                    to_put == 0
-                        && self.application.received_count()
-                            >= options.messages_per_device(MessageDirection::Down)
-                }
-                Phase::FinalCheck => status.empty > 0,
-            };
-            if status.ready {
-                off_at = off_at.or(duty.map(|on| Instant::now() + on));
+            if let (true, Phase::Transfer, Pattern::Duty { on, .. }) = (status.ready, phase, options.connect)
+            {
+                off_at = off_at.or(Some(now + on));
             }
-            let may_put = to_put > 0 && status.open_puts < OPEN_PUTS_MAX;
-            if may_put && self.next_put_time.is_none() {
-                self.next_put_time = Some(shared.reserve_put_time(MessageDirection::Up, to_put as u32));
-            }
+            let put_at = self.next_put_time(now);
+            let leave_at = off_at.map(|off| link.as_ref().map_or(off, |link| off.max(link.quiet_at())));
             // Check the inbox after reading the status, so that every message that arrived before the status
             // is visible.
             let first = device.try_next();
-            if first.is_none() && has_all && status.settled {
-                return Ok(StopReason::Done);
+            if first.is_none() && status.settled {
+                let is_done = match phase {
+                    Phase::FinalCheck => status.empty > 0,
+                    _ => (now >= end || shared.plan.external.is_some()) && self.has_all_messages(now >= end),
+                };
+                if is_done {
+                    return Ok(StopReason::Done);
+                }
+                if status.ready
+                    && leave_at.is_some_and(|at| at <= now)
+                    && (put_at.is_none() || put_at > off_at)
+                {
+                    return Ok(StopReason::Offline);
+                }
             }
-            let put_at = self.next_put_time;
+            if crash_at.is_some_and(|at| at <= now) {
+                shared.fault_counts.crashes.fetch_add(1, Ordering::Relaxed);
+                return Ok(StopReason::Restart);
+            }
+            let cut_at = off_at.map(|off| off + linger);
+            if cut_at.is_some_and(|at| at <= now) {
+                return Ok(StopReason::Offline);
+            }
+            let wake_at = [crash_at, leave_at, cut_at, put_at, Some(end)]
+                .into_iter()
+                .flatten()
+                .filter(|at| *at > now)
+                .min();
+            let may_put = put_at.is_some_and(|at| at <= now) && status.open_puts < OPEN_PUTS_MAX;
             let transferred = tokio::select! {
                 biased;
-                () = sleep_until(crash_at) => return Ok(StopReason::Crash),
-                () = sleep_until(off_at) => return Ok(StopReason::Offline(off)),
                 messages = next_batch(device, first) => {
                     let messages = messages?;
                     let count = messages.len() as u64;
                     self.application.consume(device, messages).await?;
                     count
                 }
-                count = async { sleep_until(put_at).await; shared.queue_capacity.reserve(to_put).await }, if may_put => {
-                    self.next_put_time = None;
-                    self.application.put(device, count).await?;
+                reserved = shared.queue_capacity.reserve(PUT_BATCH), if may_put => {
+                    let count = self.application.put(device, reserved).await?;
+                    shared.queue_capacity.release((reserved - count) as usize);
                     count
                 }
                 _ = watch.changed() => 0,
-                () = time::sleep(IDLE_TIMEOUT), if is_scarce && status.ready && status.settled => return Ok(StopReason::Offline(off)),
+                () = sleep_until(wake_at) => 0,
+                () = shared.device(self.number).outcome_reported.notified() => 0,
+                () = time::sleep(IDLE_TIMEOUT), if yields_when_idle && status.ready && status.settled => return Ok(StopReason::Offline),
             };
             if crash_at.is_none() && (0..transferred).any(|_| self.random.random_bool(options.faults.crash)) {
                 crash_at = Some(
@@ -292,18 +401,26 @@ impl SimulatedDevice {
         }
     }
 
-    fn options(&mut self, phase: Phase) -> DeviceOptions {
+    fn next_put_time(&self, now: Instant) -> Option<Instant> {
+        let ((due, flow), shared) = (self.application.next_put()?, &self.shared);
+        Some(match shared.plan.flows(MessageDirection::Up)[flow].schedule.is_paced() {
+            true => shared.instant(due),
+            false => now + shared.options.arrivals.idle_time(shared.elapsed()),
+        })
+    }
+
+    fn options(&mut self, phase: &Phase) -> DeviceOptions {
         let route = self.route();
         let (fleet, timeout) = (&self.shared.options, self.shared.protocols.timeout);
-        let defaults = DeviceOptions::new(fleet.gateway.clone(), self.name);
+        let defaults = DeviceOptions::new(fleet.gateway.clone(), self.id.name());
         // Keep HTTP polls no longer than the timeout, because a long poll would hide an unresponsive gateway.
         let get_wait =
             timeout.filter(|_| self.protocol == DeviceProtocol::Http).unwrap_or(GET_WAIT).min(GET_WAIT);
         DeviceOptions {
             connect_timeout: timeout.unwrap_or(defaults.connect_timeout),
             route,
-            token: fleet.tokens.get(self.name).unwrap_or_default(),
-            get_wait: if phase == Phase::Transfer { get_wait } else { Duration::ZERO },
+            token: fleet.tokens.get(self.id.name()).unwrap_or_default(),
+            get_wait: if *phase == Phase::FinalCheck { Duration::ZERO } else { get_wait },
             counts: Arc::clone(&fleet.counts),
             ..defaults
         }
@@ -324,19 +441,32 @@ impl SimulatedDevice {
         }))
     }
 
-    fn set_connected(&mut self, is_connected: bool) {
+    fn set_connected(&mut self, is_connected: bool, phase: &Phase) {
         let connected = &self.shared.progress.connected;
         match (std::mem::replace(&mut self.is_connected, is_connected), is_connected) {
             (false, true) => connected.fetch_add(1, Ordering::Relaxed),
             (true, false) => connected.fetch_sub(1, Ordering::Relaxed),
             _ => return,
         };
-        if is_connected {
-            self.shared.connect_times().saturating_record(self.connecting_since.elapsed().as_micros() as u64);
-        } else {
+        if !is_connected {
             self.connecting_since = Instant::now();
+        } else if matches!(phase, Phase::Window(_) | Phase::Transfer) {
+            self.record_connect_time();
         }
     }
+
+    fn record_connect_time(&self) {
+        self.shared.connect_times().saturating_record(self.connecting_since.elapsed().as_micros() as u64);
+    }
+}
+
+fn device_seed(shared: &Shared, number: u32) -> u64 {
+    shared.options.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15)
+}
+
+async fn wait_for_puts(shared: &Shared) {
+    // The wait cannot fail, because the sender lives as long as `shared`.
+    let _ = shared.puts_done.subscribe().wait_for(|all_put| *all_put).await;
 }
 
 /// Waits for a message, and returns it with all others that are available.

@@ -8,10 +8,10 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use mqe::device_end::DeviceRecord;
 use mqe_device::{DeviceStore, Entry, StateError, StoreContent, decode_group, encode_group};
 use tokio::task::yield_now;
@@ -30,7 +30,6 @@ pub(super) enum Disk {
 }
 
 /// An open store, which lasts until the device crashes or is switched off.
-#[derive(Debug)]
 pub(super) struct Store {
     disk: Disk,
     content: StoreContent,
@@ -39,6 +38,26 @@ pub(super) struct Store {
     /// The number of messages or put outcomes to store before failing with [`StateError::Failed`]. The
     /// failure comes at the worst moment: after a write, but before the gateway is notified of it.
     pub(super) fails_after: Option<u64>,
+    pub(super) filter: Option<MessageFilter>,
+}
+
+/// Decides by envelope and payload whether a message may be stored. Otherwise the write never completes, so the
+/// message is not confirmed and stays at the gateway.
+pub(super) type MessageFilter = Box<dyn Fn(&Bytes, &Bytes) -> bool + Send + Sync>;
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Store").field("disk", &self.disk).finish_non_exhaustive()
+    }
+}
+
+/// A store in memory keeps no log. Its content changes in whole writes, so it is enough to save it at the end.
+impl Drop for Store {
+    fn drop(&mut self) {
+        if let Disk::Memory(bytes) = &self.disk {
+            *lock(bytes) = encoded(&self.content.snapshot()).to_vec();
+        }
+    }
 }
 
 impl Disk {
@@ -55,35 +74,23 @@ impl Disk {
             entries.iter().for_each(|entry| content.apply(entry));
             length += group;
         }
-        if length < bytes.len() {
-            self.replace(&bytes[..length])?;
+        if let (true, Self::File(path)) = (length < bytes.len(), self) {
+            replace(path, &bytes[..length])?;
         }
-        Ok(Store { disk: self.clone(), content, length, compacted_length: 0, fails_after: None })
+        Ok(Store {
+            disk: self.clone(),
+            content,
+            length,
+            compacted_length: 0,
+            fails_after: None,
+            filter: None,
+        })
     }
+}
 
-    fn append(&self, group: &[u8]) -> Result<(), StateError> {
-        match self {
-            Self::Memory(bytes) => lock(bytes).extend_from_slice(group),
-            Self::File(path) => {
-                let file = OpenOptions::new().create(true).append(true).open(path);
-                file.and_then(|mut file| file.write_all(group)).map_err(io_error("write", path))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn replace(&self, contents: &[u8]) -> Result<(), StateError> {
-        match self {
-            Self::Memory(bytes) => *lock(bytes) = contents.to_vec(),
-            Self::File(path) => {
-                let new = path.with_extension("new");
-                fs::write(&new, contents)
-                    .and_then(|()| fs::rename(&new, path))
-                    .map_err(io_error("write", path))?;
-            }
-        }
-        Ok(())
-    }
+fn replace(path: &Path, contents: &[u8]) -> Result<(), StateError> {
+    let new = path.with_extension("new");
+    fs::write(&new, contents).and_then(|()| fs::rename(&new, path)).map_err(io_error("write", path))
 }
 
 impl DeviceStore for Store {
@@ -95,14 +102,24 @@ impl DeviceStore for Store {
         // Yield here and after the write, so that the device can crash before the write or before its result
         // is returned.
         yield_now().await;
-        let group = encoded(&entries);
-        self.disk.append(&group)?;
-        self.length += group.len();
+        for entry in &entries {
+            if let (Entry::Record(DeviceRecord::Noted { envelope, payload, .. }), Some(admits)) =
+                (entry, &self.filter)
+                && !admits(envelope, payload)
+            {
+                return std::future::pending().await;
+            }
+        }
         entries.iter().for_each(|entry| self.content.apply(entry));
-        if self.length > 4 * self.compacted_length + SLACK_BYTES {
-            let contents = encoded(&self.content.snapshot());
-            self.disk.replace(&contents)?;
-            (self.length, self.compacted_length) = (contents.len(), contents.len());
+        if let Disk::File(path) = &self.disk {
+            let (group, file) = (encoded(&entries), OpenOptions::new().create(true).append(true).open(path));
+            file.and_then(|mut file| file.write_all(&group)).map_err(io_error("write", path))?;
+            self.length += group.len();
+            if self.length > 4 * self.compacted_length + SLACK_BYTES {
+                let contents = encoded(&self.content.snapshot());
+                replace(path, &contents)?;
+                (self.length, self.compacted_length) = (contents.len(), contents.len());
+            }
         }
         if let Some(remaining) = &mut self.fails_after {
             let is_counted = |entry: &&Entry| {
@@ -123,6 +140,6 @@ fn encoded(entries: &[Entry]) -> BytesMut {
     group
 }
 
-fn io_error(action: &'static str, path: &std::path::Path) -> impl FnOnce(io::Error) -> StateError {
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StateError {
     move |error| StateError::Io { action, path: path.display().to_string(), error: error.to_string() }
 }

@@ -1,10 +1,8 @@
 //! The self-test's faults. Between the devices and their applications, one message is dropped, one is
 //! duplicated and two are swapped. The ledger must find exactly these faults.
 
-use bytes::Bytes;
-
-use super::ledger::DeliverySummary;
-use super::payload::{Label, MessageDirection, Stream};
+use super::ledger::{DeliverySummary, Observation};
+use super::payload::{MessageDirection, Stream};
 
 const LOST: (u32, u32) = (1, 2);
 const DUPLICATED: (u32, u32) = (2, 2);
@@ -13,7 +11,7 @@ const SWAPPED: (u32, u32) = (3, 2);
 /// The self-test's fault injector for one device.
 #[derive(Debug, Default)]
 pub(super) struct Injector {
-    delayed_payload: Option<Bytes>,
+    delayed: Option<Observation>,
     lost: u64,
 }
 
@@ -23,25 +21,23 @@ impl Injector {
         self.lost
     }
 
-    /// Returns the payloads to deliver to the application in place of `payload`.
-    pub(super) fn inject(&mut self, payload: Bytes) -> Vec<Bytes> {
-        let Ok(Label { stream: Stream { way: MessageDirection::Down, device, queue: 1 }, sequence, .. }) =
-            Label::read(&payload)
-        else {
-            return vec![payload];
+    /// Returns the observations to record in place of `seen`.
+    pub(super) fn inject(&mut self, seen: Observation) -> Vec<Observation> {
+        let Some((Stream { way: MessageDirection::Down, device, queue: 1 }, sequence)) = seen.id() else {
+            return vec![seen];
         };
         match (device, sequence) {
             LOST => {
                 self.lost += 1;
                 Vec::new()
             }
-            DUPLICATED => vec![payload.clone(), payload],
+            DUPLICATED => vec![seen, seen],
             SWAPPED => {
-                self.delayed_payload = Some(payload);
+                self.delayed = Some(seen);
                 Vec::new()
             }
             // Deliver a held message after its successor.
-            _ => [Some(payload), self.delayed_payload.take()].into_iter().flatten().collect(),
+            _ => [Some(seen), self.delayed.take()].into_iter().flatten().collect(),
         }
     }
 }
@@ -70,9 +66,8 @@ mod tests {
             for queue in 1..=2 {
                 let stream = Stream { way: MessageDirection::Down, device, queue };
                 for sequence in 1..=5 {
-                    let payload = Label { run: 9, stream, sequence, made_us: 0 }.payload(0);
-                    for payload in injector.inject(payload) {
-                        ledger.arrived(&payload, MessageDirection::Down, Some(device), Some(queue));
+                    for seen in injector.inject(Observation::Message((stream, sequence), 0, 0)) {
+                        ledger.record(seen);
                     }
                 }
                 ledger.sent(stream, 5);

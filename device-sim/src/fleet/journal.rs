@@ -12,6 +12,8 @@ use serde_json::Value;
 
 use super::run_state::RunState;
 
+const FILE_NAME: &str = "fleet.jsonl";
+
 /// The journal's first line, which identifies the run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Header {
@@ -33,9 +35,13 @@ pub(super) struct Journal {
 }
 
 impl Journal {
+    pub(super) fn has_unfinished_run(directory: &Path) -> bool {
+        fs::metadata(directory.join(FILE_NAME)).is_ok_and(|file| file.len() > 0)
+    }
+
     /// Resumes the unfinished run in `directory`, or starts the run `new` if there is none.
     pub(super) fn open(directory: &Path, new: Header) -> anyhow::Result<(Self, Header, RunState)> {
-        let path = directory.join("fleet.jsonl");
+        let path = directory.join(FILE_NAME);
         fs::create_dir_all(directory)?;
         let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
         match file.try_lock() {
@@ -111,7 +117,7 @@ mod tests {
         };
         let (mut journal, ..) = open(1, 7).unwrap();
         journal
-            .append(&Event::Sent(vec![(Stream { way: MessageDirection::Up, device: 1, queue: 1 }, 3)]))
+            .append(&Event::Sent(vec![(Stream { way: MessageDirection::Up, device: 1, queue: 1 }, 1)]))
             .unwrap();
         journal.file.write_all(b"{\"torn").unwrap();
         assert!(open(2, 7).unwrap_err().to_string().contains("another fleet"));
@@ -119,7 +125,7 @@ mod tests {
         assert!(open(2, 8).unwrap_err().to_string().contains("different options"));
         drop(open(2, 7).unwrap());
         let (journal, header, state) = open(2, 7).unwrap();
-        assert_eq!((header.run, state.ledger.put(MessageDirection::Up), state.restarts), (1, 3, 2));
+        assert_eq!((header.run, state.ledger.put(MessageDirection::Up), state.restarts), (1, 1, 2));
         journal.finish().unwrap();
         assert_eq!(open(2, 8).unwrap().1.run, 2);
     }

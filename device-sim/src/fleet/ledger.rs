@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::payload::{Id, Label, LabelError, MessageDirection, Stream};
 
+/// The number of waiting messages that a report names. An interrupted run can have millions.
+const WAITING_IDS_MAX: usize = 100;
+
 /// The record of all messages put and received in a run.
 #[derive(Debug)]
 pub struct Ledger {
@@ -26,13 +29,35 @@ pub struct Ledger {
     may_lose: BTreeSet<Id>,
     /// The devices that are guaranteed only at-least-once delivery.
     at_least_once: BTreeSet<u32>,
+    /// The messages that are known not to arrive, and their number in each direction.
+    outcomes: BTreeMap<Id, Outcome>,
+    ended: [u64; 2],
+    /// The ids of replies that were never put, because their requests did not arrive.
+    skipped: BTreeSet<Id>,
+    /// The number of messages sent in each flow, by direction and queue number.
+    sent_by_flow: BTreeMap<(MessageDirection, u32), u64>,
+}
+
+/// Why a message will not arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    /// An exception report gave this reason code.
+    DeadLettered(i32),
+    /// The gateway refused a device's put with this reason code, or 0 if the protocol has none.
+    Refused(i32),
+    Expired,
+    Replaced,
 }
 
 /// The classification of a received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Observation {
-    /// A correctly routed message of this run, with its creation time.
-    Message(Id, u64),
+    /// A correctly routed message of this run, with the time when it was due, and how long its device has been
+    /// offline since then.
+    Message(Id, u64, #[serde(default)] u64),
+    Ended(Id, Outcome),
+    /// This message was stored, so it replaced the earlier ones of its stream that have not arrived.
+    Replacing(Id),
     Astray(Id),
     Foreign,
     Damaged,
@@ -43,12 +68,12 @@ impl Observation {
     /// application knows.
     pub(super) fn classify(
         run: u64,
-        payload: &[u8],
+        label: Result<Label, LabelError>,
         way: MessageDirection,
         device: Option<u32>,
         queue: Option<u32>,
     ) -> Self {
-        let label = match Label::read(payload) {
+        let label = match label {
             Ok(label) if label.run == run => label,
             Ok(_) | Err(LabelError::Foreign) => return Self::Foreign,
             Err(LabelError::Damaged) => return Self::Damaged,
@@ -58,19 +83,11 @@ impl Observation {
             || device.is_some_and(|device| device != stream.device)
             || queue.is_some_and(|queue| queue != stream.queue)
             || label.sequence == 0;
-        if is_misrouted { Self::Astray(label.id()) } else { Self::Message(label.id(), label.made_us) }
-    }
-
-    /// Moves the start of the latency measurement to no earlier than `since_us`.
-    pub(super) fn clamp_start_time(self, since_us: u64) -> Self {
-        match self {
-            Self::Message(id, made_us) => Self::Message(id, made_us.max(since_us)),
-            other => other,
-        }
+        if is_misrouted { Self::Astray(label.id()) } else { Self::Message(label.id(), label.made_us, 0) }
     }
 
     pub(super) fn id(&self) -> Option<Id> {
-        if let Self::Message(id, _) = self { Some(*id) } else { None }
+        if let Self::Message(id, ..) = self { Some(*id) } else { None }
     }
 }
 
@@ -83,6 +100,10 @@ struct StreamRecord {
     /// duplicates.
     arrival_counts: Vec<u8>,
     distinct: u32,
+    /// The number of messages that have an [`Outcome`].
+    ended: u32,
+    /// The latest message that is known to have replaced the earlier ones.
+    replacing: u32,
     /// The highest sequence number that has arrived.
     highest: u32,
     /// The messages that first arrived after a later message.
@@ -108,7 +129,7 @@ pub enum Arrival {
 }
 
 /// The ledger's results for one direction.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliverySummary {
     /// The number of messages whose put was committed or confirmed.
     pub sent: u64,
@@ -131,7 +152,7 @@ pub struct DeliverySummary {
 }
 
 /// A list of messages, by ids such as `down/device 1/queue 1/7`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageIdList {
     /// The number of messages.
     pub count: u64,
@@ -153,14 +174,40 @@ impl Ledger {
             may_repeat: BTreeSet::new(),
             may_lose: BTreeSet::new(),
             at_least_once: BTreeSet::new(),
+            outcomes: BTreeMap::new(),
+            ended: [0; 2],
+            skipped: BTreeSet::new(),
+            sent_by_flow: BTreeMap::new(),
         }
     }
 
     /// Records that the messages of `stream` up to `sequence` have definitely been put.
     pub fn sent(&mut self, stream: Stream, sequence: u32) {
         let record = self.streams.entry(stream).or_default();
-        self.sent[stream.way as usize] += u64::from(sequence.saturating_sub(record.sent));
+        let added = u64::from(sequence.saturating_sub(record.sent));
+        self.sent[stream.way as usize] += added;
+        *self.sent_by_flow.entry((stream.way, stream.queue)).or_default() += added;
         record.sent = record.sent.max(sequence);
+    }
+
+    /// Records that this message has been put, and that the stream skipped any since its previous one.
+    pub(super) fn sent_next(&mut self, (stream, sequence): Id) {
+        let record = self.streams.entry(stream).or_default();
+        self.skipped.extend((record.sent + 1..sequence).map(|skipped| (stream, skipped)));
+        record.sent = record.sent.max(sequence.saturating_sub(1));
+        self.sent(stream, sequence);
+    }
+
+    pub(super) fn has_arrived(&self, (stream, sequence): Id) -> bool {
+        self.streams.get(&stream).is_some_and(|record| record.arrival_count(sequence) > 0)
+    }
+
+    pub(super) fn last_sent(&self, stream: Stream) -> u32 {
+        self.streams.get(&stream).map_or(0, |record| record.sent)
+    }
+
+    pub(super) fn sent_in_flow(&self, way: MessageDirection, number: u32) -> u64 {
+        self.sent_by_flow.get(&(way, number)).copied().unwrap_or(0)
     }
 
     /// Allows this message to arrive one extra time. See [`DeliverySummary::delivered_to_both`].
@@ -183,8 +230,8 @@ impl Ledger {
     }
 
     /// Allows this message to be lost. See [`DeliverySummary::gone_with_store`].
-    pub fn may_lose(&mut self, id @ (stream, sequence): Id) {
-        if self.streams.get(&stream).is_none_or(|record| record.arrival_count(sequence) == 0) {
+    pub fn may_lose(&mut self, id: Id) {
+        if !self.has_arrived(id) && !self.outcomes.contains_key(&id) {
             self.may_lose.insert(id);
         }
     }
@@ -198,7 +245,7 @@ impl Ledger {
         device: Option<u32>,
         queue: Option<u32>,
     ) -> Arrival {
-        self.record(Observation::classify(self.run, payload, way, device, queue))
+        self.record(Observation::classify(self.run, Label::read(payload), way, device, queue))
     }
 
     pub(super) fn record(&mut self, observation: Observation) -> Arrival {
@@ -215,9 +262,25 @@ impl Ledger {
                 self.astray.push(id);
                 Arrival::Astray
             }
-            Observation::Message(id @ (stream, sequence), made_us) => {
-                if !self.streams.entry(stream).or_default().record_arrival(sequence) {
+            Observation::Ended(id, outcome) => {
+                self.end(id, outcome);
+                Arrival::Again
+            }
+            Observation::Replacing((stream, sequence)) => {
+                let previous =
+                    std::mem::replace(&mut self.streams.entry(stream).or_default().replacing, sequence);
+                (previous + 1..sequence).for_each(|earlier| self.end((stream, earlier), Outcome::Replaced));
+                Arrival::Again
+            }
+            Observation::Message(id @ (stream, sequence), made_us, _) => {
+                let record = self.streams.entry(stream).or_default();
+                if !record.record_arrival(sequence) {
                     return Arrival::Again;
+                }
+                // A dead letter can be re-driven, and a message in doubt can expire.
+                if self.outcomes.remove(&id).is_some() {
+                    record.ended -= 1;
+                    self.ended[stream.way as usize] -= 1;
                 }
                 self.delivered[stream.way as usize] += 1;
                 self.may_lose.remove(&id);
@@ -226,10 +289,59 @@ impl Ledger {
         }
     }
 
+    /// Records an outcome, unless the message has arrived. A report overrides `Replaced`, which is only inferred.
+    fn end(&mut self, id @ (stream, sequence): Id, outcome: Outcome) {
+        let record = self.streams.entry(stream).or_default();
+        if record.arrival_count(sequence) > 0
+            || outcome == Outcome::Replaced && self.outcomes.contains_key(&id)
+        {
+            return;
+        }
+        if self.outcomes.insert(id, outcome).is_none() {
+            record.ended += 1;
+            self.ended[stream.way as usize] += 1;
+            self.may_lose.remove(&id);
+        }
+    }
+
     /// Returns the number of distinct messages delivered to a device.
     pub fn delivered_to(&self, device: u32) -> u64 {
-        let queue = |queue| Stream { way: MessageDirection::Down, device, queue };
-        self.streams.range(queue(0)..=queue(u32::MAX)).map(|(_, record)| u64::from(record.distinct)).sum()
+        self.streams_of(MessageDirection::Down, device).map(|(_, record)| u64::from(record.distinct)).sum()
+    }
+
+    /// Returns the number of messages to a device that have arrived or have an outcome.
+    pub(super) fn resolved_for(&self, device: u32) -> u64 {
+        let streams = self.streams_of(MessageDirection::Down, device);
+        streams.map(|(_, record)| u64::from(record.distinct + record.ended)).sum()
+    }
+
+    /// Returns a device's messages that have been put and must still arrive.
+    pub(super) fn awaited_for(&self, way: MessageDirection, device: u32) -> impl Iterator<Item = Id> {
+        let incomplete = self.streams_of(way, device).filter(|(_, it)| it.distinct + it.ended < it.sent);
+        let missing = incomplete.flat_map(|(stream, record)| {
+            (1..=record.sent).filter(|sequence| record.arrival_count(*sequence) == 0).map(|it| (*stream, it))
+        });
+        missing.filter(|id| !self.outcomes.contains_key(id) && !self.skipped.contains(id))
+    }
+
+    pub(super) fn outcomes(&self, way: MessageDirection) -> impl Iterator<Item = (Stream, Outcome)> {
+        self.outcomes
+            .iter()
+            .filter(move |((stream, _), _)| stream.way == way)
+            .map(|(id, outcome)| (id.0, *outcome))
+    }
+
+    /// Returns the number of messages that have an outcome, in both directions.
+    pub(super) fn ended(&self) -> u64 {
+        self.ended.iter().sum()
+    }
+
+    fn streams_of(
+        &self,
+        way: MessageDirection,
+        device: u32,
+    ) -> impl Iterator<Item = (&Stream, &StreamRecord)> {
+        self.streams.range(Stream { way, device, queue: 0 }..=Stream { way, device, queue: u32::MAX })
     }
 
     /// Returns the number of distinct messages delivered in one direction.
@@ -245,7 +357,7 @@ impl Ledger {
     /// Returns the number of messages in one direction that have been put and must still arrive.
     pub fn awaited(&self, way: MessageDirection) -> u64 {
         let excused = self.may_lose.iter().filter(|(stream, _)| stream.way == way).count() as u64;
-        self.put(way).saturating_sub(self.delivered(way) + excused)
+        self.put(way).saturating_sub(self.delivered(way) + self.ended[way as usize] + excused)
     }
 
     /// Returns the number of received messages that do not belong to this run.
@@ -261,35 +373,51 @@ impl Ledger {
     /// Returns the messages that arrived at the wrong destination.
     pub fn astray(&self) -> MessageIdList {
         let mut found = MessageIdList::default();
-        self.astray.iter().for_each(|id| found.add(*id));
+        self.astray.iter().for_each(|id| found.add(1, numeric_name(*id)));
         found
     }
 
     /// Returns the results for one direction.
     pub fn account(&self, way: MessageDirection) -> DeliverySummary {
-        let mut account = DeliverySummary::default();
+        self.summarize(way, numeric_name, |_, _| true).0
+    }
+
+    /// Returns the results for one direction, and the messages that are still waiting. `is_lost` judges a missing
+    /// message, given its stream and whether a later message has arrived.
+    pub(super) fn summarize(
+        &self,
+        way: MessageDirection,
+        name: impl Fn(Id) -> String,
+        is_lost: impl Fn(Stream, bool) -> bool,
+    ) -> (DeliverySummary, MessageIdList) {
+        let mut account = DeliverySummary { sent: self.put(way), ..DeliverySummary::default() };
+        let mut waiting = MessageIdList::default();
         for (stream, record) in self.streams_for(way) {
-            account.sent += u64::from(record.sent);
             account.delivered += u64::from(record.distinct);
             for sequence in 1..=record.sent.max(record.arrival_counts.len() as u32) {
                 let (id, times) = ((*stream, sequence), record.arrival_count(sequence));
                 match times {
-                    0 if self.may_lose.contains(&id) => account.gone_with_store.add(id),
-                    0 if sequence <= record.sent => account.lost.add(id),
-                    0 | 1 => {}
+                    0 if self.may_lose.contains(&id) => account.gone_with_store.add(1, name(id)),
+                    0 if sequence > record.sent
+                        || self.outcomes.contains_key(&id)
+                        || self.skipped.contains(&id) => {}
+                    0 if is_lost(*stream, sequence < record.highest) => account.lost.add(1, name(id)),
+                    0 if waiting.ids.len() < WAITING_IDS_MAX => waiting.add(1, name(id)),
+                    0 => waiting.count += 1,
+                    1 => {}
                     _ if self.at_least_once.contains(&stream.device) => {}
-                    2 if self.may_repeat.contains(&id) => account.delivered_to_both.add(id),
-                    _ => account.duplicated.add(id),
+                    2 if self.may_repeat.contains(&id) => account.delivered_to_both.add(1, name(id)),
+                    _ => account.duplicated.add(1, name(id)),
                 }
-                if times > 0 && sequence > record.sent {
-                    account.phantom.add(id);
+                if times > 0 && (sequence > record.sent || self.skipped.contains(&id)) {
+                    account.phantom.add(1, name(id));
                 }
             }
             for sequence in &record.reordered {
-                account.reordered.add((*stream, *sequence));
+                account.reordered.add(1, name((*stream, *sequence)));
             }
         }
-        account
+        (account, waiting)
     }
 
     fn streams_for(&self, way: MessageDirection) -> impl Iterator<Item = (&Stream, &StreamRecord)> {
@@ -305,10 +433,15 @@ impl DeliverySummary {
 }
 
 impl MessageIdList {
-    fn add(&mut self, (stream, sequence): Id) {
-        self.count += 1;
-        self.ids.push(format!("{stream}/{sequence}"));
+    /// Adds one name for `count` messages.
+    pub(super) fn add(&mut self, count: u64, name: String) {
+        self.count = self.count.saturating_add(count);
+        self.ids.push(name);
     }
+}
+
+fn numeric_name((stream, sequence): Id) -> String {
+    format!("{stream}/{sequence}")
 }
 
 impl StreamRecord {
@@ -380,6 +513,29 @@ mod tests {
         check(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11], &[], &[], &[], &[11]);
         check(&[2, 1, 1, 4, 5, 6, 7, 8, 9], &[3, 10], &[1], &[1], &[]);
         check(&[], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10], &[], &[], &[]);
+    }
+
+    #[test]
+    fn tells_outcomes_from_lost_and_waiting() {
+        let mut ledger = Ledger::new(1);
+        [1, 2, 3, 4, 5, 7, 8, 9].into_iter().for_each(|sequence| ledger.sent_next((STREAM, sequence)));
+        for seen in [
+            Observation::Ended((STREAM, 1), Outcome::Expired),
+            Observation::Message((STREAM, 4), 0, 0),
+            Observation::Replacing((STREAM, 4)),
+            Observation::Ended((STREAM, 2), Outcome::DeadLettered(2053)),
+            Observation::Ended((STREAM, 4), Outcome::Expired),
+            Observation::Ended((STREAM, 7), Outcome::DeadLettered(2053)),
+            Observation::Message((STREAM, 7), 0, 0),
+        ] {
+            ledger.record(seen);
+        }
+        let outcomes = Vec::from_iter(ledger.outcomes(STREAM.way).map(|(_, outcome)| outcome));
+        assert_eq!(outcomes, [Outcome::Expired, Outcome::DeadLettered(2053), Outcome::Replaced]);
+        let (account, waiting) =
+            ledger.summarize(STREAM.way, |id| id.1.to_string(), |_, is_overtaken| is_overtaken);
+        assert_eq!([account.lost.ids.concat(), waiting.ids.concat()], ["5", "89"]);
+        assert_eq!((account.sent, ledger.awaited(STREAM.way), ledger.resolved_for(1)), (8, 3, 5));
     }
 
     #[test]

@@ -3,14 +3,20 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::options::FleetOptions;
+use super::plan::Plan;
+use super::protocols::DeviceProtocol;
 
 /// The number of file descriptors reserved for uses other than connections.
 const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Raises the open file limit to twice what the fleet needs, as far as the system allows, and reduces the
 /// fleet's connections if the limit is still too low. Returns a note for the user if it did either.
-pub(super) fn fit_open_file_limit(options: &mut FleetOptions, sockets: f64) -> Option<String> {
-    options.connections = options.connections.min(options.devices as usize);
+pub(super) fn fit_open_file_limit(options: &mut FleetOptions, plan: &Plan) -> Option<String> {
+    let devices = plan.devices().len().max(1);
+    options.connections = options.connections.min(devices);
+    // An HTTP device uses a second socket while it puts.
+    let http_devices = plan.devices().filter(|device| plan.protocol(*device) == DeviceProtocol::Http).count();
+    let sockets = 1.0 + http_devices as f64 / devices as f64;
     // A proxied connection uses two more sockets in this process, and they may outlive the connection.
     let per_device = sockets * (1.0 + 4.0 * options.faults.faulty_link_fraction());
     let reserved = RESERVED_DESCRIPTORS + 2 * u64::from(options.mq_connections);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mq_client::ConnectOptions;
 use mq_wire::{QMgrName, QName};
-use mqe::{DeviceId, DeviceName};
+use mqe::DeviceName;
 
 use super::faults::Faults;
 use super::pattern::Pattern;
@@ -75,7 +75,7 @@ pub struct FleetOptions {
     pub direction: Direction,
     /// The number of MQ connections that put, and also of those that get.
     pub mq_connections: u32,
-    /// The number of messages per unit of work.
+    /// The maximum number of messages per unit of work.
     pub unit_messages: u32,
     /// Whether the application keeps its unit of work open while it waits for its next put time, so that a
     /// kill interrupts an open unit.
@@ -155,7 +155,7 @@ impl FleetOptions {
     }
 
     /// Returns the number of messages per device in one direction.
-    pub(super) fn messages_per_device(&self, way: MessageDirection) -> u64 {
+    fn messages_per_device(&self, way: MessageDirection) -> u64 {
         let is_enabled = match way {
             MessageDirection::Down => self.direction.is_down(),
             MessageDirection::Up => self.direction.is_up(),
@@ -189,27 +189,11 @@ impl FleetOptions {
         device::device_name(&self.device_prefix.replace(['-', ':'], "_"), number)
     }
 
-    /// Returns the id with which a device logs in.
-    pub(super) fn device_id(&self, number: u32) -> Result<DeviceId, mqe::InvalidDeviceId> {
-        format!("{}{number:05}", self.device_prefix).parse()
-    }
-
     /// Returns the name of a device queue. Numbers start at 1.
     pub fn queue_name(&self, number: u32) -> Result<QName, mq_wire::NameError> {
-        QName::new(&self.queue_text(number))
-    }
-
-    /// Returns a queue's name as text. The name has no number if devices have only one queue.
-    pub(super) fn queue_text(&self, number: u32) -> String {
-        if self.queues == 1 { self.queue_prefix.clone() } else { format!("{}{number}", self.queue_prefix) }
-    }
-
-    /// Returns the number of the device queue with this name.
-    pub(super) fn queue_number(&self, name: QName) -> Option<u32> {
-        match name.to_string().strip_prefix(&self.queue_prefix)? {
-            "" if self.queues == 1 => Some(1),
-            number => number.parse().ok(),
-        }
+        // The name has no number if devices have only one queue.
+        let number = if self.queues == 1 { String::new() } else { number.to_string() };
+        QName::new(&format!("{}{number}", self.queue_prefix))
     }
 
     /// Validates the options.
@@ -239,10 +223,6 @@ impl FleetOptions {
             !self.self_test || self.faults.kill == 0 && self.faults.wipe == 0.0,
             "the self-test cannot be combined with the faults kill and wipe"
         );
-        for number in (1..=self.devices).take_while(|_| !self.tokens.is_empty()) {
-            let name = self.device_name(number)?;
-            anyhow::ensure!(self.tokens.get(name).is_some(), "--token-file has no line for {name}");
-        }
         self.device_name(self.devices)?;
         let queue = self.queue_name(self.queues)?;
         let address = format!("{queue}{}{}", self.separator, self.device_name(self.devices)?);

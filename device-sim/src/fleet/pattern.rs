@@ -24,6 +24,13 @@ pub enum Pattern {
 }
 
 impl Pattern {
+    /// Returns how long an event must wait for an active period, at this time since the start of the run.
+    pub(super) fn idle_time(self, now: Duration) -> Duration {
+        let Self::Duty { on, off } = self else { return Duration::ZERO };
+        let phase = Duration::from_nanos((now.as_nanos() % (on + off).as_nanos().max(1)) as u64);
+        if phase < on { Duration::ZERO } else { on + off - phase }
+    }
+
     /// Returns the longest time for which the pattern may delay this many events. Such a delay is not a
     /// stall.
     pub(super) fn max_delay(self, events: u32) -> Duration {
@@ -70,36 +77,6 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Schedules events according to a pattern. Times are relative to the start of the run.
-#[derive(Debug)]
-pub(super) struct Pacer {
-    pattern: Pattern,
-    next: Duration,
-}
-
-impl Pacer {
-    pub(super) fn new(pattern: Pattern) -> Self {
-        Self { pattern, next: Duration::ZERO }
-    }
-
-    /// Reserves a time for `events` events, and returns how long they must wait.
-    pub(super) fn reserve(&mut self, now: Duration, events: u32) -> Duration {
-        match self.pattern {
-            Pattern::Storm => Duration::ZERO,
-            Pattern::Steady(_) => {
-                // Do not make up for missed events with a burst.
-                let at = self.next.max(now);
-                self.next = at + self.pattern.max_delay(events);
-                at - now
-            }
-            Pattern::Duty { on, off } => {
-                let phase = Duration::from_nanos((now.as_nanos() % (on + off).as_nanos().max(1)) as u64);
-                if phase < on { Duration::ZERO } else { on + off - phase }
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,15 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn patterns_give_expected_delays() {
-        let check = |pattern: &str, expected: [u128; 5]| {
-            let mut pacer = Pacer::new(pattern.parse().unwrap());
-            let waits =
-                [0, 0, 1_500, 4_000, 4_000].map(|ms| pacer.reserve(Duration::from_millis(ms), 5).as_millis());
-            assert_eq!(waits, expected, "{pattern}");
-        };
-        check("storm", [0; 5]);
-        check("steady=10", [0, 500, 0, 0, 500]);
-        check("duty=1/3", [0, 0, 2_500, 0, 0]);
+    fn duty_cycle_waits_for_active_period() {
+        let pattern: Pattern = "duty=1/3".parse().unwrap();
+        assert_eq!(
+            [0, 1_500, 4_000].map(|ms| pattern.idle_time(Duration::from_millis(ms)).as_millis()),
+            [0, 2_500, 0]
+        );
     }
 }

@@ -51,6 +51,11 @@ pub(super) enum DeviceProtocol {
 }
 
 impl DeviceProtocol {
+    /// Returns whether a message may be delivered more than once.
+    pub(super) fn may_repeat(self) -> bool {
+        self == Self::Mqtt(QoS::AtLeastOnce)
+    }
+
     /// Returns the index of this protocol's listener in [`FleetProtocols::listeners`].
     pub(super) fn listener_index(self) -> usize {
         match self {
@@ -61,34 +66,25 @@ impl DeviceProtocol {
     }
 }
 
-impl FleetProtocols {
-    /// Returns a device's protocol. Device numbers start at 1.
-    pub(super) fn protocol_for(&self, device: u32) -> DeviceProtocol {
-        let index = device as usize - 1;
-        let mqtt = |nth: usize| match self.qos.get(nth % self.qos.len().max(1)) {
+impl Protocol {
+    /// Returns the protocol of a kind's device, counted from 0.
+    pub(super) fn for_device(self, index: usize, qos: &[u8]) -> DeviceProtocol {
+        let mqtt = |nth: usize| match qos.get(nth % qos.len().max(1)) {
             Some(1) => DeviceProtocol::Mqtt(QoS::AtLeastOnce),
             _ => DeviceProtocol::Mqtt(QoS::ExactlyOnce),
         };
-        match (self.protocol, index % 3) {
-            (Protocol::Native, _) | (Protocol::Mixed, 0) => DeviceProtocol::Native,
-            (Protocol::Mqtt, _) => mqtt(index),
-            (Protocol::Mixed, 1) => mqtt(index / 3),
-            (Protocol::Http | Protocol::Mixed, _) => DeviceProtocol::Http,
+        match (self, index % 3) {
+            (Self::Native, _) | (Self::Mixed, 0) => DeviceProtocol::Native,
+            (Self::Mqtt, _) => mqtt(index),
+            (Self::Mixed, 1) => mqtt(index / 3),
+            (Self::Http | Self::Mixed, _) => DeviceProtocol::Http,
         }
     }
+}
 
+impl FleetProtocols {
     pub(super) fn listeners<'a>(&'a self, native: &'a str) -> [&'a str; 3] {
         [native, &self.mqtt, &self.http]
-    }
-
-    /// Returns the average number of sockets per connected device. An HTTP device uses a second one while it
-    /// puts.
-    pub(super) fn sockets_per_device(&self) -> f64 {
-        match self.protocol {
-            Protocol::Native | Protocol::Mqtt => 1.0,
-            Protocol::Mixed => 4.0 / 3.0,
-            Protocol::Http => 2.0,
-        }
     }
 
     /// Adds the protocol options to a description of the run. A native fleet adds nothing, so that state

@@ -1,18 +1,20 @@
 //! The MQ application that puts to devices. Each unit of work covers several addresses, and is repeated if it
 //! did not commit.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mq_client::{AsyncPuts, ClientError, Connection};
-use mq_wire::{
-    Ccsid, Chars, Mqmd, Mqod, Mqpmo, MsgType, ObjectName, Persistence, PutOptions, Reason, ReportOptions,
-};
+use mq_wire::{Chars, Mqmd, Mqod, Mqpmo, MsgType, ObjectName, PutOptions, Reason, ReportOptions};
 use tokio::time;
 
-use super::payload::{Id, MessageDirection, Stream};
-use super::run_state::UnitOfWork;
+use super::mq_reports::message_id;
+use super::payload::{Id, Label, MessageDirection};
+use super::plan::Flow;
+use super::run_state::{Event, UnitOfWork};
 use super::shared::Shared;
 use super::units::{MqSession, OpenConnection, UnitFailure};
 
@@ -23,38 +25,99 @@ const QUEUE_FULL_FIRST_DELAY: Duration = Duration::from_millis(2);
 /// The maximum number of bytes of asynchronous puts that are sent in one write.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
-/// Puts the messages of every `mq_connections`th device.
+/// A message to put. For a message to a group, `device` is the first member.
+#[derive(Debug, Clone, Copy)]
+struct Item<'a> {
+    flow: &'a Flow,
+    device: u32,
+    sequence: u32,
+    due: f64,
+}
+
+impl Item<'_> {
+    /// Returns the ids of the copies that this process must receive.
+    fn ids(&self, shared: &Shared) -> Vec<Id> {
+        let id = |device| (self.flow.stream(device), self.sequence);
+        match self.flow.delivery.group {
+            Some(_) => self.flow.members(shared.plan.shard).map(id).collect(),
+            None => vec![id(self.device)],
+        }
+    }
+
+    fn is_due(&self, shared: &Shared) -> bool {
+        !self.flow.schedule.is_paced() || self.due <= shared.elapsed().as_secs_f64()
+    }
+}
+
+/// Returns the messages that a worker has not put yet, in the order in which they are due.
+fn agenda(shared: &Shared, worker: u32) -> impl Iterator<Item = Item<'_>> + Send {
+    let messages = |flow| flow_agenda(shared, flow, worker).peekable();
+    let mut flows = Vec::from_iter(shared.plan.flows(MessageDirection::Down).iter().map(messages));
+    // The bits of non-negative numbers have the same order as the numbers.
+    let key = |index: usize, item: &Item<'_>| Reverse((item.due.to_bits(), index));
+    let mut heads: BinaryHeap<_> =
+        (0..flows.len()).filter_map(|index| Some(key(index, flows[index].peek()?))).collect();
+    std::iter::from_fn(move || {
+        let Reverse((_, index)) = heads.pop()?;
+        let item = flows[index].next();
+        heads.extend(flows[index].peek().map(|next| key(index, next)));
+        item
+    })
+}
+
+fn flow_agenda<'a>(shared: &'a Shared, flow: &'a Flow, worker: u32) -> impl Iterator<Item = Item<'a>> + Send {
+    let members = flow.members(shared.plan.shard);
+    let devices: Vec<u32> = match flow.delivery.group {
+        Some(_) => members.take(usize::from(worker == 0)).collect(),
+        None => members.filter(|device| shared.worker(*device) == worker).collect(),
+    };
+    let items = (0_usize..).map_while(move |turn| {
+        let (device, sequence) =
+            (devices[turn.checked_rem(devices.len())?], (turn / devices.len()) as u32 + 1);
+        Some(Item { flow, device, sequence, due: flow.due(device, sequence)? })
+    });
+    items.skip_while(|item| {
+        item.sequence <= shared.run_state().ledger.last_sent(item.flow.stream(item.device))
+    })
+}
+
+/// Puts the messages of every `mq_connections`th device. A unit of work takes the messages that are due, so a
+/// worker that has fallen behind catches up with larger units.
 pub(super) async fn run(shared: Arc<Shared>, worker: u32) -> anyhow::Result<()> {
     let options = &shared.options;
     let mut session =
         MqSession::start(Arc::clone(&shared), options.put_state_queue, format!("put {worker}")).await?;
-    let devices: Vec<u32> =
-        (1..=options.devices).filter(|device| device % options.mq_connections == worker).collect();
-    let (count, queues, unit) =
-        (devices.len() as u64, u64::from(options.queues), u64::from(options.unit_messages));
-    // Interleave the devices in round-robin order, so that each unit of work covers many devices.
-    let id = |index: u64| {
-        let (round, device) = (index / count, devices[(index % count) as usize]);
-        (
-            Stream { way: MessageDirection::Down, device, queue: (round % queues) as u32 + 1 },
-            (round / queues) as u32 + 1,
-        )
-    };
-    let total = count * options.messages_per_device(MessageDirection::Down);
-    while session.last_committed * unit < total {
-        let first = session.last_committed * unit;
-        let items: Vec<Id> = (first..total.min(first + unit)).map(id).collect();
+    session.connect_early().await?;
+    let mut agenda = agenda(&shared, worker).peekable();
+    while let Some(first) = agenda.next() {
         if !options.holds_units {
-            pace(&shared, &items).await;
+            wait_until_due(&shared, first).await;
         }
-        put_unit(&shared, &mut session, &items).await?;
+        let mut items = vec![first];
+        while items.len() < options.unit_messages as usize
+            && let Some(item) = agenda.next_if(|item| options.holds_units || item.is_due(&shared))
+        {
+            items.push(item);
+        }
+        // The first shard puts to groups for all of them.
+        for item in
+            items.extract_if(.., |item| item.flow.delivery.group.is_some() && shared.plan.shard.number > 1)
+        {
+            shared.record(Event::Sent(item.ids(&shared)))?;
+        }
+        if !items.is_empty() {
+            put_unit(&shared, &mut session, &items).await?;
+        }
+        if first.flow.schedule.is_paced() && !options.holds_units {
+            shared.bottlenecks.record_put_delay(shared.instant(first.due).elapsed());
+        }
     }
     session.finish().await;
     Ok(())
 }
 
 /// Puts `items` in one unit of work, retrying until it commits.
-async fn put_unit(shared: &Shared, session: &mut MqSession, items: &[Id]) -> anyhow::Result<()> {
+async fn put_unit(shared: &Shared, session: &mut MqSession, items: &[Item<'_>]) -> anyhow::Result<()> {
     let mut full_pause = QUEUE_FULL_FIRST_DELAY;
     loop {
         let mut in_unit = 0;
@@ -89,7 +152,7 @@ enum AttemptOutcome {
 async fn try_put_unit(
     shared: &Shared,
     session: &mut MqSession,
-    items: &[Id],
+    items: &[Item<'_>],
     in_unit: &mut u64,
 ) -> Result<AttemptOutcome, UnitFailure> {
     session.begin().await?;
@@ -107,11 +170,14 @@ async fn try_put_unit(
     }
     *in_unit = items.len() as u64;
     shared.progress.in_unit.fetch_add(*in_unit, Ordering::Relaxed);
-    if shared.options.holds_units {
-        pace(shared, items).await;
+    if let (true, Some(last)) = (shared.options.holds_units, items.last()) {
+        wait_until_due(shared, *last).await;
     }
     session
-        .commit(UnitOfWork { sent: items.to_vec(), ..UnitOfWork::default() })
+        .commit(UnitOfWork {
+            sent: items.iter().flat_map(|item| item.ids(shared)).collect(),
+            ..UnitOfWork::default()
+        })
         .await
         .map(|()| AttemptOutcome::Committed)
 }
@@ -121,32 +187,34 @@ async fn try_put_unit(
 async fn put_all(
     shared: &Shared,
     connection: &mut Connection,
-    items: &[Id],
+    items: &[Item<'_>],
 ) -> Result<(), (ObjectName, ClientError)> {
     connection.gather_puts(GATHERED_BYTES_MAX);
     let mut last_async = None;
-    for item in items {
-        let (stream, _) = *item;
-        let od = address(shared, stream);
+    for &Item { flow, device, sequence, due } in items {
+        let (od, delivery) = (address(shared, flow, flow.delivery.group.as_deref(), device), &flow.delivery);
         let queue_name = od.object_name;
+        let (run, addressee) =
+            if delivery.group.is_some() { (shared.group_run, 0) } else { (shared.run, device) };
+        let made_us = if flow.schedule.is_paced() { (due * 1e6) as u64 } else { shared.elapsed_us() };
+        let label = Label { run, stream: flow.stream(addressee), sequence, made_us };
+        let defaults = Mqmd::default();
         let mut md = Mqmd {
-            format: Chars::truncated("MQSTR"),
-            ccsid: Ccsid::UTF_8,
-            persistence: Persistence::PERSISTENT,
-            ..Mqmd::default()
+            msg_type: if delivery.reply.is_some() { MsgType::REQUEST } else { MsgType::DATAGRAM },
+            msg_id: message_id(label),
+            correl_id: shared.correl_id(shared.worker(device)),
+            reply_to_q: shared.options.reply_queue,
+            report: ReportOptions::EXCEPTION
+                | ReportOptions::EXPIRATION
+                | ReportOptions::PASS_MSG_ID
+                | ReportOptions::PASS_CORREL_ID,
+            expiry: delivery.expiry.map_or(defaults.expiry, |seconds| (seconds * 10.0).ceil() as i32),
+            priority: delivery.priority.unwrap_or(defaults.priority),
+            ..defaults
         };
-        if shared.options.request_reply {
-            md.msg_type = MsgType::REQUEST;
-            md.reply_to_q = shared.options.reply_queue;
-            md.report = ReportOptions::PASS_CORREL_ID;
-            md.correl_id = shared.correl_id(stream.device % shared.options.mq_connections);
-        }
-        let options = PutOptions::SYNCPOINT
-            | PutOptions::NEW_MSG_ID
-            | PutOptions::FAIL_IF_QUIESCING
-            | PutOptions::ASYNC_RESPONSE;
+        let options = PutOptions::SYNCPOINT | PutOptions::FAIL_IF_QUIESCING | PutOptions::ASYNC_RESPONSE;
         let pmo = Mqpmo { options, ..Mqpmo::default() };
-        let payload = shared.payload(*item, shared.elapsed_us());
+        let payload = flow.content.build(label, shared.plan.payloads_may_change, delivery.replaces, &mut md);
         if !connection.put1(od, md, pmo, payload).await.map_err(|error| (queue_name, error))?.answered {
             last_async = Some(queue_name);
         }
@@ -158,23 +226,26 @@ async fn put_all(
     }
 }
 
-async fn pace(shared: &Shared, items: &[Id]) {
-    let at = shared.reserve_put_time(MessageDirection::Down, items.len() as u32);
+async fn wait_until_due(shared: &Shared, item: Item<'_>) {
     // Skip the sleep if the time has passed, because even an expired timer waits for the next clock tick.
-    if at > time::Instant::now() {
-        time::sleep_until(at).await;
+    let idle_time = shared.options.arrivals.idle_time(shared.elapsed());
+    if !item.is_due(shared) {
+        time::sleep_until(shared.instant(item.due)).await;
+    } else if !idle_time.is_zero() {
+        time::sleep(idle_time).await;
     }
 }
 
-fn address(shared: &Shared, stream: Stream) -> Mqod {
-    let options = &shared.options;
-    let Stream { device, queue, .. } = stream;
-    let name =
-        format!("{}{}{}{device:05}", options.queue_text(queue), options.separator, options.device_prefix);
-    // The name is valid, because the options were validated with the highest queue and device numbers.
+/// Returns the address of a flow's queue at a group, or else at a device. Both were validated with the plan.
+pub(super) fn address(shared: &Shared, flow: &Flow, group: Option<&str>, device: u32) -> Mqod {
+    let addressee = match group {
+        Some(group) => format!("/{group}"),
+        None => shared.plan.device_id(device).map(|id| id.name().to_string()).unwrap_or_default(),
+    };
+    let name = format!("{}{}{addressee}", flow.queue, shared.options.separator);
     Mqod {
         object_name: ObjectName(Chars::truncated(&name)),
-        object_q_mgr_name: options.via,
+        object_q_mgr_name: shared.options.via,
         ..Mqod::default()
     }
 }

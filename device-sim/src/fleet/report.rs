@@ -1,19 +1,14 @@
-//! A fleet's report, as JSON for scripts and as a table for people.
+//! The library's report of a fleet run.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use comfy_table::Table;
-use comfy_table::presets::UTF8_FULL_CONDENSED;
 use hdrhistogram::Histogram;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::inject;
 use super::ledger::{DeliverySummary, MessageIdList};
-use super::options::FleetOptions;
-use super::payload::MessageDirection;
-use super::run_state::Sample;
+use super::results::{DirectionPoint, DirectionResults, RUN_HARDSHIPS, Results};
 use super::shared::Shared;
 
 /// The results of a fleet run.
@@ -64,22 +59,22 @@ pub struct DirectionReport {
     pub stored: u64,
     /// The number of messages that were confirmed, by the devices or to them.
     pub confirmed: u64,
-    /// The number of expired messages. Always 0, because a fleet's messages never expire.
+    /// The number of expired messages.
     pub expired: u64,
-    /// The number of messages that were permanently refused.
+    /// The number of messages that were permanently refused or dead-lettered.
     pub rejected: u64,
     /// The ledger's results.
     #[serde(flatten)]
     pub account: DeliverySummary,
-    /// The average delivery rate.
+    /// The average delivery rate, until the last delivery.
     pub messages_per_second: f64,
-    /// The time from the put, or from switching on the device if that was later, until the receiving
-    /// application got the message. For a reply, it is measured from the request.
+    /// The time from when a message was due until the receiving application got it, less the time for which its
+    /// device was switched off. For a reply, it is measured from the request.
     pub latency: Latency,
 }
 
 /// Latency percentiles, in milliseconds.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Latency {
     /// The number of measurements.
     pub count: u64,
@@ -95,69 +90,30 @@ pub struct Latency {
     pub max_ms: f64,
 }
 
-/// Builds the report at the end of a run.
-pub(super) fn build(shared: &Shared, gave_up: Option<String>) -> Report {
-    let options = &shared.options;
-    let seconds = shared.elapsed().as_secs_f64();
-    let state = shared.run_state();
-    let counted = |name: &str| state.counters.get(name).copied().unwrap_or(0);
-    let ledger = &state.ledger;
-    let (down, up) = (ledger.account(MessageDirection::Down), ledger.account(MessageDirection::Up));
-    let way =
-        |way: MessageDirection, account: DeliverySummary, stored, confirmed, rejected| DirectionReport {
-            expected: options.expected(way),
-            stored: counted(stored),
-            confirmed: counted(confirmed),
-            expired: 0,
-            rejected: counted(rejected),
-            messages_per_second: account.delivered as f64 / seconds,
-            latency: latency(&state.latency[way as usize]),
-            account,
-        };
-    let down = way(MessageDirection::Down, down, "stored", "confirmed", "refused");
-    let up = way(MessageDirection::Up, up, "put", "taken", "put_refused");
-    let (damaged, foreign, astray) = (ledger.damaged(), ledger.foreign(), ledger.astray());
-    let is_clean = gave_up.is_none() && damaged == 0 && foreign == 0 && astray.count == 0;
-    let is_all_put = |way: &DirectionReport| way.account.sent == way.expected;
-    let is_down_valid = match options.self_test {
-        true => inject::found_injected_faults(&down.account),
-        false => down.account.is_exact(),
-    };
-    let is_exact = is_clean && is_down_valid && up.account.is_exact() && is_all_put(&down) && is_all_put(&up);
-    let mut fault_counts = BTreeMap::from(shared.fault_counts().map(|(name, _)| (name, counted(name))));
-    fault_counts.extend([("device_stores_lost", state.wipes), ("simulator_restarts", state.restarts.into())]);
-    fault_counts.insert("repeats_at_qos_1", ledger.allowed_repeats());
-    Report {
-        exact: is_exact,
-        gave_up,
-        seed: options.seed,
-        run: format!("{:016x}", shared.run),
-        versions: json!({ "device-sim": env!("CARGO_PKG_VERSION"), "protocol": mqe::frame::VERSION }),
-        options: shared.protocols.describe(describe(options)),
-        seconds,
-        down,
-        up,
-        damaged,
-        foreign,
-        astray,
-        hardships: fault_counts,
-        devices: options.counts.list().into_iter().map(|(name, _)| (name, counted(name))).collect(),
-        timeline: state.timeline.clone(),
-        self_test: options.self_test,
-    }
+/// A snapshot of a run at one point in time.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    /// The time since the start of the run.
+    pub seconds: f64,
+    /// The number of devices with a session.
+    pub connected: u64,
+    /// The statistics for messages from MQ to devices.
+    pub down: DirectionSample,
+    /// The statistics for messages from devices to MQ.
+    pub up: DirectionSample,
 }
 
-fn describe(options: &FleetOptions) -> Value {
-    let mut description = options.resume_key();
-    description["gateway"] = json!(options.gateway);
-    description["mq"] = json!(format!("{}/TCP/{}({})", options.mq.channel, options.mq.host, options.mq.port));
-    description["online"] = json!(options.online);
-    description["connections"] = json!(options.connections);
-    description["arrivals"] = json!(options.arrivals.to_string());
-    description["connect"] = json!(options.connect.to_string());
-    description["connect_after"] = json!(options.devices_after);
-    description["faults"] = json!(options.faults);
-    description
+/// A snapshot of the messages in one direction.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct DirectionSample {
+    /// The number of messages that were put but have not arrived, and so are stored in transit.
+    pub stored: u64,
+    /// The number of messages that have arrived.
+    pub delivered: u64,
+    /// The median latency of the messages that arrived since the previous sample, if there were any.
+    pub p50_ms: Option<f64>,
+    /// The 99th percentile latency of the messages that arrived since the previous sample, if there were any.
+    pub p99_ms: Option<f64>,
 }
 
 pub(super) fn latency(times: &Histogram<u64>) -> Latency {
@@ -176,109 +132,85 @@ pub(super) fn latency(times: &Histogram<u64>) -> Latency {
 }
 
 impl Report {
-    /// Returns the directions that the run used, with their display names.
-    pub(super) fn directions(&self) -> Vec<(MessageDirection, &'static str, &DirectionReport)> {
-        let up = if self.options["request_reply"] == true { "replies (round trip)" } else { "devices to MQ" };
-        let both =
-            [(MessageDirection::Down, "MQ to devices", &self.down), (MessageDirection::Up, up, &self.up)];
-        both.into_iter().filter(|(.., report)| report.expected > 0).collect()
+    pub(super) fn new(shared: &Shared, results: Results) -> Self {
+        let way = |DirectionResults {
+                       expected,
+                       stored,
+                       confirmed,
+                       expired,
+                       rejected,
+                       account,
+                       messages_per_second,
+                       latency,
+                       ..
+                   }| {
+            DirectionReport {
+                expected,
+                stored,
+                confirmed,
+                expired,
+                rejected,
+                account,
+                messages_per_second,
+                latency,
+            }
+        };
+        let sample = |DirectionPoint { stored, delivered, p50_ms, p99_ms, .. }| DirectionSample {
+            stored,
+            delivered,
+            p50_ms,
+            p99_ms,
+        };
+        let samples = results.timeline.into_iter().map(|point| Sample {
+            seconds: point.seconds,
+            connected: point.connected,
+            down: sample(point.down),
+            up: sample(point.up),
+        });
+        let hardships = shared.fault_counts().map(|(name, _)| name).into_iter().chain(RUN_HARDSHIPS);
+        Self {
+            exact: results.exact,
+            gave_up: results.gave_up,
+            seed: results.seed,
+            run: results.run,
+            versions: results.versions,
+            options: results.options,
+            seconds: results.seconds,
+            down: way(results.down),
+            up: way(results.up),
+            damaged: results.damaged,
+            foreign: results.foreign,
+            astray: results.astray,
+            hardships: hardships.map(|name| (name, results.hardships[name])).collect(),
+            devices: shared
+                .options
+                .counts
+                .list()
+                .into_iter()
+                .map(|(name, _)| (name, results.devices[name]))
+                .collect(),
+            self_test: results.self_test,
+            timeline: samples.collect(),
+        }
+    }
+
+    /// Renders the timeline as an SVG document.
+    pub fn chart(&self) -> anyhow::Result<String> {
+        self.to_results()?.chart()
+    }
+
+    /// The JSON form of a report is valid for [`Results`], which has defaults for its other fields.
+    fn to_results(&self) -> serde_json::Result<Results> {
+        serde_json::from_value(serde_json::to_value(self)?)
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        table.load_style(UTF8_FULL_CONDENSED);
-        table.set_header([
-            "",
-            "expected",
-            "put",
-            "delivered",
-            "lost",
-            "duplicated",
-            "out of order",
-            "phantom",
-            "per second",
-            "p50 ms",
-            "p99 ms",
-            "max ms",
-        ]);
-        for (_, name, way) in self.directions() {
-            let account = &way.account;
-            let mut row = vec![name.to_owned()];
-            row.extend(
-                [
-                    way.expected,
-                    account.sent,
-                    account.delivered,
-                    account.lost.count,
-                    account.duplicated.count,
-                    account.reordered.count,
-                    account.phantom.count,
-                ]
-                .map(|count| count.to_string()),
-            );
-            row.push(format!("{:.0}", way.messages_per_second));
-            let Latency { count, p50_ms, p99_ms, max_ms, .. } = way.latency;
-            let time = |ms: f64| if count == 0 { "-".to_owned() } else { format!("{ms:.1}") };
-            row.extend([p50_ms, p99_ms, max_ms].map(time));
-            table.add_row(row);
-        }
-        writeln!(f, "{table}")?;
-        for (_, name, way) in self.directions() {
-            let account = &way.account;
-            for (label, findings) in [
-                ("lost", &account.lost),
-                ("duplicated", &account.duplicated),
-                ("out of order", &account.reordered),
-                ("phantom", &account.phantom),
-            ] {
-                if findings.count > 0 {
-                    let ids: Vec<&str> = findings.ids.iter().take(10).map(String::as_str).collect();
-                    let more = findings.count - ids.len() as u64;
-                    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-                    writeln!(f, "{name}: {label}: {}{more}", ids.join(", "))?;
-                }
-            }
-        }
-        if self.damaged > 0 || self.astray.count > 0 {
-            writeln!(f, "damaged: {}; misrouted: {}", self.damaged, self.astray.count)?;
-        }
-        if self.foreign > 0 {
-            writeln!(
-                f,
-                "{} messages were from another run; purge the devices, or use another --device-prefix",
-                self.foreign
-            )?;
-        }
-        let peak = self.timeline.iter().map(|sample| sample.connected).max().unwrap_or(0);
-        writeln!(f, "{:.1} s, up to {peak} devices seen connected", self.seconds)?;
-        let excused = [
-            (
-                "messages delivered to a lost store and again to its replacement",
-                self.down.account.delivered_to_both.count,
-            ),
-            ("puts that were lost with their device's store", self.up.account.gone_with_store.count),
-        ];
-        let fault_counts = self.hardships.iter().map(|(name, count)| (*name, *count));
-        for (name, count) in fault_counts.chain(excused).filter(|(_, count)| *count > 0) {
-            writeln!(f, "{count:>8}  {}", name.replace('_', " ").replace("mq", "MQ").replace("qos", "QoS"))?;
-        }
-        if let Some(reason) = &self.gave_up {
-            writeln!(f, "gave up: {reason}")?;
-        }
-        match (self.exact, self.self_test) {
-            (true, false) if self.hardships.get("repeats_at_qos_1").is_some_and(|count| *count > 0) => {
-                write!(f, "exact: nothing lost, nothing duplicated except at QoS 1, order kept")
-            }
-            (true, false) => write!(f, "exact: nothing lost, nothing duplicated, order kept"),
-            (true, true) => {
-                write!(f, "self-test: the ledger found the lost, the duplicated and the swapped message")
-            }
-            (false, true) => {
-                write!(f, "self-test FAILED: the ledger did not report exactly the injected faults")
-            }
-            (false, false) => write!(f, "NOT EXACT; seed={}", self.seed),
+        match self.to_results() {
+            Ok(results) => results.fmt(f),
+            // JSON cannot hold a figure that is not finite.
+            Err(_) => write!(f, "{self:?}"),
         }
     }
 }

@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, HashMap};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use super::external::{ExternalLedger, ExternalMessage};
 use super::ledger::{Arrival, Ledger, Observation};
 use super::payload::{Id, MessageDirection};
+use super::plan::Plan;
+use super::results::{DirectionPoint, Point};
 
 /// A change to the run's state. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -16,7 +19,13 @@ pub(super) enum Event {
     Took { device: u32, got: Vec<Observation>, at_us: u64 },
     /// The device's store has marked all received messages as consumed.
     Used { device: u32 },
-    /// These messages were added to a device's outbox.
+    /// A device received a message of the user's application. `latency_us` is the total, and the part offline.
+    TookExternal { device: u32, message: ExternalMessage, latency_us: Option<(u64, u64)>, at_us: u64 },
+    /// The gateway accepted or refused puts of a device.
+    Decided { got: Vec<Observation>, at_us: u64 },
+    /// A device that has made `after` puts is about to add these to its outbox.
+    Putting { device: u32, after: u64, ids: Vec<Id>, at_us: u64 },
+    /// These messages were added to a device's outbox, or are put to a group by another shard.
     Sent(Vec<Id>),
     /// A device lost its store after `puts` puts in total. It had not received the responses for the messages
     /// in `confirming` and `putting`.
@@ -29,7 +38,7 @@ pub(super) enum Event {
     /// The application's prepared unit of work was committed.
     Committed { application: String, at_us: u64 },
     /// A point of the timeline, with counters that do not affect the verdict.
-    Sampled { sample: Sample, counters: BTreeMap<String, u64> },
+    Sampled { sample: Point, counters: BTreeMap<String, u64> },
     /// The simulator was restarted.
     Resumed,
 }
@@ -41,32 +50,6 @@ pub(super) struct UnitOfWork {
     pub(super) got: Vec<Observation>,
 }
 
-/// A snapshot of a run at one point in time.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
-    /// The time since the start of the run.
-    pub seconds: f64,
-    /// The number of devices with a session.
-    pub connected: u64,
-    /// The statistics for messages from MQ to devices.
-    pub down: DirectionSample,
-    /// The statistics for messages from devices to MQ.
-    pub up: DirectionSample,
-}
-
-/// A snapshot of the messages in one direction.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct DirectionSample {
-    /// The number of messages that were put but have not arrived, and so are stored in transit.
-    pub stored: u64,
-    /// The number of messages that have arrived.
-    pub delivered: u64,
-    /// The median latency of the messages that arrived since the previous sample, if there were any.
-    pub p50_ms: Option<f64>,
-    /// The 99th percentile latency of the messages that arrived since the previous sample, if there were any.
-    pub p99_ms: Option<f64>,
-}
-
 /// The persistent state of a device's application.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeviceAppState {
@@ -74,6 +57,8 @@ pub(super) struct DeviceAppState {
     pub(super) redeliverable: Vec<Id>,
     /// The number of puts made with the device's first store, if that store has been lost.
     pub(super) puts_before_wipe: Option<u64>,
+    /// The fields of the latest [`Event::Putting`].
+    pub(super) putting: Option<(u64, Vec<Id>)>,
 }
 
 /// The persistent state of an MQ application.
@@ -81,19 +66,53 @@ pub(super) struct DeviceAppState {
 pub(super) struct MqAppState {
     pub(super) generation: Option<u32>,
     pub(super) committed: u64,
-    prepared: UnitOfWork,
+    pub(super) prepared: UnitOfWork,
+}
+
+/// The measured times of one direction, in microseconds.
+#[derive(Debug)]
+pub(super) struct Timings {
+    pub(super) put_to_delivery: Histogram<u64>,
+    pub(super) once_online: Histogram<u64>,
+    /// The same since the last sample.
+    recent_put_to_delivery: Histogram<u64>,
+    recent_once_online: Histogram<u64>,
+    pub(super) last_put_us: u64,
+    pub(super) last_delivery_us: u64,
+}
+
+impl Timings {
+    fn new() -> Self {
+        Self {
+            put_to_delivery: histogram(),
+            once_online: histogram(),
+            recent_put_to_delivery: histogram(),
+            recent_once_online: histogram(),
+            last_put_us: 0,
+            last_delivery_us: 0,
+        }
+    }
+
+    fn record_delivery(&mut self, at_us: u64, latency_us: Option<(u64, u64)>) {
+        self.last_delivery_us = at_us;
+        let Some((total, offline)) = latency_us else { return };
+        let (total, online) = (total.max(1), total.saturating_sub(offline).max(1));
+        self.put_to_delivery.saturating_record(total);
+        self.recent_put_to_delivery.saturating_record(total);
+        self.once_online.saturating_record(online);
+        self.recent_once_online.saturating_record(online);
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct RunState {
     pub(super) ledger: Ledger,
+    pub(super) external: ExternalLedger,
     devices: HashMap<u32, DeviceAppState>,
     pub(super) applications: HashMap<String, MqAppState>,
-    /// The latency histograms, indexed by [`MessageDirection`].
-    pub(super) latency: [Histogram<u64>; 2],
-    /// The latency histograms since the last sample, indexed by [`MessageDirection`].
-    recent_latency: [Histogram<u64>; 2],
-    pub(super) timeline: Vec<Sample>,
+    /// Indexed by [`MessageDirection`].
+    pub(super) timings: [Timings; 2],
+    pub(super) timeline: Vec<Point>,
     pub(super) counters: BTreeMap<String, u64>,
     pub(super) wipes: u64,
     pub(super) restarts: u32,
@@ -105,8 +124,8 @@ impl RunState {
             ledger: Ledger::new(run),
             devices: HashMap::new(),
             applications: HashMap::new(),
-            latency: [histogram(), histogram()],
-            recent_latency: [histogram(), histogram()],
+            external: ExternalLedger::default(),
+            timings: [Timings::new(), Timings::new()],
             timeline: Vec::new(),
             counters: BTreeMap::new(),
             wipes: 0,
@@ -125,10 +144,20 @@ impl RunState {
                 self.record_arrivals(observations, at_us);
             }
             Event::Used { device } => self.device(device).redeliverable = Vec::new(),
+            Event::TookExternal { device, message, latency_us, at_us } => {
+                if self.external.record(device, message) {
+                    self.timings[MessageDirection::Down as usize].record_delivery(at_us, latency_us);
+                }
+            }
+            Event::Decided { got, at_us } => self.record_arrivals(got, at_us),
+            Event::Putting { device, after, ids, at_us } => {
+                self.device(device).putting = Some((after, ids));
+                self.timings[MessageDirection::Up as usize].last_put_us = at_us;
+            }
             Event::Sent(ids) => self.record_sent(&ids),
             Event::Wiped { device, puts, confirming, putting } => {
                 *self.device(device) =
-                    DeviceAppState { redeliverable: Vec::new(), puts_before_wipe: Some(puts) };
+                    DeviceAppState { puts_before_wipe: Some(puts), ..DeviceAppState::default() };
                 self.wipes += 1;
                 self.record_sent(&putting);
                 confirming.into_iter().for_each(|id| self.ledger.may_repeat(id));
@@ -144,48 +173,78 @@ impl RunState {
                 let state = self.applications.entry(application).or_default();
                 state.committed += 1;
                 let UnitOfWork { sent, got: observations } = std::mem::take(&mut state.prepared);
+                if !sent.is_empty() {
+                    self.timings[MessageDirection::Down as usize].last_put_us = at_us;
+                }
                 self.record_sent(&sent);
                 self.record_arrivals(observations, at_us);
             }
             Event::Sampled { sample, counters } => {
                 self.timeline.push(sample);
                 self.counters = counters;
-                self.recent_latency.iter_mut().for_each(Histogram::reset);
+                for timings in &mut self.timings {
+                    timings.recent_put_to_delivery.reset();
+                    timings.recent_once_online.reset();
+                }
             }
             Event::Resumed => self.restarts += 1,
         }
     }
 
-    pub(super) fn sample(&self, seconds: f64, connected: u64) -> Sample {
+    pub(super) fn delivered(&self, way: MessageDirection) -> u64 {
+        self.ledger.delivered(way) + if way == MessageDirection::Down { self.external.delivered } else { 0 }
+    }
+
+    /// Returns the latest puts of all senders, which can arrive before their senders know that they succeeded.
+    pub(super) fn prepared_puts(&self) -> impl Iterator<Item = Id> {
+        let by_devices = self.devices.values().flat_map(|device| &device.putting).flat_map(|(_, ids)| ids);
+        self.applications
+            .values()
+            .flat_map(|application| &application.prepared.sent)
+            .chain(by_devices)
+            .copied()
+    }
+
+    pub(super) fn sample(&self, plan: &Plan, seconds: f64, connected: u64) -> Point {
         let [down, up] = [MessageDirection::Down, MessageDirection::Up].map(|way| {
-            let recent = &self.recent_latency[way as usize];
-            let quantile_ms =
-                |quantile| (!recent.is_empty()).then(|| recent.value_at_quantile(quantile) as f64 / 1e3);
-            let (stored, delivered) = (self.ledger.awaited(way), self.ledger.delivered(way));
-            DirectionSample { stored, delivered, p50_ms: quantile_ms(0.5), p99_ms: quantile_ms(0.99) }
+            let quantile_ms = |times: &Histogram<u64>, quantile| {
+                (!times.is_empty()).then(|| times.value_at_quantile(quantile) as f64 / 1e3)
+            };
+            let overdue = plan.flows(way).iter().filter(|flow| flow.schedule.is_paced()).map(|flow| {
+                flow.due_by(plan.shard, seconds).saturating_sub(self.ledger.sent_in_flow(way, flow.number))
+            });
+            let timings = &self.timings[way as usize];
+            DirectionPoint {
+                due: self.ledger.put(way) + overdue.sum::<u64>(),
+                put: self.ledger.put(way),
+                stored: self.ledger.awaited(way),
+                delivered: self.delivered(way),
+                p50_ms: quantile_ms(&timings.recent_once_online, 0.5),
+                p99_ms: quantile_ms(&timings.recent_once_online, 0.99),
+                put_to_delivery_p99_ms: quantile_ms(&timings.recent_put_to_delivery, 0.99),
+            }
         });
-        Sample { seconds, connected, down, up }
+        Point { seconds, connected, down, up }
     }
 
     fn record_sent(&mut self, ids: &[Id]) {
-        ids.iter().for_each(|(stream, sequence)| self.ledger.sent(*stream, *sequence));
+        ids.iter().for_each(|id| self.ledger.sent_next(*id));
     }
 
     fn record_arrivals(&mut self, observations: Vec<Observation>, at_us: u64) {
         for observation in observations {
-            if let (Some((stream, _)), Arrival::First { made_us }) =
-                (observation.id(), self.ledger.record(observation))
+            if let (Observation::Message((stream, _), due_us, offline_us), Arrival::First { .. }) =
+                (observation, self.ledger.record(observation))
             {
-                let latency_us = at_us.saturating_sub(made_us).max(1);
-                self.latency[stream.way as usize].saturating_record(latency_us);
-                self.recent_latency[stream.way as usize].saturating_record(latency_us);
+                let latency_us = at_us.checked_sub(due_us).map(|total| (total, offline_us));
+                self.timings[stream.way as usize].record_delivery(at_us, latency_us);
             }
         }
     }
 }
 
-/// Creates a histogram for up to an hour in microseconds, with three significant digits.
-#[expect(clippy::expect_used, reason = "1 < 3,600,000,000 and 3 digits are valid histogram bounds")]
+/// Creates a histogram for up to 50 days in microseconds, with three significant digits.
+#[expect(clippy::expect_used, reason = "the bounds are valid constants")]
 pub(super) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("the bounds are fixed")
+    Histogram::new_with_bounds(1, 1 << 42, 3).expect("the bounds are fixed")
 }

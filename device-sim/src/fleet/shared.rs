@@ -1,26 +1,29 @@
 //! The state shared by all tasks of a fleet.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
-use bytes::Bytes;
 use hdrhistogram::Histogram;
 use mq_wire::CorrelId;
-use mqe::DeviceName;
-use rumqttc::v5::mqttbytes::QoS;
-use tokio::sync::watch;
+use mqe::{DeviceMessage, DeviceName};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::bottleneck::Bottlenecks;
+use super::content::read_device_label;
 use super::disk::Disk;
 use super::journal::{Header, Journal};
+use super::ledger::Observation;
+use super::online::OfflineHistory;
 use super::options::FleetOptions;
-use super::pattern::Pacer;
-use super::payload::{Id, Label, MessageDirection};
+use super::payload::{Label, LabelError, MessageDirection, Stream};
+use super::plan::Plan;
 use super::protocols::{DeviceProtocol, FleetProtocols};
 use super::queue_capacity::QueueCapacity;
+use super::results::Point;
 use super::run_state::{Event, RunState, histogram};
 use super::tls::FleetTls;
 use crate::proxy::{DisconnectPoint, Fault, InjectedFaults, Proxy};
@@ -66,13 +69,29 @@ pub(super) struct FaultCounts {
     pub(super) crashes: AtomicU64,
 }
 
+/// What the other tasks need of a device.
+#[derive(Debug, Default)]
+pub(super) struct DeviceSlot {
+    pub(super) offline: Mutex<OfflineHistory>,
+    /// Notified when a report says that one of its messages will not arrive.
+    pub(super) outcome_reported: Notify,
+    /// Whether it has received the probe at the end of a stalled run.
+    pub(super) has_probe: AtomicBool,
+}
+
 #[derive(Debug)]
 pub(super) struct Shared {
+    pub(super) plan: Plan,
+    devices: Vec<DeviceSlot>,
     pub(super) options: FleetOptions,
     pub(super) tls: FleetTls,
     pub(super) protocols: FleetProtocols,
     /// The run id, which every payload contains.
     pub(super) run: u64,
+    /// The run id in messages to groups, which is the same in all shards.
+    pub(super) group_run: u64,
+    /// The start of the run, in microseconds since the Unix epoch.
+    pub(super) begun_us: u64,
     started: Instant,
     /// The run's elapsed time when this process resumed it. `earlier_counters` holds the counters at that
     /// time.
@@ -83,9 +102,8 @@ pub(super) struct Shared {
     run_state: Mutex<RunState>,
     /// The run's journal. When both locks are needed, lock `run_state` first.
     journal: Mutex<Option<Journal>>,
-    /// The pacing of puts, indexed by [`MessageDirection`].
-    arrivals: [Mutex<Pacer>; 2],
-    connects: Mutex<Pacer>,
+    /// The time when the next device may switch on at a steady rate.
+    next_connect: Mutex<Instant>,
     connect_times: Mutex<Histogram<u64>>,
     last_error: Mutex<Option<String>>,
     pub(super) progress: Arc<Progress>,
@@ -93,6 +111,12 @@ pub(super) struct Shared {
     pub(super) queue_capacity: QueueCapacity,
     pub(super) puts_done: watch::Sender<bool>,
     pub(super) devices_done: watch::Sender<bool>,
+    /// The number of getting applications that found the reply queue empty after all devices had finished.
+    pub(super) drained_getters: AtomicU64,
+    /// The reason why the run must stop now.
+    pub(super) abort: watch::Sender<Option<String>>,
+    pub(super) bottlenecks: Bottlenecks,
+    pub(super) warnings: Mutex<Vec<String>>,
 }
 
 impl Shared {
@@ -101,15 +125,14 @@ impl Shared {
         mut options: FleetOptions,
         tls: FleetTls,
         protocols: FleetProtocols,
+        plan: Plan,
     ) -> anyhow::Result<Self> {
-        let wall_us = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
-        let (seed, start_us) = (options.seed, wall_us());
-        // Include the start time, so that runs with the same seed have different ids.
+        // Include the time, so that runs with the same seed have different ids.
         let new = Header {
-            run: start_us << 16 ^ seed,
-            seed,
-            begun_us: start_us,
-            shape: protocols.describe(options.resume_key()),
+            run: wall_us() << 16 ^ options.seed ^ u64::from(plan.shard.number - 1),
+            seed: options.seed,
+            begun_us: plan.start_at_us.unwrap_or_else(wall_us),
+            shape: plan.resume_key(&options, &protocols),
         };
         let (mut state, header, journal) = match &options.state {
             None => (RunState::new(new.run), new, None),
@@ -135,21 +158,20 @@ impl Shared {
             let started = Proxy::start(listener.to_owned(), plan).await;
             proxies.push(started.context("cannot start the fault-injection proxy")?);
         }
-        for device in (1..=options.devices)
-            .filter(|device| protocols.protocol_for(*device) == DeviceProtocol::Mqtt(QoS::AtLeastOnce))
-        {
+        for device in plan.devices().filter(|device| plan.protocol(*device).may_repeat()) {
             state.ledger.allow_repeats(device);
         }
         Ok(Self {
             run: header.run,
+            group_run: if plan.shard.count > 1 { header.begun_us } else { header.run },
+            begun_us: header.begun_us,
             started: Instant::now(),
             elapsed_at_resume: Duration::from_micros(wall_us().saturating_sub(header.begun_us)),
             earlier_counters: state.counters.clone(),
             proxies,
             run_state: Mutex::new(state),
             journal: Mutex::new(journal),
-            arrivals: [options.arrivals; 2].map(|pattern| Mutex::new(Pacer::new(pattern))),
-            connects: Mutex::new(Pacer::new(options.connect)),
+            next_connect: Mutex::new(Instant::now()),
             connect_times: Mutex::new(histogram()),
             last_error: Mutex::default(),
             progress: Arc::clone(&options.progress),
@@ -157,6 +179,12 @@ impl Shared {
             queue_capacity: QueueCapacity::new(),
             puts_done: watch::Sender::new(false),
             devices_done: watch::Sender::new(false),
+            drained_getters: AtomicU64::new(0),
+            abort: watch::Sender::new(None),
+            bottlenecks: Bottlenecks::default(),
+            warnings: Mutex::default(),
+            devices: plan.devices().map(|_| DeviceSlot::default()).collect(),
+            plan,
             options,
             tls,
             protocols,
@@ -180,13 +208,21 @@ impl Shared {
         if let Some(journal) = &mut *lock(&self.journal) {
             journal.append(&event)?;
         }
+        if let Event::Committed { application, .. } = &event {
+            // The devices cannot read the state before the event has been applied, because it is locked.
+            for seen in state.applications.get(application).into_iter().flat_map(|it| &it.prepared.got) {
+                if let Observation::Ended((stream, _), _) = seen {
+                    self.device(stream.device).outcome_reported.notify_one();
+                }
+            }
+        }
         state.apply(event);
         let Progress { put, delivered, answered, read_back, .. } = &*self.progress;
         for (way, put, delivered) in
             [(MessageDirection::Down, put, delivered), (MessageDirection::Up, answered, read_back)]
         {
             put.store(state.ledger.put(way), Ordering::Relaxed);
-            delivered.store(state.ledger.delivered(way), Ordering::Relaxed);
+            delivered.store(state.delivered(way), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -196,9 +232,17 @@ impl Shared {
         let counters = self.fault_counts().into_iter().chain(self.options.counts.list());
         let counters = counters
             .map(|(name, count)| (name.to_owned(), count + self.earlier_counters.get(name).unwrap_or(&0)));
+        self.record(Event::Sampled { sample: self.snapshot(), counters: counters.collect() })
+    }
+
+    pub(super) fn snapshot(&self) -> Point {
         let connected = self.progress.connected.load(Ordering::Relaxed);
-        let sample = self.run_state().sample(self.elapsed().as_millis() as f64 / 1e3, connected);
-        self.record(Event::Sampled { sample, counters: counters.collect() })
+        self.run_state().sample(&self.plan, self.elapsed().as_millis() as f64 / 1e3, connected)
+    }
+
+    /// Returns a number that increases whenever the run makes progress.
+    pub(super) fn steps(&self) -> u64 {
+        self.progress.total() + self.run_state().ledger.ended()
     }
 
     /// Returns the counts of the faults that occurred in this process, with their names in the report.
@@ -244,18 +288,44 @@ impl Shared {
         self.elapsed().as_micros() as u64
     }
 
-    /// Reserves and returns the time at which `messages` more messages may be put.
-    pub(super) fn reserve_put_time(&self, way: MessageDirection, messages: u32) -> Instant {
-        Instant::now() + lock(&self.arrivals[way as usize]).reserve(self.elapsed(), messages)
+    /// Returns the instant that is `seconds` after the start of the run, but not before that of this process.
+    pub(super) fn instant(&self, seconds: f64) -> Instant {
+        self.started + Duration::from_secs_f64(seconds.min(1e9)).saturating_sub(self.elapsed_at_resume)
     }
 
-    /// Reserves and returns the time at which the next device may connect.
+    /// Reserves and returns the time at which the next device may switch on.
     pub(super) fn reserve_connect_time(&self) -> Instant {
-        Instant::now() + lock(&self.connects).reserve(self.elapsed(), 1)
+        let mut next = lock(&self.next_connect);
+        let reserved = Instant::now().max(*next);
+        *next = reserved + self.options.connect.max_delay(1);
+        reserved
     }
 
-    pub(super) fn payload(&self, (stream, sequence): Id, made_us: u64) -> Bytes {
-        Label { run: self.run, stream, sequence, made_us }.payload(self.options.size)
+    pub(super) fn device(&self, number: u32) -> &DeviceSlot {
+        // The remainder keeps a forged label from causing a panic.
+        &self.devices[(number.saturating_sub(1) / self.plan.shard.count) as usize % self.devices.len()]
+    }
+
+    /// Returns the label of a message that a device received. A message to a group becomes the device's own.
+    pub(super) fn label_at(&self, device: u32, message: &DeviceMessage) -> Result<Label, LabelError> {
+        match read_device_label(message)? {
+            label if label.stream.device == 0 && label.run == self.group_run => {
+                Ok(Label { run: self.run, stream: Stream { device, ..label.stream }, ..label })
+            }
+            label if label.run == self.run => Ok(label),
+            _ => Err(LabelError::Foreign),
+        }
+    }
+
+    /// Adds to an arrival the time for which its device has been offline since the message was due.
+    pub(super) fn with_offline_time(&self, observation: Observation) -> Observation {
+        let Observation::Message(id @ (stream, _), due_us, _) = observation else { return observation };
+        Observation::Message(id, due_us, lock(&self.device(stream.device).offline).total_since(due_us))
+    }
+
+    /// Returns the number of the MQ connection that serves a device.
+    pub(super) fn worker(&self, device: u32) -> u32 {
+        device / self.plan.shard.count % self.options.mq_connections
     }
 
     /// Returns the correlation id by which a getting application selects its messages on the reply queue. The
@@ -276,6 +346,11 @@ impl Shared {
     pub(super) fn last_error(&self) -> Option<String> {
         lock(&self.last_error).clone()
     }
+}
+
+/// Returns the microseconds since the Unix epoch.
+pub(super) fn wall_us() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
 }
 
 /// Locks a mutex, ignoring poisoning. A panicking task already ends the run, so other tasks need not panic

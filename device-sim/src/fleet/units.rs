@@ -72,7 +72,7 @@ pub(super) struct MqSession {
     /// Whether the state message exists on the queue.
     has_state: bool,
     /// The number of the last unit known to be committed.
-    pub(super) last_committed: u64,
+    last_committed: u64,
     open: Option<OpenConnection>,
     started: Instant,
     connected_once: bool,
@@ -118,6 +118,11 @@ impl MqSession {
         };
         session.was_committed().await?;
         Ok(session)
+    }
+
+    /// Connects ahead of the first message, so that a wrong address ends the run at once.
+    pub(super) async fn connect_early(&mut self) -> anyhow::Result<()> {
+        if let Err(UnitFailure::Fatal(error)) = self.connect().await { Err(error) } else { Ok(()) }
     }
 
     /// Begins a unit of work: connects if necessary, and gets the state message under syncpoint.
@@ -311,16 +316,8 @@ impl MqSession {
     /// Connects to the next address in round-robin order. The node of a lost connection is thus tried last,
     /// because it may be unresponsive.
     async fn connect_to_next(&mut self) -> Result<Connection, ClientError> {
-        let Shared { options, protocols, tls, .. } = &*self.shared;
-        let mut target = options.mq.clone();
-        if let Some(other) = protocols.other_mq.get(self.node.wrapping_sub(1)) {
-            (target.channel, target.host, target.port) = (other.channel, other.host.clone(), other.port);
-        }
-        if let Some(timeout) = protocols.timeout {
-            (target.connect_timeout, target.reply_timeout) = (timeout, timeout);
-        }
-        self.node = (self.node + 1) % (protocols.other_mq.len() + 1);
-        Connection::connect_with(&target, tls.mq.as_ref()).await
+        self.node += 1;
+        connect_to_node(&self.shared, self.node - 1).await
     }
 
     fn state_id(&self) -> CorrelId {
@@ -352,6 +349,29 @@ impl MqSession {
             Err(error) => Err(self.classify_error("cannot put the state message", error)),
         }
     }
+}
+
+/// Connects to one of the queue manager's addresses, counted round and round from 0.
+async fn connect_to_node(shared: &Shared, node: usize) -> Result<Connection, ClientError> {
+    let Shared { options, protocols, tls, .. } = shared;
+    let mut target = options.mq.clone();
+    if let Some(other) = protocols.other_mq.get((node % (protocols.other_mq.len() + 1)).wrapping_sub(1)) {
+        (target.channel, target.host, target.port) = (other.channel, other.host.clone(), other.port);
+    }
+    if let Some(timeout) = protocols.timeout {
+        (target.connect_timeout, target.reply_timeout) = (timeout, timeout);
+    }
+    Connection::connect_with(&target, tls.mq.as_ref()).await
+}
+
+/// Connects to the first address that accepts, without retrying.
+pub(super) async fn connect_once(shared: &Shared) -> Option<Connection> {
+    for node in 0..=shared.protocols.other_mq.len() {
+        if let Ok(connection) = connect_to_node(shared, node).await {
+            return Some(connection);
+        }
+    }
+    None
 }
 
 /// Returns get options that select messages by the descriptor's CorrelId.

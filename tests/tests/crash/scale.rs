@@ -30,8 +30,15 @@ fn native_fleet_survives_all_faults_and_kills() {
         );
     }
     let chart = std::fs::read_to_string(results.path().join("fleet.svg")).unwrap();
-    for part in [": delivery verified", "Stored", "Delivered", "Connected", "Latency", "<polyline", "</svg>"]
-    {
+    for part in [
+        ": delivery verified",
+        "Backlog",
+        "Messages per second",
+        "Connected",
+        "Latency",
+        "<polyline",
+        "</svg>",
+    ] {
         assert!(chart.contains(part), "{part}");
     }
 }

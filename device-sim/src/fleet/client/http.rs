@@ -9,13 +9,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use mq_wire::CorrelId;
+use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
 use mqe::{Incarnation, SessionId, Uid};
 use mqe_device::{DeviceError, ErrorCode};
 use tokio::task::JoinSet;
 
-use super::{ConnectionResult, Endpoint, add, build_message, put_destination};
+use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message};
 
 /// Polls for messages. Each uid is stored with its message, and removed only after the response to its
 /// DELETE.
@@ -32,6 +32,9 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
         let wait = if session.is_some() { endpoint.options.get_wait.as_secs().max(1) } else { 0 };
         let response =
             connection.request(Method::GET, &format!("messages/next?wait={wait}"), &[], Bytes::new()).await?;
+        endpoint.status.send_if_modified(|status| {
+            response.status() != StatusCode::NO_CONTENT && std::mem::take(&mut status.settled)
+        });
         session.get_or_insert_with(|| endpoint.session());
         if response.status() == StatusCode::NO_CONTENT {
             endpoint.status.send_modify(|status| status.empty += 1);
@@ -40,8 +43,14 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
         let uid = header(&response, "mq-uid").and_then(Uid::from_text).context("a message has no Mq-Uid")?;
         let queue = header(&response, "mq-queue").context("a message has no Mq-Queue")?;
         let correl_id = header(&response, "mq-correlation-id").and_then(CorrelId::from_hex);
-        let message =
-            build_message(queue, header(&response, "mq-reply-to"), correl_id, response.body().clone())?;
+        let properties = serde_urlencoded::from_str(header(&response, "mq-properties").unwrap_or_default())?;
+        let message = build_message(
+            queue,
+            header(&response, "mq-reply-to"),
+            correl_id,
+            properties,
+            response.body().clone(),
+        )?;
         endpoint.store_and_deliver(uid, message).await?;
     }
 }
@@ -66,16 +75,21 @@ pub(super) async fn send(endpoint: &Endpoint) -> ConnectionResult {
             endpoint.record(DeviceRecord::Resuming { incarnation, session: SessionId(0) }).await?;
         }
         while let Some((sequence, put)) = first().await {
-            let (address, correl_id) = put_destination(&put)?;
+            let OutgoingPut { address, correl_id, properties, is_text, payload } = OutgoingPut::new(&put)?;
             let headers = [
-                ("content-type", "text/plain".to_owned()),
+                ("content-type", if is_text { "text/plain" } else { "application/octet-stream" }.to_owned()),
+                ("mq-properties", serde_urlencoded::to_string(properties)?),
                 ("mq-incarnation", incarnation.to_string()),
                 ("mq-sequence", sequence.to_string()),
                 ("mq-correlation-id", hex::encode(correl_id.0)),
             ];
             let path = format!("queues/{}", address.replace('%', "%25"));
-            let response = connection.request(Method::POST, &path, &headers, put.payload).await?;
-            endpoint.record_put_outcome(sequence, response.status() == StatusCode::CREATED).await?;
+            let response = connection.request(Method::POST, &path, &headers, payload).await?;
+            let refusal = (response.status() != StatusCode::CREATED).then(|| {
+                let problem: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+                Reason(problem["reason"].as_i64().unwrap_or(0) as i32)
+            });
+            endpoint.record_put_outcome(sequence, refusal).await?;
         }
         endpoint.update_settled().await;
     }
@@ -109,7 +123,10 @@ impl<'a> Connection<'a> {
         if !options.token.is_empty() {
             request = request.header("authorization", [b"Bearer ", &options.token[..]].concat());
         }
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
+        let request = headers
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .fold(request, |request, (name, value)| request.header(*name, value));
         let wait = if path.starts_with("messages/next") { options.get_wait } else { Duration::ZERO };
         let exchange = async {
             self.sender.ready().await?;

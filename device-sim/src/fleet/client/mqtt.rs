@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
 use mq_client::Transport;
-use mq_wire::CorrelId;
+use mq_wire::{CorrelId, Reason};
 use mqe::device_end::DeviceRecord;
 use mqe::{Incarnation, Sequence, SessionId, StoreIdentity, Uid};
 use mqe_device::{DeviceError, ErrorCode};
@@ -23,7 +23,7 @@ use rumqttc::v5::mqttbytes::{Error, QoS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
-use super::{ConnectionResult, Endpoint, add, build_message, put_destination};
+use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message};
 
 /// The maximum number of puts in flight, including those that await PUBCOMP.
 const WINDOW: u64 = 16;
@@ -145,11 +145,15 @@ impl Connection<'_> {
             }
             Packet::PubAck(PubAck { pkid, reason, .. }) => {
                 let sequence = self.in_flight.remove(&pkid).context("PUBACK for an unknown packet id")?;
-                endpoint.record_put_outcome(sequence, reason == PubAckReason::Success).await?;
+                endpoint
+                    .record_put_outcome(sequence, (reason != PubAckReason::Success).then_some(Reason::NONE))
+                    .await?;
             }
             Packet::PubRec(PubRec { pkid, reason, .. }) => {
                 let sequence = *self.in_flight.get(&pkid).context("PUBREC for an unknown packet id")?;
-                endpoint.record_put_outcome(sequence, reason == PubRecReason::Success).await?;
+                endpoint
+                    .record_put_outcome(sequence, (reason != PubRecReason::Success).then_some(Reason::NONE))
+                    .await?;
                 self.send(Packet::PubRel(PubRel::new(pkid, None)))?;
             }
             Packet::PubComp(PubComp { pkid, .. }) => drop(self.in_flight.remove(&pkid)),
@@ -181,8 +185,13 @@ impl Connection<'_> {
             let reply_to = properties.response_topic.as_deref().map(last_level);
             let correl_id =
                 properties.correlation_data.and_then(|data| data[..].try_into().ok()).map(CorrelId);
-            let message =
-                build_message(&last_level(str::from_utf8(&topic)?), reply_to.as_deref(), correl_id, payload)?;
+            let message = build_message(
+                &last_level(str::from_utf8(&topic)?),
+                reply_to.as_deref(),
+                correl_id,
+                properties.user_properties,
+                payload,
+            )?;
             self.endpoint.store_and_deliver(uid, message).await?;
         }
         if self.qos == QoS::ExactlyOnce {
@@ -211,14 +220,15 @@ impl Connection<'_> {
                 .collect()
         };
         for (sequence, put) in self.endpoint.read(unsent).await {
-            let (address, correl_id) = put_destination(&put)?;
+            let OutgoingPut { address, correl_id, properties, is_text, payload } = OutgoingPut::new(&put)?;
             let properties = PublishProperties {
-                payload_format_indicator: Some(1),
+                payload_format_indicator: is_text.then_some(1),
+                user_properties: properties,
                 correlation_data: Some(Bytes::copy_from_slice(&correl_id.0)),
                 ..PublishProperties::default()
             };
             let topic = format!("devices/{}/out/{address}", self.endpoint.id);
-            let publish = Publish::new(topic, self.qos, put.payload, Some(properties));
+            let publish = Publish::new(topic, self.qos, payload, Some(properties));
             self.send(Packet::Publish(Publish { pkid: packet_id(sequence), ..publish }))?;
             self.in_flight.insert(packet_id(sequence), sequence);
             self.next_put = Sequence(sequence.0 + 1);

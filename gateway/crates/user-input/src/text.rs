@@ -42,6 +42,9 @@ impl Kind {
     pub const AUDIT: Self = Self::new("an audit file", 256 * MIB, true);
     /// A message body. The limit is MQ's maximum message length.
     pub const MESSAGE: Self = Self::new("a message", 100 * MIB, false);
+    /// The JSON report of a simulation.
+    #[doc(hidden)]
+    pub const REPORT: Self = Self::new("a report", 256 * MIB, false);
 
     const fn new(name: &'static str, bytes_max: u64, has_fallback: bool) -> Self {
         Self { name, bytes_max, has_fallback }
