@@ -34,6 +34,7 @@ pub mod remote;
 pub mod rounds;
 pub mod seed;
 pub mod service;
+pub mod simulator;
 pub mod swarm;
 pub mod tidy;
 pub mod tls;

@@ -71,6 +71,7 @@ mod restoring;
 mod routing;
 mod runmqsc;
 mod scale_out;
+mod scenarios;
 mod secrets;
 mod services;
 mod simulator;
