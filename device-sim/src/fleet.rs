@@ -34,6 +34,7 @@ mod options;
 mod pattern;
 mod payload;
 mod plan;
+mod ports;
 mod protocols;
 mod putter;
 mod queue_capacity;
@@ -262,9 +263,11 @@ async fn run_to_completion(shared: &Arc<Shared>) -> anyhow::Result<Ending> {
         if shared.steps() != last_steps || duration.is_some_and(|duration| shared.elapsed() < duration) {
             (last_steps, last_progress) = (shared.steps(), Instant::now());
         } else if last_progress.elapsed() >= stall_limit {
-            let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
+            let resolved = || shared.progress.total() + shared.run_state().ledger.ended();
+            let before_probe = resolved();
             mq_reports::probe(shared).await;
-            if shared.steps() == last_steps {
+            let last_error = shared.last_error().unwrap_or_else(|| "none reported".to_owned());
+            if resolved() == before_probe {
                 return Ok(Ending::Stalled(format!(
                     "no progress for {} s; last error: {last_error}",
                     stall_limit.as_secs()

@@ -78,8 +78,8 @@ fn idle() {
         for link in ["", "link = { delay = '10ms' }"] {
             let [few, many] = [1_000, 9_000].map(|count| {
                 let scenario = format!(
-                    "duration = '8s'\n[[devices]]\ncount = {count}\nprotocol = '{protocol}'\nonline = {{ spread = '4s' }}\n{link}\n\
-                     [[devices.receive]]\nqueue = 'Q'\nevery = '6s'\nto = '6s'\nreply = 100\n"
+                    "duration = '24s'\n[[devices]]\ncount = {count}\nprotocol = '{protocol}'\nonline = {{ spread = '10s' }}\n{link}\n\
+                     [[devices.receive]]\nqueue = 'Q'\nevery = '20s'\nto = '20s'\nreply = 100\n"
                 );
                 finish(Simulator::run(DEVICE_SIM, &start(), &scenario, &format!("--threshold connected>={count}"))).2
             });
@@ -90,7 +90,7 @@ fn idle() {
 
 fn large() {
     let scenario = "duration = '2m'\nthresholds = ['connected >= 15000']\n\
-        [[devices]]\ncount = 100000\nonline = { on = '19s', off = '101s', spread = '5s' }\n\
+        [[devices]]\ncount = 100000\nonline = { on = '19s', off = '101s', spread = '15s' }\n\
         [[devices.receive]]\nqueue = 'Q'\nevery = '1m'\n[[devices.send]]\nevery = '2m'\n";
     let (report, time, peak_kib) = finish(Simulator::run(DEVICE_SIM, &start(), scenario, ""));
     println!(

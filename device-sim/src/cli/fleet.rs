@@ -65,6 +65,7 @@ pub(super) struct FleetArgs {
 }
 
 pub(super) async fn run(args: Box<FleetArgs>) -> anyhow::Result<ExitCode> {
+    args.simulation.output.check(&[])?;
     let (options, protocols) = args.simulation.options();
     let protocols = FleetProtocols { protocol: args.protocol, qos: args.qos, ..protocols };
     let options = FleetOptions {

@@ -1,7 +1,7 @@
 //! Prints and saves the results of `fleet`, `run` and `merge`, and chooses the exit status.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -20,13 +20,13 @@ pub(super) struct OutputArgs {
     #[arg(long, value_name = "CONDITION")]
     pub(super) threshold: Vec<Threshold>,
     /// Write the report to this file as a self-contained web page
-    #[arg(long, value_name = "FILE.html", value_parser = parse_output_path)]
+    #[arg(long, value_name = "FILE.html")]
     html: Option<PathBuf>,
     /// Write the report to this file as JSON
-    #[arg(long, value_name = "FILE", value_parser = parse_output_path)]
+    #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     /// Write charts of rates, latency, backlog and connections over time to this file
-    #[arg(long, value_name = "FILE.svg", value_parser = parse_output_path)]
+    #[arg(long, value_name = "FILE.svg")]
     chart: Option<PathBuf>,
     /// Print the report as JSON instead of a table
     #[arg(long)]
@@ -34,11 +34,17 @@ pub(super) struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// Fails if an output would overwrite one of the command's input files.
-    pub(super) fn protect_inputs(&self, inputs: &[PathBuf]) -> anyhow::Result<()> {
-        for output in
-            [&self.report, &self.html, &self.chart].into_iter().flatten().flat_map(|path| path.canonicalize())
-        {
+    /// Checks the output paths up front, so that a typo neither wastes a run nor overwrites one of `inputs`.
+    pub(super) fn check(&self, inputs: &[PathBuf]) -> anyhow::Result<()> {
+        for output in [&self.report, &self.html, &self.chart].into_iter().flatten() {
+            let has_folder =
+                output.parent().is_some_and(|folder| folder.as_os_str().is_empty() || folder.is_dir());
+            anyhow::ensure!(
+                has_folder && !output.is_dir(),
+                "cannot write {}; name a file in a directory that exists",
+                output.display()
+            );
+            let Ok(output) = output.canonicalize() else { continue };
             let is_input = inputs.iter().flat_map(|path| path.canonicalize()).any(|input| input == output);
             anyhow::ensure!(
                 !is_input,
@@ -81,16 +87,5 @@ impl OutputArgs {
                 ExitCode::FAILURE
             }
         })
-    }
-}
-
-/// Parses the path of an output file. The directory is checked up front, so that a typo does not waste a
-/// whole run.
-fn parse_output_path(file: &str) -> anyhow::Result<PathBuf> {
-    let file = user_input::value::path(Path::new(file)).map_err(anyhow::Error::msg)?;
-    match file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-        Some(folder) => anyhow::bail!("directory {} does not exist", folder.display()),
-        None if file.is_dir() => anyhow::bail!("this is a directory; name a file"),
-        None => Ok(file),
     }
 }

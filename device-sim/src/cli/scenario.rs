@@ -46,7 +46,7 @@ pub(super) struct MergeArgs {
 }
 
 pub(super) async fn run(args: Box<RunArgs>) -> anyhow::Result<ExitCode> {
-    args.simulation.output.protect_inputs(std::slice::from_ref(&args.scenario))?;
+    args.simulation.output.check(std::slice::from_ref(&args.scenario))?;
     let mut plan = match fleet::load_scenario(&args.scenario, args.speed, args.scale) {
         Ok(plan) => plan,
         Err(error) => {
@@ -70,7 +70,7 @@ pub(super) async fn run(args: Box<RunArgs>) -> anyhow::Result<ExitCode> {
 }
 
 pub(super) fn merge(MergeArgs { reports, output }: MergeArgs) -> anyhow::Result<ExitCode> {
-    output.protect_inputs(&reports)?;
+    output.check(&reports)?;
     output.publish(&fleet::merge(&reports, output.threshold.clone())?)
 }
 

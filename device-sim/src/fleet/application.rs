@@ -19,7 +19,7 @@ use super::mq_reports::PROBE_QUEUE;
 use super::payload::{Id, Label, MessageDirection, Stream};
 use super::plan::Flow;
 use super::protocols::DeviceProtocol;
-use super::run_state::Event;
+use super::run_state::{Event, LATENCY_US_MAX};
 use super::shared::{Shared, lock};
 
 #[derive(Debug)]
@@ -267,7 +267,7 @@ impl Application {
                 let in_run = lock(&shared.device(device).offline)
                     .total_since(created_us.saturating_sub(shared.begun_us));
                 Some((
-                    (shared.begun_us + at_us).checked_sub(created_us)?,
+                    (shared.begun_us + at_us).checked_sub(created_us).filter(|age| *age <= LATENCY_US_MAX)?,
                     in_run + shared.begun_us.saturating_sub(created_us),
                 ))
             });

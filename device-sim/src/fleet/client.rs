@@ -20,7 +20,7 @@ use mqe::device_end::{DeviceRecord, DeviceState, OutboxPut};
 use mqe::{DeviceId, DeviceMessage, Sequence, Uid};
 use mqe_device::{
     Connector, Device, DeviceError, DeviceOptions, DeviceStore, Entry, NewPut, PutOutcome, Received, Relay,
-    Route, StateError, Status,
+    Route, SocketFactory, StateError, Status,
 };
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
@@ -30,8 +30,9 @@ use tokio::time;
 use super::content::{device_properties, property_text};
 use super::disk::Store;
 use super::link::Link;
+use super::ports::socket_factory;
 use super::protocols::DeviceProtocol;
-use super::shared::lock;
+use super::shared::{Shared, lock};
 use crate::proxy::nth_address;
 
 pub(super) enum Client {
@@ -47,12 +48,13 @@ impl Client {
         options: DeviceOptions,
         store: Store,
         tls: Option<Connector>,
-        timeout: Option<Duration>,
+        shared: &Shared,
         link: Option<Link>,
     ) -> anyhow::Result<Self> {
+        let (timeout, sockets) = (shared.protocols.timeout, socket_factory(&shared.plan));
         if protocol == DeviceProtocol::Native {
             let relay = link.map(|link| Box::new(move |socket| link.clone().relay(socket)) as Relay);
-            return Ok(Self::Native(Device::open_with_relay(id, options, store, tls, relay)));
+            return Ok(Self::Native(Device::open_with_relay(id, options, store, tls, relay, sockets)));
         }
         let (inbox_sender, inbox) = mpsc::unbounded_channel();
         for stored in store.content().unused() {
@@ -76,6 +78,7 @@ impl Client {
             inbox_sender,
             outcomes: std::sync::Mutex::default(),
             link,
+            sockets,
             status,
             outbox_notify,
             connections,
@@ -171,6 +174,7 @@ pub(super) struct Endpoint {
     inbox_sender: mpsc::UnboundedSender<Box<Received>>,
     outcomes: std::sync::Mutex<VecDeque<(Sequence, PutOutcome)>>,
     link: Option<Link>,
+    sockets: Option<SocketFactory>,
     status: watch::Sender<Status>,
     /// Notified when a put is added to the outbox.
     outbox_notify: Notify,
@@ -221,7 +225,8 @@ impl Endpoint {
             Route::Each(choose) => choose(self.connections.fetch_add(1, Ordering::Relaxed)),
         };
         let address = nth_address(&list, self.node.load(Ordering::Relaxed));
-        let socket = Box::pin(connect(address, self.tls.as_ref(), self.options.connect_timeout)).await?;
+        let socket =
+            Box::pin(connect(address, self.tls.as_ref(), self.sockets, self.options.connect_timeout)).await?;
         add(&self.options.counts.connections, 1);
         Ok(if let Some(link) = self.link.clone() { Box::new(link.relay(socket)) } else { socket })
     }
@@ -296,9 +301,20 @@ impl Endpoint {
 pub(super) async fn connect(
     address: &str,
     tls: Option<&Connector>,
+    sockets: Option<SocketFactory>,
     limit: Duration,
 ) -> anyhow::Result<Box<dyn Transport>> {
-    let socket = time::timeout(limit, TcpStream::connect(address)).await??;
+    let connecting = async {
+        let Some(create) = sockets else { return TcpStream::connect(address).await };
+        let mut outcome = Err(std::io::ErrorKind::AddrNotAvailable.into());
+        for peer in tokio::net::lookup_host(address).await? {
+            if outcome.is_err() {
+                outcome = async { create(peer)?.connect(peer).await }.await;
+            }
+        }
+        outcome
+    };
+    let socket = time::timeout(limit, connecting).await??;
     socket.set_nodelay(true)?;
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     let (host, _) = address.rsplit_once(':').context("the address has no port")?;

@@ -264,20 +264,15 @@ impl SimulatedDevice {
             .map(|at| at.saturating_sub(processed));
         let stored_count = store.content().unused().len();
         self.connecting_since = Instant::now();
-        let link = self
-            .shared
-            .plan
-            .kind(self.number)
-            .link
-            .filter(|_| matches!(phase, Phase::Window(_)))
-            .map(Link::new);
+        let link = self.shared.plan.kind(self.number).link.filter(|_| matches!(phase, Phase::Window(_)));
+        let link = link.map(|shape| Link::new(shape, Arc::clone(&self.shared.link_packets)));
         let mut device = Client::open(
             self.protocol,
             self.id,
             self.options(phase),
             store,
             self.connector.clone(),
-            self.shared.protocols.timeout,
+            &self.shared,
             link.clone(),
         )?;
         let stop_reason = self.exchange_messages(&mut device, stored_count, phase, link).await;
@@ -311,7 +306,7 @@ impl SimulatedDevice {
         while messages.len() < stored_count {
             messages.push(device.next().await?);
         }
-        self.application.consume(device, messages).await?;
+        Box::pin(self.application.consume(device, messages)).await?;
 
         let shared = Arc::clone(&self.shared);
         let options = &shared.options;
@@ -345,7 +340,7 @@ impl SimulatedDevice {
             let leave_at = off_at.map(|off| link.as_ref().map_or(off, |link| off.max(link.quiet_at())));
             // Check the inbox after reading the status, so that every message that arrived before the status
             // is visible.
-            let first = device.try_next();
+            let first = device.try_next().map(Box::new);
             if first.is_none() && status.settled {
                 let is_done = match phase {
                     Phase::FinalCheck => status.empty > 0,
@@ -380,11 +375,11 @@ impl SimulatedDevice {
                 messages = next_batch(device, first) => {
                     let messages = messages?;
                     let count = messages.len() as u64;
-                    self.application.consume(device, messages).await?;
+                    Box::pin(self.application.consume(device, messages)).await?;
                     count
                 }
                 reserved = shared.queue_capacity.reserve(PUT_BATCH), if may_put => {
-                    let count = self.application.put(device, reserved).await?;
+                    let count = Box::pin(self.application.put(device, reserved)).await?;
                     shared.queue_capacity.release((reserved - count) as usize);
                     count
                 }
@@ -470,11 +465,12 @@ async fn wait_for_puts(shared: &Shared) {
 }
 
 /// Waits for a message, and returns it with all others that are available.
-async fn next_batch(device: &mut Client, mut first: Option<Received>) -> Result<Vec<Received>, DeviceError> {
-    if first.is_none() {
-        first = Some(device.next().await?);
-    }
-    Ok(first.into_iter().chain(std::iter::from_fn(|| device.try_next())).collect())
+async fn next_batch(device: &mut Client, first: Option<Box<Received>>) -> Result<Vec<Received>, DeviceError> {
+    let first = match first {
+        Some(first) => *first,
+        None => device.next().await?,
+    };
+    Ok([first].into_iter().chain(std::iter::from_fn(|| device.try_next())).collect())
 }
 
 async fn sleep_until(time: Option<Instant>) {

@@ -123,7 +123,7 @@ impl ExternalLedger {
                 }
             }
             if shortfall > 0 {
-                summary.lost.add(shortfall, name(&format!("{shortfall} of {expected}")));
+                summary.lost.add(shortfall, name(&format!("{shortfall} fewer than {expected}")));
             }
         }
         (summary, allowed_repeats)

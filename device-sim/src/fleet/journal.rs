@@ -55,7 +55,7 @@ impl Journal {
         let (header, mut state) = replayed.unwrap_or_else(|| (new.clone(), RunState::new(new.run)));
         anyhow::ensure!(
             header.shape == new.shape,
-            "it holds an unfinished run with different options, {}; pass those options to resume it, or use another --state",
+            "it holds an unfinished run with different options, {}; repeat its command to resume it, or use another --state",
             header.shape
         );
         let mut journal = Self { file, path, stores: directory.join(format!("devices-{:016x}", header.run)) };

@@ -8,7 +8,7 @@ use mq_wire::{Mqod, Selector};
 use mqe::device_end::{Device, DeviceSettings, DeviceState};
 use mqe::frame::{Decoded, Frame, Splitter};
 use mqe::{DeviceId, DeviceMessage};
-use mqe_device::DeviceOptions;
+use mqe_device::{DeviceError, DeviceOptions, ErrorCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -18,6 +18,7 @@ use super::client::{Client, connect};
 use super::disk::{Disk, MessageFilter};
 use super::getter::inquire;
 use super::payload::LabelError;
+use super::ports::socket_factory;
 use super::protocols::DeviceProtocol;
 use super::shared::Shared;
 use super::units::connect_once;
@@ -73,7 +74,7 @@ pub(super) async fn check(shared: Arc<Shared>) -> anyhow::Result<Vec<String>> {
                 !has_messages || plan.takes_leftovers,
                 "messages are already waiting for {id}, from an earlier run or for a real device; none was consumed. {REMEDY}"
             ),
-            Some((id, Err(error))) if plan.scenario.is_some() => {
+            Some((id, Err(error))) if plan.scenario.is_some() || error.is::<DeviceError>() => {
                 return Err(error.context(format!("device {id}")));
             }
             // `fleet` may start before the gateway does. The filter still protects other messages.
@@ -114,7 +115,12 @@ async fn has_messages(shared: &Shared, device: u32, id: DeviceId) -> anyhow::Res
         let attempt = async {
             if protocol == DeviceProtocol::Native {
                 let settings = DeviceSettings { token, ..DeviceSettings::new(id.name()) };
-                return ask_natively(connect(address, tls.as_ref(), limit).await?, id, settings).await;
+                return ask_natively(
+                    connect(address, tls.as_ref(), socket_factory(&shared.plan), limit).await?,
+                    id,
+                    settings,
+                )
+                .await;
             }
             let (mut store, offered) = (Disk::Memory(Arc::default()).open()?, Arc::new(Notify::new()));
             let notifier = Arc::clone(&offered);
@@ -122,27 +128,35 @@ async fn has_messages(shared: &Shared, device: u32, id: DeviceId) -> anyhow::Res
                 notifier.notify_one();
                 false
             }));
-            let options = DeviceOptions { token, ..DeviceOptions::new(address, id.name()) };
-            let client = Client::open(protocol, id, options, store, tls.clone(), None, None)?;
+            let options =
+                DeviceOptions { token, get_wait: Duration::ZERO, ..DeviceOptions::new(address, id.name()) };
+            let client = Client::open(protocol, id, options, store, tls.clone(), shared, None)?;
             let mut watch = client.watch();
             let status = tokio::select! {
                 () = offered.notified() => return Ok(true),
                 status = watch.wait_for(|it| it.empty > 0 || it.error.is_some() || it.trouble.is_some()) => status?.clone(),
             };
+            status.error.map_or(Ok(()), Err)?;
             status.trouble.map_or(Ok(false), |trouble| Err(anyhow::Error::msg(trouble)))
         };
         attempts += 1;
         match time::timeout(limit, attempt).await.context("no answer").and_then(|answer| answer) {
+            Err(error) if error.is::<DeviceError>() => {
+                return Err(error.context("cannot log in; check its name and --token-file"));
+            }
             Err(_) if started.elapsed() < RETRY_TIME || attempts < list.split(',').count() => {
                 time::sleep(Duration::from_millis(50)).await;
             }
-            answer => return answer.with_context(|| format!("cannot log in at {flag} {list}")),
+            answer => {
+                return answer
+                    .with_context(|| format!("cannot log in at {flag} {list} (a TLS listener needs --ca)"));
+            }
         }
     }
 }
 
 /// Sends only HELLO, whose answer has the number of waiting messages. A complete login would replace the state of
-/// a real device with the same name. A permanent refusal is left for the run to report.
+/// a real device with the same name.
 async fn ask_natively(
     mut socket: Box<dyn mq_client::Transport>,
     id: DeviceId,
@@ -162,6 +176,9 @@ async fn ask_natively(
                 Decoded::Frame(Frame::Welcome(welcome)) => Ok(welcome.waiting > 0),
                 Decoded::Frame(Frame::Error { retry_after_ms: 1.., text, .. }) => {
                     Err(anyhow::Error::msg(text))
+                }
+                Decoded::Frame(Frame::Error { code, text, .. }) if code != ErrorCode::MOVED => {
+                    Err(DeviceError::Refused { code, text }.into())
                 }
                 _ => Ok(false),
             };

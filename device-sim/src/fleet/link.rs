@@ -3,10 +3,12 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::time::{self, Instant};
 
 use super::shared::lock;
@@ -31,11 +33,13 @@ pub(super) struct Link {
     shape: LinkShape,
     /// When the latest bytes from the gateway reach the device.
     last_arrival: Arc<Mutex<Instant>>,
+    /// Counts the full packets that have arrived. They show progress, which heartbeats do not.
+    packets: Arc<AtomicU64>,
 }
 
 impl Link {
-    pub(super) fn new(shape: LinkShape) -> Self {
-        Self { shape, last_arrival: Arc::new(Mutex::new(Instant::now())) }
+    pub(super) fn new(shape: LinkShape, packets: Arc<AtomicU64>) -> Self {
+        Self { shape, packets, last_arrival: Arc::new(Mutex::new(Instant::now())) }
     }
 
     /// Returns when the current download has arrived, and the gateway could have started another.
@@ -66,17 +70,17 @@ impl Link {
         is_to_device: bool,
     ) -> io::Result<()> {
         let mut in_transit: VecDeque<(Instant, Vec<u8>)> = VecDeque::new();
-        let (mut buffer, mut busy_until, mut is_open) = ([0; PACKET_BYTES], Instant::now(), true);
+        let (mut busy_until, mut is_open) = (Instant::now(), true);
         while is_open || is_to_device && !in_transit.is_empty() {
             let arrival = in_transit.front().map(|(arrival, _)| *arrival);
             tokio::select! {
                 biased;
-                read = from.read(&mut buffer), if is_open && in_transit.len() < WINDOW_PACKETS => match read {
-                    Ok(0) | Err(_) => is_open = false,
-                    Ok(length) => {
-                        let sending = Duration::from_secs_f64(length as f64 / self.shape.bytes_per_second);
+                read = read_packet(&mut from), if is_open && in_transit.len() < WINDOW_PACKETS => match read {
+                    None => is_open = false,
+                    Some(packet) => {
+                        let sending = Duration::from_secs_f64(packet.len() as f64 / self.shape.bytes_per_second);
                         busy_until = busy_until.max(Instant::now()) + sending;
-                        in_transit.push_back((busy_until + self.shape.delay, buffer[..length].to_vec()));
+                        in_transit.push_back((busy_until + self.shape.delay, packet));
                         if is_to_device {
                             let mut last_arrival = lock(&self.last_arrival);
                             *last_arrival = (*last_arrival).max(busy_until + self.shape.delay);
@@ -87,6 +91,7 @@ impl Link {
                     let now = Instant::now();
                     let arrived = in_transit.partition_point(|(arrival, _)| *arrival <= now);
                     let bytes = Vec::from_iter(in_transit.drain(..arrived).map(|(_, packet)| packet)).concat();
+                    self.packets.fetch_add((bytes.len() / PACKET_BYTES) as u64, Ordering::Relaxed);
                     to.write_all(&bytes).await?;
                     to.flush().await?;
                 }
@@ -96,16 +101,31 @@ impl Link {
     }
 }
 
+/// Returns `None` once the stream has ended or failed. It holds no buffer while it waits.
+async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
+    std::future::poll_fn(|context| {
+        let mut bytes = [0; PACKET_BYTES];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        let read = Pin::new(&mut *from).poll_read(context, &mut buffer);
+        read.map(|_| Some(buffer.filled().to_vec()).filter(|packet| !packet.is_empty()))
+    })
+    .await
+}
+
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn transfer_takes_size_over_speed_plus_delay() {
         let (socket, mut gateway) = tokio::io::duplex(1 << 20);
-        let mut device =
-            Link::new(LinkShape { bytes_per_second: 10_000.0, delay: Duration::from_millis(300) })
-                .relay(socket);
+        let mut device = Link::new(
+            LinkShape { bytes_per_second: 10_000.0, delay: Duration::from_millis(300) },
+            Arc::default(),
+        )
+        .relay(socket);
         let started = Instant::now();
         device.write_all(&[1; 1_000]).await.unwrap();
         gateway.read_exact(&mut [0; 1_000]).await.unwrap();

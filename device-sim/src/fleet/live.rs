@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::payload::MessageDirection::{Down, Up};
-use super::plan::Plan;
+use super::plan::{Plan, Shard};
 use super::results::Point;
 use super::shared::Shared;
 use super::table::{count_text, rate_text, time_text};
@@ -27,6 +27,10 @@ impl Plan {
             let (prefix, count) = (&kind.prefix, kind.numbers.len());
             lines.push(format!("  {}: {prefix}00001 to {prefix}{count:05}", kind.name));
         }
+        let Shard { number, count } = self.shard;
+        lines.extend(
+            (count > 1).then(|| format!("  devices in shard {number}/{count}: {}", self.devices().len())),
+        );
         for (count, name) in
             [(self.scheduled(Down), "to devices"), (self.scheduled(Up), "from devices, without replies")]
         {

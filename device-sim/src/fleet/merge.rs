@@ -86,6 +86,14 @@ pub(crate) fn merge(paths: &[PathBuf], extra: Vec<Threshold>) -> Result<Results,
             }
         }
     }
+    merge_rates(
+        &mut merged.down,
+        shards.iter().map(|(_, it)| (&it.down, it.timeline.last().map_or(0, |last| last.down.due))),
+    );
+    merge_rates(
+        &mut merged.up,
+        shards.iter().map(|(_, it)| (&it.up, it.timeline.last().map_or(0, |last| last.up.due))),
+    );
     merged.latencies().into_iter().zip(&histograms).for_each(|(summary, times)| *summary = latency(times));
     merged.timeline =
         merge_timelines(&Vec::from_iter(shards.iter().map(|(_, it)| (offset(it), &it.timeline[..]))));
@@ -120,6 +128,25 @@ fn missing_field(expected: &Value, found: &Value) -> Option<String> {
     })
 }
 
+/// Sets the rates from each shard's results and its number of due messages. A rate covers the longest of the shards'
+/// periods, because one shard may have stopped early or finished late.
+fn merge_rates<'a>(
+    merged: &mut DirectionResults,
+    shards: impl Iterator<Item = (&'a DirectionResults, u64)> + Clone,
+) {
+    let overall = |count_and_rate: fn(&DirectionResults, u64) -> (u64, Option<f64>)| {
+        let periods = shards
+            .clone()
+            .map(|(results, due)| count_and_rate(results, due))
+            .filter_map(|(count, rate)| Some((count as f64, count as f64 / rate?.max(1e-9))));
+        periods.reduce(|a, b| (a.0 + b.0, a.1.max(b.1))).map(|(count, seconds)| count / seconds.max(1e-6))
+    };
+    merged.requested_per_second = overall(|it, due| (due, it.requested_per_second));
+    merged.put_per_second = overall(|it, _| (it.account.sent, it.put_per_second));
+    merged.messages_per_second =
+        overall(|it, _| (it.account.delivered, Some(it.messages_per_second))).unwrap_or(0.0);
+}
+
 /// Adds timelines that start at different offsets. Counts are interpolated. Percentiles of intervals cannot be added,
 /// so the worst shard's is taken.
 fn merge_timelines(timelines: &[(f64, &[Point])]) -> Vec<Point> {
@@ -143,7 +170,9 @@ fn merge_timelines(timelines: &[(f64, &[Point])]) -> Vec<Point> {
                 / (after.seconds - before.seconds).max(1e-9))
             .clamp(0.0, 1.0);
             let between = |a: u64, b: u64| (a as f64 + (b as f64 - a as f64) * share).round() as u64;
-            sum.connected.add(&between(before.connected, after.connected));
+            if reached < points.len() || reached > used {
+                sum.connected.add(&between(before.connected, after.connected));
+            }
             for (sum, a, b) in
                 [(&mut sum.down, &before.down, &after.down), (&mut sum.up, &before.up, &after.up)]
             {
@@ -181,18 +210,6 @@ impl Additive for u64 {
     }
 }
 
-impl Additive for f64 {
-    fn add(&mut self, other: &Self) {
-        *self += other;
-    }
-}
-
-impl Additive for Option<f64> {
-    fn add(&mut self, other: &Self) {
-        *self = other.map(|other| other + self.unwrap_or(0.0)).or(*self);
-    }
-}
-
 impl Additive for Vec<String> {
     fn add(&mut self, other: &Self) {
         self.extend_from_slice(other);
@@ -218,7 +235,7 @@ macro_rules! additive {
 additive!(MessageIdList: count ids);
 additive!(super::DeliverySummary: sent delivered lost duplicated reordered phantom delivered_to_both gone_with_store);
 additive!(DirectionResults: expected stored confirmed expired expired_unexpectedly rejected account replaced
-    dead_lettered refused waiting requested_per_second put_per_second messages_per_second);
+    dead_lettered refused waiting);
 additive!(Results: down up damaged foreign unnumbered astray hardships devices);
 
 #[cfg(test)]
@@ -233,6 +250,7 @@ mod tests {
                 (Some(Shard { number, count: 2 }), vec![BTreeMap::from([(latency_us, messages)]); 5]);
             let mut results = Results { shard, histograms, ..Results::default() };
             results.up.account.lost.count = lost;
+            (results.up.account.delivered, results.up.messages_per_second) = (messages, 19.0);
             results.timeline = vec![Point { connected: 3, ..Point::default() }];
             let path = folder.path().join(format!("{number}-{lost}"));
             std::fs::write(&path, serde_json::to_string(&results).unwrap()).unwrap();
@@ -240,6 +258,7 @@ mod tests {
         };
         let (fast, slow) = (write(1, 1_000, 95, 0), write(2, 2_000, 5, 0));
         let merged = merge(&[slow, fast.clone()], vec!["connected > 6".parse().unwrap()]).unwrap();
+        assert_eq!(merged.up.messages_per_second, 20.0);
         let latency = &merged.down.latency;
         assert_eq!((latency.count, latency.p90_ms, latency.p99_ms), (100, 1.0, 2.0));
         assert_eq!((merged.peak_connected(), merged.exact, merged.passed), (6, true, false));

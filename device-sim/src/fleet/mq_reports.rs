@@ -61,8 +61,13 @@ pub(super) fn interpret(shared: &Shared, report: &Mqmd, queue_manager: QMgrName)
 /// Puts one more message, at the lowest priority, to each device that misses some. If it arrives, the missing ones
 /// are not waiting anywhere on the way.
 pub(super) async fn probe(shared: &Shared) {
+    if shared.run_state().ledger.put(MessageDirection::Down) == 0 {
+        return;
+    }
+    let mut has_answered = false;
     let _ = time::timeout(PROBE_TIME, async {
         let mut connection = connect_once(shared).await?;
+        has_answered = true;
         let mut probed = Vec::new();
         for device in shared.plan.devices() {
             let missing = shared.run_state().ledger.awaited_for(MessageDirection::Down, device).next();
@@ -88,4 +93,7 @@ pub(super) async fn probe(shared: &Shared) {
         Some(())
     })
     .await;
+    if !has_answered {
+        shared.record_error("the queue manager does not answer");
+    }
 }

@@ -311,7 +311,13 @@ impl Plan {
         match (stream.way, self.down_flow(stream.queue)) {
             (MessageDirection::Down, Some(flow)) => format!("down/{device}/{}/{sequence}", flow.queue),
             (_, Some(flow)) => format!("up/{device}/reply to {}/{sequence}", flow.queue),
-            (_, None) => format!("up/{device}/flow {}/{sequence}", stream.queue),
+            (_, None) => {
+                let sends = self.flows(stream.way).iter().filter(|flow| flow.turn(stream.device).is_some());
+                match sends.take_while(|flow| flow.number <= stream.queue).count() {
+                    0 => format!("up/{device}/reply/{sequence}"),
+                    nth => format!("up/{device}/send {nth}/{sequence}"),
+                }
+            }
         }
     }
 }

@@ -209,7 +209,7 @@ impl Results {
             let untimed = state.external.delivered - down.put_to_delivery.len();
             if let (Some(name), 1..) = (&checks.time_property, untimed) {
                 results.warnings.push(format!(
-                    "{name} was missing or in the future in {untimed} of the messages, which have no latency"
+                    "{name} was missing, in the future or not in milliseconds in {untimed} of the messages, which have no latency"
                 ));
             }
         }
@@ -228,7 +228,10 @@ impl Results {
             };
             results.histograms = histograms.map(counts).into();
         }
-        if plan.has_groups() && matches!(ending, Ending::Stalled(_)) && results.down.waiting.count > 0 {
+        if plan.has_groups()
+            && plan.devices().any(|device| shared.device(device).has_probe.load(Ordering::Relaxed))
+            && results.down.waiting.count > 0
+        {
             results.warnings.push(
                 "if messages to a group are waiting, check that the gateway's group contains the devices"
                     .to_owned(),

@@ -12,6 +12,9 @@ use super::payload::{Id, MessageDirection};
 use super::plan::Plan;
 use super::results::{DirectionPoint, Point};
 
+/// The longest time that can be measured, about 50 days.
+pub(super) const LATENCY_US_MAX: u64 = 1 << 42;
+
 /// A change to the run's state. Times are in microseconds since the start of the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Event {
@@ -243,8 +246,8 @@ impl RunState {
     }
 }
 
-/// Creates a histogram for up to 50 days in microseconds, with three significant digits.
+/// Creates a histogram for microseconds, with three significant digits.
 #[expect(clippy::expect_used, reason = "the bounds are valid constants")]
 pub(super) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 1 << 42, 3).expect("the bounds are fixed")
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are fixed")
 }

@@ -115,6 +115,8 @@ pub(super) struct Shared {
     pub(super) drained_getters: AtomicU64,
     /// The reason why the run must stop now.
     pub(super) abort: watch::Sender<Option<String>>,
+    /// The number of packets that slow links have carried.
+    pub(super) link_packets: Arc<AtomicU64>,
     pub(super) bottlenecks: Bottlenecks,
     pub(super) warnings: Mutex<Vec<String>>,
 }
@@ -181,6 +183,7 @@ impl Shared {
             devices_done: watch::Sender::new(false),
             drained_getters: AtomicU64::new(0),
             abort: watch::Sender::new(None),
+            link_packets: Arc::default(),
             bottlenecks: Bottlenecks::default(),
             warnings: Mutex::default(),
             devices: plan.devices().map(|_| DeviceSlot::default()).collect(),
@@ -242,7 +245,7 @@ impl Shared {
 
     /// Returns a number that increases whenever the run makes progress.
     pub(super) fn steps(&self) -> u64 {
-        self.progress.total() + self.run_state().ledger.ended()
+        self.progress.total() + self.run_state().ledger.ended() + self.link_packets.load(Ordering::Relaxed)
     }
 
     /// Returns the counts of the faults that occurred in this process, with their names in the report.

@@ -133,6 +133,11 @@ impl Results {
                     _ => format!("{name}: {} {label}; the gateway's log has the reason", count_text(*count)),
                 }));
             }
+            if dead_lettered.contains_key(&Reason::UNKNOWN_OBJECT_Q_MGR.0.to_string()) {
+                findings.push(
+                    "the gateway does not know a device or group; see `mqe-gateway groups list`".to_owned(),
+                );
+            }
             if *expired_unexpectedly > 0 {
                 findings.push(format!(
                     "{name}: {expired_unexpectedly} expired, although the simulator set no expiry"
@@ -175,9 +180,19 @@ impl Results {
         let repeats = self.hardships.get("repeats_at_qos_1").is_some_and(|count| *count > 0);
         let duplicates = if repeats { "nothing duplicated except at QoS 1" } else { "nothing duplicated" };
         let failed = self.thresholds.iter().filter(|threshold| threshold.passed == Some(false)).count();
+        let has_faults = !self.down.account.is_exact()
+            || !self.up.account.is_exact()
+            || self.damaged > 0
+            || self.astray.count > 0;
         match (self.exact, &self.devices_only) {
             _ if self.interrupted => {
                 "INCOMPLETE: the run was stopped, and these figures are partial".to_owned()
+            }
+            _ if self.gave_up.is_some() && !has_faults => {
+                format!("INCOMPLETE: the run stalled; seed={}", self.seed)
+            }
+            _ if self.unnumbered > 0 && !has_faults => {
+                "NOT VERIFIED: messages lack the sequence property".to_owned()
             }
             (false, _) if self.self_test => {
                 "self-test FAILED: the ledger did not report exactly the injected faults".to_owned()
@@ -219,8 +234,7 @@ impl fmt::Display for Results {
             writeln!(f, "{count:>8}  {}", user_input::escape(&name))?;
         }
         let thresholds = self.thresholds.iter().map(|result| {
-            let outcome =
-                result.passed.map_or("left to merge", |passed| if passed { "met" } else { "FAILED" });
+            let outcome = result.passed.map_or("not judged", |passed| if passed { "met" } else { "FAILED" });
             format!("threshold {outcome}: {} ({})", result.threshold, result.measured)
         });
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));

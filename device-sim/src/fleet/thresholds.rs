@@ -25,7 +25,7 @@ pub(super) struct ThresholdResult {
     value: Option<f64>,
     /// The value with its unit.
     pub(super) measured: String,
-    /// `None` if only the merged report of all shards can decide.
+    /// `None` if only the merged report of all shards can decide, or if it was met by a run that did not finish.
     pub(super) passed: Option<bool>,
 }
 
@@ -131,6 +131,8 @@ impl Threshold {
         };
         let passed =
             results.shard.is_none().then(|| value.is_some_and(|value| (self.holds)(&value, &self.limit)));
+        // The figures of an unfinished run leave out the messages that have waited longest.
+        let passed = passed.filter(|passed| !passed || results.gave_up.is_none());
         ThresholdResult { threshold: self.text.clone(), value, measured, passed }
     }
 }
@@ -154,6 +156,8 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Threshold>().unwrap().evaluate(&results).passed, Some(passed), "{text}");
         }
+        results.gave_up = Some(String::new());
+        assert_eq!("up.rate > 1".parse::<Threshold>().unwrap().evaluate(&results).passed, None);
         for invalid in
             ["", "down.rate = 1", "down.p99 < 1s", "connect.p99 < 5", "up.rate > NaN", "connected > 1s"]
         {

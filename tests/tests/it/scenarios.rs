@@ -191,7 +191,7 @@ fn undelivered_messages_are_not_called_lost() {
     let report = fleet(&service, "--devices 3 --messages 2 --direction up --protocol mixed").report(1);
     assert_eq!(outcome(report, "up", "refused"), json!({ "0": 2, "2030": 4 }));
     service.mqsc("ALTER QLOCAL(GATE1) GET(DISABLED)");
-    let report = fleet(&service, "--devices 1 --messages 2 --give-up 1").report(1);
+    let report = fleet(&service, "--devices 1 --messages 2 --give-up 3").report(1);
     assert_eq!(outcome(report, "down", "waiting")["count"], 2);
 }
 
@@ -220,6 +220,30 @@ fn download_outlasts_a_short_time_online() {
     let scenario = "duration = '2s'\n[[devices]]\ncount = 3\nprotocol = 'mixed'\nonline = { on = '10ms', off = '10ms' }\n\
         link = { speed = '800kbit/s' }\n[[devices.receive]]\nqueue = 'A'\nat = '0s'\npayload = 10000\n";
     assert_eq!(Simulator::run(DEVICE_SIM, &start(""), scenario, "").report(0)["down"]["delivered"], 3);
+}
+
+#[test]
+fn slow_download_is_not_a_stall() {
+    let scenario = "duration = '1s'\n[[devices]]\ncount = 1\nlink = { speed = '80kbit/s' }\n\
+        [[devices.receive]]\nqueue = 'A'\nat = '0s'\npayload = 100000\n";
+    assert_eq!(
+        Simulator::run(DEVICE_SIM, &start(""), scenario, "--give-up 3").report(0)["down"]["delivered"],
+        1
+    );
+}
+
+#[test]
+fn mistakes_in_flags_are_named_before_the_run() {
+    let service = start("");
+    for (prefix, flags, expected) in [
+        ("DEV", "--html missing/run.html", "a directory that exists"),
+        ("DEV", "--report scenario.toml", "is an input"),
+        ("UNKNOWN", "", "check its name and --token-file"),
+    ] {
+        let scenario = format!("duration = '1s'\n[[devices]]\ncount = 1\nprefix = '{prefix}'");
+        let stderr = Simulator::run(DEVICE_SIM, &service, &scenario, flags).0.wait(TIMEOUT).stderr;
+        assert!(stderr.contains(expected) && !stderr.contains("seed="), "{stderr}");
+    }
 }
 
 #[test]

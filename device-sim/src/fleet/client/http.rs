@@ -17,6 +17,8 @@ use tokio::task::JoinSet;
 
 use super::{ConnectionResult, Endpoint, OutgoingPut, add, build_message};
 
+const READ_BYTES: usize = 2048;
+
 /// Polls for messages. Each uid is stored with its message, and removed only after the response to its
 /// DELETE.
 pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
@@ -49,9 +51,11 @@ pub(super) async fn receive(endpoint: &Endpoint) -> ConnectionResult {
             header(&response, "mq-reply-to"),
             correl_id,
             properties,
-            response.body().clone(),
+            Bytes::copy_from_slice(response.body()),
         )?;
-        endpoint.store_and_deliver(uid, message).await?;
+        // The response shares the connection's read buffer, which can then be reused.
+        drop(response);
+        Box::pin(endpoint.store_and_deliver(uid, message)).await?;
     }
 }
 
@@ -104,7 +108,9 @@ struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     async fn open(endpoint: &'a Endpoint) -> anyhow::Result<Self> {
-        let (sender, connection) = http1::handshake(TokioIo::new(endpoint.dial().await?)).await?;
+        let socket = TokioIo::new(endpoint.dial().await?);
+        let (sender, connection) =
+            Box::pin(http1::Builder::new().read_buf_exact_size(Some(READ_BYTES)).handshake(socket)).await?;
         Ok(Self { endpoint, sender, _task: JoinSet::from_iter([connection]) })
     }
 

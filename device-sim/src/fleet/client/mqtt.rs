@@ -59,12 +59,12 @@ pub(super) async fn run(endpoint: &Endpoint, qos: QoS) -> ConnectionResult {
         acks_awaiting_suback: None,
         subacks: 0,
     };
-    time::timeout(endpoint.options.connect_timeout, connection.log_in()).await??;
+    time::timeout(endpoint.options.connect_timeout, Box::pin(connection.log_in())).await??;
     let _session = endpoint.session();
     let (mut last_activity, mut has_pinged) = (Instant::now(), false);
     loop {
         while let Some(packet) = connection.next_packet()? {
-            connection.handle(packet).await?;
+            Box::pin(connection.handle(packet)).await?;
         }
         connection.publish().await?;
         connection.sync().await?;
@@ -274,7 +274,7 @@ impl Connection<'_> {
 
     /// Reads more bytes from the socket. Cancel safe.
     async fn read(&mut self) -> anyhow::Result<()> {
-        self.input.reserve(2_048);
+        self.input.reserve(self.input.len().max(512));
         anyhow::ensure!(
             self.stream.read_buf(&mut self.input).await? > 0,
             "the gateway closed the connection"

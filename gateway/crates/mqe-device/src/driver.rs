@@ -19,7 +19,9 @@ use mqe_tls::Connector;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::link::{Link, LinkEvent, Output, Relay, RetryDelayTracker, SuspectAddresses, entries};
+use super::link::{
+    Link, LinkEvent, Output, Relay, RetryDelayTracker, SocketFactory, SuspectAddresses, entries,
+};
 use super::status::increment;
 use super::storage::{DeviceStore, Entry};
 use super::{DeviceError, DeviceOptions, NewPut, ReceiveMode, Received, Status};
@@ -70,6 +72,7 @@ pub(super) struct Driver<S> {
     id: DeviceId,
     tls: Option<Connector>,
     relay: Option<Relay>,
+    sockets: Option<SocketFactory>,
     protocol: StateMachine,
     store: S,
     link: Link,
@@ -100,7 +103,7 @@ pub(super) struct Driver<S> {
     address_count: usize,
     refusals: RetryDelayTracker,
     status: Status,
-    commands: mpsc::Receiver<Command>,
+    commands: mpsc::Receiver<Box<Command>>,
     inbox: mpsc::UnboundedSender<Box<Received>>,
     outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     status_sender: watch::Sender<Status>,
@@ -108,7 +111,7 @@ pub(super) struct Driver<S> {
 
 /// The driver's ends of the channels to the application.
 pub(super) struct Channels {
-    pub(super) commands: mpsc::Receiver<Command>,
+    pub(super) commands: mpsc::Receiver<Box<Command>>,
     pub(super) inbox: mpsc::UnboundedSender<Box<Received>>,
     pub(super) outcomes: mpsc::UnboundedSender<(Sequence, PutOutcome)>,
     pub(super) status_sender: watch::Sender<Status>,
@@ -120,6 +123,7 @@ impl<S: DeviceStore> Driver<S> {
         options: DeviceOptions,
         tls: Option<Connector>,
         relay: Option<Relay>,
+        sockets: Option<SocketFactory>,
         store: S,
         Channels { commands, inbox, outcomes, status_sender }: Channels,
     ) -> Self {
@@ -130,6 +134,7 @@ impl<S: DeviceStore> Driver<S> {
             id,
             tls,
             relay,
+            sockets,
             protocol,
             store,
             link: Link::Waiting(Instant::now()),
@@ -179,7 +184,7 @@ impl<S: DeviceStore> Driver<S> {
             tokio::select! {
                 command = self.commands.recv() => match command {
                     None => return Ok(()),
-                    Some(command) => self.handle_commands(command),
+                    Some(command) => self.handle_commands(*command),
                 },
                 event = self.link.event(&mut self.output) => self.handle_link(event),
                 () = sleep_until(timeout) => self.protocol.handle_timeout(now()),
@@ -211,6 +216,7 @@ impl<S: DeviceStore> Driver<S> {
                 self.link = Link::dial(
                     address,
                     self.tls.clone(),
+                    self.sockets,
                     self.suspect_addresses.clone(),
                     self.options.connect_timeout,
                 );
@@ -275,7 +281,7 @@ impl<S: DeviceStore> Driver<S> {
                 Command::Change { used, puts, reply } => self.stage_change(used, puts, reply),
                 Command::Decide { uid, decision, reply } => self.decide(uid, decision, reply),
             }
-            next = self.commands.try_recv().ok();
+            next = self.commands.try_recv().ok().map(|command| *command);
         }
     }
 

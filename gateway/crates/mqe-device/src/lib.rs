@@ -33,7 +33,7 @@ use tokio::time;
 
 pub use file::{FileStore, decode_group, encode_group};
 #[doc(hidden)]
-pub use link::{Relay, RelayedSocket};
+pub use link::{Relay, RelayedSocket, SocketFactory};
 pub use memory::{MemoryDisk, MemoryStore};
 pub use options::{DeviceOptions, ReceiveMode, Route, StateLocation};
 pub use poller::{PollFailurePolicy, Poller, Trigger};
@@ -131,8 +131,8 @@ fn error_hint(code: ErrorCode) -> &'static str {
 /// A device with its store and connection. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Device {
-    commands: mpsc::Sender<Command>,
-    /// The messages are boxed, because even an empty channel has room for 32.
+    /// Commands and messages are boxed, because even an empty channel has room for 32.
+    commands: mpsc::Sender<Box<Command>>,
     inbox: mpsc::UnboundedReceiver<Box<Received>>,
     outcomes: mpsc::UnboundedReceiver<(Sequence, PutOutcome)>,
     status: watch::Receiver<Status>,
@@ -188,10 +188,10 @@ impl Device {
         store: impl DeviceStore,
         tls: Option<Connector>,
     ) -> Self {
-        Self::open_with_relay(id, options, store, tls, None)
+        Self::open_with_relay(id, options, store, tls, None, None)
     }
 
-    /// Like [`Device::open_on_as`], but passes each connection through `relay`.
+    /// Like [`Device::open_on_as`], but gets its sockets from `sockets`, and passes each connection through `relay`.
     #[doc(hidden)]
     pub fn open_with_relay(
         id: DeviceId,
@@ -199,6 +199,7 @@ impl Device {
         store: impl DeviceStore,
         tls: Option<Connector>,
         relay: Option<Relay>,
+        sockets: Option<SocketFactory>,
     ) -> Self {
         let options = DeviceOptions { name: id.name(), ..options };
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
@@ -210,6 +211,7 @@ impl Device {
             options,
             tls,
             relay,
+            sockets,
             store,
             driver::Channels {
                 commands: command_receiver,
@@ -357,7 +359,7 @@ impl Device {
     }
 
     async fn command(&self, command: Command) -> Result<(), DeviceError> {
-        self.commands.send(command).await.map_err(|_| self.stopped_error())
+        self.commands.send(Box::new(command)).await.map_err(|_| self.stopped_error())
     }
 
     fn stopped_error(&self) -> DeviceError {

@@ -13,12 +13,12 @@ use mqe_tls::{Connector, TlsError};
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Interest, ReadHalf, Ready, WriteHalf,
 };
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{self, Instant};
 
 /// The maximum number of bytes per socket read.
 const READ_BYTES_MAX: usize = 16 * 1024;
-const RELAY_READ_BYTES: usize = 1024;
+const RELAY_READ_BYTES: usize = 512;
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<(Socket, SocketAddr)>> + Send>>;
 
@@ -33,6 +33,9 @@ pub(super) enum Link {
 
 /// Takes over a new connection, and returns the stream to use instead. The simulator slows links down with it.
 pub type Relay = Box<dyn Fn(Box<dyn RelayedSocket>) -> DuplexStream + Send + Sync>;
+
+/// Creates the socket for a connection to this address.
+pub type SocketFactory = fn(SocketAddr) -> io::Result<TcpSocket>;
 
 /// A connection that is given to a [`Relay`].
 pub trait RelayedSocket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -50,9 +53,13 @@ impl Socket {
         address: SocketAddr,
         host: &str,
         tls: Option<&Connector>,
+        sockets: Option<SocketFactory>,
         timeout: Duration,
     ) -> io::Result<Self> {
-        let stream = with_timeout(timeout, TcpStream::connect(address)).await?;
+        let stream = match sockets {
+            Some(create) => with_timeout(timeout, create(address)?.connect(address)).await?,
+            None => with_timeout(timeout, TcpStream::connect(address)).await?,
+        };
         stream.set_nodelay(true)?;
         Ok(match tls {
             Some(tls) => Self::Tls(Box::new(Box::pin(tls.connect(stream, host, timeout)).await?)),
@@ -96,6 +103,7 @@ impl Link {
     pub(super) fn dial(
         list: String,
         tls: Option<Connector>,
+        sockets: Option<SocketFactory>,
         suspects: SuspectAddresses,
         timeout: Duration,
     ) -> Self {
@@ -118,7 +126,7 @@ impl Link {
             for (address, entry) in candidates {
                 suspects.add(address);
                 let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host);
-                match Socket::open(address, host, tls.as_ref(), timeout).await {
+                match Socket::open(address, host, tls.as_ref(), sockets, timeout).await {
                     Ok(socket) => return Ok((socket, address)),
                     Err(error) => fail(entry, error),
                 }

@@ -75,6 +75,10 @@ impl StoreContent {
                         self.unused.remove(&position);
                     }
                 }
+                if self.unused.is_empty() {
+                    // Free the memory that emptied maps keep.
+                    (self.unused, self.positions) = Default::default();
+                }
             }
         }
     }

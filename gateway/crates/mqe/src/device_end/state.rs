@@ -86,6 +86,10 @@ impl DeviceState {
             }
             DeviceRecord::PutDecided { sequence } => {
                 self.outbox.remove(sequence);
+                if self.outbox.is_empty() {
+                    // An emptied map keeps a node of 2 KiB.
+                    self.outbox = BTreeMap::new();
+                }
             }
             DeviceRecord::NextSequence(sequence) => self.next_sequence = self.next_sequence.max(*sequence),
             DeviceRecord::Giver(issuer) => self.giver = Some(*issuer),
