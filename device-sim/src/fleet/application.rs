@@ -145,7 +145,7 @@ impl Application {
     }
 
     /// Records the puts that the gateway refused. If the user's application reads the others, they count as
-    /// delivered once the gateway has accepted them.
+    /// delivered once the gateway has accepted them. After a crash, the gateway can repeat that answer.
     pub(super) fn record_outcomes(&mut self, device: &mut Client) -> anyhow::Result<()> {
         let mut decided = Vec::new();
         while let Some((sequence, outcome)) = device.try_outcome() {
@@ -157,7 +157,9 @@ impl Application {
             if let PutOutcome::Refused(reason) = outcome {
                 self.shared.queue_capacity.release(1);
                 decided.push(Observation::Ended(label.id(), Outcome::Refused(reason.0)));
-            } else if self.shared.plan.external.is_some() {
+            } else if self.shared.plan.external.is_some()
+                && !self.shared.run_state().ledger.has_arrived(label.id())
+            {
                 decided.push(self.shared.with_offline_time(Observation::Message(
                     label.id(),
                     label.made_us,
