@@ -1,4 +1,4 @@
-//! What a run does: its kinds of device and its flows of messages. The options of `fleet` and a scenario file
+//! The plan of a run, with its device kinds and message flows. The options of `fleet` and a scenario file
 //! are both translated into a plan. Times are real seconds since the start of the run.
 
 use std::ops::Range;

@@ -69,7 +69,7 @@ pub(super) struct FaultCounts {
     pub(super) crashes: AtomicU64,
 }
 
-/// What the other tasks need of a device.
+/// The per-device state that is shared with other tasks.
 #[derive(Debug, Default)]
 pub(super) struct DeviceSlot {
     pub(super) offline: Mutex<OfflineHistory>,
