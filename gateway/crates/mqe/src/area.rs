@@ -36,6 +36,7 @@ mod notices;
 mod offload;
 mod onboard;
 mod park;
+mod passwords;
 mod pending_reports;
 mod poison;
 mod presence;
@@ -45,6 +46,7 @@ mod recover;
 mod relocate;
 mod retire;
 mod rules;
+mod selection;
 mod sessions;
 mod settle;
 mod times;
@@ -75,6 +77,8 @@ pub use fan_out::CopyDecision;
 #[doc(hidden)]
 pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
+#[doc(hidden)]
+pub use hosted::SESSION_ENTRY_TAG;
 pub use hosted::{
     CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, SessionAction, SessionParams,
     SessionSnapshot, WillId,
@@ -93,6 +97,8 @@ pub use puts::{PutCheck, PutConflict};
 pub use recover::RecoverError;
 pub use retire::RemovalMode;
 pub use rules::FleetRules;
+#[doc(hidden)]
+pub use selection::{SelectionUpdate, UncheckedMessage, UnmatchedMessages};
 #[doc(hidden)]
 pub use tracking::{
     CopyCounts, CopyRef, CopyState, CopyView, DeliveryView, DueSummary, TrackingError, TrackingRules,
@@ -270,6 +276,9 @@ pub struct Area {
     login_period: login::LoginPeriod,
     /// Previous tokens, each valid until its device first uses the new one.
     previous_tokens: BTreeMap<u32, TokenDigest>,
+    passwords: passwords::Passwords,
+    /// The address of each device's last login. Not stored.
+    addresses: BTreeMap<u32, std::net::IpAddr>,
     /// The device ids that differ from their device's name, by device number.
     bound_ids: BTreeMap<u32, DeviceId>,
     hosted_sessions: hosted::HostedSessions,

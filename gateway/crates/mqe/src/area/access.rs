@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use store::{Batch, Commit};
 
 use super::device::Device;
+use super::passwords::Password;
 use super::{Area, AreaEffect, DisconnectReason, OnboardError, keys};
 use crate::frame::{ErrorCode, Frame};
 use crate::wire::Cursor;
@@ -154,6 +155,12 @@ impl AccessState {
     }
 }
 
+/// Returns whether the output of [`Area::export_access_state`] has a password.
+pub(super) fn export_has_password(bytes: &[u8]) -> bool {
+    let mut cursor = Cursor::new(bytes);
+    AccessState::read(&mut cursor).is_ok() && cursor.remaining() > size_of::<TokenDigest>()
+}
+
 impl Area {
     /// Sets a device's token.
     ///
@@ -233,11 +240,14 @@ impl Area {
         Ok(())
     }
 
-    /// Encodes a device's access state and previous token for a move.
+    /// Encodes a device's access state, previous token and password for a move.
     pub fn export_access_state(&self, number: u32) -> Vec<u8> {
         let mut out = Vec::new();
         self.devices.get(number).map(Device::access_state).unwrap_or_default().write(&mut out);
-        out.extend(self.previous_tokens.get(&number).iter().flat_map(|former| former.0));
+        let (former, password) = (self.previous_tokens.get(&number), self.passwords.get(&number));
+        // The hash must follow a digest. Without a previous token, the current one is repeated.
+        out.extend(former.or(password.map(|password| &password.digest)).iter().flat_map(|digest| digest.0));
+        out.extend(password.iter().flat_map(|password| password.hash.bytes()));
         out
     }
 
@@ -251,7 +261,10 @@ impl Area {
         let mut cursor = Cursor::new(bytes);
         let mut state = AccessState::read(&mut cursor)?;
         let former = (cursor.remaining() > 0).then(|| cursor.array(WHAT).map(TokenDigest)).transpose()?;
-        cursor.finish(WHAT)?;
+        let former = former.filter(|former| state.credential != Credential::Token(*former));
+        if cursor.remaining() > 0 {
+            self.store_password(number, Password::new(&bytes[bytes.len() - cursor.remaining()..]), commit);
+        }
         if state.credential == Credential::None
             && let Some(device) = self.devices.get(number)
         {
@@ -284,7 +297,7 @@ impl Area {
         }
     }
 
-    fn update_access_state(
+    pub(super) fn update_access_state(
         &mut self,
         number: u32,
         state: AccessState,
@@ -296,6 +309,10 @@ impl Area {
         device.set_access_state(state);
         device.save_record(commit);
         self.pending_removals.set(number, state.access.is_retiring());
+        let is_valid = |digest| state.credential == Credential::Token(digest) || former == Some(digest);
+        if self.passwords.get(&number).is_some_and(|password| !is_valid(password.digest)) {
+            self.remove_password(number, commit);
+        }
         if let Some(former) = former {
             self.previous_tokens.insert(number, former);
             commit.set(keys::previous_token(number), former.0.to_vec());

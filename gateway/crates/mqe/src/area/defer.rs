@@ -33,8 +33,9 @@ impl Delays {
 
     /// Returns the number of the device's messages that a GET can retrieve now.
     pub(super) fn ready_count(&self, device: &Device) -> usize {
-        let delayed = self.ids_for(device.number).filter(|id| device.queue.find(*id).is_some()).count();
-        device.available_count().saturating_sub(delayed)
+        let candidates = device.candidates();
+        let delayed = self.ids_for(device.number).filter(|id| candidates.find(*id).is_some()).count();
+        device.available_count().min(candidates.len() - delayed)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

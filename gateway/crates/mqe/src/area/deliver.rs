@@ -30,8 +30,8 @@ pub(super) struct Window {
 #[derive(Debug, Clone, Copy, Default)]
 struct GetResult {
     sent: u32,
-    /// Whether the search stopped at [`EXPIRED_MAX`], so that deliverable messages may remain and the device
-    /// should ask again.
+    /// Whether the search stopped at [`EXPIRED_MAX`] or at an unchecked message, so that deliverable messages
+    /// may remain and the device should ask again.
     has_more: bool,
 }
 
@@ -133,10 +133,11 @@ impl Area {
         let waiting_bytes = device.queue.bytes();
         let mut commit = Commit::default();
         let mut delivered: Vec<Entry> = Vec::new();
+        let (mut selected_qos, mut needs_check) = (Vec::new(), false);
         let (mut bytes, mut expired, mut raised) = (0u64, 0, false);
         while (delivered.len() as u32) < messages && expired < EXPIRED_MAX {
-            let Some(next) =
-                device.queue.next(self.moves.transferred_ids(number), |id| self.delays.contains(number, id))
+            let Some(next) = device
+                .next_candidate(self.moves.transferred_ids(number), |id| self.delays.contains(number, id))
             else {
                 break;
             };
@@ -156,9 +157,11 @@ impl Area {
                 continue;
             }
             bytes += u64::from(next.length());
-            if !delivered.is_empty() && bytes > u64::from(window.bytes) {
+            needs_check = device.selection().is_some_and(|selection| !selection.is_checked(next.id));
+            if needs_check || (!delivered.is_empty() && bytes > u64::from(window.bytes)) {
                 break;
             }
+            selected_qos.extend(device.selection_mut().and_then(|selection| selection.remove(next.id)));
             let Some(mut entry) = device.queue.remove(next.id) else { break };
             entry.count_delivery();
             delivered.push(entry);
@@ -196,7 +199,9 @@ impl Area {
         if let Some(session) =
             self.hosted_sessions.sessions.get_mut(&number).filter(|_| is_hosted && !delivered.is_empty())
         {
-            requests = delivered.iter().map(|entry| session.add_slot(entry.id)).collect();
+            let mut selected_qos = selected_qos.into_iter();
+            requests =
+                delivered.iter().map(|entry| session.add_slot(entry.id, selected_qos.next())).collect();
             session.save(number, &mut commit);
         }
         device.commit(commit, batch, &mut self.last_change);
@@ -206,7 +211,7 @@ impl Area {
             let (id, place, bytes) = (entry.id, entry.location, entry.length());
             out.push(AreaEffect::Message { conn, needs, request, head, id, place, bytes });
         }
-        GetResult { sent: repeated + delivered.len() as u32, has_more: expired == EXPIRED_MAX }
+        GetResult { sent: repeated + delivered.len() as u32, has_more: needs_check || expired == EXPIRED_MAX }
     }
 
     /// Returns how many more messages the device's connection may have in doubt.

@@ -17,6 +17,7 @@ use super::keys;
 use super::pending_reports::{PendingReport, PendingReports};
 use super::puts::PutHistory;
 use super::queue::{Entry, SubQueue};
+use super::selection::Selection;
 use crate::{ConnId, DeviceName, Incarnation, RequestId, Sequence, SessionId};
 
 /// The bit that is set in the owner id of a device, and clear in that of a queue.
@@ -208,6 +209,8 @@ pub(super) struct Link {
     /// A message that was sent repeatedly and never settled. No further message is sent while it is in doubt.
     pub(super) suspected_poison: Option<Id>,
     pub(super) waiting_get: Option<WaitingGet>,
+    /// The messages that the connection's subscriptions may match, or `None` if it takes all messages.
+    pub(super) selection: Option<Box<Selection>>,
     /// The put that got a BUSY response and has not been repeated yet.
     pub(super) busy_sequence: Option<Sequence>,
     /// The number of admitted puts that have no response yet.
@@ -411,6 +414,11 @@ impl Device {
         index.on_enqueue(self, entry.expiry_ms);
         self.queue.insert(entry);
         index.on_resize(before, &self.queue);
+        let Some(active) = self.active.as_deref_mut() else { return };
+        let links = active.link.iter_mut().chain(active.second_link.as_deref_mut());
+        for selection in links.filter_map(|link| link.selection.as_deref_mut()) {
+            selection.add(entry, &self.queue);
+        }
     }
 
     /// Deletes a message and counts its outcome. The caller must add the counters to the commit, once for all

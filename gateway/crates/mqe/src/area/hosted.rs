@@ -15,6 +15,7 @@
 mod receiver;
 mod session;
 mod steps;
+mod subscriptions;
 mod wills;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ use crate::{ConnId, DeviceId, DeviceName, Incarnation, Sequence, Uid};
 pub(super) use session::Session;
 pub use session::{CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol};
 pub use steps::SessionAction;
+pub use subscriptions::SESSION_ENTRY_TAG;
 pub use wills::WillId;
 
 /// The incarnation of HTTP puts that the device does not number. It is never issued.
@@ -76,6 +78,9 @@ pub struct SessionSnapshot {
     /// Whether messages are waiting for the device.
     #[doc(hidden)]
     pub has_waiting: bool,
+    /// The subscriptions other than `filters`; see [`Area::set_subscriptions`].
+    #[doc(hidden)]
+    pub subscriptions: Vec<(String, u8)>,
 }
 
 /// The state of all MQTT and HTTP sessions.
@@ -177,7 +182,7 @@ impl Area {
                 session.clear(number, &mut commit);
             }
             (session.has_mqtt, session.expiry_s, session.disconnected_at_ms) = (true, join.expiry_s, None);
-            (session.window, session.qos) = (join.window, None);
+            (session.window, session.qos, session.unmatched) = (join.window, None, Vec::new());
             owes_wills = self.hosted_sessions.wills.device_reconnected(
                 number,
                 resumed,
@@ -197,7 +202,8 @@ impl Area {
             filters: session.filters,
             slots: slots.map(|slot| (*slot, self.device_visible_uid(number, slot.id))).collect(),
             claims: session.claims.clone(),
-            correlations: session.correlations.values().cloned().collect(),
+            correlations: session.requests().map(|(_, data)| data.clone()).collect(),
+            subscriptions: if is_mqtt { session.subscriptions() } else { Vec::new() },
             next_put: Sequence(last_put + 1),
             owes_wills,
             has_waiting: self.devices.get(number).is_some_and(|device| device.available_count() > 0),

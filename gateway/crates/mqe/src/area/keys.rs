@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `dD` name | device record: version, number, highest and active incarnation, session of the last RESUME, flags, and the access state unless it is the default |
 //! | `dA` number | digest of the previous token, during a rotation |
+//! | `dp` number | format version, and the hash of an imported password as text |
 //! | `dB` number | fan-out: id of the message being copied, first device number that gets no copy, copies made, last name served |
 //! | `dF` chunk address | a bit for each of 64 devices that was added to the group; optionally the id of a message, and the bits when its copying began |
 //! | `dH` number id | release count of the message; optionally its count of received but unsettled deliveries, and 1 if the last release was made online |
@@ -23,7 +24,7 @@
 //! | `dU` number | the device's id, if it differs from its name |
 //! | `dQ` number | hosted session: protocols, expiry, last packet id, incarnation of numbered puts, subscriptions, slots, and the time at which the MQTT connection closed, if it has |
 //! | `dR` number packet | the put that holds a QoS 2 packet id of the device: sequence, digest |
-//! | `dZ` number serial | correlation data of one of the device's requests |
+//! | `dZ` number serial | correlation data of one of the device's requests, or a tagged entry with its Response Topic or the further subscriptions |
 //! | `dY` number session | will: a PUT frame without its length prefix, with the delay as its request id |
 //! | `dJ` id | delivery record: MsgId; put, arrival and finish time; origin and flags; address, queue, user and replacement key |
 //! | `dJ` id position | up to 16 of its copies: the first message id, then each copy's device number, length, and state with flags |
@@ -44,6 +45,7 @@ use crate::{DeviceId, DeviceName, Incarnation, SessionId, StoreIdentity};
 pub(super) const AREA: u8 = b'd';
 pub(super) const DEVICE: &[u8] = b"dD";
 pub(super) const PREVIOUS_TOKEN: &[u8] = b"dA";
+pub(super) const PASSWORD: &[u8] = b"dp";
 pub(super) const FAN_OUT: &[u8] = b"dB";
 pub(super) const GROUP_MEMBERS: &[u8] = b"dF";
 pub(super) const RELEASES: &[u8] = b"dH";
@@ -79,6 +81,10 @@ pub(super) fn device(name: &DeviceName) -> Vec<u8> {
 
 pub(super) fn previous_token(number: u32) -> Vec<u8> {
     [PREVIOUS_TOKEN, &number.to_be_bytes()].concat()
+}
+
+pub(super) fn password(number: u32) -> Vec<u8> {
+    [PASSWORD, &number.to_be_bytes()].concat()
 }
 
 pub(super) fn fan_out(number: u32) -> Vec<u8> {

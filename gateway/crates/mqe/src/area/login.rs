@@ -34,7 +34,7 @@ pub struct LoginSettings {
     /// Patterns for the names that may enrol with an enrolment key.
     pub registering: Vec<String>,
     /// The number of failures per address and minute after which further invalid logins are asked to retry
-    /// once the minute has passed. Valid credentials are always accepted.
+    /// once the minute has passed. A valid token or certificate is always accepted.
     pub failures_per_minute_max: u32,
     /// The maximum number of automatic enrolments per minute.
     pub enrolments_per_minute_max: u32,
@@ -114,6 +114,8 @@ enum CredentialError {
     NoToken,
     #[error("the token is wrong")]
     InvalidToken,
+    #[error("the password is wrong")]
+    InvalidPassword,
     #[error("the enrolment key is not valid for this name")]
     InvalidEnrolmentKey,
     #[error("the token after the enrolment key is shorter than 16 bytes or contains a colon")]
@@ -235,6 +237,27 @@ impl Area {
         self.settings.logins.require_token
     }
 
+    /// Records the address from which a device has logged in.
+    #[doc(hidden)]
+    pub fn record_address(&mut self, device: &DeviceName, caller: LoginClientInfo) {
+        self.addresses.extend(self.number(device).ok().zip(caller.address));
+    }
+
+    /// Returns the address of a device's last login since the gateway started.
+    #[doc(hidden)]
+    pub fn last_address(&self, device: &DeviceName) -> Option<IpAddr> {
+        self.addresses.get(&self.number(device).ok()?).map(IpAddr::to_canonical)
+    }
+
+    /// Returns whether a caller's failed logins as this device have reached the limit, or cannot be counted.
+    pub(super) fn has_too_many_failures(&self, number: u32, caller: LoginClientInfo) -> bool {
+        let LoginPeriod { expires_at, recorded_failures, .. } = &self.login_period;
+        let count = recorded_failures.get(&(caller.address.map(client_network), Some(number)));
+        let limit = self.settings.logins.failures_per_minute_max;
+        self.now < *expires_at
+            && count.map_or(recorded_failures.len() >= ORIGINS_MAX, |count| *count >= limit)
+    }
+
     fn may_register(&self, name: &DeviceName) -> bool {
         self.settings.logins.registering.iter().any(|pattern| matches(pattern.as_bytes(), name.trimmed()))
     }
@@ -250,10 +273,14 @@ impl Area {
             Some(at) => (Some(&hello.token[..at]), &hello.token[at + 1..]),
             None => (None, &hello.token[..]),
         };
+        let password = known.and_then(|number| self.usable_password(number, caller));
         match (credential, caller.certified, key) {
             (Credential::Revoked, ..) => Err(CredentialError::Revoked),
             (_, Some(name), _) if name == hello.device => Ok(Authentication::Valid),
             (_, Some(_), _) => Err(CredentialError::ForeignCertificate),
+            (Credential::Token(_), ..) if password.is_some_and(|known| known.was_accepted(&hello.token)) => {
+                Ok(Authentication::Valid)
+            }
             (Credential::Token(_), ..) if token.is_empty() => Err(CredentialError::NoToken),
             (Credential::Token(newest), ..) => match TokenDigest::of(token) {
                 presented if presented == newest => Ok(Authentication::NewestToken),
@@ -262,6 +289,7 @@ impl Area {
                 {
                     Ok(Authentication::Valid)
                 }
+                _ if password.is_some() => Err(CredentialError::InvalidPassword),
                 _ => Err(CredentialError::InvalidToken),
             },
             (Credential::None, _, Some(key)) => {

@@ -161,6 +161,8 @@ impl Area {
         if self.previous_tokens.remove(&number).is_some() {
             commit.remove(keys::previous_token(number));
         }
+        self.remove_password(number, &mut commit);
+        self.addresses.remove(&number);
         self.prune_attempts(number, usize::MAX, &mut commit);
         self.set_id(number, None, &mut commit);
         self.leave_all_groups(number, &mut commit);

@@ -93,7 +93,7 @@ struct Slot {
     packed: u32,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct PriorityBucket {
     slots: VecDeque<Slot>,
     priority: u8,
@@ -112,7 +112,7 @@ impl PriorityBucket {
 
 /// The contents of a non-empty queue, with one bucket per priority. There is almost always a single bucket
 /// and no expiry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[expect(
     clippy::box_collection,
     reason = "few devices use these fields, and a box is smaller than an empty collection"
@@ -127,7 +127,7 @@ struct PriorityBuckets {
 }
 
 /// A device's queue of waiting messages.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct SubQueue(Option<Box<PriorityBuckets>>);
 
 /// The size of an encoded entry in the derived index.

@@ -1,5 +1,5 @@
-//! Rebuilds the area from the store's recovered state. Exactly the unconfirmed messages up to the delivery
-//! mark of their priority are in doubt (exactly-once.md#gateway-to-device).
+//! Rebuilds the area from the store's recovered state. The unconfirmed messages up to the delivery mark of
+//! their priority are in doubt (exactly-once.md#gateway-to-device), except those that an MQTT session skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::index::Index;
 use super::intake::{REPORTS_TAG, UncommittedMessage};
 use super::login::LoginPeriod;
 use super::park::ParkIndex;
+use super::passwords::Password;
 use super::pending_reports::PendingReports;
 use super::poison::DeliveryAttempts;
 use super::puts::{CREDIT_MAX, DeferredPut, PutHistory};
@@ -89,6 +90,8 @@ impl Area {
             auto_enrolled_count: 0,
             login_period: LoginPeriod::new(now.instant),
             previous_tokens: BTreeMap::new(),
+            passwords: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             bound_ids: BTreeMap::new(),
             hosted_sessions: HostedSessions::default(),
             pending_removals: PendingRemovals::new(now.instant),
@@ -174,6 +177,7 @@ impl Area {
             if discarded.commit.kills.len() >= DISCARD_BATCH_MAX {
                 self.commit_discarded(std::mem::take(&mut discarded), batch);
             }
+            let is_in_doubt = self.was_in_doubt(number, message);
             let Some(device) = self.devices.get_mut(number) else { continue };
             let count = std::mem::take(&mut device.uncommitted) as usize;
             device.uncommitted = count.saturating_sub(1) as u32;
@@ -181,8 +185,7 @@ impl Area {
             if self.tracking.collect(&entry, &mut discarded.commit) {
                 continue;
             }
-            let active = device.active.as_deref_mut();
-            let active = active.filter(|active| active.delivery_mark.covers(message.priority, message.id));
+            let active = device.active.as_deref_mut().filter(|_| is_in_doubt);
             if discards_non_persistent && !message.persistent && !device.flags.contains(Flags::HELD) {
                 if let Some(active) = active {
                     active.tombstones.insert(message.id);
@@ -207,8 +210,7 @@ impl Area {
                 clearing.insert(entry);
                 continue;
             }
-            let active = device.active.as_deref_mut();
-            let active = active.filter(|active| active.delivery_mark.covers(message.priority, message.id));
+            let active = device.active.as_deref_mut().filter(|_| is_in_doubt);
             device.bytes += u64::from(entry.length());
             if let Some(active) = active {
                 // The exact delivery count is unknown, but one is enough to flag the next delivery as a
@@ -242,6 +244,16 @@ impl Area {
             }
         }
         Ok(())
+    }
+
+    fn was_in_doubt(&self, number: u32, &RecoveredMessage { id, priority, .. }: &RecoveredMessage) -> bool {
+        let active = self.devices.get(number).and_then(|device| device.active.as_deref());
+        // A message that was in doubt during a move may have its slot under another id.
+        let was_skipped = || {
+            self.hosted_sessions.sessions.get(&number).is_some_and(|session| session.has_skipped(id))
+                && self.moves.device_uid(number, self.uid(id)) == self.uid(id)
+        };
+        active.is_some_and(|active| active.delivery_mark.covers(priority, id)) && !was_skipped()
     }
 
     /// Restores the prepared units that have no outcome yet. Their messages stay invisible.
@@ -320,6 +332,9 @@ impl Area {
         match key.get(..2) {
             Some(keys::MARK) => {
                 device.active().delivery_mark = keys::decode_delivery_mark(value).map_err(unreadable)?;
+            }
+            Some(keys::PASSWORD) => {
+                _ = self.passwords.insert(number, Password::from_stored(value).ok_or_else(unknown)?)
             }
             Some(keys::PREVIOUS_TOKEN) => {
                 self.previous_tokens

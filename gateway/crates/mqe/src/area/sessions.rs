@@ -162,6 +162,7 @@ impl Area {
             protocol,
             suspected_poison: None,
             waiting_get: None,
+            selection: None,
             busy_sequence: None,
             puts_in_flight: 0,
             deferred_puts: BTreeMap::new(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes};
 use store::{Commit, Id};
 
+use super::subscriptions::subscriptions_in;
 use crate::area::{Area, keys};
 use crate::peer::{put_length_prefixed, put_list, read_list};
 use crate::wire::Cursor;
@@ -115,6 +116,8 @@ pub(in crate::area) struct Session {
     pub(super) window: u32,
     /// The QoS at which the current MQTT connection receives new messages. Not stored.
     pub(super) qos: Option<u8>,
+    /// The latest messages that no subscription matched, with their topics. Not stored.
+    pub(in crate::area) unmatched: Vec<(Id, String)>,
 }
 
 impl Session {
@@ -130,15 +133,21 @@ impl Session {
         (1..u32::MAX).contains(&self.expiry_s)
     }
 
+    /// Returns whether a message under the delivery mark is nevertheless not in flight. The mark of an MQTT
+    /// device also passes the messages that no subscription matches.
+    pub(in crate::area) fn has_skipped(&self, id: Id) -> bool {
+        self.has_mqtt && self.receiver.is_some() && self.slots.iter().all(|slot| slot.id != id)
+    }
+
     /// Assigns a slot to a message, and returns the slot encoded as the request id for its effect.
-    pub(in crate::area) fn add_slot(&mut self, id: Id) -> RequestId {
+    pub(in crate::area) fn add_slot(&mut self, id: Id, selected_qos: Option<u8>) -> RequestId {
         loop {
             self.last_packet = self.last_packet.checked_add(1).unwrap_or(1);
             if self.slots.iter().all(|slot| slot.packet != self.last_packet) {
                 break;
             }
         }
-        let qos = self.qos.filter(|_| self.receiver == Some(Protocol::Mqtt)).unwrap_or(1);
+        let qos = selected_qos.or(self.qos).filter(|_| self.receiver == Some(Protocol::Mqtt)).unwrap_or(1);
         let slot = InFlightSlot { packet: self.last_packet, qos, received: false, id, sent: true };
         self.slots.push(slot);
         slot.to_request()
@@ -147,6 +156,7 @@ impl Session {
     /// Discards the MQTT session's subscriptions and the QoS 2 packet ids that its puts hold.
     pub(super) fn clear(&mut self, number: u32, commit: &mut Commit) {
         (self.expiry_s, self.disconnected_at_ms, self.filters) = Default::default();
+        self.set_subscriptions(number, &[], commit);
         for packet in std::mem::take(&mut self.claims).into_keys() {
             commit.remove(keys::packet_id_claim(number, packet));
         }
@@ -164,13 +174,22 @@ impl Session {
         value
     }
 
+    /// Iterates over the data that is kept for replies, oldest first.
+    pub(super) fn requests(&self) -> impl DoubleEndedIterator<Item = (&u64, &Bytes)> {
+        self.correlations.iter().filter(|(_, entry)| subscriptions_in(entry).is_none())
+    }
+
+    pub(super) fn next_serial(&self) -> u64 {
+        self.correlations.last_key_value().map_or(0, |(last, _)| last + 1)
+    }
+
     pub(super) fn add_correlation(&mut self, number: u32, data: Bytes, commit: &mut Commit) {
-        let serial = self.correlations.last_key_value().map_or(0, |(last, _)| last + 1);
+        let serial = self.next_serial();
         commit.set(keys::correlation(number, serial), data.clone());
         self.correlations.insert(serial, data);
-        if self.correlations.len() > CORRELATIONS_MAX
-            && let Some((oldest, _)) = self.correlations.pop_first()
-        {
+        let oldest = self.requests().nth_back(CORRELATIONS_MAX).map(|(serial, _)| *serial);
+        if let Some(oldest) = oldest {
+            self.correlations.remove(&oldest);
             commit.remove(keys::correlation(number, oldest));
         }
     }

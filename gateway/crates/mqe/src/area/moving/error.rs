@@ -36,6 +36,8 @@ pub(super) enum RequestError {
     NameInUse,
     #[error("another move of the device is in progress there")]
     AnotherMove,
+    #[error("its mirrored store cannot hold passwords yet; upgrade every node and run `ha upgrade`")]
+    NoPasswords,
     #[error("the batch is empty")]
     EmptyBatch,
     #[error("it has moved another device of that name to {0}; remove that device there, or abandon the move")]

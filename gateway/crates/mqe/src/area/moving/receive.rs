@@ -335,6 +335,9 @@ impl Area {
         if self.groups.refuses_imports && !hosted.groups.is_empty() {
             return Err(GroupError::StoreNotUpgraded.into());
         }
+        if self.groups.refuses_imports && crate::area::access::export_has_password(&handover.access_state) {
+            return Err(RequestError::NoPasswords);
+        }
         self.import_access_state(number, &handover.access_state, commit)?;
         self.import_session(number, hosted, commit);
         if handover.last_seen_ms > 0 {

@@ -1,0 +1,66 @@
+//! Stores the subscriptions that [`super::Filters`] cannot represent.
+//!
+//! They are one tagged entry among the session's correlation data. An older program treats that entry as opaque,
+//! so it can still take over a mirrored store or receive the device in a move.
+
+use bytes::Bytes;
+use store::{Batch, Commit};
+
+use super::Session;
+use crate::ConnId;
+use crate::area::{Area, keys};
+use crate::peer::{put_length_prefixed, put_list, read_list};
+use crate::wire::Cursor;
+
+/// The start of every entry that is not a device's correlation data. The next byte is the kind of entry.
+#[doc(hidden)]
+pub const SESSION_ENTRY_TAG: &[u8] = b"\0mqe-session\0";
+const KIND: &[u8] = b"S";
+const WHAT: &str = "subscriptions";
+
+/// Returns the encoded subscriptions, if the entry holds them.
+pub(super) fn subscriptions_in(entry: &[u8]) -> Option<&[u8]> {
+    entry.strip_prefix(SESSION_ENTRY_TAG)?.strip_prefix(KIND)
+}
+
+impl Session {
+    pub(super) fn subscriptions(&self) -> Vec<(String, u8)> {
+        let read = |cursor: &mut Cursor<'_>| {
+            let filter = String::from_utf8_lossy(cursor.length_prefixed(WHAT, u16::MAX.into())?);
+            Ok((filter.into_owned(), cursor.u8(WHAT)?))
+        };
+        let encoded = self.correlations.values().find_map(|entry| subscriptions_in(entry));
+        encoded.and_then(|bytes| read_list(&mut Cursor::new(bytes), read).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn set_subscriptions(&mut self, number: u32, all: &[(String, u8)], commit: &mut Commit) {
+        let stored = self.correlations.extract_if(.., |_, entry| subscriptions_in(entry).is_some()).next();
+        let serial = stored.map(|(serial, _)| serial);
+        if all.is_empty() {
+            return serial.into_iter().for_each(|serial| commit.remove(keys::correlation(number, serial)));
+        }
+        let mut entry = [SESSION_ENTRY_TAG, KIND].concat();
+        put_list(all, &mut entry, |(filter, qos), out| {
+            put_length_prefixed(filter.as_bytes(), out);
+            out.push(*qos);
+        });
+        let (serial, entry) = (serial.unwrap_or_else(|| self.next_serial()), Bytes::from(entry));
+        commit.set(keys::correlation(number, serial), entry.clone());
+        self.correlations.insert(serial, entry);
+    }
+}
+
+impl Area {
+    /// Replaces a session's further subscriptions, each of which is a topic filter and its granted QoS.
+    #[doc(hidden)]
+    pub fn set_subscriptions(&mut self, conn: ConnId, all: &[(String, u8)], batch: &mut Batch) {
+        if let Some(&number) = self.links.get(&conn)
+            && let Some(session) = self.hosted_sessions.sessions.get_mut(&number)
+            && let Some(device) = self.devices.get_mut(number)
+        {
+            let mut commit = Commit::default();
+            session.set_subscriptions(number, all, &mut commit);
+            device.commit(commit, batch, &mut self.last_change);
+        }
+    }
+}
