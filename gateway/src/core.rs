@@ -34,12 +34,12 @@ mod wiring;
 
 pub(crate) use application::Application;
 pub(crate) use channels::{ChannelCommand, ChannelStarterRequest, NextMessages};
-pub(crate) use command::ExitEffects;
 pub(crate) use command::{
     BatchLimits, ChannelSettings, Command, DeadLetter, Delivery, DeviceLogin, DeviceOutput, DevicePut,
     DevicePutBody, DevicePutOptions, LockedBody, MessageKey, MqReply, MqResponse, MqscResult, RefusalSource,
     RefusedMessage, StateMutation, Transfer, TransferResult,
 };
+pub(crate) use command::{Candidate, ExitEffects};
 pub(crate) use command_server::{DisplayPage, ReplaceMessages};
 pub(crate) use delivery::control::is_cancel_queue;
 pub(crate) use delivery::copies::copy_for_exits;
@@ -51,7 +51,7 @@ pub(crate) use delivery::remote::{RemoteBatch, RemoteState};
 pub(crate) use delivery::reports::{FALLBACK_EXPIRY, entry_reporter, reporter};
 pub(crate) use delivery::tokens::reply_token;
 pub(crate) use delivery::transfer::{APPL_NAME, dead_letter_message, dead_letter_message_with_appl_name};
-pub(crate) use devices::hosted::SessionCommand;
+pub(crate) use devices::hosted::{SessionCommand, SubscriptionUpdate};
 pub(crate) use devices::moving::PeerCommand;
 pub(crate) use devices::permissions::{DeviceRights, TopicRules};
 pub(crate) use dispatch::{AdminCommand, DeviceCommand, MqCommand, ObjectCommand, SourceCommand};

@@ -39,9 +39,12 @@ pub(crate) use traffic::TrafficLimiter;
 use crate::clock::ClockReading;
 use crate::core::{BodyBudget, ConnectionCount, CoreHandle, Identity};
 use crate::net::{self, AcceptedConnection, Certificates, IncomingBudget, Listener};
-use crate::settings::{CertificateName, Config};
+use crate::settings::{Config, DeviceListener, DeviceProtocol};
 use crate::supervisor::Supervisor;
 use peer_link::Peer;
+
+/// The size of [`DeviceServer::read_ahead`].
+pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 32 << 20;
 
 /// State shared by all connections of the device listeners.
 #[derive(Debug)]
@@ -57,11 +60,11 @@ pub(crate) struct DeviceServer {
     /// The peer gateways that may also connect to the native listener.
     pub(crate) peers: Vec<Peer>,
     pub(crate) certificates: Arc<Certificates>,
-    /// The certificate field that holds the device's name.
-    pub(crate) certificate_name: CertificateName,
     /// The time allowed for a new connection to send HELLO.
     pub(crate) handshake_timeout: Duration,
     pub(crate) bodies: BodyBudget,
+    /// The budget for messages that MQTT connections have checked and not yet sent. No task waits for it.
+    pub(crate) read_ahead: BodyBudget,
     /// The exit chain that puts run through.
     pub(crate) chain: Arc<Chain>,
     pub(crate) names: AddressingRules,
@@ -84,46 +87,60 @@ pub(crate) struct DeviceServer {
 /// Starts the device listeners and the tasks that move devices to peer gateways.
 pub(crate) fn start(
     server: &Arc<DeviceServer>,
-    native: Listener,
-    mqtt: Option<Listener>,
-    http: Option<Listener>,
+    listeners: Vec<(DeviceListener, Listener)>,
     tasks: &Supervisor,
 ) -> std::io::Result<()> {
     for peer in &server.peers {
         tasks.spawn(format!("link to peer {}", peer.name), mover::run(Arc::clone(server), peer.clone()));
     }
-    listen("device listener", native, server, tasks, connection::serve);
     let sweeper_server = Arc::clone(server);
     tasks.spawn_job("sweeper of interrupted puts", async move {
         sweeper_server.quiesce.run_until_cancelled(sweeper_server.parts.sweep()).await;
     });
-    if mqtt.is_some() || http.is_some() {
+    if listeners.iter().any(|(settings, _)| settings.protocol != DeviceProtocol::Native) {
         tasks.spawn("sender of wills", mqtt::put_wills(Arc::clone(server)));
     }
-    if let Some(listener) = mqtt {
-        tracing::info!(address = %listener.local_addr()?, "serving MQTT devices");
-        listen("MQTT listener", listener, server, tasks, mqtt::serve);
-    }
-    if let Some(listener) = http {
-        tracing::info!(address = %listener.local_addr()?, "serving HTTP devices and MQTT over WebSocket");
-        let router = http::router(Arc::clone(server), tasks.tracker.clone());
-        let serve = move |server, accepted| http::serve(server, router.clone(), accepted);
-        listen("HTTP listener", listener, server, tasks, serve);
+    // The HTTP listeners share one router, so that a device has one session across them.
+    let router = http::router(Arc::clone(server), tasks.tracker.clone());
+    for (settings, listener) in listeners {
+        let address = listener.local_addr()?;
+        match settings.protocol {
+            DeviceProtocol::Native => listen(settings, listener, server, tasks, connection::serve),
+            DeviceProtocol::Mqtt => {
+                tracing::info!(%address, "serving MQTT devices");
+                listen(settings, listener, server, tasks, mqtt::serve);
+            }
+            DeviceProtocol::Http => {
+                tracing::info!(%address, "serving HTTP devices and MQTT over WebSocket");
+                let router = router.clone();
+                let serve =
+                    move |server, settings, accepted| http::serve(server, router.clone(), settings, accepted);
+                listen(settings, listener, server, tasks, serve);
+            }
+        }
     }
     Ok(())
 }
 
 fn listen<F: Future<Output = ()> + Send + 'static>(
-    name: &str,
+    settings: DeviceListener,
     listener: Listener,
     server: &Arc<DeviceServer>,
     tasks: &Supervisor,
-    serve: impl Fn(Arc<DeviceServer>, AcceptedConnection) -> F + Send + 'static,
+    serve: impl Fn(Arc<DeviceServer>, Arc<DeviceListener>, AcceptedConnection) -> F + Clone + Send + 'static,
 ) {
     // No limit here, because a connection counts against the device limit only once it logs in.
     let sockets = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
+    let (name, settings) = (format!("{} listener", settings.name), Arc::new(settings));
     let (server, stop) = (Arc::clone(server), server.quiesce.clone());
-    let serve = move |accepted| serve(Arc::clone(&server), accepted);
+    let serve = move |mut accepted: AcceptedConnection| {
+        let (server, settings, serve) = (Arc::clone(&server), Arc::clone(&settings), serve.clone());
+        async move {
+            if !settings.is_proxy(accepted.peer) || handshake::resolve_proxy(&server, &mut accepted).await {
+                serve(server, settings, accepted).await;
+            }
+        }
+    };
     tasks.spawn(
         name,
         net::accept(listener, net::SocketKind::Device, sockets, tasks.tracker.clone(), stop, serve),

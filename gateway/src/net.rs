@@ -3,6 +3,7 @@
 mod descriptors;
 mod incoming;
 mod pipe_io;
+mod proxy;
 mod send_queue;
 mod tls;
 
@@ -29,8 +30,9 @@ pub(crate) use incoming::{
     IncomingBudget, MemoryReservation, PartialMessage, SenderKind, Upload, UploadError,
 };
 pub(crate) use pipe_io::{PipeIo, ReadReceipt};
+pub(crate) use proxy::ProxyError;
 use send_queue::{SendQueue, StallDetector, peer_read_all_output};
-pub(crate) use tls::{Certificates, handshake_counts};
+pub(crate) use tls::{Certificates, at_low_priority, handshake_counts};
 
 use crate::clock;
 
@@ -88,6 +90,8 @@ pub(crate) fn listen(name: &str, address: SocketAddr) -> anyhow::Result<TcpListe
         TcpListener::from_std(socket.into())
     };
     bound().map_err(|error| match error.kind() {
+        // Only the listeners with a section of their own have a flag.
+        _ if name.starts_with("listener ") => anyhow::anyhow!("[{name}] cannot use {address}: {error}"),
         io::ErrorKind::AddrInUse => anyhow::anyhow!(
             "the {name} listener cannot use {address}: the port is already in use; stop the other \
              program, or choose another address with --listen-{name} (port 0 selects a free port)"
@@ -578,6 +582,7 @@ impl Pipe {
             Ok(read) => {
                 self.is_eof = read == 0;
                 if !self.has_received && read > 0 {
+                    proxy::explain_unexpected_header(&self.buffer[before..]);
                     (self.has_received, self.client_attempted_tls) =
                         (true, mqe_tls::is_handshake(self.buffer[before]));
                 }

@@ -114,7 +114,7 @@ async fn serve(
     let registry = &invocation.registry;
     let chain = parts.start_chain(registry).await?;
     let rule = undelivered_rule(&config, registry)?;
-    let sockets = term.map_or_else(|| Sockets::listen(&config), |term| term.sockets.duplicate())?;
+    let sockets = term.map_or_else(|| Sockets::listen(&config), |term| term.sockets.duplicate(&config))?;
     let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
     let mut core_task = tokio::spawn(core.serve());
     let started = tokio::select! {
@@ -417,7 +417,7 @@ impl Service {
             parts: device::MultipartPuts::new(incoming.clone()),
             incoming,
             certificates: Arc::clone(&certificates),
-            certificate_name: config.devices.certificate_name,
+            read_ahead: BodyBudget::new(device::READ_AHEAD_BYTES_MAX),
             handshake_timeout: handshake,
             ack_timeout: Duration::from_secs(config.mqtt.ack_seconds_max.into()),
             origins: config.http.origins.clone(),
@@ -518,7 +518,7 @@ impl Service {
         }
         std::mem::take(&mut self.source_tasks).start(&self.tasks);
         let Some(sockets) = self.sockets.take() else { return Ok(()) };
-        self.register_listeners(config, &sockets)?;
+        self.register_listeners(&sockets)?;
         self.tasks.spawn("certificate watcher", Arc::clone(&self.certificates).poll(self.quiesce.clone()));
         let mq = Arc::clone(&self.mq);
         let serve = move |accepted| mq::serve(Arc::clone(&mq), accepted);
@@ -534,7 +534,7 @@ impl Service {
             serve,
         );
         self.tasks.spawn("MQ listener", accept);
-        device::start(&self.devices, sockets.devices, sockets.mqtt, sockets.http, &self.tasks)?;
+        device::start(&self.devices, sockets.devices, &self.tasks)?;
         sockets.admin.map_or(Ok(()), |listener| self.start_admin(config, listener, token))
     }
 

@@ -9,6 +9,7 @@ mod class;
 mod exits;
 mod group;
 mod ha;
+mod listener;
 mod nearest;
 mod peer;
 mod problem;
@@ -20,6 +21,7 @@ mod setting;
 mod source;
 mod store;
 mod tls;
+mod topics;
 mod values;
 
 #[cfg(test)]
@@ -40,21 +42,25 @@ pub use admin::Admin;
 pub use class::{Destinations, DeviceClass};
 pub(crate) use group::{GroupSection, InvalidGroupName, group_address};
 pub use ha::Ha;
+pub use listener::DeviceListener;
 pub use nearest::{nearest, suggestion};
 pub use peer::PeerSection;
 pub use problem::{Location, Problem, Problems, Source};
-pub(crate) use protocols::is_topic_filter;
-pub use protocols::{Http, Mqtt, QueueAddress, Route};
+pub use protocols::{Http, Mqtt, QueueAddress};
 pub use section::Section;
 pub use sections::{Devices, GatewaySection, Limits, Log, Park, QueueManager};
 pub use setting::Setting;
 pub use source::SourceSection;
 pub use store::StoreSection;
 pub use tls::Tls;
+pub use topics::{DeliveryRule, Route};
+pub(crate) use topics::{
+    TOPIC_BYTES_MAX, TemplatePart, filter_matches, is_forbidden_in_topic, is_topic_filter,
+};
 pub use values::{
-    Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel,
-    MessageContext, Onboarding, PutsWhenStopped, QueuePattern, Replication, Segments, Separator, TopicStyle,
-    WhenFull,
+    Address, Addresses, ByteOrder, CertificateName, DeliveryOrder, DevicePattern, DeviceProtocol,
+    IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueuePattern,
+    Replication, Segments, Separator, TopicStyle, WhenFull,
 };
 
 pub(crate) use changes::section_values;
@@ -90,6 +96,8 @@ pub struct Config {
     pub mqtt: Mqtt,
     /// `[http]`
     pub http: Http,
+    /// `[[listener]]`
+    pub listeners: Vec<DeviceListener>,
     /// `[[class]]`, in matching order.
     pub classes: Vec<DeviceClass>,
     /// `[[group]]`
@@ -124,6 +132,7 @@ impl Default for Config {
             devices: Devices::default(),
             mqtt: Mqtt::default(),
             http: Http::default(),
+            listeners: Vec::new(),
             classes: Vec::new(),
             groups: Vec::new(),
             peers: Vec::new(),
@@ -204,9 +213,9 @@ impl Config {
         }
         let mut config = Self::default();
         let mut tables: Vec<_> = table.get_ref().iter().collect();
-        // Read classes and then groups last, because they inherit their defaults from [devices].
+        // Read listeners, classes and then groups last, because they inherit their defaults from [devices].
         tables.sort_by_key(|(key, _)| {
-            [GroupSection::NAME, DeviceClass::NAME].map(|name| key.get_ref() == name)
+            [GroupSection::NAME, DeviceClass::NAME, DeviceListener::NAME].map(|name| key.get_ref() == name)
         });
         for (key, value) in tables {
             config.read_table(key, value, &mut source);
@@ -241,7 +250,7 @@ impl Config {
 
     /// Returns the effective onboarding mode, which is never [`Onboarding::Auto`].
     pub fn onboarding(&self) -> Onboarding {
-        let is_local = self.device_listeners().all(|(_, address, _)| address.ip().is_loopback());
+        let is_local = self.device_listeners().all(|(_, address)| address.ip().is_loopback());
         match self.devices.onboarding {
             Onboarding::Auto if is_local && self.queue_manager.dev_objects => Onboarding::Pattern,
             Onboarding::Auto => Onboarding::Registered,
@@ -252,21 +261,19 @@ impl Config {
     /// Returns the section name and address of each listener that other hosts can reach. Device listeners are
     /// omitted if they require tokens or certificates, and the admin listener if it uses TLS.
     pub fn exposed(&self) -> Vec<(&'static str, SocketAddr)> {
-        let reachable = self.listeners().into_iter().filter(|(_, address)| !address.ip().is_loopback());
-        let is_secured = |section| match section {
-            _ if Self::is_device_listener(section) => {
-                self.requires_tokens() || self.devices.require_certificate
-            }
-            Admin::NAME => self.admin.tls,
-            _ => false,
-        };
-        reachable.filter(|(section, _)| !is_secured(*section)).collect()
+        let exposed = self
+            .all_listeners()
+            .filter(|(_, address, is_secured)| !is_secured && !address.ip().is_loopback());
+        exposed.map(|(section, address, _)| (section, address)).collect()
     }
 
-    fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
-        let devices = self.device_listeners().map(|(section, address, _)| (section, address));
-        let mq = std::iter::once((QueueManager::NAME, self.queue_manager.listen));
-        mq.chain(devices).chain([(Admin::NAME, self.admin.listen)]).collect()
+    /// Returns the section and address of each listener, and whether it is secured as [`Config::exposed`] requires.
+    fn all_listeners(&self) -> impl Iterator<Item = (&'static str, SocketAddr, bool)> {
+        let devices = self.device_listeners().map(|(listener, address)| {
+            (listener.section(), address, self.requires_tokens() || listener.needs_certificate())
+        });
+        let mq = std::iter::once((QueueManager::NAME, self.queue_manager.listen, false));
+        mq.chain(devices).chain([(Admin::NAME, self.admin.listen, self.admin.tls)])
     }
 
     fn read(file: &Path) -> (Self, Vec<Problem>) {
@@ -290,6 +297,7 @@ impl Config {
             SourceSection::NAME => self.sources = read_sources(value, source),
             DeviceClass::NAME => self.read_classes(value, source),
             GroupSection::NAME => self.read_groups(value, source),
+            DeviceListener::NAME => self.read_listeners(value, source),
             PeerSection::NAME => self.read_peers(value, source),
             "auth" => source.problem(
                 key.span(),
@@ -311,6 +319,7 @@ impl Config {
             .iter()
             .map(|(name, _)| *name)
             .chain(["exit", SourceSection::NAME, DeviceClass::NAME, GroupSection::NAME, PeerSection::NAME])
+            .chain([DeviceListener::NAME])
             .collect();
         if !known.contains(&name) {
             let hint = suggestion(name, known.iter().copied());
@@ -359,9 +368,9 @@ impl Config {
     /// Returns the conflicts between settings that are each valid on their own.
     fn conflicts(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let listeners = self.listeners();
-        for (index, (name, address)) in listeners.iter().enumerate() {
-            for (other, other_address) in &listeners[..index] {
+        let listeners = Vec::from_iter(self.all_listeners());
+        for (index, (name, address, _)) in listeners.iter().enumerate() {
+            for (other, other_address, _) in &listeners[..index] {
                 if address == other_address && address.port() != 0 {
                     let message =
                         format!("[{other}] and [{name}] both listen on {address}; change one of the ports");

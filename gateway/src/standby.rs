@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::net::{self, AcceptedConnection, Certificates, Listener, Pipe, SocketKind};
-use crate::settings::Config;
+use crate::settings::{Config, DeviceListener, DeviceProtocol};
 use crate::{clock, device, mq};
 
 const REASON: &str = "this node is a standby; connect to the active node";
@@ -36,17 +36,13 @@ const GREETING_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Listeners {
     pub(crate) mq: Listener,
-    pub(crate) devices: Listener,
-    pub(crate) mqtt: Option<Listener>,
-    pub(crate) http: Option<Listener>,
+    pub(crate) devices: Vec<(DeviceListener, Listener)>,
 }
 
 #[derive(Debug, Clone)]
 enum Protocol {
     Mq(Arc<ServerConfig>),
-    Native,
-    Mqtt,
-    Http,
+    Device(Arc<DeviceListener>),
 }
 
 /// Refuses all clients until `stop` is cancelled. On return, the listeners and all their connections are
@@ -60,12 +56,12 @@ pub(crate) async fn refuse(
     let timeout = Duration::from_secs(config.limits.handshake_seconds_max.into());
     let mq = Protocol::Mq(Arc::new(mq::server_config(&config.queue_manager, Chars::BLANK, timeout)?));
     let tracker = TaskTracker::new();
-    let listen = async |listener: Option<Listener>, protocol: Protocol, acceptor: &Option<Acceptor>| {
-        let Some(listener) = listener else { return };
+    let listen = |listener: Listener, protocol: Protocol, acceptor: Option<Acceptor>| {
         let kind = if matches!(protocol, Protocol::Mq(_)) { SocketKind::Mq } else { SocketKind::Device };
-        let serve = |AcceptedConnection { pipe, peer, over_limit, permit, .. }| {
+        let stopped = stop.clone();
+        let serve = move |AcceptedConnection { pipe, peer, over_limit, permit, .. }| {
             let (refusal, stop) =
-                (send_refusal(pipe, protocol.clone(), acceptor.clone(), timeout), stop.clone());
+                (send_refusal(pipe, peer, protocol.clone(), acceptor.clone(), timeout), stopped.clone());
             async move {
                 if over_limit.is_none() {
                     let outcome = stop.run_until_cancelled(tokio::time::timeout(timeout, refusal)).await;
@@ -75,14 +71,13 @@ pub(crate) async fn refuse(
             }
         };
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        net::accept(listener, kind, connections, tracker.clone(), stop.clone(), serve).await;
+        tracker.spawn(net::accept(listener, kind, connections, tracker.clone(), stop.clone(), serve));
     };
-    tokio::join!(
-        listen(Some(listeners.mq), mq, &certificates.mq),
-        listen(Some(listeners.devices), Protocol::Native, &certificates.devices),
-        listen(listeners.mqtt, Protocol::Mqtt, &certificates.mqtt),
-        listen(listeners.http, Protocol::Http, &certificates.http),
-    );
+    listen(listeners.mq, mq, certificates.mq.clone());
+    for (settings, listener) in listeners.devices {
+        let acceptor = certificates.for_devices(&settings).cloned();
+        listen(listener, Protocol::Device(Arc::new(settings)), acceptor);
+    }
     tracker.close();
     tracker.wait().await;
     Ok(())
@@ -92,10 +87,14 @@ pub(crate) async fn refuse(
 /// requires TLS, because the refusal is not secret.
 async fn send_refusal(
     mut pipe: Pipe,
+    peer: std::net::SocketAddr,
     protocol: Protocol,
     acceptor: Option<Acceptor>,
     timeout: Duration,
 ) -> io::Result<()> {
+    if matches!(&protocol, Protocol::Device(listener) if listener.is_proxy(peer)) {
+        pipe.read_proxy_header().await.map_err(io::Error::other)?;
+    }
     if let Some(acceptor) = acceptor
         && pipe.starts_with_tls(timeout).await == Some(true)
     {
@@ -103,10 +102,12 @@ async fn send_refusal(
         pipe = secured;
     }
     let refusal = match protocol {
-        Protocol::Mqtt => return device::refuse_mqtt(pipe, REASON, timeout).await,
         Protocol::Mq(config) => read_until(&mut pipe, |greeting| mq_refusal(&config, greeting)).await?,
-        Protocol::Native => read_until(&mut pipe, |_| Some(native_refusal())).await?,
-        Protocol::Http => read_until(&mut pipe, http_refusal).await?,
+        Protocol::Device(listener) => match listener.protocol {
+            DeviceProtocol::Mqtt => return device::refuse_mqtt(pipe, REASON, timeout).await,
+            DeviceProtocol::Native => read_until(&mut pipe, |_| Some(native_refusal())).await?,
+            DeviceProtocol::Http => read_until(&mut pipe, http_refusal).await?,
+        },
     };
     pipe.write(refusal, timeout).await?;
     pipe.close().await;

@@ -172,6 +172,7 @@ impl TestGateway {
         {
             *listen = listen.and(Some(ANY_PORT));
         }
+        config.listeners.iter_mut().for_each(|listener| listener.listen = Some(ANY_PORT));
         let invocation =
             Invocation { file: Some(file), overrides, registry: Arc::new(registry), is_tool: |_| false };
         let (ready, listeners) = oneshot::channel();

@@ -6,9 +6,11 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `device_hash` | Checks the hashes of devices' imported passwords |
 //! | `file` | Reads and atomically replaces the users file |
 //! | `hash` | Hashes passwords with Argon2 |
 
+mod device_hash;
 mod file;
 mod hash;
 
@@ -28,7 +30,9 @@ use mq_wire::UserId;
 use qmgr::{Accounts, Login};
 use tokio::sync::Semaphore;
 
+pub(crate) use device_hash::{DeviceHash, HashError};
 pub(crate) use file::{USERS_FILE, User, UserTable, change, read, rewrite};
+pub(crate) use hash::hash_password;
 
 use crate::system;
 

@@ -103,7 +103,7 @@ pub(super) fn is_shared(action: &str, details: &Value) -> bool {
         }
         "backup" | RESTORE | DROPPED => true,
         // The line with the outcome of these omits the devices, so it cannot be parsed.
-        "enrol-devices" | "rotate-tokens" | "add-to-group" | "remove-from-group" => true,
+        "enrol-devices" | "import-passwords" | "rotate-tokens" | "add-to-group" | "remove-from-group" => true,
         "mqsc" => replay::changes_rights(details),
         _ => parse_operation(action, details)
             .is_some_and(|operation| matches!(operation.replay(), ReplayAction::Devices(..))),

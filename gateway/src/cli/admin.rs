@@ -12,6 +12,7 @@ pub(super) mod messages;
 pub(super) mod move_device;
 pub(super) mod pages;
 pub(super) mod park;
+mod passwords;
 pub(super) mod query;
 pub(super) mod registry;
 pub(super) mod reload;

@@ -151,7 +151,9 @@ pub(super) fn insecure_flag_warnings(config: &Config) -> Vec<String> {
 fn log_exposure_warnings(config: &Config) {
     insecure_flag_warnings(config).iter().for_each(|warning| tracing::warn!("{warning}"));
     let mq = (QueueManager::NAME, config.queue_manager.listen, config.queue_manager.tls);
-    for (section, address, tls) in std::iter::once(mq).chain(config.device_listeners()) {
+    let devices =
+        config.device_listeners().map(|(listener, address)| (listener.section(), address, listener.tls));
+    for (section, address, tls) in std::iter::once(mq).chain(devices) {
         if !tls && !address.ip().is_loopback() {
             tracing::warn!(
                 "[{section}] listens on {address} without TLS: credentials and messages cross the network in clear text"

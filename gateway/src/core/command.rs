@@ -122,6 +122,8 @@ pub(crate) enum DeviceOutput {
     Frame { after_durable: Option<Position>, request: RequestId, frame: Frame },
     /// A message, whose envelope and payload must still be read.
     Message { after_durable: Position, request: RequestId, head: MessageHead, body: BodyRef, bytes: u32 },
+    /// The messages that an MQTT connection must check against its subscriptions. Precedes the END of `request`.
+    Candidates { request: RequestId, candidates: Vec<Candidate> },
     /// The session of an MQTT or HTTP device has opened. Sent instead of WELCOME.
     SessionOpened {
         after_durable: Option<Position>,
@@ -130,6 +132,13 @@ pub(crate) enum DeviceOutput {
     },
     /// Closes the connection.
     Close { code: ErrorCode },
+}
+
+/// A waiting message, and the size of its envelope and payload.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub(crate) body: BodyRef,
+    pub(crate) bytes: usize,
 }
 
 /// A HELLO, with the transport's information about the sender.

@@ -3,6 +3,7 @@
 
 pub(super) mod hosted;
 pub(super) mod moving;
+pub(super) mod passwords;
 pub(super) mod permissions;
 pub(super) mod registry;
 

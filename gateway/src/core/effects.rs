@@ -148,6 +148,9 @@ impl Core {
                 let topics = self.area.device_of(conn).map(|device| self.topic_rules(&device));
                 // If the connection has lost its session in the meantime, the next effect reports that.
                 if let Some(topics) = topics {
+                    if !joined.subscriptions.is_empty() {
+                        self.send_candidates(conn, None);
+                    }
                     self.send_to_device(
                         conn,
                         DeviceOutput::SessionOpened { after_durable, joined: Box::new(joined), topics },
@@ -155,6 +158,9 @@ impl Core {
                 }
             }
             AreaEffect::Frame { conn, needs: after_durable, request, frame } => {
+                if matches!(frame, Frame::End { waiting: 1.., .. }) {
+                    self.send_candidates(conn, Some(request));
+                }
                 self.send_to_device(conn, DeviceOutput::Frame { after_durable, request, frame });
             }
             AreaEffect::Message { conn, needs: after_durable, request, head, id, place: location, bytes } => {
@@ -181,10 +187,26 @@ impl Core {
         if let [AreaEffect::Frame { needs: after_durable, frame: Frame::Welcome(_), .. }] =
             &turn.area_effects[before..]
             && *after_durable < Some(turn.batch.position())
+            // A session's first candidates cannot be read from locations in the open batch.
+            && !turn.has_relocations
             && let Some(welcome) = turn.area_effects.pop()
         {
             self.dispatch_area_effect(welcome);
         }
+    }
+
+    /// Sends the messages that a connection must check, at the end of a request or when its session opens.
+    fn send_candidates(&mut self, conn: mqe::ConnId, request: Option<mqe::RequestId>) {
+        let unchecked = self.area.unchecked_messages(conn, request.is_none());
+        if unchecked.is_empty() {
+            return;
+        }
+        let candidates = unchecked.into_iter().map(|message| super::Candidate {
+            body: self.store.body(message.id, message.location),
+            bytes: message.bytes as usize,
+        });
+        let (request, candidates) = (request.unwrap_or(mqe::RequestId(0)), candidates.collect());
+        self.send_to_device(conn, DeviceOutput::Candidates { request, candidates });
     }
 
     fn send_to_device(&self, conn: mqe::ConnId, message: DeviceOutput) {

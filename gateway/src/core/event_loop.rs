@@ -95,6 +95,7 @@ pub(crate) struct Core {
     pub(super) space: SpaceMonitor,
     pub(super) device_scans: DeviceScans,
     pub(super) inspector: super::operator::inspect::Inspector,
+    pub(super) password_checks: super::devices::passwords::PasswordChecks,
     pub(super) loader: QueueLoader,
     /// Whether the store could serve loads at the last check.
     pub(super) index_is_ready: bool,
@@ -240,6 +241,7 @@ impl Core {
             space,
             device_scans: DeviceScans::new(),
             inspector: Default::default(),
+            password_checks: Default::default(),
             loader: QueueLoader::default(),
             index_is_ready: true,
             reads: PendingReads::new(),

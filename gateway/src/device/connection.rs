@@ -25,6 +25,7 @@ use super::{DeviceServer, handshake, mover};
 use crate::clock;
 use crate::core::{Command, DeviceCommand, DeviceLogin, DeviceOutput, Lane, SessionCommand, Stopped};
 use crate::net::{AcceptedConnection, PartialMessage, Pipe, SenderKind, Upload};
+use crate::settings::DeviceListener;
 use crate::telemetry;
 
 /// The reason a connection closed abnormally.
@@ -49,7 +50,11 @@ impl<T: Into<Failure>> From<T> for CloseReason {
 }
 
 /// Serves one device connection until it closes.
-pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnection) {
+pub(super) async fn serve(
+    server: Arc<DeviceServer>,
+    listener: Arc<DeviceListener>,
+    accepted: AcceptedConnection,
+) {
     // Wait for store recovery. If the core has stopped, close the connection.
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
@@ -57,9 +62,8 @@ pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnectio
     let count_guard = server.count.register();
     async {
         let needs_tls = Frame::error(ErrorCode::PROTOCOL, 0, "this port requires TLS").to_bytes(RequestId(0));
-        let tls = server.certificates.devices.as_ref();
         let Some((pipe, origin, pending_login)) =
-            handshake::accept(&server, conn, accepted, tls, needs_tls).await
+            handshake::accept(&server, conn, accepted, listener, needs_tls).await
         else {
             return;
         };
@@ -304,8 +308,7 @@ impl<'a> Connection<'a> {
         };
         (self.pending_login, self.device) = (None, Some(hello.device));
         let log_in = async {
-            let login =
-                DeviceLogin { request, id, hello, caller: origin.caller(self.server, id)?, join: None };
+            let login = DeviceLogin { request, id, hello, caller: origin.caller(id)?, join: None };
             self.core_conn.log_in(login).await
         };
         match log_in.await {
@@ -449,7 +452,7 @@ impl<'a> Connection<'a> {
                     self.transport.state_machine.send_message(request, head, record.envelope, record.body);
                     bytes_buffered += bytes as usize;
                 }
-                DeviceOutput::SessionOpened { .. } => {}
+                DeviceOutput::SessionOpened { .. } | DeviceOutput::Candidates { .. } => {}
                 DeviceOutput::Close { code: reason } => {
                     self.flush().await?;
                     return Err(CloseReason::Refused(reason));

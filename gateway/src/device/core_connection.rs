@@ -18,10 +18,11 @@ use super::traffic::{FlowControl, RetryLater};
 use super::{DeviceServer, handshake};
 use crate::clock;
 use crate::core::{
-    self, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane, MemoryPermit,
-    SessionCommand, Stopped, TopicRules,
+    self, Candidate, Command, CoreHandle, DeviceCommand, DeviceLogin, DeviceOutput, DisconnectGuard, Lane,
+    MemoryPermit, SessionCommand, Stopped, TopicRules,
 };
 use crate::net::UploadError;
+use crate::settings::DeviceListener;
 
 /// The retry delay for a device whose next message is unreadable.
 const DAMAGED_RETRY_MS: u32 = 60_000;
@@ -97,21 +98,22 @@ impl Failure {
     }
 }
 
-/// The remote address and client certificate of a connection.
+/// The listener, remote address and client certificate of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct ClientOrigin {
+    pub(super) listener: Arc<DeviceListener>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<Arc<Certificate>>,
 }
 
 impl ClientOrigin {
     /// Returns the transport-level identity of a client that logs in as `id`.
-    pub(super) fn caller(&self, server: &DeviceServer, id: DeviceId) -> Result<LoginClientInfo, Refusal> {
+    pub(super) fn caller(&self, id: DeviceId) -> Result<LoginClientInfo, Refusal> {
         let address = Some(self.address.ip());
         let Some(certificate) = &self.certificate else {
             return Ok(LoginClientInfo { address, certified: None });
         };
-        let certified = handshake::certified_device(certificate, server.certificate_name, id);
+        let certified = handshake::certified_device(certificate, self.listener.certificate_name, id);
         if certified.is_none() {
             let subject = &certificate.subject;
             tracing::info!(subject, "the certificate names no device; see [devices] certificate_name");
@@ -139,6 +141,8 @@ pub(super) struct CoreConnection<'a> {
     pub(super) flow: FlowControl<'a>,
     /// Memory permits for bodies that have been read but not yet written to the socket.
     pub(super) permits: Vec<MemoryPermit>,
+    /// The messages to check first, which arrive with a resumed MQTT session to save a round trip.
+    pub(super) first_candidates: Vec<Candidate>,
     disconnect_guard: DisconnectGuard,
 }
 
@@ -151,7 +155,8 @@ impl<'a> CoreConnection<'a> {
         );
         core.send(Lane::Control, Command::Device(DeviceCommand::Opened { conn, out })).await?;
         let (backlog, flow) = (Backlog::default(), server.traffic.new_flow_control());
-        Ok(Self { server, core, conn, responses, backlog, flow, permits: Vec::new(), disconnect_guard })
+        let (permits, first_candidates) = Default::default();
+        Ok(Self { server, core, conn, responses, backlog, flow, permits, first_candidates, disconnect_guard })
     }
 
     /// Releases the connection's share of the rate and memory budgets, and notifies the core.
@@ -202,6 +207,7 @@ impl<'a> CoreConnection<'a> {
                 DeviceOutput::SessionOpened { after_durable, joined, topics } => {
                     return Ok((*joined, topics, after_durable));
                 }
+                DeviceOutput::Candidates { candidates, .. } => self.first_candidates = candidates,
                 DeviceOutput::Frame { frame: Frame::Redirect { address, .. }, .. } => {
                     moved_to = Some(address);
                 }

@@ -1,5 +1,5 @@
-//! The start of every device connection: registration as a pending login, the TLS handshake, and mapping a
-//! certificate to a device.
+//! The start of every device connection: the PROXY header, registration as a pending login, the TLS handshake,
+//! and mapping a certificate to a device.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +11,29 @@ use mqe_tls::{Acceptor, Certificate, TlsError};
 use super::DeviceServer;
 use super::core_connection::ClientOrigin;
 use super::pending_logins::PendingLogin;
-use crate::net::{AcceptedConnection, Pipe};
-use crate::settings::CertificateName;
+use crate::net::{AcceptedConnection, Pipe, ProxyError};
+use crate::settings::{CertificateName, DeviceListener};
+
+/// Replaces a proxy's address with its client's. Returns `false` if the connection must be closed.
+pub(super) async fn resolve_proxy(server: &DeviceServer, accepted: &mut AcceptedConnection) -> bool {
+    let conn = ConnId(server.core.connection().conn().0);
+    let mut pending_login =
+        server.traffic.pending_logins.register(conn, accepted.over_limit.take().is_some());
+    let header = tokio::time::timeout(server.handshake_timeout, accepted.pipe.read_proxy_header());
+    let client = tokio::select! {
+        biased;
+        () = server.quiesce.cancelled() => return false,
+        () = pending_login.evicted() => return false,
+        client = header => client.unwrap_or(Err(ProxyError::TimedOut)),
+    };
+    match &client {
+        Ok(client) => accepted.peer = client.unwrap_or(accepted.peer),
+        // A proxy's health checks end with a reset.
+        Err(ProxyError::Socket(error)) => tracing::debug!(peer = %accepted.peer, %error, "connection closed"),
+        Err(error) => tracing::warn!(peer = %accepted.peer, "refused: {error}"),
+    }
+    client.is_ok()
+}
 
 /// Registers a new socket as a pending login, and runs the TLS handshake if the listener has an acceptor. A
 /// client that does not use TLS is then sent `needs_tls`, an error in the listener's protocol.
@@ -20,13 +41,13 @@ pub(super) async fn accept<'a>(
     server: &'a DeviceServer,
     conn: ConnId,
     AcceptedConnection { mut pipe, peer, over_limit, .. }: AcceptedConnection,
-    acceptor: Option<&Acceptor>,
+    listener: Arc<DeviceListener>,
     needs_tls: Bytes,
 ) -> Option<(Pipe, ClientOrigin, PendingLogin<'a>)> {
     tracing::debug!("connected");
     pipe.tolerate_slow_link();
     let mut pending_login = server.traffic.pending_logins.register(conn, over_limit.is_some());
-    if let Some(acceptor) = acceptor {
+    if let Some(acceptor) = server.certificates.for_devices(&listener) {
         // Boxed to keep the task small.
         let handshake = Box::pin(handshake(pipe, acceptor, server.handshake_timeout, needs_tls));
         pipe = tokio::select! {
@@ -37,7 +58,7 @@ pub(super) async fn accept<'a>(
         };
     }
     let certificate = pipe.tls().and_then(mqe_tls::Stream::peer).map(Arc::new);
-    Some((pipe, ClientOrigin { address: peer, certificate }, pending_login))
+    Some((pipe, ClientOrigin { listener, address: peer, certificate }, pending_login))
 }
 
 async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_tls: Bytes) -> Option<Pipe> {
@@ -45,7 +66,8 @@ async fn handshake(mut pipe: Pipe, acceptor: &Acceptor, limit: Duration, needs_t
         return pipe.accept_tls(acceptor, limit).await;
     }
     tracing::info!(why = %TlsError::NotTls, "connection closed");
-    // Ignore the error, because the connection is closed either way.
+    // Ignore errors, because the connection is closed either way. The read logs an unexpected PROXY header.
+    let _ = pipe.read().await;
     let _ = pipe.write(needs_tls, limit).await;
     pipe.close().await;
     None
@@ -58,16 +80,24 @@ pub(super) fn certified_device(
     field: CertificateName,
     claimed: DeviceId,
 ) -> Option<DeviceName> {
+    let name = claimed.name();
+    let ids = certified_ids(certificate, field);
+    let ids = ids.filter(|id| id.name() != name || [claimed, name.into()].contains(id));
+    ids.map(|id| id.name()).max_by_key(|device| *device == name)
+}
+
+/// Returns the device ids in a certificate.
+pub(super) fn certified_ids(
+    certificate: &Certificate,
+    field: CertificateName,
+) -> impl Iterator<Item = DeviceId> {
     let names: Vec<&str> = match field {
         CertificateName::CommonName => certificate.common_names.iter().map(String::as_str).collect(),
         CertificateName::AlternativeName => {
             certificate.alternative_names.iter().filter_map(|name| device_part(name)).collect()
         }
     };
-    let name = claimed.name();
-    let ids = names.into_iter().filter_map(|id| DeviceId::new(id).ok());
-    let ids = ids.filter(|id| id.name() != name || [claimed, name.into()].contains(id));
-    ids.map(|id| id.name()).max_by_key(|device| *device == name)
+    names.into_iter().filter_map(|id| DeviceId::new(id).ok())
 }
 
 /// Returns the last part of a URI, or the first label of a DNS name.

@@ -24,6 +24,7 @@ use super::core_connection::ClientOrigin;
 use super::{DeviceServer, handshake};
 use crate::core::{Command, Lane, SessionCommand};
 use crate::net::{AcceptedConnection, ReadReceipt};
+use crate::settings::DeviceListener;
 use crate::telemetry;
 
 /// The limits on a request's header count and header size.
@@ -65,13 +66,18 @@ impl Connection {
 }
 
 /// Serves one HTTP connection.
-pub(super) async fn serve(server: Arc<DeviceServer>, router: Router, accepted: AcceptedConnection) {
+pub(super) async fn serve(
+    server: Arc<DeviceServer>,
+    router: Router,
+    listener: Arc<DeviceListener>,
+    accepted: AcceptedConnection,
+) {
     let conn = ConnId(server.core.connection().conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
-        let (tls, needs_tls) = (server.certificates.http.as_ref(), Bytes::from_static(NEEDS_TLS));
+        let needs_tls = Bytes::from_static(NEEDS_TLS);
         let Some((pipe, origin, mut pending_login)) =
-            handshake::accept(&server, conn, accepted, tls, needs_tls).await
+            handshake::accept(&server, conn, accepted, listener, needs_tls).await
         else {
             return;
         };

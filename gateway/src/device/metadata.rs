@@ -221,7 +221,7 @@ fn utf8_payload(DeviceMessage { descriptor: md, payload, .. }: &DeviceMessage) -
     })
 }
 
-fn as_text(value: &Value) -> Option<String> {
+pub(super) fn as_text(value: &Value) -> Option<String> {
     Some(match value {
         Value::Ascii(text) | Value::Unicode(text) => text.clone(),
         Value::Bytes(bytes) => hex::encode(bytes),

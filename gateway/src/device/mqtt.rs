@@ -8,8 +8,11 @@ mod in_flight;
 mod inbound;
 mod publish;
 mod reason;
+mod replies;
 mod session;
+mod subscriptions;
 mod takeover;
+mod template;
 mod topics;
 mod websocket;
 mod wills;
@@ -39,6 +42,7 @@ use super::pending_logins::PendingLogin;
 use super::{DeviceServer, handshake};
 use crate::core::{Command, CoreHandle, Lane, SessionCommand};
 use crate::net::{AcceptedConnection, Pipe, PipeIo};
+use crate::settings::{DeviceListener, IdentitySource};
 use crate::{clock, telemetry};
 use reason::MqttError;
 use session::Session;
@@ -65,14 +69,17 @@ impl<T: Into<Failure>> From<T> for CloseReason {
 }
 
 /// Serves a connection to the MQTT listener.
-pub(super) async fn serve(server: Arc<DeviceServer>, accepted: AcceptedConnection) {
+pub(super) async fn serve(
+    server: Arc<DeviceServer>,
+    listener: Arc<DeviceListener>,
+    accepted: AcceptedConnection,
+) {
     let Ok(core) = server.core.live_connection().await.map(Arc::new) else { return };
     let conn = ConnId(core.conn().0);
     let span = telemetry::device_connection(conn, accepted.peer);
     async {
-        let tls = server.certificates.mqtt.as_ref();
         if let Some((pipe, origin, pending_login)) =
-            handshake::accept(&server, conn, accepted, tls, Bytes::new()).await
+            handshake::accept(&server, conn, accepted, listener, Bytes::new()).await
         {
             run_connection(
                 &server,
@@ -146,13 +153,11 @@ async fn run_connection(
     let outcome = async {
         // Boxed, so that an idle connection's task does not reserve space for the handshake.
         let connect = Box::pin(await_connect(server, &mut wire, pending_login)).await?;
-        let device = DeviceId::new(&connect.client_id).map_err(|error| {
-            MqttError::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
-        })?;
+        let device = identify(&origin, &connect)?;
         id = Some(device);
         let takeovers = &server.traffic.takeovers;
         let should_wait = !takeovers.contains(device.name())
-            || Box::pin(credentials_are_valid(core, server, device, &origin, &connect)).await?;
+            || Box::pin(credentials_are_valid(core, device, &origin, &connect)).await?;
         let (ticket, caught_up) = takeovers.register(device.name(), ConnId(core.conn().0), should_wait);
         // Limit the wait, because an earlier connection may be stuck writing to a broken link.
         let _ = Box::pin(tokio::time::timeout(server.handshake_timeout / 2, caught_up)).await;
@@ -210,16 +215,46 @@ async fn await_connect(
     }
 }
 
+/// Returns the device that a client claims to be.
+fn identify(origin: &ClientOrigin, connect: &Connect) -> Result<DeviceId, MqttError> {
+    match origin.listener.identity {
+        IdentitySource::ClientId => DeviceId::new(&connect.client_id).map_err(|error| {
+            MqttError::new(reason::CLIENT_ID_NOT_VALID, format!("invalid client id: {error}"))
+        }),
+        IdentitySource::UserName => {
+            DeviceId::new(connect.username.as_deref().unwrap_or_default()).map_err(|error| {
+                MqttError::new(
+                    reason::BAD_PASSWORD,
+                    format!("the user name must be the device's id: {error}"),
+                )
+            })
+        }
+        IdentitySource::Certificate => {
+            let field = origin.listener.certificate_name;
+            let ids = origin
+                .certificate
+                .iter()
+                .flat_map(|certificate| handshake::certified_ids(certificate, field));
+            // The client id can choose among several names. Otherwise the first one counts.
+            ids.min_by_key(|id| id.as_str() != &*connect.client_id).ok_or_else(|| {
+                MqttError::new(
+                    reason::NOT_AUTHORIZED,
+                    "the certificate names no device; see certificate_name",
+                )
+            })
+        }
+    }
+}
+
 /// Returns whether a login with these credentials would succeed, without attempting it.
 async fn credentials_are_valid(
     core: &CoreHandle,
-    server: &DeviceServer,
     id: DeviceId,
     origin: &ClientOrigin,
     connect: &Connect,
 ) -> Result<bool, Failure> {
     let hello = Hello { token: connect.password.clone().unwrap_or_default(), ..Hello::new(id.name()) };
-    let caller = origin.caller(server, id)?;
+    let caller = origin.caller(id)?;
     Ok(core.query(move |core| core.accepts_credentials(&hello, caller)).await?)
 }
 
@@ -246,7 +281,7 @@ async fn accept<'a>(
         let rules = core_conn.core.query(move |core| core.topic_rules(&id.name())).await?;
         match wills::to_put(&TopicMapper::new(id, rules, server.names.q_mgr), will) {
             Ok(will) => join.will = Some(will),
-            Err(fault) if credentials_are_valid(core_conn.core, server, id, &origin, &connect).await? => {
+            Err(fault) if credentials_are_valid(core_conn.core, id, &origin, &connect).await? => {
                 core_conn.send_session_command(refusal_command(id, fault.text.clone())).await?;
                 return Err(fault.into());
             }
@@ -255,7 +290,7 @@ async fn accept<'a>(
             Err(fault) => invalid_will = Some(fault),
         }
     }
-    let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(server, id)?);
+    let (token, caller) = (connect.password.as_deref().unwrap_or_default(), origin.caller(id)?);
     let (joined, rules, after_durable) = core_conn.open_session(id, token, caller, join).await?;
     invalid_will.map_or(Ok(()), Err)?;
     if joined.owes_wills {
@@ -269,6 +304,7 @@ async fn accept<'a>(
         bytes_max as usize,
         ConnectAck {
             session_present: joined.resumed,
+            assigned_client_id: connect.client_id.is_empty().then(|| id.as_str().into()),
             receive_max: credit.unwrap_or(NonZeroU16::MIN),
             max_packet_size: Some(bytes_max),
             subscription_identifiers_available: false,
@@ -310,7 +346,7 @@ async fn close_connection(
             return tracing::debug!(why = %detail, "connection closed");
         }
         Err(_) if wire.client_attempted_tls() => {
-            tracing::info!("refused: the caller uses TLS, but [mqtt] lacks tls = true");
+            tracing::info!("refused: the caller uses TLS, but the listener lacks tls = true");
         }
         Err(CloseReason::Failure(Failure::Refused(refusal))) => {
             tracing::info!(device, why = refusal.text, "connection closed");

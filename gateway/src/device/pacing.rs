@@ -55,7 +55,9 @@ impl Backlog<'_> {
         }
         !matches!(
             response,
-            DeviceOutput::Message { .. } | DeviceOutput::Frame { frame: Frame::End { .. }, .. }
+            DeviceOutput::Message { .. }
+                | DeviceOutput::Candidates { .. }
+                | DeviceOutput::Frame { frame: Frame::End { .. }, .. }
         )
     }
 }

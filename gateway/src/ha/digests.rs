@@ -21,6 +21,7 @@ pub(crate) fn digests(config: &Config, admin_token: &str) -> BTreeMap<String, St
         config.sources.iter().map(section_values).collect(),
         config.classes.iter().map(section_values).collect(),
         config.peers.iter().map(section_values).collect(),
+        config.listeners.iter().map(section_values).collect(),
     ];
     let is_shared = |key: &str| !key.ends_with("_file") && !["listen", "mqsc"].contains(&key);
     let shared = sections.into_iter().flatten().flatten().filter(|(key, _)| is_shared(key));

@@ -111,6 +111,9 @@ impl AsyncRead for PipeIo {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(self.stream()?.poll_read(cx, buffer)).inspect_err(|_| self.receipt.request(false))?;
+        if !std::mem::replace(&mut self.pipe.has_received, true) {
+            super::proxy::explain_unexpected_header(&buffer.filled()[before..]);
+        }
         if buffer.filled().len() == before && self.receipt.is_requested() {
             self.receipt.request(false);
             self.receipt.0.is_confirmed.store(self.pipe.peer_read_all_output(), Ordering::Relaxed);

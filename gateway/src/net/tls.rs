@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::settings::{Admin, Config, Devices, Http, Mqtt, QueueManager, Section};
+use crate::settings::{Admin, Config, DeviceListener, QueueManager, Section};
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,13 +65,26 @@ pub(super) async fn accept(
         .map_err(|error| TlsError::Other(error.to_string()))?
 }
 
+/// Runs a slow computation for a login at the priority of handshakes. Returns `None` if it panics.
+pub(crate) async fn at_low_priority<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    #[cfg(test)]
+    if turmoil::in_simulation() {
+        return Some(work());
+    }
+    match &*HANDSHAKES {
+        Ok(runtime) => runtime.spawn_blocking(work).await.ok(),
+        Err(_) => crate::system::blocking(work).await.ok(),
+    }
+}
+
 /// The acceptors of the listeners that use TLS, and the connector for channels and peers.
 #[derive(Debug, Default)]
 pub(crate) struct Certificates {
     pub(crate) mq: Option<Acceptor>,
-    pub(crate) devices: Option<Acceptor>,
-    pub(crate) mqtt: Option<Acceptor>,
-    pub(crate) http: Option<Acceptor>,
+    /// The acceptors of the device listeners, by title.
+    devices: BTreeMap<String, Option<Acceptor>>,
     pub(crate) admin: Option<Acceptor>,
     outbound_files: Files,
     outbound: OnceLock<Connector>,
@@ -101,9 +114,10 @@ impl Certificates {
         // The client certificate is optional here, because the channel's SSLCAUTH decides, and the channel is
         // known only after the handshake.
         let mq = acceptor(QueueManager::NAME, false)?;
-        let devices = acceptor(Devices::NAME, config.devices.require_certificate)?;
-        let mqtt = acceptor(Mqtt::NAME, config.devices.require_certificate)?;
-        let http = acceptor(Http::NAME, config.devices.require_certificate)?;
+        let mut devices = BTreeMap::new();
+        for (listener, _) in config.device_listeners() {
+            devices.insert(listener.title(), acceptor(&listener.title(), listener.needs_certificate())?);
+        }
         let admin = acceptor(Admin::NAME, config.admin.client_ca_file.is_some())?;
         if config.tls.ca_file.is_some() || config.peers.iter().any(|peer| peer.tls) {
             loaded.outbound().context("[tls]")?;
@@ -113,7 +127,7 @@ impl Certificates {
         {
             return Err(error).context("[tls]");
         }
-        Ok(Self { mq, devices, mqtt, http, admin, ..loaded })
+        Ok(Self { mq, devices, admin, ..loaded })
     }
 
     /// Returns a set with the same acceptors and connector, but without the files that were added with
@@ -123,11 +137,17 @@ impl Certificates {
         let share = |section: &str, acceptor: &Option<Acceptor>| {
             acceptor.clone().inspect(|acceptor| copy.watch(format!("[{section}]"), acceptor.clone()))
         };
-        let (mq, devices) = (share(QueueManager::NAME, &self.mq), share(Devices::NAME, &self.devices));
-        let (mqtt, http) = (share(Mqtt::NAME, &self.mqtt), share(Http::NAME, &self.http));
+        let mq = share(QueueManager::NAME, &self.mq);
+        let devices =
+            self.devices.iter().map(|(title, acceptor)| (title.clone(), share(title, acceptor))).collect();
         let admin = share(Admin::NAME, &self.admin);
         self.outbound.get().into_iter().for_each(|connector| copy.watch("[tls]", connector.clone()));
-        Self { mq, devices, mqtt, http, admin, outbound: self.outbound.clone(), ..copy }
+        Self { mq, devices, admin, outbound: self.outbound.clone(), ..copy }
+    }
+
+    /// Returns the acceptor of a device listener, if it uses TLS.
+    pub(crate) fn for_devices(&self, listener: &DeviceListener) -> Option<&Acceptor> {
+        self.devices.get(&listener.title())?.as_ref()
     }
 
     /// Returns the connector for sender channels and peers. It is loaded on first use, which may read the

@@ -173,6 +173,11 @@ pub(crate) enum Operation {
         /// MsgId, in hexadecimal.
         message_id: String,
     },
+    /// Atomically sets the passwords of devices, adding any that are unknown. A token is never replaced.
+    ImportPasswords {
+        /// The devices and their password hashes.
+        devices: Vec<super::DevicePassword>,
+    },
 }
 
 impl Operation {
@@ -207,6 +212,10 @@ impl Operation {
             }
             Self::AddDevice { device } => ReplayAction::Devices(vec![device], DeviceChange::Added),
             Self::EnrolDevices { devices } => replay_for_devices(devices, DeviceChange::Enrolled),
+            Self::ImportPasswords { devices } => {
+                let devices = devices.iter().map(|password| password.device.as_str());
+                ReplayAction::Devices(devices.collect(), DeviceChange::Enrolled)
+            }
             Self::RotateTokens { devices, at_once } => {
                 replay_for_devices(devices, DeviceChange::Rotated { at_once: *at_once })
             }

@@ -19,6 +19,22 @@ impl std::fmt::Debug for DeviceToken {
     }
 }
 
+/// A device and the hash of its password.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DevicePassword {
+    /// Device name.
+    pub device: String,
+    /// A hash as in a mosquitto password file, starting with `$6$`, `$7$` or `$argon2id$`.
+    pub password_hash: String,
+}
+
+/// Omits the hash.
+impl std::fmt::Debug for DevicePassword {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DevicePassword").field("device", &self.device).finish_non_exhaustive()
+    }
+}
+
 /// How to handle new messages for a disabled device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -87,6 +103,11 @@ pub struct DeviceIdentity {
     pub mq_address: String,
     /// `native`, `mqtt` or `http`; absent if the device has never connected.
     pub protocol: Option<String>,
+    /// The IP address of the device's last login; absent if there was none since the gateway started.
+    pub address: Option<String>,
+    /// Whether the device's token is an imported password.
+    #[serde(default)]
+    pub has_password: bool,
     /// The device's groups, without its class and `all`.
     #[serde(default)]
     pub groups: Vec<String>,

@@ -46,20 +46,12 @@ impl OpenListeners {
 }
 
 impl Service {
-    pub(super) fn register_listeners(&self, config: &Config, sockets: &Sockets) -> anyhow::Result<()> {
-        let (listening, certificates) = (&self.backend.open_listeners, &self.certificates);
+    pub(super) fn register_listeners(&self, sockets: &Sockets) -> anyhow::Result<()> {
+        let listening = &self.backend.open_listeners;
         listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
-        for (name, socket, acceptor) in [
-            ("devices", Some(&sockets.devices), &certificates.devices),
-            ("mqtt", sockets.mqtt.as_ref(), &certificates.mqtt),
-            ("http", sockets.http.as_ref(), &certificates.http),
-        ] {
-            let Some(socket) = socket else { continue };
-            listening.add(
-                name,
-                socket.local_addr()?,
-                listener_tls(acceptor.is_some(), config.devices.require_certificate),
-            );
+        for (settings, socket) in &sockets.devices {
+            let tls = listener_tls(settings.tls, settings.needs_certificate());
+            listening.add(&settings.name, socket.local_addr()?, tls);
         }
         Ok(())
     }

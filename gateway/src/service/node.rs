@@ -200,7 +200,8 @@ async fn refuse_clients(
     stop: CancellationToken,
     is_first: bool,
 ) -> anyhow::Result<()> {
-    let (config, sockets) = (state.config(), sockets.duplicate()?);
+    let config = state.config();
+    let sockets = sockets.duplicate(&config)?;
     let _stop_on_error = stop.clone().drop_guard();
     let directory = &config.store.directory;
     let certificates = Arc::new(state.certificates()?);
@@ -228,7 +229,7 @@ async fn refuse_clients(
         tasks.spawn(Arc::clone(&admin).serve_monitoring(listener, stop.clone()));
     }
     let (node, optional) = (state.report().own.node, sockets.optional_addresses()?);
-    let Sockets { mq, devices, mqtt, http, admin: listener } = sockets;
+    let Sockets { mq, devices, admin: listener } = sockets;
     if let Some(listener) = listener {
         let socket = listeners::open_admin_socket(directory).ok();
         tasks.spawn(admin.serve(listener, socket, certificates.admin.clone(), stop.clone()));
@@ -237,7 +238,7 @@ async fn refuse_clients(
     systemd::ready();
     tracing::info!(node, "standby");
     super::print_role_line(&format!("standby node={node}"), &endpoints.listeners, &optional, directory);
-    standby::refuse(&config, standby::Listeners { mq, devices, mqtt, http }, certificates, stop).await?;
+    standby::refuse(&config, standby::Listeners { mq, devices }, certificates, stop).await?;
     tasks.join_all().await;
     Ok(())
 }

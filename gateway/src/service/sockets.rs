@@ -8,14 +8,13 @@ use tokio::net::TcpListener;
 
 use crate::net;
 use crate::schema::Listeners;
-use crate::settings::Config;
+use crate::settings::{Config, DeviceListener};
 
 /// The service's listening sockets.
 pub(crate) struct Sockets {
     pub(crate) mq: net::Listener,
-    pub(crate) devices: net::Listener,
-    pub(crate) mqtt: Option<net::Listener>,
-    pub(crate) http: Option<net::Listener>,
+    /// In the order of [`Config::device_listeners`].
+    pub(crate) devices: Vec<(DeviceListener, net::Listener)>,
     /// `None` in a simulation.
     pub(crate) admin: Option<TcpListener>,
 }
@@ -24,33 +23,33 @@ pub(crate) struct Sockets {
 /// connection during a change.
 pub(super) struct PersistentSockets {
     mq: std::net::TcpListener,
-    devices: std::net::TcpListener,
-    mqtt: Option<std::net::TcpListener>,
-    http: Option<std::net::TcpListener>,
+    devices: Vec<std::net::TcpListener>,
     admin: std::net::TcpListener,
 }
 
 impl PersistentSockets {
     pub(super) fn bind(config: &Config) -> anyhow::Result<Self> {
-        let bind = |name, address| anyhow::Ok(net::listen(name, address)?.into_std()?);
+        let bind = |name: &str, address| anyhow::Ok(net::listen(name, address)?.into_std()?);
         Ok(Self {
             mq: bind("mq", config.queue_manager.listen)?,
-            devices: bind("devices", config.devices.listen)?,
-            mqtt: config.mqtt.listen.map(|address| bind("mqtt", address)).transpose()?,
-            http: config.http.listen.map(|address| bind("http", address)).transpose()?,
+            devices: config
+                .device_listeners()
+                .map(|(listener, address)| bind(&listener.title(), address))
+                .collect::<Result<_, _>>()?,
             admin: bind("admin", config.admin.listen)?,
         })
     }
 
-    /// Duplicates the sockets for use in the current runtime.
-    pub(super) fn duplicate(&self) -> anyhow::Result<Sockets> {
+    /// Duplicates the sockets for use in the current runtime. `config` must have the listeners that were bound.
+    pub(super) fn duplicate(&self, config: &Config) -> anyhow::Result<Sockets> {
         let handle = |socket: &std::net::TcpListener| TcpListener::from_std(socket.try_clone()?);
         let listener = |socket| handle(socket).map(net::Listener::Tcp);
+        let devices = config.device_listeners().zip(&self.devices);
         Ok(Sockets {
             mq: listener(&self.mq)?,
-            devices: listener(&self.devices)?,
-            mqtt: self.mqtt.as_ref().map(listener).transpose()?,
-            http: self.http.as_ref().map(listener).transpose()?,
+            devices: devices
+                .map(|((settings, _), socket)| Ok((settings, listener(socket)?)))
+                .collect::<io::Result<_>>()?,
             admin: Some(handle(&self.admin)?),
         })
     }
@@ -58,14 +57,15 @@ impl PersistentSockets {
 
 impl Sockets {
     pub(super) fn listen(config: &Config) -> anyhow::Result<Self> {
-        PersistentSockets::bind(config)?.duplicate()
+        PersistentSockets::bind(config)?.duplicate(config)
     }
 
-    /// Formats the addresses of the optional listeners (MQTT and HTTP) for the `ready` line.
+    /// Formats the addresses of the optional device listeners for the `ready` line.
     pub(super) fn optional_addresses(&self) -> io::Result<String> {
-        let listeners = [("mqtt", &self.mqtt), ("http", &self.http)].into_iter();
-        let open = listeners.filter_map(|(name, listener)| Some((name, listener.as_ref()?)));
-        open.map(|(name, listener)| Ok(format!(" {name}={}", listener.local_addr()?))).collect()
+        let optional = self.devices.iter().skip(1);
+        optional
+            .map(|(settings, socket)| Ok(format!(" {}={}", settings.name, socket.local_addr()?)))
+            .collect()
     }
 
     pub(super) fn addresses(&self) -> anyhow::Result<Listeners> {
@@ -75,7 +75,7 @@ impl Sockets {
         let admin = self.admin.as_ref().map(TcpListener::local_addr);
         Ok(Listeners {
             mq: text(self.mq.local_addr())?,
-            devices: text(self.devices.local_addr())?,
+            devices: text(self.devices[0].1.local_addr())?,
             admin: admin.map_or_else(|| Ok(String::new()), text)?,
         })
     }

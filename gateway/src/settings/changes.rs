@@ -3,15 +3,17 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ipnet::IpNet;
 use mq_client::Sni;
 use mq_wire::{QMgrName, QName, UserId};
 use pg_mirror::Servers;
 
 use super::class::DeviceQueues;
 use super::{
-    Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, Destinations, DevicePattern,
-    Devices, LogFormat, LogLevel, MessageContext, Onboarding, PutsWhenStopped, QueueAddress, QueuePattern,
-    Replication, Route, Section, Segments, Separator, TopicStyle, WhenFull,
+    Address, Addresses, ByteOrder, CertificateName, Config, DeliveryOrder, DeliveryRule, Destinations,
+    DevicePattern, DeviceProtocol, Devices, IdentitySource, LogFormat, LogLevel, MessageContext, Onboarding,
+    PutsWhenStopped, QueueAddress, QueuePattern, Replication, Route, Section, Segments, Separator,
+    TopicStyle, WhenFull,
 };
 
 /// The maximum number of bytes shown of a value, because `listed` can hold thousands of names.
@@ -52,6 +54,7 @@ impl Config {
             devices,
             mqtt,
             http,
+            listeners,
             classes,
             groups,
             peers,
@@ -71,6 +74,7 @@ impl Config {
             diff_section(devices, &new.devices),
             diff_section(mqtt, &new.mqtt),
             diff_section(http, &new.http),
+            diff_tables(listeners, &new.listeners),
             diff_tables(classes, &new.classes),
             diff_tables(groups, &new.groups),
             diff_tables(peers, &new.peers),
@@ -155,7 +159,7 @@ macro_rules! impl_display_setting {
 impl_display_setting! {
     bool u32 u64 SocketAddr QMgrName QName UserId Address ByteOrder DeliveryOrder DevicePattern LogFormat LogLevel
     MessageContext Onboarding PutsWhenStopped Segments Separator WhenFull CertificateName Sni Route TopicStyle
-    Replication Servers QueueAddress
+    Replication Servers QueueAddress DeliveryRule DeviceProtocol IdentitySource IpNet
 }
 
 impl DisplaySetting for String {

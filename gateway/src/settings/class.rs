@@ -49,6 +49,8 @@ impl Section for DeviceClass {
         "qos",
         "qos_min",
         "routes",
+        "deliver",
+        "subscribe_wait_ms",
         "topic_properties",
         "disconnect_on_refusal",
     ];
@@ -122,15 +124,19 @@ impl Setting for Destinations {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceQueues(pub(super) String);
 
+impl DeviceQueues {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let Destinations { queue, q_mgr } = text.parse().ok()?;
+        (q_mgr.is_none() && !queue.contains('%')).then_some(Self(queue))
+    }
+}
+
 impl Setting for DeviceQueues {
     fn read(value: &DeValue<'_>) -> Result<Self, String> {
         let text = read_text("a queue name such as \"PRICES\" or \"STOCK.*\"", value)?;
-        match text.parse() {
-            Ok(Destinations { queue, q_mgr: None }) if !queue.contains('%') => Ok(Self(queue)),
-            _ => Err(format!(
-                "invalid queue {text:?}: expected its name at the device, using A-Z a-z 0-9 . / _ and *"
-            )),
-        }
+        Self::parse(text).ok_or_else(|| {
+            format!("invalid queue {text:?}: expected its name at the device, using A-Z a-z 0-9 . / _ and *")
+        })
     }
 }
 
@@ -220,7 +226,8 @@ impl Config {
                 )));
             }
         }
-        let takes_certificates = self.device_listeners().any(|(section, ..)| self.has_client_ca(section));
+        let takes_certificates =
+            self.device_listeners().any(|(listener, _)| self.has_client_ca(&listener.title()));
         if self.devices.onboarding == Onboarding::Registered
             && !self.has_enrolment_key()
             && !takes_certificates

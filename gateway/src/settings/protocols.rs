@@ -1,16 +1,15 @@
-//! The `[mqtt]` and `[http]` sections, and the routes from MQTT topics to queues.
+//! The `[mqtt]` and `[http]` sections, and the queue addresses that their devices write.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use mq_wire::{QMgrName, QName};
-use toml::de::DeValue;
 
+use super::IdentitySource;
 use super::section::section;
-use super::setting::read_text;
-use super::{Config, Devices, Section, Setting};
 
 section! {
     /// The listener for MQTT devices.
@@ -25,6 +24,10 @@ section! {
         key_file: Option<PathBuf> = None;
         /// CAs that sign the certificates of this listener's clients.
         client_ca_file: Option<PathBuf> = None;
+        /// Where an MQTT client's device id comes from.
+        identity: IdentitySource = IdentitySource::ClientId;
+        /// The addresses whose connections start with a PROXY header.
+        proxies: Vec<IpNet> = Vec::new();
         /// Seconds after which a client that acknowledges none of its messages is disconnected.
         ack_seconds_max: u32 = 60, in 1..=86_400;
     }
@@ -43,25 +46,12 @@ section! {
         key_file: Option<PathBuf> = None;
         /// CAs that sign the certificates of this listener's clients.
         client_ca_file: Option<PathBuf> = None;
+        /// Where an MQTT client's device id comes from.
+        identity: IdentitySource = IdentitySource::ClientId;
+        /// The addresses whose connections start with a PROXY header.
+        proxies: Vec<IpNet> = Vec::new();
         /// Origins of the web pages that may connect.
         origins: Vec<String> = Vec::new();
-    }
-}
-
-impl Config {
-    /// Returns the section name and address of each listener for devices, and whether it uses TLS.
-    pub(crate) fn device_listeners(&self) -> impl Iterator<Item = (&'static str, SocketAddr, bool)> + use<> {
-        let all = [
-            (Devices::NAME, Some(self.devices.listen), self.devices.tls),
-            (Mqtt::NAME, self.mqtt.listen, self.mqtt.tls),
-            (Http::NAME, self.http.listen, self.http.tls),
-        ];
-        all.into_iter().filter_map(|(section, address, tls)| Some((section, address?, tls)))
-    }
-
-    /// Returns `true` if `section` configures a device listener.
-    pub(crate) fn is_device_listener(section: &str) -> bool {
-        [Devices::NAME, Mqtt::NAME, Http::NAME].contains(&section)
     }
 }
 
@@ -93,99 +83,5 @@ impl fmt::Display for QueueAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = if self.q_mgr.is_blank() { "" } else { "@" };
         write!(f, "{}{at}{}", self.queue, self.q_mgr)
-    }
-}
-
-/// A rule that sends publications matching an MQTT topic filter to a queue: `FILTER -> QUEUE`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
-    filter: String,
-    pub(crate) to: QueueAddress,
-}
-
-impl Route {
-    /// Returns `true` if a device's topic matches the filter, in which `{id}` is replaced by the device's id.
-    pub(crate) fn matches(&self, topic: &str, id: &str) -> bool {
-        // Wildcards do not match the first level of a system topic.
-        if topic.starts_with('$') && self.filter.starts_with(['+', '#']) {
-            return false;
-        }
-        let mut levels = topic.split('/');
-        for filter_level in self.filter.split('/') {
-            match (filter_level, levels.next()) {
-                ("#", _) => return true,
-                ("+", Some(_)) => {}
-                (_, Some(level)) if level == filter_level.replace("{id}", id) => {}
-                _ => return false,
-            }
-        }
-        levels.next().is_none()
-    }
-}
-
-/// Returns `true` if `filter` is a non-empty MQTT topic filter whose wildcards are in valid positions.
-pub(crate) fn is_topic_filter(filter: &str) -> bool {
-    let levels = if filter == "#" { "" } else { filter.strip_suffix("/#").unwrap_or(filter) };
-    !filter.is_empty() && levels.split('/').all(|level| level == "+" || !level.contains(['+', '#']))
-}
-
-/// The reason why text is not a [`Route`].
-#[derive(Debug, thiserror::Error)]
-pub enum RouteError {
-    #[error("expected FILTER -> QUEUE")]
-    MissingArrow,
-    #[error("expected a topic filter, in which + is a whole level and # the last one")]
-    Filter,
-    #[error(transparent)]
-    Queue(#[from] InvalidQueueAddress),
-}
-
-impl FromStr for Route {
-    type Err = RouteError;
-    fn from_str(text: &str) -> Result<Self, RouteError> {
-        let (filter, to) = text.rsplit_once("->").ok_or(RouteError::MissingArrow)?;
-        if !is_topic_filter(filter.trim()) {
-            return Err(RouteError::Filter);
-        }
-        Ok(Self { filter: filter.trim().to_owned(), to: to.trim().parse()? })
-    }
-}
-
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} -> {}", self.filter, self.to)
-    }
-}
-
-impl Setting for Route {
-    fn read(value: &DeValue<'_>) -> Result<Self, String> {
-        let text = read_text("a route such as \"sensors/{id}/# -> READINGS\"", value)?;
-        text.parse().map_err(|reason| format!("invalid route {text:?}: {reason}"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn routes_match_like_mqtt_topic_filters() {
-        for (filter, topic, expected) in [
-            ("a/+/c", "a/b/c", true),
-            ("a/+/c", "a//c", true),
-            ("a/+", "a", false),
-            ("a/+", "a/b/c", false),
-            ("a/#", "a", true),
-            ("#", "a/b", true),
-            ("#", "$SYS/b", false),
-            ("shop/{id}/till", "shop/S-1/till", true),
-            ("shop/{id}/till", "shop/S-2/till", false),
-        ] {
-            let route: Route = format!("{filter} -> Q@QM").parse().unwrap();
-            assert_eq!(route.matches(topic, "S-1"), expected, "{filter} {topic}");
-        }
-        for text in ["a/#/b -> Q", "a+ -> Q", " -> Q", "a", "a -> ", "a -> Q-1", "a -> Q@"] {
-            assert!(text.parse::<Route>().is_err(), "{text}");
-        }
     }
 }

@@ -10,8 +10,8 @@ use mq_wire::{QMgrName, QName, UserId};
 use super::QueueAddress;
 use super::class::Destinations;
 use super::class::DeviceQueues;
-use super::protocols::Route;
 use super::section::section;
+use super::topics::Route;
 use super::values::{
     ByteOrder, CertificateName, DeliveryOrder, DevicePattern, LogFormat, LogLevel, Onboarding, QueuePattern,
     Segments, Separator, TopicStyle, WhenFull,
@@ -151,7 +151,7 @@ section! {
         /// File containing the key with which a device can enrol itself and set its token.
         enrolment_key_file: Option<PathBuf> = None;
         /// Failed logins per minute from one address, after which its invalid logins get a retry-later
-        /// response and are not logged. Valid credentials are always accepted.
+        /// response and are not logged. A valid token or certificate is always accepted.
         failed_logins_per_minute_max: u32 = 10, in 1..=10_000;
         /// User under which devices put messages in the embedded queue manager.
         user: UserId = UserId::truncated(qmgr::DEVICES);
@@ -210,6 +210,10 @@ section! {
         qos_min: u32 = 1, in 0..=2;
         /// Routes to queues for MQTT publications on topics outside the `topics` layout.
         routes: Vec<Route> = Vec::new();
+        /// Topics for the messages of a device's queues, in place of those of the `topics` layout.
+        deliver: Vec<super::DeliveryRule> = Vec::new();
+        /// Milliseconds that a new "telemetry" session has to subscribe before it is sent its other messages.
+        subscribe_wait_ms: u32 = 1_000, in 0..=60_000;
         /// Whether a publication's topic, QoS and retain flag become message properties.
         topic_properties: bool = false;
         /// Whether an MQTT 3.1.1 client is disconnected for a publication that has no route or is not

@@ -80,6 +80,7 @@ fn annotated_template_lists_every_key() {
         source_keys,
         ("peer", PeerSection::KEYS),
         ("group", GroupSection::KEYS),
+        ("listener", DeviceListener::KEYS),
         ("class", &DeviceClass::KEYS[..2]),
     ]);
     let in_code =

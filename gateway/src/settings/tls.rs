@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use mqe_tls::Files;
 
 use super::section::section;
-use super::{Admin, Config, Devices, Http, Mqtt, Problem, QueueManager, Section};
+use super::{Admin, Config, Devices, IdentitySource, Problem, QueueManager, Section};
 
 section! {
     /// Certificates for all listeners and outgoing connections.
@@ -54,28 +54,26 @@ impl Tls {
 }
 
 /// The TLS settings in a listener's section.
-struct ListenerTlsSettings<'a> {
+struct ListenerTlsSettings {
     tls: bool,
-    cert: &'a Option<PathBuf>,
-    key: &'a Option<PathBuf>,
-    client_ca: &'a Option<PathBuf>,
+    cert: Option<PathBuf>,
+    key: Option<PathBuf>,
+    client_ca: Option<PathBuf>,
 }
 
 impl Config {
     /// Returns the TLS files for the listener configured in `section`, or `None` if it does not use TLS.
     pub(crate) fn listener_files(&self, section: &str) -> Option<Files> {
-        let (_, listener) = self
-            .listener_tls_settings()
-            .into_iter()
-            .find(|(name, listener)| *name == section && listener.tls)?;
+        let (_, listener) =
+            self.listener_tls_settings().find(|(name, listener)| *name == section && listener.tls)?;
         let mut files = self.tls.common_files();
         if listener.cert.is_some() {
-            (files.cert, files.key) = (listener.cert.clone(), listener.key.clone());
+            (files.cert, files.key) = (listener.cert, listener.key);
         }
         // The admin listener does not inherit the client CA, because the CA that signs device certificates
         // must not admit administrators.
         let inherited = self.tls.client_ca_file.clone().filter(|_| section != Admin::NAME);
-        files.ca = listener.client_ca.clone().or(inherited);
+        files.ca = listener.client_ca.or(inherited);
         Some(files)
     }
 
@@ -83,25 +81,20 @@ impl Config {
         self.listener_files(section).is_some_and(|files| files.ca.is_some())
     }
 
-    fn listener_tls_settings(&self) -> [(&'static str, ListenerTlsSettings<'_>); 5] {
+    fn listener_tls_settings(&self) -> impl Iterator<Item = (String, ListenerTlsSettings)> {
         macro_rules! settings_of {
-            ($section:ident) => {{
-                let own = &self.$section;
+            ($section:expr) => {
                 ListenerTlsSettings {
-                    tls: own.tls,
-                    cert: &own.cert_file,
-                    key: &own.key_file,
-                    client_ca: &own.client_ca_file,
+                    tls: $section.tls,
+                    cert: $section.cert_file.clone(),
+                    key: $section.key_file.clone(),
+                    client_ca: $section.client_ca_file.clone(),
                 }
-            }};
+            };
         }
-        [
-            (QueueManager::NAME, settings_of!(queue_manager)),
-            (Devices::NAME, settings_of!(devices)),
-            (Mqtt::NAME, settings_of!(mqtt)),
-            (Http::NAME, settings_of!(http)),
-            (Admin::NAME, settings_of!(admin)),
-        ]
+        std::iter::once((QueueManager::NAME.to_owned(), settings_of!(self.queue_manager)))
+            .chain(self.device_listener_sections().map(|listener| (listener.title(), settings_of!(listener))))
+            .chain([(Admin::NAME.to_owned(), settings_of!(self.admin))])
     }
 
     pub(super) fn check_tls_conflicts(&self, problems: &mut Vec<Problem>) {
@@ -112,7 +105,7 @@ impl Config {
         check(self.tls.key_file.is_some() && !has_cert, Tls::NAME, "key_file needs cert_file");
         let lacks_cert = self.tls.outgoing_key_file.is_some() && self.tls.outgoing_cert_file.is_none();
         check(lacks_cert, Tls::NAME, "outgoing_key_file needs outgoing_cert_file");
-        for (section, ListenerTlsSettings { tls, cert, key, client_ca }) in self.listener_tls_settings() {
+        for (ref section, ListenerTlsSettings { tls, cert, key, client_ca }) in self.listener_tls_settings() {
             let missing =
                 "tls = true needs cert_file, here or in [tls]; `mqe-gateway gen-certs` makes one for trials";
             check(tls && cert.is_none() && !has_cert, section, missing);
@@ -123,11 +116,17 @@ impl Config {
                 "names certificates, but lacks tls = true",
             );
         }
-        for (section, ..) in self.device_listeners() {
-            let key = if section == Devices::NAME { "" } else { "[devices] " };
-            let requirement =
-                format!("{key}require_certificate needs tls = true, and client_ca_file here or in [tls]");
-            check(self.devices.require_certificate && !self.has_client_ca(section), section, &requirement);
+        for (listener, _) in self.device_listeners() {
+            let section = &listener.title();
+            let key = match listener.identity {
+                IdentitySource::Certificate => "identity = \"certificate\"",
+                _ if section != Devices::NAME && self.devices.require_certificate => {
+                    "[devices] require_certificate"
+                }
+                _ => "require_certificate",
+            };
+            let requirement = format!("{key} needs tls = true, and client_ca_file here or in [tls]");
+            check(listener.needs_certificate() && !self.has_client_ca(section), section, &requirement);
         }
         let QueueManager { tls, require_tls, .. } = self.queue_manager;
         check(require_tls && !tls, QueueManager::NAME, "require_tls needs tls = true");

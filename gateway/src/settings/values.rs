@@ -135,6 +135,30 @@ impl Setting for mq_client::Sni {
 }
 
 words! {
+    /// The protocol of a device listener.
+    pub enum DeviceProtocol, "\"mqtt\", \"http\" or \"native\"" {
+        /// MQTT 3.1.1 and 5.
+        Mqtt = "mqtt";
+        /// HTTP, and MQTT over WebSocket.
+        Http = "http";
+        /// The gateway's own protocol.
+        Native = "native";
+    }
+}
+
+words! {
+    /// Where an MQTT client's device id comes from.
+    pub enum IdentitySource, "\"client-id\", \"user-name\" or \"certificate\"" {
+        /// The client id. The user name is ignored.
+        ClientId = "client-id";
+        /// The user name. The client id is ignored.
+        UserName = "user-name";
+        /// The client's certificate, which is then required.
+        Certificate = "certificate";
+    }
+}
+
+words! {
     /// The topics that an MQTT device uses.
     pub enum TopicStyle, "\"devices\" or \"telemetry\"" {
         /// `devices/ID/in/QUEUE` and `devices/ID/out/QUEUE`.

@@ -29,14 +29,18 @@ struct Standby {
 
 impl Standby {
     fn start(config: &str, tls: Option<Connector>) -> Self {
-        let (config, problems) = Config::parse(Path::new("standby.toml"), config);
+        let (mut config, problems) = Config::parse(Path::new("standby.toml"), config);
         assert!(problems.is_empty(), "{problems:?}");
         let bind = |()| Listener::Tcp(net::listen("mq", "127.0.0.1:0".parse().unwrap()).unwrap());
         let bound = [(); 4].map(bind);
         let [mq, devices, mqtt, http] = bound.each_ref().map(|listener| listener.local_addr().unwrap());
+        (config.mqtt.listen, config.http.listen) = (Some(mqtt), Some(http));
         let listeners = {
-            let [mq, devices, mqtt, http] = bound;
-            Listeners { mq, devices, mqtt: Some(mqtt), http: Some(http) }
+            let [mq, devices @ ..] = bound;
+            Listeners {
+                mq,
+                devices: config.device_listeners().map(|(settings, _)| settings).zip(devices).collect(),
+            }
         };
         let (certificates, stop) = (Arc::new(Certificates::load(&config).unwrap()), CancellationToken::new());
         let stopped = stop.clone();

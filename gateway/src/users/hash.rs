@@ -8,14 +8,14 @@ use argon2::{Argon2, Params, PasswordHasher, PasswordVerifier};
 /// MiB and two passes, which is the `argon2` crate's default and the first recommendation of OWASP's password
 /// storage cheat sheet.
 pub(super) const MEMORY_KIB_MAX: u32 = 64 * 1024;
-const PASSES_MAX: u32 = 10;
+pub(super) const PASSES_MAX: u32 = 10;
 
 /// A well-formed hash that matches no password.
 pub(super) const DUMMY_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// Hashes a password with a random salt.
-pub(super) fn hash_password(password: &[u8]) -> anyhow::Result<String> {
+pub(crate) fn hash_password(password: &[u8]) -> anyhow::Result<String> {
     let mut salt = [0; 16];
     crate::system::random(&mut salt)?;
     let hash = Argon2::default().hash_password_with_salt(password, &salt);

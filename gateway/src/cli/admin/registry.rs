@@ -23,10 +23,10 @@ use crate::device::token_digest;
 use crate::schema::{DeviceToken, Intake, Operation, OperationReport, RemoveMode, long_name_warning};
 
 /// The maximum number of devices per request, which keeps a request within the admin listener's size limit.
-const REQUEST_DEVICES_MAX: usize = 100;
+pub(super) const REQUEST_DEVICES_MAX: usize = 100;
 /// The maximum number of devices that are listed individually when tokens are issued. Larger sets get a
 /// summary.
-const LISTED_DEVICES_MAX: usize = 10;
+pub(super) const LISTED_DEVICES_MAX: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum RegistryCommand {
@@ -42,6 +42,11 @@ pub(in crate::cli) enum RegistryCommand {
         #[arg(long, value_name = "HEADING", conflicts_with = "names")]
         group_column: Vec<String>,
     },
+    /// Add devices with the passwords that they had on another broker
+    #[command(
+        after_help = "Example:\n  mqe-gateway devices import-passwords passwd --skip dashboard\n  mqe-gateway devices import-passwords passwd --user DVES_USER --devices plugs.txt"
+    )]
+    ImportPasswords(super::passwords::ImportArgs),
     /// Issue new tokens; each old token stays valid until its replacement is first used
     #[command(after_help = "Example:\n  mqe-gateway devices rotate --file names.txt --out new-tokens.txt")]
     Rotate {
@@ -127,6 +132,7 @@ pub(in crate::cli) fn run(command: &RegistryCommand) -> anyhow::Result<()> {
         RegistryCommand::Enrol { ref tokens, ref group_column } => {
             tokens.issue("are enrolled", group_column, |devices| Operation::EnrolDevices { devices })
         }
+        RegistryCommand::ImportPasswords(ref import) => import.run(),
         RegistryCommand::Rotate { ref tokens, at_once } => {
             tokens.issue("have new tokens", &[], |devices| Operation::RotateTokens { devices, at_once })
         }

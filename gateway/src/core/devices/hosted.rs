@@ -1,7 +1,7 @@
 //! Handles commands for MQTT and HTTP devices, whose session state the core stores.
 
 use mq_wire::Reason;
-use mqe::area::{Counter, SessionAction, WillId};
+use mqe::area::{Counter, SelectionUpdate, SessionAction, WillId};
 use mqe::frame::Put;
 use mqe::{ConnId, DeviceName, Incarnation, RequestId, Uid};
 use store::{Commit, DiskSpace, Position};
@@ -11,11 +11,24 @@ use super::is_temporary;
 use crate::core::command::DevicePut;
 use crate::core::event_loop::{Core, Turn, reply};
 
+/// Changes to an MQTT connection's subscriptions, and to the messages that they match.
+#[derive(Debug, Default)]
+pub(crate) struct SubscriptionUpdate {
+    /// The new filters; see [`mqe::area::Area::set_subscriptions`].
+    pub(crate) filters: Option<Vec<(String, u8)>>,
+    pub(crate) selection: SelectionUpdate,
+}
+
 /// A command for the session of an MQTT or HTTP device. If there is no session, the reply channel is dropped.
 #[derive(Debug)]
 pub(crate) enum SessionCommand {
     /// Applies updates to the session's state. See [`mqe::area::Area::apply_session_actions`].
-    UpdateState { conn: ConnId, request: RequestId, steps: Vec<SessionAction> },
+    UpdateState {
+        conn: ConnId,
+        request: RequestId,
+        steps: Vec<SessionAction>,
+        subscriptions: Option<Box<SubscriptionUpdate>>,
+    },
     /// Reserves an incarnation number for a device that chooses its own put sequence numbers.
     Reserve { conn: ConnId, responder: oneshot::Sender<(Incarnation, Position)> },
     /// Selects the incarnation, and so the sequence numbering, for the next put. See
@@ -44,7 +57,13 @@ pub(crate) enum SessionCommand {
 impl Core {
     pub(in crate::core) fn handle_session_command(&mut self, command: SessionCommand, turn: &mut Turn) {
         match command {
-            SessionCommand::UpdateState { conn, request, steps } => {
+            SessionCommand::UpdateState { conn, request, steps, subscriptions } => {
+                if let Some(update) = subscriptions {
+                    update
+                        .filters
+                        .inspect(|filters| self.area.set_subscriptions(conn, filters, &mut turn.batch));
+                    self.area.update_selection(conn, update.selection);
+                }
                 self.area.apply_session_actions(
                     turn.mqe_now(),
                     (conn, request),

@@ -3,12 +3,13 @@
 //! These rules apply to every destination. The embedded queue manager also checks its authority records.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mq_wire::{QMgrName, QName, UserId};
 use mqe::DeviceName;
 use mqe::area::matches;
 
-use crate::settings::{Config, Destinations, Devices, Route, TopicStyle};
+use crate::settings::{Config, DeliveryRule, Destinations, Devices, Route, TopicStyle};
 
 /// The rights of all devices.
 #[derive(Debug)]
@@ -38,17 +39,21 @@ pub(crate) struct TopicRules {
     pub(crate) qos: u8,
     pub(crate) qos_min: u8,
     pub(crate) routes: Vec<Route>,
+    pub(crate) deliver: Vec<DeliveryRule>,
+    pub(crate) subscribe_wait: Duration,
     pub(crate) topic_properties: bool,
     pub(crate) disconnect_on_refusal: bool,
 }
 
 impl TopicRules {
-    fn from_settings(devices: &Devices) -> Arc<Self> {
+    pub(crate) fn from_settings(devices: &Devices) -> Arc<Self> {
         Arc::new(Self {
             style: devices.topics,
             qos: devices.qos as u8,
             qos_min: devices.qos_min as u8,
             routes: devices.routes.clone(),
+            deliver: devices.deliver.clone(),
+            subscribe_wait: Duration::from_millis(devices.subscribe_wait_ms.into()),
             topic_properties: devices.topic_properties,
             disconnect_on_refusal: devices.disconnect_on_refusal,
         })

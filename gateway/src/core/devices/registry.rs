@@ -24,7 +24,7 @@ use crate::schema::{
 type TokenDigests = Vec<(DeviceId, TokenDigest)>;
 
 impl Core {
-    pub(in crate::core) fn handle_device_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
+    pub(super) fn complete_login(&mut self, conn: ConnId, login: DeviceLogin, turn: &mut Turn) {
         let DeviceLogin { request, id, hello, caller, join } = login;
         let (before, device) = (turn.area_effects.len(), hello.device);
         self.area.set_time(turn.mqe_now());
@@ -51,6 +51,7 @@ impl Core {
             } else {
                 self.area.set_login_params(conn, id, join);
                 self.area.hello(conn, request, &hello, &mut turn.batch, &mut turn.area_effects);
+                self.area.record_address(&device, caller);
             }
         }
         self.inspector.refusals.record_login_outcome(device, conn, &turn.area_effects[before..]);
@@ -126,6 +127,8 @@ impl Core {
             name: name.to_string(),
             mq_address: self.mq_address(&name),
             protocol: protocol.map(str::to_owned),
+            address: self.area.last_address(&name).map(|address| address.to_string()),
+            has_password: self.area.has_password(&name),
             groups: groups.map(|group| group.address.group_name().to_owned()).collect(),
         })
     }
@@ -142,7 +145,7 @@ impl Core {
     }
 
     /// Binds a device to an id, and returns notes on its MQ address for the operator.
-    fn bind_device_id(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, OperationError> {
+    pub(super) fn bind_device_id(&mut self, id: DeviceId, turn: &mut Turn) -> Result<String, OperationError> {
         self.area.bind_id(id, &mut turn.batch)?;
         let name = id.name();
         let address = (id != name.into()).then(|| format!("; its MQ address is {}", self.mq_address(&name)));
@@ -430,6 +433,6 @@ impl From<RemoveMode> for RemovalMode {
     }
 }
 
-fn parse_id(text: &str) -> Result<DeviceId, OperationError> {
+pub(super) fn parse_id(text: &str) -> Result<DeviceId, OperationError> {
     DeviceId::new(text).map_err(|error| OperationError::InvalidDevice { text: text.to_owned(), error })
 }

@@ -16,6 +16,8 @@ pub(crate) enum DeviceCommand {
     Opened { conn: mqe::ConnId, out: mpsc::UnboundedSender<Box<DeviceOutput>> },
     /// A login, in any protocol.
     Hello { conn: mqe::ConnId, login: Box<DeviceLogin> },
+    /// A login whose password has been checked.
+    PasswordChecked(Box<crate::core::devices::passwords::PasswordCheck>),
     /// Any device request other than a put.
     Request { conn: mqe::ConnId, request: RequestId, frame: Frame },
     /// Checks incoming puts against the put history. Returns the device's name for each new put, which must
@@ -45,6 +47,7 @@ impl Core {
                 self.handle_device_request(conn, request, frame, turn);
             }
             DeviceCommand::Hello { conn, login } => self.handle_device_login(conn, *login, turn),
+            DeviceCommand::PasswordChecked(check) => self.finish_password_check(*check, turn),
             DeviceCommand::PutsArrived { conn, puts, responder } => {
                 let now = turn.mqe_now();
                 let check = |(request, sequence)| {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mqe::DeviceName;
-use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role};
+use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role, UnmatchedMessages};
 use mqe::frame::{ErrorCode, Frame};
 
 use super::status::{device_report, format_time};
@@ -142,6 +142,9 @@ impl Core {
         explanation.extend(missing_token.into_iter().chain(refused));
         let idle =
             match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
+                Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
+                    Some("it is connected but has no subscription".to_owned())
+                }
                 Some((Protocol::Mqtt, false)) => {
                     let id = self.area.id_of(name).unwrap_or((*name).into());
                     Some(format!("it is connected but has not subscribed to devices/{id}/in/#"))
@@ -152,7 +155,13 @@ impl Core {
                 )),
                 _ => None,
             };
-        explanation.extend(idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained));
+        let unmatched = self.area.unmatched_messages(name);
+        let is_all_unmatched =
+            unmatched.as_ref().and_then(|all| all.count) == Some(view.waiting + view.in_doubt);
+        explanation.extend(
+            idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained && !is_all_unmatched),
+        );
+        explanation.extend(unmatched.iter().flat_map(describe_unmatched));
         let messages = view.waiting + view.in_doubt;
         if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
             explanation.push(format!(
@@ -219,6 +228,14 @@ impl Core {
             folded.chain(self.area.devices(None).take(SCANNED_MAX)).map(|device| device.name.to_string());
         names.find(|similar| similar.eq_ignore_ascii_case(&typed))
     }
+}
+
+fn describe_unmatched(UnmatchedMessages { count, examples, .. }: &UnmatchedMessages<'_>) -> Vec<String> {
+    let verb = if count.is_some() { "matches" } else { "of its last connection matched" };
+    let named =
+        examples.iter().map(|(id, topic)| format!("no subscription {verb} message {id} on {topic:?}"));
+    let total = count.filter(|count| *count > examples.len());
+    named.chain(total.map(|count| format!("{count} messages in all match no subscription"))).collect()
 }
 
 fn diagnose_connection(view: &DeviceView) -> Option<String> {

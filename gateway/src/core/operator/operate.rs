@@ -39,6 +39,12 @@ pub(crate) enum OperationError {
     HasToken(DeviceName),
     #[error("device {0} is revoked; use `devices rotate` to issue a new token")]
     Revoked(DeviceName),
+    #[error("device {0} has a token or is revoked, and a password cannot replace that; leave it out")]
+    NotAPassword(DeviceName),
+    #[error("device {0}: {1}")]
+    InvalidHash(DeviceName, crate::users::HashError),
+    #[error("the mirrored store cannot hold passwords yet; upgrade every node and run `ha upgrade`")]
+    PasswordsNeedUpgrade,
     #[error("device {0} is listed twice")]
     ListedTwice(String),
     #[error("device {0}: token_sha256 is not 64 or 32 hexadecimal digits")]

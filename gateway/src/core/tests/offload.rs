@@ -187,7 +187,9 @@ impl TestDevice {
             DeviceOutput::Message { after_durable, .. } => {
                 self.core.wait_durable(Some(*after_durable)).await.unwrap();
             }
-            DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => {}
+            DeviceOutput::Close { .. }
+            | DeviceOutput::SessionOpened { .. }
+            | DeviceOutput::Candidates { .. } => {}
         }
         answer
     }

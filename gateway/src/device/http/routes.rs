@@ -167,7 +167,7 @@ impl FromRequestParts<Arc<Sessions>> for Device {
             }
         };
         let connection = parts.extensions.get::<Connection>().ok_or_else(unavailable)?;
-        let caller = connection.origin.caller(&sessions.server, id)?;
+        let caller = connection.origin.caller(id)?;
         let device = Self { sessions: Arc::clone(sessions), id, token, caller, uid_or_queue: target.uid };
         // Authenticate before any of the body is read.
         device.call(Call::LogIn).await?;

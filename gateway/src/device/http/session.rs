@@ -269,7 +269,12 @@ impl Session<'_> {
             }
         };
         Ok(core_conn
-            .send_session_command(SessionCommand::UpdateState { conn, request, steps: vec![step] })
+            .send_session_command(SessionCommand::UpdateState {
+                conn,
+                request,
+                steps: vec![step],
+                subscriptions: None,
+            })
             .await?)
     }
 
@@ -324,7 +329,9 @@ impl Session<'_> {
                 *delivery = Some(Box::new(Delivery { packet, head, message, permits, bytes }));
                 return Ok(());
             }
-            DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => return Err(Failure::Closed),
+            DeviceOutput::Close { .. }
+            | DeviceOutput::SessionOpened { .. }
+            | DeviceOutput::Candidates { .. } => return Err(Failure::Closed),
         };
         core_conn.wait_durable(after_durable).await?;
         match frame {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use mq_wire::{Chars, CorrelId, Persistence, QMgrName, QName, Reason};
 use mqe::DeviceMessage;
-use mqe::area::CORRELATIONS_MAX;
+use mqe::area::{CORRELATIONS_MAX, SESSION_ENTRY_TAG};
 use mqe::fields::Value;
 use mqe::frame::{MessageHead, Put};
 use rmqtt_codec::types::{Publish, QoS};
@@ -15,6 +15,7 @@ use rmqtt_codec::v5::PublishProperties;
 use sha2::{Digest, Sha256};
 
 use super::reason::{self, MqttError};
+use super::replies;
 use super::topics::TopicMapper;
 use crate::device::metadata::{self, Metadata, MetadataError};
 use crate::settings::QueueAddress;
@@ -32,7 +33,7 @@ const DEAD_LETTER_TOPIC_BYTES_MAX: usize = 1024;
 /// A publication converted to a put.
 pub(super) struct Publication {
     pub(super) put: Put,
-    /// Correlation data that the session must keep for the reply.
+    /// The correlation data and Response Topic that the session must keep for the reply.
     pub(super) correlation: Option<Bytes>,
     /// The reason the publication cannot be put. If set, it only becomes a dead letter.
     pub(super) refusal: Option<Reason>,
@@ -59,19 +60,23 @@ pub(super) fn to_put(topics: &TopicMapper, publish: Publish, now_ms: u64) -> Res
     if correlation.as_ref().is_some_and(|data| data.len() > CORRELATION_BYTES_MAX) {
         return Err(invalid(format!("the correlation data exceeds {CORRELATION_BYTES_MAX} bytes")));
     }
+    if correlation.as_ref().is_some_and(|data| data.starts_with(SESSION_ENTRY_TAG)) {
+        return Err(invalid("the correlation data starts with a reserved prefix".to_owned()));
+    }
     let pairs = properties.user_properties.iter().map(|(name, value)| (name.to_string(), value.to_string()));
     let (fields, pairs) = pairs.partition(|(name, _)| name.starts_with("mq-"));
     let metadata = Metadata {
         is_text: properties.is_utf8_payload,
         content_type: properties.content_type.map(|text| text.to_string()),
         expiry_s: properties.message_expiry_interval.map(NonZeroU32::get),
-        reply_to: properties.response_topic.map(|topic| topics.reply_to(&topic)).transpose()?,
+        reply_to: properties.response_topic.as_ref().map(|topic| topics.reply_to(topic)).transpose()?,
         correl_id: correlation.as_deref().map(correl_id),
         fields,
         properties: pairs,
     };
     let is_digest = |data: &Bytes| data.len() > PACKED_BYTES_MAX && data.len() != size_of::<CorrelId>();
     let stored_correlation = correlation.filter(|data| metadata.reply_to.is_some() && is_digest(data));
+    let has_reply_queue = metadata.reply_to.is_some_and(|to| replies::is_reply_queue(&to.queue));
     let mut message = metadata.into_message(to, publish.payload, now_ms)?;
     if publish.qos == QoS::AtMostOnce {
         message.descriptor.persistence = Persistence::NOT_PERSISTENT;
@@ -85,7 +90,10 @@ pub(super) fn to_put(topics: &TopicMapper, publish: Publish, now_ms: u64) -> Res
             message.properties.set(name, value).map_err(MetadataError::from)?;
         }
     }
-    let correlation = stored_correlation.map(|data| Bytes::copy_from_slice(&data));
+    let correlation = match properties.response_topic.filter(|_| has_reply_queue) {
+        Some(topic) => Some(replies::encode_entry(&topic, &stored_correlation.unwrap_or_default())),
+        None => stored_correlation.map(|data| Bytes::copy_from_slice(&data)),
+    };
     Ok(Publication { put: metadata::to_put(to, message)?, correlation, refusal: None })
 }
 
@@ -130,6 +138,7 @@ pub(super) fn drop_optional_property(publish: &mut Publish) -> bool {
 pub(super) fn from_message(
     topics: &TopicMapper,
     correlations: &CorrelationCache,
+    topic: ByteString,
     message: &DeviceMessage,
     head: &MessageHead,
     is_v5: bool,
@@ -140,7 +149,6 @@ pub(super) fn from_message(
     } else {
         (None, metadata::device_payload(message))
     };
-    let topic = topics.delivery_topic(message.queue).into();
     Publish { dup: false, retain: false, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties }
 }
 
@@ -204,8 +212,6 @@ impl CorrelationCache {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::BytesMut;
     use mq_wire::{Ccsid, MsgId};
     use mqe::{DeviceId, Uid};
@@ -214,23 +220,17 @@ mod tests {
 
     use super::*;
     use crate::core::TopicRules;
-    use crate::settings::TopicStyle;
+    use crate::settings::Devices;
 
     const UID: Uid = Uid { store: mqe::StoreIdentity([1; 16]), id: store::Id::from_u64(7) };
 
     fn delivered(message: &DeviceMessage, is_v5: bool) -> Publish {
-        let rules = TopicRules {
-            style: TopicStyle::Devices,
-            qos: 1,
-            qos_min: 1,
-            routes: Vec::new(),
-            topic_properties: false,
-            disconnect_on_refusal: false,
-        };
-        let topics = TopicMapper::new(DeviceId::new("DEV-1").unwrap(), Arc::new(rules), QMgrName::BLANK);
+        let rules = TopicRules::from_settings(&Devices::default());
+        let topics = TopicMapper::new(DeviceId::new("DEV-1").unwrap(), rules, QMgrName::BLANK);
         let head = MessageHead { uid: UID, deliveries: 1, resent: false, remaining_ms: Some(1_500) };
         let stored = DeviceMessage::from_envelope(&message.envelope(), message.payload.clone()).unwrap();
-        from_message(&topics, &CorrelationCache::default(), &stored, &head, is_v5)
+        let topic = topics.delivery_topic(&stored).unwrap().into();
+        from_message(&topics, &CorrelationCache::default(), topic, &stored, &head, is_v5)
     }
 
     fn request(format: &str, ccsid: i32, payload: &'static [u8]) -> DeviceMessage {

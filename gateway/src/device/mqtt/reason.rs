@@ -22,6 +22,7 @@ pub(super) const TOPIC_NAME_INVALID: u8 = 0x90;
 pub(super) const RECEIVE_MAXIMUM_EXCEEDED: u8 = 0x93;
 pub(super) const TOPIC_ALIAS_INVALID: u8 = 0x94;
 pub(super) const PACKET_TOO_LARGE: u8 = 0x95;
+pub(super) const QUOTA_EXCEEDED: u8 = 0x97;
 pub(super) const ADMINISTRATIVE_ACTION: u8 = 0x98;
 pub(super) const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 pub(super) const SERVER_MOVED: u8 = 0x9D;

@@ -1,19 +1,19 @@
 //! Runs an accepted MQTT connection: converts packets to updates of the stored session, and the core's
 //! responses to packets.
 
+mod selection;
+
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
+use bytestring::ByteString;
 use mq_wire::Reason;
-use mqe::area::{Filters, InFlightSlot, SessionAction, SessionSnapshot};
+use mqe::area::{InFlightSlot, SessionAction, SessionSnapshot};
 use mqe::frame::{self, ErrorCode, Frame, MessageHead, PutOutcome};
 use mqe::{DeviceMessage, RequestId, digest};
 use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{
-    Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason, Subscribe, SubscribeAck,
-    SubscribeAckReason, Unsubscribe, UnsubscribeAck, UnsubscribeAckReason,
-};
+use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason};
 use store::Position;
 
 use super::CloseReason;
@@ -21,16 +21,18 @@ use super::in_flight::InFlight;
 use super::inbound::{Acknowledgement, InboundPublishes, RefusalMode};
 use super::publish::{self, CorrelationCache};
 use super::reason::{self, MqttError};
+use super::subscriptions::Subscriptions;
 use super::takeover::{TakeoverTicket, TakeoverWaiter};
 use super::topics::TopicMapper;
 use super::wire::{PacketStream, ack, release_ack};
 use crate::clock;
-use crate::core::{Command, DeviceOutput, Lane, SessionCommand, Stopped};
+use crate::core::{Command, DeviceOutput, Lane, SessionCommand, Stopped, SubscriptionUpdate};
 use crate::device::core_connection::{
     COALESCE_BYTES_MAX, CoreConnection, Failure, PutTask, Refusal, wait_for_puts,
 };
 use crate::device::{DeviceServer, puts};
 use crate::net::{MemoryReservation, SenderKind, Upload, UploadError};
+use selection::{AddressedMessage, ReadAhead};
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
@@ -46,7 +48,9 @@ const AWAITED_REQUEST: RequestId = RequestId(1);
 pub(super) struct Session<'a> {
     server: &'a DeviceServer,
     topics: TopicMapper,
-    filters: Filters,
+    /// The changed filters and the checked messages, until they are sent to the core with the next request.
+    subscription_update: Option<Box<SubscriptionUpdate>>,
+    read_ahead: ReadAhead,
     correlations: CorrelationCache,
     in_flight: InFlight,
     inbound: InboundPublishes,
@@ -80,7 +84,7 @@ impl<'a> Session<'a> {
     /// Resumes a stored session, and queues its outstanding PUBRELs first.
     pub(super) fn new(
         server: &'a DeviceServer,
-        topics: TopicMapper,
+        mut topics: TopicMapper,
         joined: SessionSnapshot,
         connect: &Connect,
         wire: &mut PacketStream,
@@ -89,19 +93,21 @@ impl<'a> Session<'a> {
         for packet in received.filter_map(|(slot, _)| NonZeroU16::new(slot.packet)) {
             wire.send(Packet::PublishRelease(release_ack(packet, true)));
         }
-        let mut correlations = CorrelationCache::default();
-        joined.correlations.into_iter().for_each(|data| correlations.add(data));
-        let now = clock::instant();
+        let (now, wait) = (clock::instant(), topics.rules.subscribe_wait);
+        topics.subscriptions = Subscriptions::from_stored(topics.id, joined.filters, joined.subscriptions);
+        topics.subscribing_until =
+            (topics.is_telemetry() && !joined.resumed && !wait.is_zero()).then(|| now + wait);
         let refusal_mode = match (wire.is_v5(), topics.rules.disconnect_on_refusal) {
             (true, _) => RefusalMode::ReasonCode,
             (false, false) => RefusalMode::DisconnectIfNoDeadLetter,
             (false, true) => RefusalMode::Disconnect,
         };
-        Self {
+        let mut session = Self {
             server,
             topics,
-            filters: joined.filters,
-            correlations,
+            subscription_update: None,
+            read_ahead: ReadAhead::default(),
+            correlations: CorrelationCache::default(),
             in_flight: InFlight::new(joined.slots, now),
             inbound: InboundPublishes::new(
                 joined.claims,
@@ -124,7 +130,12 @@ impl<'a> Session<'a> {
             takeover_waiters: None,
             paused_until: None,
             closing: None,
+        };
+        joined.correlations.into_iter().for_each(|entry| session.remember_request(entry));
+        if session.topics.is_selective() {
+            session.restart_selection();
         }
+        session
     }
 
     /// Requests messages, and waits until the buffered CONNACK may be sent. The request comes first, so that
@@ -136,7 +147,14 @@ impl<'a> Session<'a> {
         after_durable: Option<Position>,
         with_window: bool,
     ) -> Result<(), CloseReason> {
-        let with_window = with_window && self.topics.delivery_qos(self.filters).is_some();
+        let with_window = with_window && self.topics.delivery_qos().is_some();
+        let candidates = std::mem::take(&mut core_conn.first_candidates);
+        if self.subscription_update.is_some()
+            && !candidates.is_empty()
+            && self.reserve_read_ahead(&candidates)
+        {
+            self.check_messages(candidates).await;
+        }
         let started = async {
             // Wait for a confirmation, which the core sends even if it withholds the messages.
             self.send_updates(core_conn, with_window).await?;
@@ -211,8 +229,8 @@ impl<'a> Session<'a> {
             }
             let retry_at = self.inbound.retry_at().filter(|_| self.put_task.is_none());
             let deadlines = self.deadlines().map(|deadline| deadline.filter(|_| may_read));
-            let timeout =
-                [self.paused_until, retry_at, catch_up_at].into_iter().chain(deadlines).flatten().min();
+            let wake_times = [self.paused_until, retry_at, catch_up_at, self.topics.subscribing_until];
+            let timeout = wake_times.into_iter().chain(deadlines).flatten().min();
             tokio::select! {
                 biased;
                 () = &mut quiesce => {
@@ -323,6 +341,9 @@ impl<'a> Session<'a> {
     ) -> Result<(), Stopped> {
         let now = clock::instant();
         self.paused_until.take_if(|until| *until <= now);
+        if self.topics.subscribing_until.take_if(|until| *until <= now).is_some() {
+            self.restart_selection();
+        }
         if catch_up_at.is_some_and(|at| at <= now) {
             core_conn.barrier().await?;
             self.takeover_waiters = None;
@@ -371,9 +392,12 @@ impl<'a> Session<'a> {
                 })
                 .await?;
         }
-        if std::mem::take(&mut self.is_get_due) && self.closing.is_none() {
+        // A closing connection still replaces a waiting request that its old subscriptions made.
+        let is_open = self.closing.is_none();
+        if std::mem::take(&mut self.is_get_due) && (is_open || self.subscription_update.is_some()) {
             self.get = RequestId(self.get.0.wrapping_add(1));
-            let (qos, bytes) = (self.topics.delivery_qos(self.filters), core_conn.flow.window(u32::MAX));
+            let (qos, bytes) =
+                (self.topics.delivery_qos().filter(|_| is_open), core_conn.flow.window(u32::MAX));
             self.pending_updates.push(SessionAction::Get { request: self.get, qos, bytes, wait: GET_WAIT });
         }
         let is_awaited = must_confirm || !self.replies.is_empty();
@@ -385,9 +409,10 @@ impl<'a> Session<'a> {
         let now = clock::instant();
         let pause = core_conn.flow.count_request(now);
         self.paused_until = (!pause.is_zero()).then(|| now + pause);
-        let steps = std::mem::take(&mut self.pending_updates);
+        let (conn, steps) = (core_conn.conn, std::mem::take(&mut self.pending_updates));
+        let subscriptions = self.subscription_update.take();
         core_conn
-            .send_session_command(SessionCommand::UpdateState { conn: core_conn.conn, request, steps })
+            .send_session_command(SessionCommand::UpdateState { conn, request, steps, subscriptions })
             .await
     }
 
@@ -410,7 +435,7 @@ impl<'a> Session<'a> {
                     self.replies.push(Packet::PublishComplete(release_ack(release.packet_id, is_known)));
                 }
                 Packet::Subscribe(subscribe) => self.subscribe(subscribe)?,
-                Packet::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe),
+                Packet::Unsubscribe(unsubscribe) => self.unsubscribe(unsubscribe)?,
                 Packet::PingRequest => _ = wire.send(Packet::PingResponse),
                 Packet::Disconnect(disconnect) => self.disconnect(&disconnect)?,
                 _ => return Err(MqttError::protocol("AUTH, or a packet that only a server may send")),
@@ -435,7 +460,7 @@ impl<'a> Session<'a> {
             if is_reported { Err(fault) } else { publish::to_dead_letter(&topic, payload, fault) }
         });
         if let Some(data) = put.as_ref().ok().and_then(|put| put.correlation.clone()) {
-            self.correlations.add(data);
+            self.remember_request(data);
         }
         self.inbound.add(qos, packet, digest, put, charge)
     }
@@ -509,48 +534,6 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn subscribe(
-        &mut self,
-        Subscribe { packet_id, id, topic_filters, .. }: Subscribe,
-    ) -> Result<(), MqttError> {
-        if id.is_some() {
-            return Err(MqttError::new(
-                reason::NO_SUBSCRIPTION_IDS,
-                "subscription identifiers are not supported",
-            ));
-        }
-        let mut ack =
-            SubscribeAck { packet_id, properties: Vec::new(), reason_string: None, status: Vec::new() };
-        for (filter, options) in topic_filters {
-            let code = self.topics.subscribe(&mut self.filters, &filter, options.qos.value()).unwrap_or_else(
-                |fault| {
-                    self.record_refusal("a subscription", &fault);
-                    ack.reason_string.get_or_insert(fault.text.into());
-                    fault.code
-                },
-            );
-            ack.status.push(code.try_into().unwrap_or(SubscribeAckReason::UnspecifiedError));
-        }
-        self.on_filters_changed(Packet::SubscribeAck(ack));
-        Ok(())
-    }
-
-    fn unsubscribe(&mut self, Unsubscribe { packet_id, topic_filters, .. }: &Unsubscribe) {
-        let status = topic_filters.iter().map(|filter| {
-            let existed = self.topics.filter_index(filter).and_then(|index| self.filters[index].take());
-            existed.map_or(UnsubscribeAckReason::NoSubscriptionExisted, |_| UnsubscribeAckReason::Success)
-        });
-        let (packet_id, status) = (*packet_id, status.collect());
-        let ack = UnsubscribeAck { packet_id, properties: Vec::new(), reason_string: None, status };
-        self.on_filters_changed(Packet::UnsubscribeAck(ack));
-    }
-
-    fn on_filters_changed(&mut self, reply: Packet) {
-        self.pending_updates.push(SessionAction::Subscribe(self.filters));
-        self.replies.push(reply);
-        self.is_get_due = true;
-    }
-
     fn disconnect(&mut self, disconnect: &Disconnect) -> Result<(), MqttError> {
         let expiry_s = disconnect.session_expiry_interval_secs;
         if !self.had_expiry && expiry_s.is_some_and(|seconds| seconds > 0) {
@@ -582,15 +565,29 @@ impl<'a> Session<'a> {
                     self.handle_frame(request, frame, core_conn, wire)?;
                 }
                 DeviceOutput::Message { after_durable, request, head, body, .. } => {
-                    let record = core_conn.read_message(after_durable, head.uid, body).await?;
-                    match DeviceMessage::from_envelope(&record.envelope, record.body) {
-                        Ok(message) => {
-                            self.deliver(InFlightSlot::of_message(request, head.uid), &head, &message, wire);
+                    let message = if let Some(message) = self.read_ahead.take(body.id()) {
+                        core_conn.wait_durable(Some(after_durable)).await?;
+                        message
+                    } else {
+                        let record = core_conn.read_message(after_durable, head.uid, body).await?;
+                        match DeviceMessage::from_envelope(&record.envelope, record.body) {
+                            Ok(message) => self.address(message),
+                            Err(error) => {
+                                return Err(core_conn
+                                    .report_damaged(head.uid, error.to_string())
+                                    .await
+                                    .into());
+                            }
                         }
-                        Err(error) => {
-                            return Err(core_conn.report_damaged(head.uid, error.to_string()).await.into());
-                        }
+                    };
+                    self.deliver(InFlightSlot::of_message(request, head.uid), &head, message, wire);
+                }
+                DeviceOutput::Candidates { request, .. } if request != self.get => {}
+                DeviceOutput::Candidates { candidates, .. } => {
+                    if !self.reserve_read_ahead(&candidates) {
+                        core_conn.flush(wire).await?;
                     }
+                    Box::pin(self.check_messages(candidates)).await;
                 }
                 // An ERROR frame precedes this and closes the connection.
                 DeviceOutput::Close { .. } | DeviceOutput::SessionOpened { .. } => {
@@ -618,6 +615,9 @@ impl<'a> Session<'a> {
             }
             Frame::End { waiting, .. } if request == self.get => {
                 core_conn.flow.set_waiting(waiting);
+                if waiting == 0 {
+                    self.read_ahead = ReadAhead::default();
+                }
                 self.is_get_due = true;
             }
             Frame::PutAnswer(sequence, mut outcome) => {
@@ -644,13 +644,20 @@ impl<'a> Session<'a> {
         &mut self,
         slot: InFlightSlot,
         head: &MessageHead,
-        message: &DeviceMessage,
+        AddressedMessage { message, topic }: AddressedMessage,
         wire: &mut PacketStream,
     ) {
         let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
         if matches!(self.closing, Some(Ok(()))) {
             return;
         }
+        let topic = match topic {
+            Ok(topic) => ByteString::from(topic),
+            Err(error) => {
+                self.in_flight.record_sent(slot.packet, 0, head.deliveries, clock::instant());
+                return self.dead_letter(slot, head, Reason::TOPIC_STRING_ERROR, &error.to_string());
+            }
+        };
         let (before, is_v5) = (wire.output_bytes(), wire.is_v5());
         // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
         let is_sent = (0..)
@@ -659,7 +666,14 @@ impl<'a> Session<'a> {
                     dup,
                     qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
                     packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
-                    ..publish::from_message(&self.topics, &self.correlations, message, head, is_v5)
+                    ..publish::from_message(
+                        &self.topics,
+                        &self.correlations,
+                        topic.clone(),
+                        &message,
+                        head,
+                        is_v5,
+                    )
                 };
                 (0..omitted).all(|_| publish::drop_optional_property(&mut publish)).then_some(publish)
             })
@@ -671,14 +685,21 @@ impl<'a> Session<'a> {
             clock::instant(),
         );
         if !is_sent {
-            let text = format!(
-                "message {} exceeds the client's Maximum Packet Size, and is a dead letter",
-                head.uid
+            self.dead_letter(
+                slot,
+                head,
+                Reason::MSG_TOO_BIG_FOR_Q,
+                "exceeds the client's Maximum Packet Size",
             );
-            self.record_refusal("a delivery", &MqttError::new(reason::PACKET_TOO_LARGE, text));
-            self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(Reason::MSG_TOO_BIG_FOR_Q)));
         } else if slot.qos == 0 {
             self.complete_delivery(slot.packet, None);
         }
+    }
+
+    /// Rejects a message that cannot be sent.
+    fn dead_letter(&mut self, slot: InFlightSlot, head: &MessageHead, reason: Reason, cause: &str) {
+        let text = format!("message {} {cause}, and is a dead letter", head.uid);
+        self.record_refusal("a delivery", &MqttError::new(reason::UNSPECIFIED, text));
+        self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(reason)));
     }
 }

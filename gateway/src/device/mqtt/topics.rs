@@ -2,18 +2,17 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Instant;
 
 use mq_wire::{QMgrName, QName, field_text};
-use mqe::DeviceId;
-use mqe::area::Filters;
+use mqe::{DeviceId, DeviceMessage};
 
 use super::reason::{self, MqttError};
+use super::replies::{ReplyTopics, is_reply_queue, reply_queue};
+use super::subscriptions::Subscriptions;
+use super::template::{self, TopicError};
 use crate::core::TopicRules;
-use crate::settings::{QueueAddress, TopicStyle, is_topic_filter};
-
-/// The filters that a device can subscribe to, after the prefix `devices/ID/`. Stored sessions depend on the
-/// order.
-const FILTERS: [&str; 3] = ["in/#", "in/+", "#"];
+use crate::settings::{DeliveryRule, QueueAddress, TOPIC_BYTES_MAX, TopicStyle};
 
 /// The replacement in topics for the `/` of an MQ name, so that a queue name is always one topic level.
 const SLASH: char = '~';
@@ -21,13 +20,18 @@ const SLASH: char = '~';
 pub(super) struct TopicMapper {
     pub(super) id: DeviceId,
     pub(super) rules: Arc<TopicRules>,
+    pub(super) subscriptions: Subscriptions,
+    pub(super) replies: ReplyTopics,
+    /// The time until which a telemetry-style client is sent only the messages that it has subscribed to.
+    pub(super) subscribing_until: Option<Instant>,
     /// The embedded queue manager.
     q_mgr: QMgrName,
 }
 
 impl TopicMapper {
     pub(super) fn new(id: DeviceId, rules: Arc<TopicRules>, q_mgr: QMgrName) -> Self {
-        Self { id, rules, q_mgr }
+        let (subscriptions, replies) = Default::default();
+        Self { id, rules, subscriptions, replies, subscribing_until: None, q_mgr }
     }
 
     /// Returns the prefix of the topics on which the device receives messages.
@@ -35,8 +39,26 @@ impl TopicMapper {
         format!("devices/{}/in", self.id)
     }
 
-    /// Returns the topic for delivering a message from one of the device's queues.
-    pub(super) fn delivery_topic(&self, queue: QName) -> String {
+    /// Returns the topic on which a message is delivered.
+    pub(super) fn delivery_topic(&self, message: &DeviceMessage) -> Result<String, TopicError> {
+        if is_reply_queue(&message.queue) {
+            return self.replies.topic_of(&message.queue).ok_or(TopicError::ForgottenRequest);
+        }
+        match self.rule_for(&message.queue) {
+            Some(rule) => template::render(rule, &self.id, message),
+            None => Ok(self.default_topic(&message.queue)),
+        }
+    }
+
+    fn rule_for(&self, queue: &QName) -> Option<&DeliveryRule> {
+        self.rules.deliver.iter().find(|rule| rule.applies_to(queue))
+    }
+
+    fn has_default_topic(&self, queue: &QName) -> bool {
+        !is_reply_queue(queue) && self.rule_for(queue).is_none()
+    }
+
+    fn default_topic(&self, queue: &QName) -> String {
         if self.is_telemetry() {
             return queue.to_string();
         }
@@ -50,12 +72,19 @@ impl TopicMapper {
 
     /// Returns the queue that a publication on `topic` is put to.
     pub(super) fn destination(&self, topic: &str) -> Result<QueueAddress, MqttError> {
-        if let Some(address) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("out/")) {
+        let own = self.strip_device_prefix(topic);
+        if let Ok(Some(rest)) = own
+            && let Some(address) = rest.strip_prefix("out/")
+        {
             return parse(topic, address);
         }
-        if let Some(route) = self.rules.routes.iter().find(|route| route.matches(topic, self.id.as_str())) {
+        // A topic under another id needs a route that names the prefix. A catch-all route is not enough.
+        let mut routes =
+            self.rules.routes.iter().filter(|route| own.is_ok() || route.filter.starts_with("devices/"));
+        if let Some(route) = routes.find(|route| route.matches(topic, self.id.as_str())) {
             return Ok(route.to);
         }
+        own?;
         if self.is_telemetry() {
             return parse(topic, topic);
         }
@@ -63,61 +92,91 @@ impl TopicMapper {
         Err(MqttError::new(reason::TOPIC_NAME_INVALID, text))
     }
 
-    /// Returns the reply-to queue for a response topic. The device's own queues have no queue manager.
+    /// Returns the reply-to queue for a response topic. The device's own queues have no queue manager. If the
+    /// result is a [`reply_queue`], the caller must remember the topic.
     pub(super) fn reply_to(&self, topic: &str) -> Result<QueueAddress, MqttError> {
-        if let Some(queue) = self.strip_device_prefix(topic)?.and_then(|rest| rest.strip_prefix("in/")) {
-            return parse(topic, queue);
+        let own = self.strip_device_prefix(topic).ok().flatten();
+        let is_bare = self.is_telemetry() && !topic.starts_with("devices/");
+        let is_subscribed = self.subscriptions.granted_qos(topic).is_some();
+        // A client that listens only on the queue's usual topic gets the reply there.
+        let arrives_as_usual = |queue: &QName| {
+            let usual = self.default_topic(queue);
+            let is_heard = self.is_telemetry() || self.subscriptions.granted_qos(&usual).is_some();
+            self.has_default_topic(queue) && (usual == topic || (is_heard && !is_subscribed))
+        };
+        let at_queue_manager = |to: QueueAddress| {
+            if to.q_mgr.is_blank() { QueueAddress { q_mgr: self.q_mgr, ..to } } else { to }
+        };
+        let named =
+            if let Some(queue) = own.and_then(|rest| rest.strip_prefix("in/")).or(is_bare.then_some(topic)) {
+                parse(topic, queue).ok().filter(|to| !to.q_mgr.is_blank() || arrives_as_usual(&to.queue))
+            } else if own.is_some_and(|rest| rest.starts_with("out/")) {
+                Some(at_queue_manager(self.destination(topic)?))
+            } else {
+                self.destination(topic).ok().filter(|_| !is_subscribed).map(at_queue_manager)
+            };
+        if named.is_none() && (!(1..=TOPIC_BYTES_MAX).contains(&topic.len()) || topic.contains(['+', '#'])) {
+            let text = format!("a response topic has 1 to {TOPIC_BYTES_MAX} bytes and no wildcard");
+            return Err(MqttError::new(reason::TOPIC_NAME_INVALID, text));
         }
-        if self.is_telemetry() && !topic.starts_with("devices/") {
-            return parse(topic, topic);
-        }
-        let to = self.destination(topic).map_err(|_| {
-            let text = format!("the response topic {} is not {}/QUEUE", quoted(topic), self.inbox());
-            MqttError::new(reason::TOPIC_NAME_INVALID, text)
-        })?;
-        Ok(if to.q_mgr.is_blank() { QueueAddress { q_mgr: self.q_mgr, ..to } } else { to })
+        Ok(named.unwrap_or_else(|| QueueAddress { queue: reply_queue(topic), q_mgr: QMgrName::BLANK }))
     }
 
-    /// Returns the index of a filter in the session's [`Filters`].
-    pub(super) fn filter_index(&self, filter: &str) -> Option<usize> {
-        let rest = self.strip_device_prefix(filter).ok()??;
-        FILTERS.iter().position(|known| *known == rest)
-    }
-
-    /// Adds a subscription, and returns the granted QoS.
-    pub(super) fn subscribe(&self, filters: &mut Filters, filter: &str, qos: u8) -> Result<u8, MqttError> {
+    /// Subscribes to a valid filter, and returns the granted QoS.
+    pub(super) fn subscribe(&mut self, filter: &str, qos: u8) -> Result<u8, MqttError> {
         if filter.starts_with("$share/") {
             return Err(MqttError::new(
                 reason::NO_SHARED_SUBSCRIPTIONS,
                 "shared subscriptions are not supported",
             ));
         }
-        self.strip_device_prefix(filter)?;
-        // Telemetry-style devices receive their messages regardless of their subscriptions.
-        if self.is_telemetry() && is_topic_filter(filter) {
-            return Ok(qos);
-        }
-        let Some(index) = self.filter_index(filter) else {
-            let text =
-                format!("the filter {} is not available; subscribe to {}/#", quoted(filter), self.inbox());
-            return Err(MqttError::new(reason::TOPIC_FILTER_INVALID, text));
-        };
         let qos_min = self.rules.qos_min;
-        if qos < qos_min {
+        if qos < qos_min && !self.is_telemetry() {
             let text =
                 format!("subscribe at QoS {qos_min} or higher, or lower qos_min for the device's class");
             return Err(MqttError::new(reason::IMPLEMENTATION_SPECIFIC, text));
         }
-        filters[index] = Some(qos);
-        Ok(qos)
+        self.subscriptions.add(filter, qos).map(|()| qos)
     }
 
-    /// Returns the QoS for new messages to the device, or `None` if it is not subscribed.
-    pub(super) fn delivery_qos(&self, filters: Filters) -> Option<u8> {
-        if self.is_telemetry() { Some(self.rules.qos) } else { filters.into_iter().flatten().max() }
+    /// Returns the QoS for a message from `queue`, or `None` if it must wait for a subscription.
+    pub(super) fn qos_for(&self, queue: &QName, topic: &str) -> Option<u8> {
+        let granted = self.subscriptions.granted_qos(topic);
+        if self.is_telemetry() && self.has_default_topic(queue) {
+            return granted.map(|qos| qos.min(self.rules.qos)).or(self.unsubscribed_qos());
+        }
+        granted
     }
 
-    fn is_telemetry(&self) -> bool {
+    /// Returns the highest QoS for new messages to the device, or `None` if it is sent none.
+    pub(super) fn delivery_qos(&self) -> Option<u8> {
+        let highest = self.subscriptions.qos_levels().max().max(self.unsubscribed_qos())?;
+        let is_capped = self.is_telemetry() && self.has_only_default_topics();
+        Some(if is_capped { highest.min(self.rules.qos) } else { highest })
+    }
+
+    /// Returns whether each message must be checked, because not all are sent at [`Self::delivery_qos`].
+    pub(super) fn is_selective(&self) -> bool {
+        let Some(highest) = self.delivery_qos() else { return false };
+        let takes_all = if self.is_telemetry() {
+            self.subscribing_until.is_none() && self.subscriptions.qos_levels().all(|qos| qos >= highest)
+        } else {
+            // Only a wildcard matches the level `+`.
+            self.subscriptions.granted_qos(&["devices/", self.id.as_str(), "/in/+"].concat()) == Some(highest)
+        };
+        !(takes_all && self.has_only_default_topics())
+    }
+
+    fn has_only_default_topics(&self) -> bool {
+        self.rules.deliver.is_empty() && self.replies.is_empty()
+    }
+
+    /// Returns the QoS at which messages are sent without a subscription, if they are.
+    fn unsubscribed_qos(&self) -> Option<u8> {
+        (self.is_telemetry() && self.subscribing_until.is_none()).then_some(self.rules.qos)
+    }
+
+    pub(super) fn is_telemetry(&self) -> bool {
         self.rules.style == TopicStyle::Telemetry
     }
 

@@ -98,6 +98,9 @@ pub(in crate::service) async fn apply_to(
         Operation::AddDevice { device } => {
             StateMutation::new(move |core, turn| core.add_device(&device, turn))
         }
+        Operation::ImportPasswords { devices } => {
+            StateMutation::new(move |core, turn| core.import_passwords(&devices, turn))
+        }
         Operation::EnrolDevices { devices } => {
             StateMutation::new(move |core, turn| core.enrol_devices(&devices, turn))
         }
@@ -187,6 +190,7 @@ pub(super) async fn predict(backend: &Backend, operation: Operation) -> Effects 
             Arc::new(move |core| core.predict_member_change(&request))
         }
         Operation::AddDevice { device } => Arc::new(move |core| core.predict_addition(&device)),
+        Operation::ImportPasswords { devices } => Arc::new(move |core| core.predict_import(&devices)),
         Operation::EnrolDevices { devices } => Arc::new(move |core| core.predict_enrolment(&devices)),
         Operation::RotateTokens { devices, at_once } => {
             Arc::new(move |core| core.predict_rotation(&devices, at_once))

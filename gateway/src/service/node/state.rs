@@ -133,6 +133,7 @@ impl NodeState {
         (new.queue_manager.listen, new.devices.listen) = (old.queue_manager.listen, old.devices.listen);
         (new.mqtt.listen, new.http.listen, new.admin.listen) =
             (old.mqtt.listen, old.http.listen, old.admin.listen);
+        new.listeners.clone_from(&old.listeners);
         (new.store.directory, new.ha) = (old.store.directory.clone(), old.ha.clone());
         Ok(new)
     }

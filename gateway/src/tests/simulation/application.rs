@@ -288,7 +288,7 @@ pub(super) fn to_mq(message: &Message) -> (Mqod, Mqmd, Bytes) {
     };
     let od = Mqod {
         object_q_mgr_name: "GATE1".parse().unwrap(),
-        ..queue_descriptor(&format!("ORDERS%{address}"))
+        ..queue_descriptor(&format!("{}%{address}", if message.is_setting() { "SETTINGS" } else { "ORDERS" }))
     };
     let mut md = Mqmd {
         version: 2,

@@ -89,12 +89,15 @@ impl ReceiveExit for ScriptedExit {
                 for part in &self.0.scenario.messages[planned.number + 1..][..count] {
                     let ((od, md, data), Mqmd { reply_to_q_mgr, put_date, put_time, .. }) =
                         (to_mq(part), message.xqh()?.msg_desc);
+                    let address = od.object_name.to_string();
+                    let (queue, device) = address.split_once('%').unwrap();
                     let header = Mqxqh {
+                        remote_q_name: queue.parse().unwrap(),
                         msg_desc: Mqmd { reply_to_q_mgr, put_date, put_time, ..md },
                         ..message.xqh()?
                     };
                     let mut part = ExitMessage::wrap(message.origin().clone(), &header, &data);
-                    part.set_device(od.object_name.to_string().trim_start_matches("ORDERS%"))?;
+                    part.set_device(device)?;
                     cx.emit(part);
                 }
                 return Ok(ExitResponse::discard("scripted split"));

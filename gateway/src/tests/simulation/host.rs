@@ -75,7 +75,10 @@ impl Host {
     }
 
     async fn run_service(&self) -> turmoil::Result {
-        let (file, overrides) = (self.config_file(), Overrides::default());
+        let [listen_mqtt, listen_http] =
+            [MQTT_PORT, HTTP_PORT].map(|port| Some(([127, 0, 0, 1], port).into()));
+        let (file, overrides) =
+            (self.config_file(), Overrides { listen_mqtt, listen_http, ..Overrides::default() });
         let config = Arc::new(Config::load(Some(&file), &overrides)?);
         let (notifier, durable) = DurabilityNotifier::new();
         let (store, recovered) = FaultyStore::start(&self.disk, Arc::clone(&notifier));
@@ -94,13 +97,10 @@ impl Host {
         let (chain, rule) = (parts.start_chain(&registry).await?, undelivered_rule(&config, &registry)?);
         let invocation = Invocation { file: Some(file), overrides, registry, is_tool: |_| false };
         let listen = async |port| Listener::bind(port).await.map(net::Listener::Simulated);
-        let sockets = Sockets {
-            mq: listen(MQ_PORT).await?,
-            devices: listen(NATIVE_PORT).await?,
-            mqtt: Some(listen(MQTT_PORT).await?),
-            http: Some(listen(HTTP_PORT).await?),
-            admin: None,
-        };
+        let mut sockets = Sockets { mq: listen(MQ_PORT).await?, devices: Vec::new(), admin: None };
+        for (settings, address) in config.device_listeners() {
+            sockets.devices.push((settings, listen(address.port()).await?));
+        }
         let mut service = Service::new(&config, parts, Arc::new(chain), Arc::new(rule), invocation, sockets)?;
         let core = tokio::spawn(core.serve());
         service.start(&config).await?;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
+use super::application::PROPERTY;
 use super::context::{chance, pick, random_below};
 use super::feature::Feature::{self, *};
 use super::workload::{self, Message};
@@ -138,10 +139,12 @@ impl Scenario {
         let needs_limit = self.has(PoisonMessages) && !devices.contains("in_doubt_seconds_max");
         let last_resort = if needs_limit { "in_doubt_seconds_max = 240\n" } else { "" };
         let events_queue = if self.has(Presence) { "EVENTS" } else { "" };
+        let rules = format!("'ORDERS -> shop/{{id}}/orders', '* -> $cfg/{{queue}}/{{property:{PROPERTY}}}'");
+        let deliver = if self.has(Templates) { &rules } else { "" };
         let order = if self.has(Fifo) { "fifo" } else { "priority" };
         format!(
             "{}{}[devices]\nonboarding = 'listed'\nlisted = {listed:?}\nheartbeat_seconds = 5\nqos_min = 0\n\
-             events_queue = '{events_queue}'\nevents_http_idle_seconds = 3\n\
+             events_queue = '{events_queue}'\nevents_http_idle_seconds = 3\ndeliver = [{deliver}]\n\
              releases_max = {RELEASES_MAX}\ndeliveries_max = 4\norder = '{order}'\n{devices}{last_resort}\
              [[group]]\nname = 'north'\npattern = 'SHOP1'\n\
              [[class]]\nname = 'shops'\npattern = 'SHOP*'\n{class}[park]\n{park}",
@@ -185,6 +188,7 @@ impl Scenario {
             UnknownDevice,
             Rejections,
             Releases,
+            Templates,
         ];
         let rare = [
             ExitStopsSource,
@@ -200,6 +204,7 @@ impl Scenario {
         self.features.extend(common.into_iter().filter(|_| chance(percent)));
         self.features.extend(rare.into_iter().filter(|_| chance(percent / 2)));
         self.features.extend([Reports, Crashes, BrokenLinks, FailingDisk].into_iter().filter(|_| chance(75)));
+        self.features.extend(self.has(Templates).then_some(Properties));
         let is_fast = !self.has(ByteRate) && !self.has(SlowLink);
         let dependent = [
             (PutWait, self.has(RemoteSource)),

@@ -91,6 +91,12 @@ pub(super) struct Message {
 }
 
 impl Message {
+    /// Returns whether the message is for the queue SETTINGS instead of ORDERS. With templates, an MQTT device
+    /// subscribes to that queue's topics late.
+    pub(super) fn is_setting(&self) -> bool {
+        self.has_property && self.key.is_none()
+    }
+
     /// Returns the data as its sender puts it.
     pub(super) fn data(&self) -> Bytes {
         let mut data = [TAG, format!("{:0TAG_DIGITS$}>", self.number).as_bytes()].concat();

@@ -22,15 +22,17 @@ fn format_device(
 ) -> String {
     let format_time = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);
     let mut lines = vec![("device", device.name.clone())];
-    if let Some(DeviceIdentity { id, mq_address, protocol, groups, .. }) = identity {
+    let has_password = identity.as_ref().is_some_and(|identity| identity.has_password);
+    if let Some(DeviceIdentity { id, mq_address, protocol, address, groups, .. }) = identity {
         lines = vec![("device", id), ("MQ address", mq_address)];
         lines.extend(protocol.map(|protocol| ("protocol", protocol)));
+        lines.extend(address.map(|address| ("last address", address)));
         lines.extend((!groups.is_empty()).then(|| ("groups", groups.join(", "))));
     }
     lines.extend(device.class.clone().map(|class| ("class", class)));
     lines.extend([
         ("state", format_state(&device)),
-        ("credential", device.credential.clone()),
+        ("credential", if has_password { "password" } else { &device.credential }.to_owned()),
         ("connected", if device.connected { "yes" } else { "no" }.to_owned()),
         ("last seen", format_last_seen(&device, format_time)),
         ("incarnation", device.incarnation.to_string()),

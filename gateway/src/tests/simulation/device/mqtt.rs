@@ -9,12 +9,16 @@ use bytes::{Buf, BufMut, Bytes};
 use super::{Device, IncomingMessage, Link, destination_queue, now};
 use crate::clock;
 use crate::tests::simulation::application::PROPERTY;
+use crate::tests::simulation::context::random_duration;
+use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQTT_PORT;
 use crate::tests::simulation::scenario::{MqttClient, Session};
-use crate::tests::simulation::workload::{Message, Reaction};
+use crate::tests::simulation::workload::{Message, Reaction, find_tag};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// With templates, a device subscribes to its settings up to this long after CONNACK.
+const LATE_FILTER_MS_MAX: u64 = 12_000;
 const PUTS_IN_FLIGHT_MAX: usize = 4;
 
 // The first byte of each packet, without the flags of PUBLISH.
@@ -37,6 +41,7 @@ const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 pub(super) struct State {
     has_session: bool,
     is_subscribed: bool,
+    has_requested_settings: bool,
     /// The packet ids of received QoS 2 messages that await their PUBREL.
     received: BTreeSet<u16>,
     /// The publications in flight by packet id, which is the message's number plus one, and whether PUBREC
@@ -50,11 +55,13 @@ struct Connection<'a> {
     link: Link,
     output: Vec<u8>,
     is_accepted: bool,
+    late_filter_at: Option<Instant>,
 }
 
 pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<()> {
     let link = Link::connect(device, MQTT_PORT).await?;
-    let mut connection = Connection { device, client, link, output: Vec::new(), is_accepted: false };
+    let mut connection =
+        Connection { device, client, link, output: Vec::new(), is_accepted: false, late_filter_at: None };
     connection.send_connect();
     let (mut last_read, mut last_write): (Instant, Instant) = (now(), now());
     loop {
@@ -74,6 +81,10 @@ pub(super) async fn connect(device: &Device, client: MqttClient) -> io::Result<(
             }
             () = clock::sleep_until(Some(last_read + 2 * KEEP_ALIVE)) => return Err(io::Error::other("no PINGRESP")),
             () = clock::sleep_until(Some(last_write + KEEP_ALIVE)) => connection.send(PINGREQ, &[]),
+            () = clock::sleep_until(connection.late_filter_at) => {
+                (connection.late_filter_at, device.mqtt.borrow_mut().has_requested_settings) = (None, true);
+                connection.subscribe("$cfg/+/#");
+            }
             Some(put) = async { device.run.sleep_until_due(put?).await; put } => connection.publish(put, false),
         }
     }
@@ -135,14 +146,16 @@ impl<'a> Connection<'a> {
         state.has_session = true;
         let (is_subscribed, in_flight) = (state.is_subscribed, state.in_flight.clone());
         drop(state);
+        let has_templates = self.device.run.scenario.has(Feature::Templates);
         // If the CONNACK of a new session was lost, the next one reports a session that has no subscription.
         if !is_subscribed || self.client.session == Session::Expiring {
-            let filter = string(&format!("devices/{}/in/#", self.device.name()));
-            self.send(
-                SUBSCRIBE,
-                &[&[0xFF, 0xFF], self.no_properties(), &filter, &[self.client.qos]].concat(),
-            );
+            self.subscribe(&if has_templates {
+                "#".to_owned()
+            } else {
+                format!("devices/{}/in/#", self.device.name())
+            });
         }
+        self.late_filter_at = has_templates.then(|| now() + random_duration(LATE_FILTER_MS_MAX));
         for (id, has_pubrec) in in_flight {
             if has_pubrec {
                 self.acknowledge(PUBREL, id, 0);
@@ -150,6 +163,27 @@ impl<'a> Connection<'a> {
                 self.publish(&self.device.run.scenario.messages[usize::from(id - 1)], true);
             }
         }
+    }
+
+    fn subscribe(&mut self, filter: &str) {
+        self.send(
+            SUBSCRIBE,
+            &[&[0xFF, 0xFF], self.no_properties(), &string(filter), &[self.client.qos]].concat(),
+        );
+    }
+
+    fn check_topic(&self, topic: &str, qos: u8, data: &[u8]) {
+        let (run, name) = (&self.device.run, self.device.name());
+        let message = &run.scenario.messages[find_tag(data).expect("every message has a tag").0];
+        let expected = match (run.scenario.has(Feature::Templates), message.is_setting()) {
+            (false, false) => format!("devices/{name}/in/ORDERS"),
+            (false, true) => format!("devices/{name}/in/SETTINGS"),
+            (true, false) => format!("shop/{name}/orders"),
+            (true, true) => format!("$cfg/SETTINGS/{}", message.number),
+        };
+        run.require(message, topic == expected && qos == self.client.qos, "wrong topic or QoS");
+        let is_subscribed = !topic.starts_with('$') || self.device.mqtt.borrow().has_requested_settings;
+        run.require(message, is_subscribed, "delivered without a subscription");
     }
 
     fn next_put(&self) -> Option<&'a Message> {
@@ -207,13 +241,14 @@ impl<'a> Connection<'a> {
     }
 
     fn receive(&mut self, qos: u8, mut body: Bytes) -> io::Result<()> {
-        take_string(&mut body);
+        let topic = take_string(&mut body);
         let id = if qos > 0 { body.get_u16() } else { 0 };
         let mut arrival = IncomingMessage::default();
         if self.client.is_v5 {
             let length = variable_length(&mut body).unwrap();
             read_properties(body.split_to(length), &mut arrival);
         }
+        self.check_topic(&topic, qos, &body);
         let mut code = 0;
         if !self.device.mqtt.borrow().received.contains(&id) {
             match self.device.handle_arrival(&IncomingMessage { data: &body, ..arrival })? {

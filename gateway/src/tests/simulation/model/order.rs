@@ -43,7 +43,12 @@ impl Model<'_> {
             }
             let mut later =
                 earlier.range(message.number + 1..).map(|number| &self.scenario.messages[*number]);
-            if let Some(later) = later.find(|later| !may_overtake(later, message)) {
+            let may_be_unmatched = self.scenario.has(Feature::Templates)
+                && message.is_setting()
+                && matches!(stream, Stream::ToDevice(device) if self.scenario.devices[device].mqtt().is_some());
+            let is_allowed =
+                |later: &Message| may_overtake(later, message) || may_be_unmatched && !later.is_setting();
+            if let Some(later) = later.find(|later| !is_allowed(later)) {
                 let text =
                     format!("{stream:?}: message {} overtook message {}", later.number, message.number);
                 self.violations.push(Violation { messages: vec![message.number, later.number], text });

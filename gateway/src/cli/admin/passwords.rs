@@ -1,0 +1,163 @@
+//! `devices import-passwords`: gives devices the passwords that they had on another broker.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::Args;
+use mqe::DeviceId;
+use user_input::CappedErrors;
+
+use super::device_list::{self, ListPurpose};
+use super::registry::{LISTED_DEVICES_MAX, REQUEST_DEVICES_MAX};
+use crate::cli::destructive;
+use crate::cli::response::ResultArgs;
+use crate::schema::{DevicePassword, Operation, OperationReport};
+use crate::users::{DeviceHash, HashError, hash_password};
+
+const PASSWORD_BYTES_MAX: usize = 1024;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ImportArgs {
+    /// A mosquitto password file, with USER:HASH lines (- for standard input). Each user becomes a device
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The lines are USER:PASSWORD. The passwords are hashed here with Argon2id
+    #[arg(long)]
+    plain: bool,
+    /// Leave out this user, such as a dashboard's. Can be repeated
+    #[arg(long, value_name = "USER", conflicts_with = "user")]
+    skip: Vec<String>,
+    /// Import only this user's password, which all of the --devices share
+    #[arg(long, value_name = "USER", requires = "devices")]
+    user: Option<String>,
+    /// The devices that log in as --user, in a list such as `devices enrol --file` reads
+    #[arg(long, value_name = "FILE", requires = "user")]
+    devices: Option<PathBuf>,
+    /// Show the outcome without changing anything; fails if the real command would
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    output: ResultArgs,
+}
+
+/// A problem with one line. It never quotes the line, which may hold a password.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("expected a user name, a colon, and a password or its hash")]
+    Form,
+    #[error("{0}; use --plain for passwords in clear text")]
+    NotAHash(HashError),
+    #[error(transparent)]
+    Hash(HashError),
+    #[error("this is a hash; leave out --plain")]
+    NotPlain,
+    #[error("the password has control characters, or more than {PASSWORD_BYTES_MAX} bytes")]
+    Password,
+    #[error(
+        "the user name is not a device id, which has up to 48 of A-Z a-z 0-9 . _ - : ; see --skip and --user"
+    )]
+    Name,
+    #[error("the same user or MQ name as on line {0}")]
+    Repeated(usize),
+}
+
+impl ImportArgs {
+    pub(super) fn run(&self) -> anyhow::Result<()> {
+        let service = &self.output.service;
+        let devices = self.read_passwords().context("no changes were made")?;
+        let chunks = devices.chunks(REQUEST_DEVICES_MAX);
+        let operations =
+            Vec::from_iter(chunks.map(|chunk| Operation::ImportPasswords { devices: chunk.into() }));
+        let mut done = Vec::new();
+        for operation in &operations {
+            done.extend(destructive::predict(service, operation).context("no changes were made")?.done);
+        }
+        if !self.dry_run {
+            done.clear();
+            for operation in &operations {
+                let stopped =
+                    format!("stopped after {} of {} devices; run it again", done.len(), devices.len());
+                done.extend(service.post_operation(operation).context(stopped)?.done);
+            }
+        }
+        let text = match done.len() {
+            _ if self.output.json => serde_json::to_string(&OperationReport { done })?,
+            ..=LISTED_DEVICES_MAX => done.join("\n"),
+            count => {
+                format!("{count} devices {} their passwords", if self.dry_run { "would get" } else { "have" })
+            }
+        };
+        Ok(writeln!(io::stdout(), "{text}")?)
+    }
+
+    fn read_passwords(&self) -> anyhow::Result<Vec<DevicePassword>> {
+        let file = self.file.display();
+        let text = user_input::read_or_stdin(Some(&self.file), user_input::Kind::LIST);
+        let text = text.with_context(|| format!("cannot read {file}"))?;
+        let logins = self.parse(&file, &text)?;
+        let sharing = self.devices.as_ref().map(|list| device_list::read(list, ListPurpose::Select, &[]));
+        let sharing =
+            sharing.transpose()?.map(|list| Vec::from_iter(list.devices.into_iter().map(|(id, _)| id)));
+        // Hashing can take minutes, so check the service first.
+        self.output.service.get("/healthz")?;
+        let mut passwords = Vec::new();
+        for (user, secret) in logins {
+            let hash = if self.plain { hash_password(secret.as_bytes())? } else { secret.to_owned() };
+            let devices = sharing.clone().unwrap_or_else(|| vec![user.to_owned()]).into_iter();
+            passwords.extend(devices.map(|device| DevicePassword { device, password_hash: hash.clone() }));
+        }
+        anyhow::ensure!(!passwords.is_empty(), "there are no devices to import from {file}");
+        Ok(passwords)
+    }
+
+    /// Returns the selected users, each with its hash or password. The error lists every bad line.
+    fn parse<'a>(&self, file: impl Display, text: &'a str) -> anyhow::Result<Vec<(&'a str, &'a str)>> {
+        let (mut logins, mut problems, mut first_lines) =
+            (Vec::new(), CappedErrors::default(), HashMap::new());
+        let mut missing = Vec::from_iter(self.skip.iter().chain(&self.user));
+        let lines = (1..).zip(text.lines().map(str::trim));
+        for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+            // Only a hash certainly has no colon, so only then can the user be a MAC address.
+            let fields = if self.plain { line.split_once(':') } else { line.rsplit_once(':') };
+            let (user, secret) =
+                fields.map(|(user, secret)| (user.trim(), secret.trim())).unwrap_or_default();
+            missing.retain(|named| *named != user);
+            let is_other = !user.is_empty() && self.user.as_ref().is_some_and(|selected| selected != user);
+            if is_other || self.skip.iter().any(|skipped| skipped == user) {
+                continue;
+            }
+            let checked = self.check_secret(secret).and_then(|()| {
+                let device = DeviceId::new(user).ok().map(|id| id.name());
+                match *first_lines.entry(device).or_insert(number) {
+                    _ if user.is_empty() || (device.is_none() && self.user.is_none()) => Err(LineError::Name),
+                    first if first < number => Err(LineError::Repeated(first)),
+                    _ => Ok(()),
+                }
+            });
+            match checked {
+                Ok(()) => logins.push((user, secret)),
+                Err(problem) => problems.push(format!("{file}:{number}: {problem}")),
+            }
+        }
+        missing.into_iter().for_each(|user| problems.push(format!("{file} has no user {user:?}")));
+        anyhow::ensure!(problems.count() == 0, problems);
+        Ok(logins)
+    }
+
+    fn check_secret(&self, secret: &str) -> Result<(), LineError> {
+        match (secret.parse::<DeviceHash>().err(), self.plain) {
+            _ if secret.is_empty() => Err(LineError::Form),
+            (None, false) => Ok(()),
+            (Some(error @ HashError::UnknownKind), false) => Err(LineError::NotAHash(error)),
+            (Some(error), false) => Err(LineError::Hash(error)),
+            _ if secret.len() > PASSWORD_BYTES_MAX || secret.contains(char::is_control) => {
+                Err(LineError::Password)
+            }
+            (Some(HashError::UnknownKind), true) => Ok(()),
+            (_, true) => Err(LineError::NotPlain),
+        }
+    }
+}
