@@ -11,6 +11,7 @@ mod reason;
 mod replies;
 mod session;
 mod subscriptions;
+mod syntax;
 mod takeover;
 mod template;
 mod topics;
@@ -312,7 +313,7 @@ async fn accept<'a>(
             response_info: connect.request_response_info.then(|| topics.inbox().into()),
             ..ConnectAck::default()
         },
-    );
+    )?;
     // A client cannot read a part of a TLS record or WebSocket frame, so on a slow link it would get a shared
     // CONNACK too late.
     let with_window = joined.has_waiting && wire.is_plain_tcp();

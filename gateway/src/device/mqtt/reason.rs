@@ -42,6 +42,10 @@ impl MqttError {
         Self { code, text: text.into() }
     }
 
+    pub(super) fn malformed(detail: &str) -> Self {
+        Self::new(MALFORMED_PACKET, format!("malformed packet: {detail}"))
+    }
+
     pub(super) fn protocol(text: &str) -> Self {
         Self::new(PROTOCOL_ERROR, text)
     }

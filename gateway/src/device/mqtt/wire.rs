@@ -1,7 +1,7 @@
 //! Reads and writes the packets of one connection. The rest of the code sees only MQTT 5, because 3.1.1 is
 //! translated here.
 //!
-//! This module also performs the checks that the standard requires and the codec omits.
+//! This module also detects the protocol errors that the codec misses. `syntax` does so for malformed packets.
 
 use std::io;
 use std::num::NonZeroU16;
@@ -19,21 +19,17 @@ use rmqtt_codec::{v3, v5};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::reason::{self, MqttError};
+use super::syntax::{self, CONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, packet_lengths};
 use super::websocket::Framing;
 use crate::device::core_connection::{Failure, ProtocolOutput};
 use crate::net::{PartialMessage, Pipe};
 
 /// The maximum size of a CONNECT, including its will.
 const CONNECT_BYTES_MAX: usize = 16 * 1024;
+/// The size of a successful MQTT 5 CONNACK with only the properties that it always has.
+const CONNACK_BYTES_MIN: u32 = 17;
 /// The timeout for writing a WebSocket close frame.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The first byte of each packet type.
-const CONNECT: u8 = 0x10;
-const PUBLISH: u8 = 0x30;
-const SUBSCRIBE: u8 = 0x82;
-const PINGREQ: u8 = 0xC0;
-const DISCONNECT: u8 = 0xE0;
 
 enum Codec {
     /// The version is not known until CONNECT arrives.
@@ -163,13 +159,13 @@ impl PacketStream {
             let text = if self.has_connect { "a second CONNECT" } else { "the first packet is not CONNECT" };
             return Err(MqttError::protocol(text));
         }
-        let Some((header, total)) = packet_lengths(&self.input)? else { return Ok(None) };
+        let Some((_, total)) = packet_lengths(&self.input)? else { return Ok(None) };
         if let Codec::Unknown = self.codec {
             self.codec = match VersionCodec.decode(&mut self.input) {
                 Ok(Some(ProtocolVersion::MQTT3)) => Codec::V3(v3::Codec::default()),
                 Ok(Some(ProtocolVersion::MQTT5)) => Codec::V5(v5::Codec::default()),
                 Ok(None) if self.input.len() < total => return Ok(None),
-                Ok(None) => return Err(malformed("CONNECT is too short")),
+                Ok(None) => return Err(MqttError::malformed("CONNECT is too short")),
                 Err(_) => {
                     self.codec = Codec::V3(v3::Codec::default());
                     return Err(MqttError::new(
@@ -183,16 +179,11 @@ impl PacketStream {
             let text = format!("a packet of {total} bytes exceeds the limit of {}", self.input_bytes_max);
             return Err(MqttError::new(reason::PACKET_TOO_LARGE, text));
         }
+        let is_v5 = self.is_v5();
         // Pass only whole packets to the codec, because it allocates whatever length is announced.
-        let Some(body) = self.input.get(header..total) else { return Ok(None) };
-        match (first, self.is_v5()) {
-            (PINGREQ, _) | (DISCONNECT, false) if !body.is_empty() => {
-                return Err(malformed("unexpected body"));
-            }
-            (SUBSCRIBE, false) if has_reserved_bits(body) => return Err(malformed("reserved bits are set")),
-            _ => {}
-        }
-        let packet = match &mut self.codec {
+        let Some(bytes) = self.input.get_mut(..total) else { return Ok(None) };
+        let changes = syntax::prepare(bytes, is_v5)?;
+        let mut packet = match &mut self.codec {
             Codec::V5(codec) => {
                 codec.decode(&mut self.input).map_err(map_decode_error)?.map(|(packet, _)| packet)
             }
@@ -206,7 +197,8 @@ impl PacketStream {
             }
             Codec::Unknown => None,
         };
-        if let Some(Packet::Connect(connect)) = &packet {
+        if let Some(Packet::Connect(connect)) = &mut packet {
+            connect.clean_start &= !changes.has_set_clean_start;
             self.has_connect = true;
             self.output_bytes_max = connect.max_packet_size.map_or(usize::MAX, |bytes| bytes.get() as usize);
         }
@@ -241,10 +233,14 @@ impl PacketStream {
     }
 
     /// Sends a successful CONNACK, and raises the packet size limit to `input_bytes_max`.
-    pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) {
-        (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
+    pub(super) fn accept(&mut self, input_bytes_max: usize, mut ack: ConnectAck) -> Result<(), MqttError> {
         ack.session_present &= !self.is_v31;
-        self.send(Packet::ConnectAck(Box::new(ack)));
+        let shorter = ack.response_info.is_some().then(|| ConnectAck { response_info: None, ..ack.clone() });
+        if ![ack].into_iter().chain(shorter).any(|ack| self.send(Packet::ConnectAck(Box::new(ack)))) {
+            return Err(connack_too_large());
+        }
+        (self.input_bytes_max, self.is_accepted) = (input_bytes_max, true);
+        Ok(())
     }
 
     /// Sends the reason for closing the connection, in as much detail as the client's MQTT version allows.
@@ -308,57 +304,39 @@ impl ProtocolOutput for PacketStream {
     }
 }
 
-/// Returns the lengths of the fixed header and of the whole packet, once the header has arrived.
-fn packet_lengths(input: &[u8]) -> Result<Option<(usize, usize)>, MqttError> {
-    let mut remaining = 0;
-    for (index, byte) in input.iter().skip(1).take(4).enumerate() {
-        remaining |= usize::from(byte & 0x7F) << (7 * index);
-        if byte & 0x80 == 0 {
-            return Ok(Some((index + 2, index + 2 + remaining)));
-        }
-    }
-    if input.len() > 4 { Err(malformed("the length has more than four bytes")) } else { Ok(None) }
-}
-
-/// Returns `true` if any filter in the body of a 3.1.1 SUBSCRIBE has bits other than a QoS in its last byte.
-fn has_reserved_bits(body: &[u8]) -> bool {
-    let mut rest = body.get(2..).unwrap_or_default();
-    while let Some((length, filter)) = rest.split_first_chunk()
-        && let Some([qos, next @ ..]) = filter.get(usize::from(u16::from_be_bytes(*length))..)
-    {
-        if *qos > 2 {
-            return true;
-        }
-        rest = next;
-    }
-    false
-}
-
-fn malformed(detail: &str) -> MqttError {
-    MqttError::new(reason::MALFORMED_PACKET, format!("malformed packet: {detail}"))
+fn connack_too_large() -> MqttError {
+    MqttError::new(reason::PACKET_TOO_LARGE, "the client's Maximum Packet Size is too small for CONNACK")
 }
 
 fn map_decode_error(error: DecodeError) -> MqttError {
     match error {
         DecodeError::InvalidClientId => MqttError::new(reason::CLIENT_ID_NOT_VALID, "the client id is empty"),
-        DecodeError::MalformedPacket => malformed("a field or property is invalid"),
-        error => malformed(&error.to_string().to_lowercase()),
+        DecodeError::MalformedPacket => MqttError::malformed("a field or property is invalid"),
+        error => MqttError::malformed(&error.to_string().to_lowercase()),
     }
 }
 
 fn check(packet: &Packet) -> Result<(), MqttError> {
-    let has_null = match packet {
-        Packet::Publish(publish) => return check_publish(publish),
-        Packet::Connect(connect) => connect.username.iter().any(|name| name.contains('\0')),
-        Packet::Subscribe(subscribe) => {
-            subscribe.topic_filters.iter().any(|(filter, _)| filter.contains('\0'))
+    match packet {
+        Packet::Publish(publish) => check_publish(publish),
+        Packet::Connect(connect) if connect.auth_data.is_some() && connect.auth_method.is_none() => {
+            Err(MqttError::protocol("authentication data needs an authentication method"))
         }
-        Packet::Unsubscribe(unsubscribe) => {
-            unsubscribe.topic_filters.iter().any(|filter| filter.contains('\0'))
+        // Refuse before the login, which would take over the device's session.
+        Packet::Connect(connect)
+            if connect.max_packet_size.is_some_and(|max| max.get() < CONNACK_BYTES_MIN) =>
+        {
+            Err(connack_too_large())
         }
-        _ => false,
-    };
-    if has_null { Err(malformed("a string contains U+0000")) } else { Ok(()) }
+        Packet::Subscribe(Subscribe { topic_filters, .. })
+            if topic_filters
+                .iter()
+                .any(|(filter, options)| options.no_local && filter.starts_with("$share/")) =>
+        {
+            Err(MqttError::protocol("a shared subscription cannot have No Local"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks a PUBLISH from a client, or its will.
@@ -366,11 +344,8 @@ pub(super) fn check_publish(publish: &Publish) -> Result<(), MqttError> {
     let none = v5::PublishProperties::default();
     let properties = publish.properties.as_ref().unwrap_or(&none);
     let mut topics = [&publish.topic].into_iter().chain(&properties.response_topic);
-    let pairs = properties.user_properties.iter().flat_map(|(name, value)| [name, value]);
-    if topics.clone().chain(&properties.content_type).chain(pairs).any(|text| text.contains('\0')) {
-        Err(malformed("a string contains U+0000"))
-    } else if publish.dup && publish.qos == QoS::AtMostOnce {
-        Err(malformed("DUP is set at QoS 0"))
+    if publish.dup && publish.qos == QoS::AtMostOnce {
+        Err(MqttError::malformed("DUP is set at QoS 0"))
     } else if properties.topic_alias.is_some() {
         Err(MqttError::new(reason::TOPIC_ALIAS_INVALID, "topic aliases are not supported"))
     } else if !properties.subscription_ids.is_empty() {
@@ -413,14 +388,14 @@ pub(super) fn release_ack(packet_id: NonZeroU16, is_known: bool) -> PublishAck2 
 fn short_form(packet: &Packet) -> Option<(u8, NonZeroU16)> {
     match packet {
         Packet::PublishAck(ack) if ack.reason_code == PublishAckReason::Success => {
-            Some((0x40, ack.packet_id))
+            Some((PUBACK, ack.packet_id))
         }
         Packet::PublishReceived(ack) if ack.reason_code == PublishAckReason::Success => {
-            Some((0x50, ack.packet_id))
+            Some((PUBREC, ack.packet_id))
         }
-        Packet::PublishRelease(ack) => Some((0x62, ack.packet_id)),
+        Packet::PublishRelease(ack) => Some((PUBREL, ack.packet_id)),
         Packet::PublishComplete(ack) if ack.reason_code == PublishAck2Reason::Success => {
-            Some((0x70, ack.packet_id))
+            Some((PUBCOMP, ack.packet_id))
         }
         _ => None,
     }
@@ -429,7 +404,9 @@ fn short_form(packet: &Packet) -> Option<(u8, NonZeroU16)> {
 fn from_v3(packet: v3::Packet) -> Result<Packet, MqttError> {
     Ok(match packet {
         v3::Packet::Connect(connect) if connect.password.is_some() && connect.username.is_none() => {
-            return Err(malformed("MQTT 3.1.1 needs a user name with a password; any name will do"));
+            return Err(MqttError::malformed(
+                "MQTT 3.1.1 needs a user name with a password; any name will do",
+            ));
         }
         v3::Packet::Connect(connect) => Packet::Connect(Box::new(Connect {
             clean_start: connect.clean_session,
