@@ -5,7 +5,7 @@
 //! Acknowledgements are sent in arrival order. A QoS 0 publication never waits for a full queue: it is
 //! diverted, and put or dead-lettered outside that sequence.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,8 +23,8 @@ use crate::device::core_connection::QUEUED_PUT_BYTES_MAX;
 use crate::device::puts::Submission;
 use crate::net::MemoryReservation;
 
-/// The maximum number of packet ids that a client may hold without releasing them. Only 3.1.1 has no stricter
-/// limit of its own.
+/// The maximum number of packet ids that a client may hold without releasing them. MQTT 5 has a stricter
+/// limit for each connection.
 const CLAIMS_MAX: usize = 4_096;
 /// A reserved packet id that is more than this many puts old is treated as accepted. The core no longer has
 /// its put's outcome, and a refusal would have released the id.
@@ -84,6 +84,8 @@ impl RefusalMode {
 pub(super) struct InboundPublishes {
     entries: VecDeque<Entry>,
     packet_id_claims: BTreeMap<u16, PacketIdClaim>,
+    /// The QoS 2 packet ids that count toward the Receive Maximum of this MQTT 5 connection.
+    unreleased: BTreeSet<u16>,
     next: Sequence,
     credit: usize,
     pub(super) refusal_mode: RefusalMode,
@@ -101,6 +103,7 @@ impl InboundPublishes {
         Self {
             entries: VecDeque::new(),
             packet_id_claims,
+            unreleased: BTreeSet::new(),
             next,
             credit: credit as usize,
             refusal_mode,
@@ -137,12 +140,8 @@ impl InboundPublishes {
         put: Result<Publication, MqttError>,
         charge: Option<MemoryReservation>,
     ) -> Result<(), MqttError> {
-        let unacknowledged = || self.entries.iter().filter(|entry| entry.packet.is_some()).count();
         let claimed = packet.filter(|_| qos == QoS::ExactlyOnce).map(NonZeroU16::get);
-        if (self.refusal_mode == RefusalMode::ReasonCode
-            && packet.is_some()
-            && self.entries.len() >= self.credit
-            && unacknowledged() >= self.credit)
+        if (self.refusal_mode.has_reason_code(qos) && !self.take_receive_quota(claimed))
             || claimed.is_some_and(|id| {
                 self.packet_id_claims.len() >= CLAIMS_MAX && !self.packet_id_claims.contains_key(&id)
             })
@@ -192,6 +191,7 @@ impl InboundPublishes {
 
     /// Releases a QoS 2 packet id, and returns whether it was in use.
     pub(super) fn release_packet_id(&mut self, packet: NonZeroU16) -> Result<bool, MqttError> {
+        self.unreleased.remove(&packet.get());
         match self.packet_id_claims.remove(&packet.get()) {
             Some(claim) if self.is_pending(claim.sequence) => {
                 Err(MqttError::protocol("PUBREL came before PUBREC"))
@@ -323,6 +323,15 @@ impl InboundPublishes {
         }
         let Entry { qos, packet, state: State::Decided(outcome), .. } = entry? else { return None };
         Some(Acknowledgement { qos, packet, outcome })
+    }
+
+    /// Counts a publication toward the Receive Maximum, and returns whether it is within that limit.
+    fn take_receive_quota(&mut self, qos_2_id: Option<u16>) -> bool {
+        let quota = self.credit.saturating_sub(self.unreleased.len());
+        let is_repeat = qos_2_id.is_some_and(|id| !self.unreleased.insert(id));
+        is_repeat
+            || self.entries.len() < quota
+            || self.entries.iter().filter(|entry| entry.qos == QoS::AtLeastOnce).count() < quota
     }
 
     fn is_pending(&self, sequence: Sequence) -> bool {
