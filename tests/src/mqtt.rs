@@ -2,7 +2,7 @@
 //! types.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -60,7 +60,12 @@ macro_rules! expect {
 impl Client {
     /// Opens the socket and sends nothing.
     pub fn open(service: &Service) -> Self {
-        let stream = TcpStream::connect(service.mqtt()).unwrap();
+        Self::open_at(service.mqtt())
+    }
+
+    /// Opens a socket to the listener at `address`.
+    pub fn open_at(address: SocketAddr) -> Self {
+        let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, input: BytesMut::new() }
