@@ -1,5 +1,6 @@
 //! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
+mod polls;
 mod with_mqtt;
 
 use std::io::{Read, Write};

@@ -1,11 +1,10 @@
 //! The task that keeps an HTTP device's session open while the device makes requests.
 //!
 //! A device has one session, so a long poll and a put cannot log in separately: each login would close the
-//! other's session. Requests with the same credentials from the same address share a task, which exits when
+//! other's session. Requests with the same credentials share a task, from any address. It exits when
 //! the device has been idle for a while or is locked out.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -63,10 +62,9 @@ pub(super) struct Delivery {
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
 
-/// The key of a session. It includes the client's address, so that logins and their failures are counted per
-/// address.
+/// The key of a session: the device, the digest of its token, and the name in its certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Key(DeviceId, [u8; 32], Option<IpAddr>, Option<DeviceName>);
+struct Key(DeviceId, [u8; 32], Option<DeviceName>);
 
 /// The running sessions.
 pub(super) struct Sessions {
@@ -88,7 +86,7 @@ impl Sessions {
         caller: LoginClientInfo,
         call: Call,
     ) -> Result<Reply, Refusal> {
-        let key = Key(id, Sha256::digest(token).into(), caller.address, caller.certified);
+        let key = Key(id, Sha256::digest(token).into(), caller.certified);
         let (responder, reply) = oneshot::channel();
         let start = || {
             let (sender, calls) = mpsc::channel(REQUESTS_MAX);
@@ -157,6 +155,8 @@ struct Requests {
     last: u32,
     /// Calls sent to the core, by the request id of the expected response frame.
     sent: BTreeMap<RequestId, Responder>,
+    /// The latest request for a message. The core has completed all earlier ones.
+    poll: Option<RequestId>,
     rejections: Vec<(Uid, Responder)>,
     /// Queued puts. They run one at a time, because each selects its own sequence numbering.
     puts: VecDeque<(Box<Put>, Option<Incarnation>, Responder)>,
@@ -173,6 +173,15 @@ impl Requests {
     fn respond(&mut self, request: RequestId, reply: Reply) {
         // Ignore a failed send, because a client that has disconnected retries its request.
         self.sent.remove(&request).map(|responder| responder.send(Ok(reply)));
+    }
+
+    /// Waits until the client of the waiting poll has disconnected. Cancel safe.
+    async fn poll_abandoned(&mut self) {
+        match self.poll.and_then(|request| self.sent.get_mut(&request)) {
+            Some(responder) => responder.closed().await,
+            None => std::future::pending().await,
+        }
+        self.poll = None;
     }
 
     fn len(&mut self) -> usize {
@@ -207,6 +216,10 @@ impl Session<'_> {
             tokio::select! {
                 biased;
                 reply = core_conn.next_response() => self.handle_response(core_conn, *reply?, &mut delivery).await?,
+                () = self.requests.poll_abandoned() => {
+                    let (conn, request, steps) = (core_conn.conn, RequestId(0), vec![SessionAction::CancelGet]);
+                    core_conn.send_session_command(SessionCommand::UpdateState { conn, request, steps }).await?;
+                }
                 Some((call, responder)) = self.calls.recv() => self.handle_call(core_conn, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {
                     // Check while holding the lock, so that no call can arrive between the check and the
@@ -253,11 +266,13 @@ impl Session<'_> {
                 self.requests.puts.push_back((put, incarnation, responder));
                 return Ok(());
             }
+            Call::Next(..) if responder.is_closed() => return Ok(()),
             Call::Next(wait, unsettled) => {
                 if let Some(uid) = unsettled {
                     core_conn.count_failed_delivery(self.key.0.name(), uid).await?;
                 }
                 let request = self.requests.add(responder);
+                self.requests.poll = Some(request);
                 (RequestId(0), SessionAction::Get { request, qos: Some(1), bytes: 0, wait })
             }
             Call::Settle { uid, packet, refusal: refusal @ Some(frame::Refusal::Rejected(_)) } => {

@@ -57,6 +57,9 @@ pub enum SessionAction {
     /// expiry.
     #[doc(hidden)]
     Stopping,
+    /// Completes the connection's waiting request for messages, if any, without a message.
+    #[doc(hidden)]
+    CancelGet,
 }
 
 /// The fields of [`SessionAction::Settle`].
@@ -92,6 +95,7 @@ impl Area {
                 SessionAction::Get { .. }
                     | SessionAction::Unclaim(_)
                     | SessionAction::Stopping
+                    | SessionAction::CancelGet
                     | SessionAction::Disconnect { expiry_s: None, .. }
             );
             match *step {
@@ -126,6 +130,11 @@ impl Area {
                     get = Some((Window { request, messages, bytes }, wait));
                 }
                 SessionAction::Stopping => session.is_stopping = true,
+                SessionAction::CancelGet => {
+                    if self.devices.get(number).and_then(Device::link).is_some_and(|link| link.conn == conn) {
+                        self.finish_waiting_get(number, out);
+                    }
+                }
             }
         }
         session.slots.extend(foreign_slots.into_iter().flatten());
