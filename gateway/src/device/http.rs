@@ -1,8 +1,9 @@
-//! The HTTP listener for devices (http.md), which also upgrades `/mqtt` to WebSocket.
+//! The HTTP listener for devices (http.md), which also upgrades connections to MQTT over WebSocket.
 //!
 //! `routes` turns requests into calls to a device's `session`, a task that all of the device's requests
 //! share.
 
+mod headers;
 mod routes;
 mod session;
 
@@ -27,8 +28,9 @@ use crate::net::{AcceptedConnection, ReadReceipt};
 use crate::settings::DeviceListener;
 use crate::telemetry;
 
-/// The limits on a request's header count and header size.
-const HEADERS_MAX: usize = 32;
+/// The parser's limits on a request's header count and header size. Its refusal has no body, so `routes`
+/// applies a lower limit to the count.
+const HEADERS_MAX: usize = 256;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 const NEEDS_TLS: &[u8] =

@@ -1,6 +1,7 @@
 //! HTTP devices: receiving, settling and putting messages, recovery after a crash, and error responses.
 
 mod polls;
+mod semantics;
 mod with_mqtt;
 
 use std::io::{Read, Write};
@@ -173,7 +174,7 @@ fn headers_pass_between_devices() {
     let got = get_next_message(&service);
     assert_eq!(got.header("mq-correlation-id"), format!("{:0<48}", "c0ffee"));
     assert_eq!([got.header("mq-priority"), got.header("mq-properties")], ["4", "Colour=gr%C3%BCn"]);
-    assert_eq!(got.header("content-type"), "text/plain; charset=utf-8");
+    assert_eq!(got.header("content-type"), "application/json");
     let reply = format!("POST queues/{}", got.header("mq-reply-to").replace('%', "%25"));
     assert_eq!(call(&service, &reply, &[], "hello").status, 201);
     assert_eq!(call(&service, "GET /v1/devices/DEV2/messages/next", &[], "").header("mq-queue"), "ANSWERS");

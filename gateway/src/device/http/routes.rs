@@ -19,13 +19,14 @@ use hyper::body::Body as _;
 use mq_wire::{CorrelId, Reason};
 use mqe::area::LoginClientInfo;
 use mqe::frame::{self, ErrorCode, PutOutcome};
-use mqe::{DeviceId, DeviceMessage, Incarnation, Sequence, Uid};
+use mqe::{DeviceId, DeviceMessage, DeviceName, Incarnation, Sequence, Uid};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::task::TaskTracker;
 
-use super::Connection;
+use super::headers::{MediaType, content_encoding, if_match};
 use super::session::{Call, Reply, Sessions, unavailable};
+use super::Connection;
 use crate::clock;
 use crate::core::{Command, Lane, MemoryPermit, SessionCommand};
 use crate::device::DeviceServer;
@@ -37,6 +38,10 @@ use crate::settings::QueueAddress;
 
 const OPENAPI: &str = include_str!("../../../device-openapi.json");
 
+/// The maximum number of headers in a request.
+const HEADERS_MAX: usize = 32;
+/// The message property with a put's `Content-Encoding`.
+const CONTENT_ENCODING: &str = "_http_content_encoding";
 /// The maximum time that a reject request waits for the dead-letter queue.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(30);
 /// The retry delay for a put from a disabled or unknown device.
@@ -44,25 +49,36 @@ const LOCKED_OUT_RETRY_MS: u32 = 60_000;
 
 pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker) -> Router {
     let sessions = Arc::new(Sessions::new(server, tracker));
+    let wrong_method =
+        || Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the method is not allowed; see /v1/openapi.json");
+    // By default HEAD runs the handler of GET, which would put a message in doubt.
+    let only_get = move || async move { ([(header::ALLOW, "GET")], wrong_method()) };
     Router::new()
-        .route("/v1/devices/{device}/messages/next", get(next))
+        .route("/v1/devices/{device}/messages/next", get(next).head(only_get).fallback(only_get))
         .route("/v1/devices/{device}/messages/{uid}", delete(confirm))
         .route("/v1/devices/{device}/messages/{uid}/reject", post(reject))
         .route("/v1/devices/{device}/messages/{uid}/release", post(release))
         .route("/v1/devices/{device}/queues/{*queue}", post(put))
         .route("/v1/devices/{device}/incarnations", post(reserve))
         .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
+        .method_not_allowed_fallback(move || async move { wrong_method() })
         .route("/mqtt", get(upgrade))
         .fallback(async || Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"))
-        .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_origin))
+        .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_headers))
         .with_state(sessions)
 }
 
-/// Rejects requests from unlisted web origins, and disables caching of responses. A browser would send such
-/// requests with the user's certificate, or from inside the user's network.
-async fn check_origin(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
-    let is_listed = |origin: &HeaderValue| sessions.server.origins.iter().any(|listed| origin == listed);
-    if let Some(origin) = request.headers().get(header::ORIGIN).filter(|origin| !is_listed(origin)) {
+/// Rejects requests with too many headers or from unlisted web origins, and disables caching of responses. A
+/// browser would send a page's requests with the user's certificate, or from inside the user's network.
+async fn check_headers(State(sessions): State<Arc<Sessions>>, request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    if headers.len() > HEADERS_MAX {
+        let text = format!("a request may have up to {HEADERS_MAX} headers");
+        return Problem::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text).into_response();
+    }
+    if let Some(origin) = headers.get(header::ORIGIN)
+        && !sessions.server.origins.iter().any(|listed| origin == listed)
+    {
         tracing::info!(?origin, "refused: the origin is not in [http] origins");
         return Problem::new(StatusCode::FORBIDDEN, "the origin is not in [http] origins").into_response();
     }
@@ -237,11 +253,20 @@ fn message_response(
     }
 
     let (metadata, payload) = Metadata::from_message(message, head);
-    let default_type =
-        if metadata.is_text { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+    let content_type = match metadata.content_type {
+        // Text has been converted to UTF-8, whatever its sender declared.
+        Some(declared) => match MediaType::parse(&declared) {
+            MediaType { essence, charset: Some(_) } if metadata.is_text => {
+                format!("{essence}; charset=utf-8")
+            }
+            _ => declared,
+        },
+        None if metadata.is_text => "text/plain; charset=utf-8".to_owned(),
+        None => "application/octet-stream".to_owned(),
+    };
     let properties = serde_urlencoded::to_string(&metadata.properties).ok();
     let standard_headers = [
-        ("content-type", Some(metadata.content_type.unwrap_or_else(|| default_type.to_owned()))),
+        ("content-type", Some(content_type)),
         ("etag", Some(format!("\"{packet}\""))),
         ("mq-queue", Some(message.queue.to_string())),
         ("mq-expiry", metadata.expiry_s.map(|seconds| seconds.to_string())),
@@ -290,11 +315,11 @@ async fn release(
     query: Result<Query<ReleaseQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<StatusCode, Problem> {
-    let packet = headers
-        .get(header::IF_MATCH)
-        .map(|tag| parse_header("If-Match", tag.to_str().unwrap_or_default().trim_matches('"')));
     let deferred = query?.delay.map(|seconds| frame::Refusal::Deferred(seconds.saturating_mul(1_000)));
-    device.complete_delivery(packet.transpose()?, Some(deferred.unwrap_or(frame::Refusal::Released))).await
+    for packet in if_match(&headers).map_err(Problem::malformed)? {
+        device.complete_delivery(packet, Some(deferred.unwrap_or(frame::Refusal::Released))).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn reserve(device: Device) -> Result<Response, Problem> {
@@ -388,15 +413,36 @@ async fn read_put(
     }
 
     let (payload, charge) = read_body(&device.sessions.server, body).await?;
-    let content_type =
-        headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let is_textual =
-        content_type.starts_with("text/") || ["json", "xml"].iter().any(|kind| content_type.contains(kind));
-    metadata.is_text = is_textual && std::str::from_utf8(&payload).is_ok();
+    if let Some(encoding) = content_encoding(headers) {
+        metadata.properties.push((CONTENT_ENCODING.to_owned(), encoding));
+    } else if let Some(declared) = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()) {
+        let media_type = MediaType::parse(declared);
+        metadata.is_text = media_type.is_utf8_text(&payload);
+        let implied = if metadata.is_text { "text/plain" } else { "application/octet-stream" };
+        // The first property adds an MQRFH2, which an MQ application that expects plain data would misread.
+        if media_type.essence != implied
+            && (!metadata.properties.is_empty() || is_for_devices(&device.sessions.server, to).await?)
+        {
+            metadata.content_type = Some(declared.to_owned());
+        }
+    }
     let message = metadata.into_message(to, payload, clock::now().wall_ms).map_err(Problem::malformed)?;
     let mut put = metadata::to_put(to, message).map_err(Problem::malformed)?;
     put.sequence = sequence.unwrap_or_default();
     Ok((Call::Put(Box::new(put), incarnation), charge))
+}
+
+/// Returns whether an address names the queue of a device or of a group.
+async fn is_for_devices(server: &DeviceServer, to: QueueAddress) -> Result<bool, Refusal> {
+    let names = server.names;
+    if to.q_mgr.is_blank() || to.q_mgr == names.q_mgr {
+        return Ok(to.q_mgr.is_blank() && to.queue.to_string().contains(names.separator));
+    }
+    if to.q_mgr == names.gateway || to.q_mgr.trimmed().starts_with(b"/") {
+        return Ok(true);
+    }
+    let Ok(name) = DeviceName::try_from(to.q_mgr) else { return Ok(false) };
+    server.core.query(move |core| core.device_info(&name).is_known).await.map_err(|_| unavailable())
 }
 
 /// Reads a body within the memory budget.

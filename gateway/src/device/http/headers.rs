@@ -1,0 +1,86 @@
+//! Parses the standard headers `Content-Type`, `Content-Encoding` and `If-Match` (RFC 9110).
+
+use axum::http::{HeaderMap, HeaderName, header};
+
+/// The maximum number of entity tags in a request.
+const TAGS_MAX: usize = 16;
+/// The prefixes of the names of common character sets that extend ASCII.
+const ASCII_SUPERSETS: [&str; 5] = ["us-ascii", "ascii", "iso-8859-", "latin", "windows-125"];
+
+/// The parts of a content type, in lower case.
+pub(super) struct MediaType {
+    /// The type and subtype, such as `text/plain`.
+    pub(super) essence: String,
+    /// The character set, unless it is UTF-8.
+    pub(super) charset: Option<String>,
+}
+
+impl MediaType {
+    pub(super) fn parse(text: &str) -> Self {
+        let text = text.to_ascii_lowercase();
+        let mut parts = split_unquoted(&text, ';');
+        let essence = parts.next().unwrap_or_default().to_owned();
+        let charset = parts.find_map(|part| Some(part.strip_prefix("charset=")?.replace(['"', '\\'], "")));
+        Self { essence, charset: charset.filter(|name| !["utf-8", "utf8"].contains(&name.as_str())) }
+    }
+
+    /// Returns whether a payload of this type is text that can be read as UTF-8.
+    pub(super) fn is_utf8_text(&self, payload: &[u8]) -> bool {
+        let is_textual = self.essence.starts_with("text/")
+            || ["json", "xml"].iter().any(|kind| self.essence.contains(kind));
+        is_textual
+            && match &self.charset {
+                None => std::str::from_utf8(payload).is_ok(),
+                Some(name) => {
+                    ASCII_SUPERSETS.iter().any(|known| name.starts_with(known)) && payload.is_ascii()
+                }
+            }
+    }
+}
+
+/// Returns the codings that were applied to the body, if any.
+pub(super) fn content_encoding(headers: &HeaderMap) -> Option<String> {
+    let codings =
+        list(headers, header::CONTENT_ENCODING).filter(|name| !name.eq_ignore_ascii_case("identity"));
+    Some(Vec::from_iter(codings).join(", ")).filter(|text| !text.is_empty())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("invalid header If-Match: expected *, or up to {TAGS_MAX} ETags in quotes")]
+pub(super) struct InvalidIfMatch;
+
+/// Returns the packet ids of the deliveries that a request applies to. `None` stands for any delivery.
+///
+/// A weak tag matches too, because a proxy that compresses a response weakens its tag.
+pub(super) fn if_match(headers: &HeaderMap) -> Result<Vec<Option<u16>>, InvalidIfMatch> {
+    let tags = Vec::from_iter(list(headers, header::IF_MATCH));
+    if !headers.contains_key(header::IF_MATCH) || tags == ["*"] {
+        return Ok(vec![None]);
+    }
+    if !(1..=TAGS_MAX).contains(&tags.len()) {
+        return Err(InvalidIfMatch);
+    }
+    let packet = |tag: &str| match tag.trim_start_matches("W/").strip_prefix('"') {
+        // No delivery has the id 0, so a foreign tag matches nothing.
+        Some(quoted) => Some(quoted.strip_suffix('"')?.parse().unwrap_or(0)),
+        None => tag.parse().ok(),
+    };
+    tags.into_iter().map(|tag| packet(tag).map(Some).ok_or(InvalidIfMatch)).collect()
+}
+
+/// Returns the elements of a list, which may span several header lines.
+fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| split_unquoted(line, ',')).filter(|element| !element.is_empty())
+}
+
+/// Splits at each separator that is not in a quoted string, and trims the parts.
+fn split_unquoted(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let is_separator = move |next| {
+        is_quoted ^= next == '"' && !is_escaped;
+        is_escaped = is_quoted && next == '\\' && !is_escaped;
+        next == separator && !is_quoted
+    };
+    text.split(is_separator).map(str::trim)
+}
