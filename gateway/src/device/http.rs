@@ -4,6 +4,7 @@
 //! share.
 
 mod headers;
+mod origin;
 mod routes;
 mod session;
 

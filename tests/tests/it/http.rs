@@ -2,6 +2,7 @@
 
 mod polls;
 mod semantics;
+mod websocket;
 mod with_mqtt;
 
 use std::io::{Read, Write};

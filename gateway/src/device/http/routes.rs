@@ -26,7 +26,7 @@ use tokio_util::task::TaskTracker;
 
 use super::headers::{MediaType, content_encoding, if_match};
 use super::session::{Call, Reply, Sessions, unavailable};
-use super::Connection;
+use super::{Connection, origin};
 use crate::clock;
 use crate::core::{Command, Lane, MemoryPermit, SessionCommand};
 use crate::device::DeviceServer;
@@ -62,8 +62,7 @@ pub(in crate::device) fn router(server: Arc<DeviceServer>, tracker: TaskTracker)
         .route("/v1/devices/{device}/incarnations", post(reserve))
         .route("/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], OPENAPI)))
         .method_not_allowed_fallback(move || async move { wrong_method() })
-        .route("/mqtt", get(upgrade))
-        .fallback(async || Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"))
+        .fallback(upgrade)
         .layer(middleware::from_fn_with_state(Arc::clone(&sessions), check_headers))
         .with_state(sessions)
 }
@@ -78,11 +77,19 @@ async fn check_headers(State(sessions): State<Arc<Sessions>>, request: Request, 
     }
     if let Some(origin) = headers.get(header::ORIGIN)
         && !sessions.server.origins.iter().any(|listed| origin == listed)
+        && !(is_for_mqtt(&request) && origin::is_from_library(origin, headers))
     {
         tracing::info!(?origin, "refused: the origin is not in [http] origins");
         return Problem::new(StatusCode::FORBIDDEN, "the origin is not in [http] origins").into_response();
     }
     ([(header::CACHE_CONTROL, "no-store")], next.run(request).await).into_response()
+}
+
+/// Returns whether a request is for MQTT over WebSocket. Libraries and brokers differ in their default paths.
+fn is_for_mqtt(request: &Request) -> bool {
+    let path = request.uri().path();
+    path == "/mqtt"
+        || (request.headers().contains_key(header::SEC_WEBSOCKET_KEY) && !path.starts_with("/v1/"))
 }
 
 /// An error response.
@@ -501,6 +508,9 @@ async fn upgrade(
     Extension(connection): Extension<Connection>,
     request: Request,
 ) -> Result<Response, Problem> {
+    if !is_for_mqtt(&request) {
+        return Err(Problem::new(StatusCode::NOT_FOUND, "no such route; see /v1/openapi.json"));
+    }
     mqtt::upgrade(Arc::clone(&sessions.server), connection.origin, request).map_err(Problem::malformed)
 }
 
