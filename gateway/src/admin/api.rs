@@ -8,6 +8,7 @@ use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use bytes::Bytes;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
@@ -106,6 +107,7 @@ impl<S: AdminService> ApiBuilder<S> {
         self.add(path, Some(bytes_max), operation, move |context, request| {
             Box::pin(async move {
                 needs_admin.map_or(Ok(()), |action| context.require_admin(action))?;
+                let request = refuse_array(request).await?;
                 let body = Json::from_request(request, &()).await;
                 let Json(body) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
                 let task = context.tracker.clone().spawn(handler(context, body));
@@ -184,6 +186,17 @@ impl<S: AdminService> ApiBuilder<S> {
 #[cfg(test)]
 pub(crate) fn openapi<S: AdminService>(declare: fn(&mut ApiBuilder<S>)) -> Value {
     ApiBuilder::new(declare).into_openapi()
+}
+
+/// Fails if the body is a JSON array, whose elements serde would take for the fields of a struct.
+async fn refuse_array(request: Request) -> Result<Request, Problem> {
+    let (parts, body) = request.into_parts();
+    let body = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
+    let body = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(Problem::malformed("the body must be a JSON object"));
+    }
+    Ok(Request::from_parts(parts, body.into()))
 }
 
 fn operation(id: &str, summary: &str, kind: &str, response_schema: Value) -> Value {

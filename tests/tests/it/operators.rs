@@ -171,3 +171,16 @@ fn admin_and_monitoring_listeners_restrict_access() {
     let paths = ["/healthz", "/readyz", "/metrics", "/v1/status", "/openapi.json"];
     assert_eq!(paths.map(|path| http_status(monitoring, token.trim(), path, "")), [200, 200, 200, 404, 404]);
 }
+
+#[test]
+fn array_bodies_are_refused() {
+    let service = Service::start(GATEWAY);
+    let token = add_operator(&service, "ann", "admin");
+    let file: Value = serde_json::from_str(include_str!("../../../gateway/openapi.json")).unwrap();
+    for (path, _) in file["paths"].as_object().unwrap().iter().filter(|(_, route)| route["post"].is_object())
+    {
+        for body in ["[]", " [null,null]", r#"["reload-exits"]"#] {
+            assert_eq!(http_status(service.admin(), &token, path, body), 400, "{path} {body}");
+        }
+    }
+}
