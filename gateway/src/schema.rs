@@ -15,6 +15,7 @@ pub(crate) mod human;
 mod index;
 mod messages;
 mod operation;
+pub(crate) mod pattern;
 pub(crate) mod problem;
 mod registry;
 mod store;

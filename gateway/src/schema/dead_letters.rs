@@ -3,11 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::pattern;
+
 /// The queue and page of a list of dead letters.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct DeadLetterQuery {
     /// Defaults to the queue manager's DEADQ.
+    #[schemars(regex(pattern = pattern::MQ_NAME))]
     pub(crate) queue: Option<String>,
     /// Page size. Default 100, maximum 1,000.
     pub(crate) limit: Option<usize>,
@@ -57,8 +60,10 @@ pub(crate) struct DeadLetterContent {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ReDriveRequest {
     /// Defaults to the queue manager's DEADQ.
+    #[schemars(regex(pattern = pattern::MQ_NAME))]
     pub(crate) queue: Option<String>,
     /// Only letters with this MsgId, in hexadecimal.
+    #[schemars(regex(pattern = pattern::MSG_ID))]
     pub(crate) id: Option<String>,
     /// Only letters that match these `runmqdlq` patterns, such as `REASON(MQRC_Q_FULL)`.
     #[serde(rename = "where")]

@@ -7,6 +7,8 @@ use mqe::area::{CopyCounts, CopyState, DeliveryView};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::pattern;
+
 /// The progress of a message.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct DeliveryReport {
@@ -131,6 +133,7 @@ pub(crate) struct CopyQuery {
     /// One of the keys of `counts`; `missing` for all but `delivered`; or `too_late` for the copies that a device has or can still get.
     pub(crate) state: Option<String>,
     /// The `next` value of the previous page.
+    #[schemars(regex(pattern = pattern::COPY_CURSOR))]
     pub(crate) after: Option<String>,
     /// Maximum number of devices, up to the default of 1,000.
     pub(crate) limit: Option<usize>,

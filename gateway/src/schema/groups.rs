@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::pattern;
+
 /// The maximum number of devices in one operation on a group.
 pub(crate) const GROUP_CHANGE_DEVICES_MAX: usize = 1_000;
 
@@ -54,6 +56,7 @@ pub(crate) struct GroupMember {
 #[serde(deny_unknown_fields)]
 pub(crate) struct PageQuery {
     /// The `next` value of the previous page.
+    #[schemars(regex(pattern = pattern::PAGE_CURSOR))]
     pub(crate) after: Option<String>,
     /// Maximum number of items, up to the default of 1,000.
     pub(crate) limit: Option<usize>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::DeviceReport;
+use super::{DeviceReport, pattern};
 
 /// The value of [`DeviceQuery::unseen_for_s`] that selects the devices which have never connected.
 pub(crate) const NEVER_SEEN: u64 = u64::MAX;
@@ -32,6 +32,7 @@ pub(crate) struct DeviceQuery {
     /// Page size. Default 1,000, maximum 10,000.
     pub(crate) limit: Option<usize>,
     /// The `next` value of the previous page.
+    #[schemars(regex(pattern = pattern::DEVICE_CURSOR))]
     pub(crate) after: Option<String>,
 }
 
@@ -81,6 +82,7 @@ pub struct MessageQuery {
     /// Number of messages to scan for one page. Default and maximum 1,000.
     pub limit: Option<usize>,
     /// The `next` value of the previous page.
+    #[schemars(regex(pattern = pattern::ID))]
     pub after: Option<String>,
 }
 

@@ -7,7 +7,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceToken, Intake, RemoveMode};
+use super::{DeviceToken, Intake, RemoveMode, pattern};
 
 /// An administrative operation. Each is recorded in the audit trail, with secrets omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,13 +66,16 @@ pub(crate) enum Operation {
     /// Deletes the messages waiting for a device, except those in doubt.
     PurgeDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Deletes one of a device's messages.
     RemoveMessage {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
         /// Message id or uid.
+        #[schemars(regex(pattern = pattern::ID_OR_UID))]
         id: String,
         /// Delete the message even if it is in doubt; the device may already have it.
         #[serde(default)]
@@ -81,6 +84,7 @@ pub(crate) enum Operation {
     /// Adds a device.
     AddDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Atomically sets the first tokens of devices, adding any that are unknown.
@@ -99,11 +103,13 @@ pub(crate) enum Operation {
     /// Locks a device out until it is issued a new token.
     RevokeDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Prevents a device from connecting.
     DisableDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
         /// How to handle new messages for the device.
         #[serde(default)]
@@ -112,21 +118,25 @@ pub(crate) enum Operation {
     /// Allows a device to connect again and cancels any pending removal.
     EnableDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Suspends delivery to a device and keeps its messages.
     PauseDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Resumes delivery to a device.
     ResumeDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Removes a device.
     RemoveDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
         /// How to handle the device's messages.
         #[serde(default)]
@@ -138,6 +148,7 @@ pub(crate) enum Operation {
     /// Starts moving a device and its messages to another gateway. The device's report shows the progress.
     MoveDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
         /// Name of the destination peer, or `@here` to adopt a device whose move cannot finish because the
         /// other gateway is lost.
@@ -147,16 +158,19 @@ pub(crate) enum Operation {
     /// Cancels an unfinished move.
     AbandonMove {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Accepts the device's next login regardless of its stored state.
     ResetDevice {
         /// Device name.
+        #[schemars(regex(pattern = pattern::DEVICE))]
         device: String,
     },
     /// Atomically adds known devices to a group, and creates the group if it is new.
     AddToGroup {
         /// Group name.
+        #[schemars(regex(pattern = pattern::GROUP))]
         group: String,
         /// Up to 1,000 device names. Those that were added before are skipped.
         devices: Vec<String>,
@@ -164,6 +178,7 @@ pub(crate) enum Operation {
     /// Atomically removes devices that were added to a group.
     RemoveFromGroup {
         /// Group name.
+        #[schemars(regex(pattern = pattern::GROUP))]
         group: String,
         /// Up to 1,000 device names. Those that are not members are skipped.
         devices: Vec<String>,
@@ -171,6 +186,7 @@ pub(crate) enum Operation {
     /// Withdraws all waiting copies of a message. `/deliveries/{message_id}/devices?state=too_late` lists the others.
     CancelMessage {
         /// MsgId, in hexadecimal.
+        #[schemars(regex(pattern = pattern::JMS_MSG_ID))]
         message_id: String,
     },
     /// Atomically sets the passwords of devices, adding any that are unknown. A token is never replaced.

@@ -18,7 +18,7 @@ use crate::admin::{AdminService, ApiBuilder};
 use crate::dead_letters::{Browser, Settings, Table, dead_letter_queue, run_handler};
 use crate::net::Stream;
 use crate::schema::{
-    DeadLetter, DeadLetterContent, DeadLetterQuery, OperationReport, Page, Problem, ReDriveRequest,
+    DeadLetter, DeadLetterContent, DeadLetterQuery, OperationReport, Page, Problem, ReDriveRequest, pattern,
 };
 
 const PAGE_LETTERS: usize = 100;
@@ -36,6 +36,7 @@ pub(in crate::service) fn routes(api: &mut ApiBuilder<Backend>) {
 #[derive(Deserialize, JsonSchema)]
 struct DeadLetterPath {
     /// MsgId in hexadecimal.
+    #[schemars(regex(pattern = pattern::MSG_ID))]
     id: String,
 }
 
@@ -43,6 +44,7 @@ struct DeadLetterPath {
 #[serde(deny_unknown_fields)]
 struct DeadLetterQueueQuery {
     /// Defaults to the queue manager's DEADQ.
+    #[schemars(regex(pattern = pattern::MQ_NAME))]
     queue: Option<String>,
 }
 
