@@ -1,6 +1,7 @@
 //! Checks the workspace against the project's layout rules, which are implemented in
 //! `integration_tests::tidy`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
@@ -45,6 +46,46 @@ fn tests_named_in_exactly_once_page_exist() {
         let definition = format!("fn {name}(");
         assert!(files.iter().any(|file| file.is_rust() && file.text.contains(&definition)), "{name}");
     }
+}
+
+/// Checks that each numbered statement of the MQTT standards is listed in `mqtt-conformance.md` or cited by a
+/// test. A citation is a version's label followed by ids.
+#[test]
+fn mqtt_statements_are_accounted_for() {
+    // The last statement of each section.
+    const V5: &str = "1.5.4-3 1.5.5-1 1.5.7-1 2.1.3-1 2.2.1-6 2.2.2-1 3.1.0-2 3.1.2-30 3.1.3-12 3.1.4-6 \
+        3.2.0-2 3.2.2-22 3.3.1-13 3.3.2-20 3.3.4-10 3.4.2-3 3.5.2-3 3.6.1-1 3.6.2-3 3.7.2-3 \
+        3.8.1-1 3.8.3-5 3.8.4-8 3.9.2-2 3.9.3-2 3.10.1-1 3.10.3-2 3.10.4-6 3.11.2-2 3.11.3-2 \
+        3.12.4-1 3.14.0-1 3.14.1-1 3.14.2-4 3.14.4-3 3.15.1-1 3.15.2-3 4.1.0-2 4.2.0-1 4.3.1-1 \
+        4.3.2-5 4.3.3-13 4.4.0-2 4.5.0-2 4.6.0-6 4.7.0-1 4.7.1-2 4.7.2-1 4.7.3-4 4.8.2-6 4.9.0-3 \
+        4.12.0-7 4.12.1-2 4.13.1-1 4.13.2-1 6.0.0-4";
+    const V3: &str = "1.5.3-3 2.2.2-2 2.3.1-7 3.1.0-2 3.1.2-24 3.1.3-11 3.1.4-5 3.2.0-1 3.2.2-6 3.3.1-12 \
+        3.3.2-3 3.3.4-1 3.3.5-2 3.6.1-1 3.8.1-1 3.8.3-4 3.8.4-6 3.9.3-2 3.10.1-1 3.10.3-2 \
+        3.10.4-6 3.12.4-1 3.14.1-1 3.14.4-3 4.1.0-2 4.3.1-1 4.3.2-2 4.3.3-2 4.4.0-1 4.5.0-2 \
+        4.6.0-6 4.7.1-3 4.7.2-1 4.7.3-4 4.8.0-2 6.0.0-4 7.0.0-2 7.1.1-1 7.1.2-1";
+    let files = workspace().unwrap();
+    let page = files.iter().find(|file| file.path.ends_with("/mqtt-conformance.md")).unwrap();
+    let mut problems = Vec::new();
+    for (column, label, sections) in [(1, "MQTT 5: ", V5), (2, "MQTT 3.1.1: ", V3)] {
+        let sections = sections.split(' ').filter_map(|last| last.split_once('-'));
+        let ids: Vec<String> = sections
+            .flat_map(|(section, last)| {
+                (1..=last.parse().unwrap()).map(move |n: u8| format!("{section}-{n}"))
+            })
+            .collect();
+        // MQTT 5 skips this number.
+        let ids: BTreeSet<&str> = ids.iter().map(String::as_str).filter(|id| *id != "2.2.1-1").collect();
+        let tests = files.iter().filter(|file| file.path.starts_with("tests/"));
+        let cited = tests.flat_map(|file| file.text.split(label).skip(1));
+        let listed = page.text.lines().filter_map(|row| row.split('|').nth(column));
+        let found: BTreeSet<&str> = cited
+            .chain(listed)
+            .flat_map(|text| text.split_whitespace().take_while(|word| word.starts_with(char::is_numeric)))
+            .collect();
+        problems.extend(ids.difference(&found).map(|id| format!("{label}{id} is neither cited nor listed")));
+        problems.extend(found.difference(&ids).map(|id| format!("{label}{id} does not exist")));
+    }
+    assert!(problems.is_empty(), "{problems:#?}");
 }
 
 /// Returns the parts of `line` that are enclosed in backticks.
