@@ -53,8 +53,8 @@ pub use operation::{
 pub(crate) use operation::{DeviceChange, MoveTarget, ReplayAction};
 pub(crate) use operation::{Operation, OperationReport, ParkedReport};
 pub(crate) use problem::Problem;
-pub(crate) use registry::long_name_warning;
 pub(crate) use registry::DevicePassword;
+pub(crate) use registry::long_name_warning;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use store::RECORD_KINDS;
 pub(crate) use store::StoreReport;

@@ -273,7 +273,9 @@ async fn accept<'a>(
         return Err(MqttError::new(reason::BAD_AUTHENTICATION_METHOD, text).into());
     }
     let mut join = SessionParams::default();
-    (join.clean, join.expiry_s) = (connect.clean_start, connect.session_expiry_interval_secs);
+    // A client without an id cannot have session state.
+    join.clean = connect.clean_start || connect.client_id.is_empty();
+    join.expiry_s = connect.session_expiry_interval_secs;
     let window =
         if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
     join.window = window.min(server.limits.window_messages_max);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqe::area::{AreaEffect, Credential, OnboardError, TokenDigest};
+use mqe::area::{AreaEffect, Credential, LoginClientInfo, OnboardError, TokenDigest};
 use mqe::frame::{ErrorCode, Frame};
 use mqe::{ConnId, DeviceId, DeviceName, RequestId};
 use tokio::sync::Semaphore;
@@ -110,6 +110,10 @@ impl Core {
         } else if self.devices.contains_key(&conn) {
             self.complete_login(conn, login, turn);
         }
+    }
+
+    pub(crate) fn is_out_of_guesses(&self, device: &DeviceName, caller: LoginClientInfo) -> bool {
+        self.area.is_out_of_guesses(device, caller)
     }
 
     fn refuse_as_busy(&mut self, conn: ConnId, request: RequestId, device: DeviceName, turn: &mut Turn) {

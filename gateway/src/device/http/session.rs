@@ -5,6 +5,7 @@
 //! the device has been idle for a while or is locked out.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -62,15 +63,19 @@ pub(super) struct Delivery {
 
 type Responder = oneshot::Sender<Result<Reply, Refusal>>;
 
-/// The key of a session: the device, the digest of its token, and the name in its certificate.
+/// The key of a session: the device, the digest of its token, and the name in its certificate. The last field is
+/// the address of a client that may not join the sessions of other addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct Key(DeviceId, [u8; 32], Option<DeviceName>);
+struct Key(DeviceId, [u8; 32], Option<DeviceName>, Option<IpAddr>);
+
+/// The address that opened a session, and the channel to its task.
+type Running = (Option<IpAddr>, mpsc::Sender<(Call, Responder)>);
 
 /// The running sessions.
 pub(super) struct Sessions {
     pub(super) server: Arc<DeviceServer>,
     tracker: TaskTracker,
-    running: Mutex<HashMap<Key, mpsc::Sender<(Call, Responder)>>>,
+    running: Mutex<HashMap<Key, Running>>,
 }
 
 impl Sessions {
@@ -86,15 +91,23 @@ impl Sessions {
         caller: LoginClientInfo,
         call: Call,
     ) -> Result<Reply, Refusal> {
-        let key = Key(id, Sha256::digest(token).into(), caller.certified);
+        let mut key = Key(id, Sha256::digest(token).into(), caller.certified, None);
+        // Joining a session involves no login, so it must not bypass the limit on guesses at a password.
+        if matches!(call, Call::LogIn)
+            && self.running().get(&key).is_some_and(|(opener, _)| *opener != caller.address)
+        {
+            let core = self.server.core.connection();
+            let is_barred = core.query(move |core| core.is_out_of_guesses(&id.name(), caller)).await;
+            key.3 = caller.address.filter(|_| is_barred != Ok(false));
+        }
         let (responder, reply) = oneshot::channel();
         let start = || {
             let (sender, calls) = mpsc::channel(REQUESTS_MAX);
             let task = Arc::clone(self).serve(key, token.to_vec(), caller, calls);
             self.tracker.spawn(task.in_current_span());
-            sender
+            (caller.address, sender)
         };
-        let sent = self.running().entry(key).or_insert_with(start).try_send((call, responder));
+        let sent = self.running().entry(key).or_insert_with(start).1.try_send((call, responder));
         sent.map_err(|_| too_many_requests())?;
         reply.await.unwrap_or_else(|_| Err(unavailable()))
     }
@@ -132,7 +145,7 @@ impl Sessions {
         }
     }
 
-    fn running(&self) -> MutexGuard<'_, HashMap<Key, mpsc::Sender<(Call, Responder)>>> {
+    fn running(&self) -> MutexGuard<'_, HashMap<Key, Running>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -218,7 +231,7 @@ impl Session<'_> {
                 reply = core_conn.next_response() => self.handle_response(core_conn, *reply?, &mut delivery).await?,
                 () = self.requests.poll_abandoned() => {
                     let (conn, request, steps) = (core_conn.conn, RequestId(0), vec![SessionAction::CancelGet]);
-                    core_conn.send_session_command(SessionCommand::UpdateState { conn, request, steps }).await?;
+                    core_conn.send_session_command(SessionCommand::UpdateState { conn, request, steps, subscriptions: None }).await?;
                 }
                 Some((call, responder)) = self.calls.recv() => self.handle_call(core_conn, call, responder).await?,
                 () = tokio::time::sleep(LINGER) => {

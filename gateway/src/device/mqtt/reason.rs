@@ -17,7 +17,6 @@ pub(super) const SHUTTING_DOWN: u8 = 0x8B;
 pub(super) const BAD_AUTHENTICATION_METHOD: u8 = 0x8C;
 pub(super) const KEEP_ALIVE_TIMEOUT: u8 = 0x8D;
 pub(super) const SESSION_TAKEN_OVER: u8 = 0x8E;
-pub(super) const TOPIC_FILTER_INVALID: u8 = 0x8F;
 pub(super) const TOPIC_NAME_INVALID: u8 = 0x90;
 pub(super) const RECEIVE_MAXIMUM_EXCEEDED: u8 = 0x93;
 pub(super) const TOPIC_ALIAS_INVALID: u8 = 0x94;

@@ -6,8 +6,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
 use mqe::area::CopyRef;
+use sha2::{Digest, Sha512};
 
 use super::application::id;
 use super::context::{chance, pick, random_below, random_duration};
@@ -15,12 +17,12 @@ use super::feature::Feature::*;
 use super::history::Event;
 use super::host::Host;
 use super::run::Status;
-use super::scenario::{GROUP_MEMBERS, REMOVED_DEVICE, UNKNOWN_DEVICE, device_name};
+use super::scenario::{GROUP_MEMBERS, PASSWORD, REMOVED_DEVICE, SecondaryHttp, UNKNOWN_DEVICE, device_name};
 use crate::admin::AdminService;
 use crate::audit::Actor;
 use crate::core::{CopyScan, Core};
 use crate::schema::{
-    CopyFilter, DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
+    CopyFilter, DevicePassword, DeviceQuery, Intake, MessageQuery, Operation, ParkAct, RemoveMode, SourceAct,
 };
 use crate::service::api::backend::Backend;
 use crate::service::api::messages;
@@ -85,6 +87,17 @@ impl Operator<'_> {
         }
     }
 
+    /// Gives the devices that use only MQTT a new hash of their password, which disconnects them.
+    async fn import_passwords(&self) {
+        let salt = [random_below(256) as u8; 12];
+        let output = Sha512::digest([PASSWORD.as_bytes(), &salt].concat());
+        let hash = format!("$6${}${}", BASE64_STANDARD.encode(salt), BASE64_STANDARD.encode(output));
+        let devices = (self.host.run.scenario.devices[..UNKNOWN_DEVICE].iter().enumerate())
+            .filter(|(_, device)| device.mqtt().is_some() && device.secondary_http == SecondaryHttp::No)
+            .map(|(index, _)| DevicePassword { device: device_name(index), password_hash: hash.clone() });
+        self.operate(Operation::ImportPasswords { devices: devices.collect() }).await;
+    }
+
     async fn act_at_random(&self) {
         let (run, scenario) = (&self.host.run, &self.host.run.scenario);
         if scenario.has(Reloads) && chance(30) {
@@ -95,6 +108,9 @@ impl Operator<'_> {
         if let Some(number) = last_due.filter(|_| scenario.has(Cancellations) && chance(30)) {
             run.record(number, Event::CancelRequested);
             self.operate(Operation::CancelMessage { message_id: MsgId(id(b'M', number)).to_string() }).await;
+        }
+        if scenario.has(Passwords) && chance(15) {
+            self.import_passwords().await;
         }
         if scenario.has(UnknownDevice) && chance(5) {
             self.operate(Operation::AddDevice { device: device_name(UNKNOWN_DEVICE) }).await;

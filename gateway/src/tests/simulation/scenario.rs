@@ -20,6 +20,8 @@ pub(super) const GROUP_MEMBERS: std::ops::Range<usize> = 1..5;
 pub(super) const UNKNOWN_DEVICE: usize = 6;
 /// A device that never connects, and that the operator removes.
 pub(super) const REMOVED_DEVICE: usize = 7;
+/// The password that MQTT devices send. It is ignored until the operator imports it.
+pub(super) const PASSWORD: &str = "short";
 pub(super) const RELEASES_MAX: u32 = 3;
 pub(super) const EXIT_TIME_LIMIT_MS: u64 = 400;
 pub(super) const AGE_SECONDS_MAX: u64 = 8;
@@ -189,6 +191,7 @@ impl Scenario {
             Rejections,
             Releases,
             Templates,
+            Passwords,
         ];
         let rare = [
             ExitStopsSource,

@@ -85,7 +85,8 @@ impl Area {
     #[doc(hidden)]
     pub fn password_to_check(&self, hello: &Hello, caller: LoginClientInfo) -> Option<&str> {
         let password = self.usable_password(self.number(&hello.device).ok()?, caller)?;
-        let is_undecided = caller.certified.is_none() && !hello.token.is_empty();
+        let is_undecided =
+            password.accepted.is_none() && caller.certified.is_none() && !hello.token.is_empty();
         (is_undecided && !self.accepts_credentials(hello, caller)).then_some(&password.hash)
     }
 
@@ -96,6 +97,14 @@ impl Area {
         if let Some(password) = password.filter(|password| &*password.hash == hash) {
             password.accepted = Some(password.fast_digest(&hello.token));
         }
+    }
+
+    /// Returns whether the device has a password that is not accepted from this caller at the moment.
+    #[doc(hidden)]
+    pub fn is_out_of_guesses(&self, device: &DeviceName, caller: LoginClientInfo) -> bool {
+        self.number(device).is_ok_and(|number| {
+            self.passwords.contains_key(&number) && self.has_too_many_failures(number, caller)
+        })
     }
 
     /// Returns a device's password, unless this caller has used up its guesses.

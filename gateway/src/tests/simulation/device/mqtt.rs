@@ -13,7 +13,7 @@ use crate::tests::simulation::context::random_duration;
 use crate::tests::simulation::feature::Feature;
 use crate::tests::simulation::history::Event;
 use crate::tests::simulation::host::MQTT_PORT;
-use crate::tests::simulation::scenario::{MqttClient, Session};
+use crate::tests::simulation::scenario::{MqttClient, PASSWORD, Session};
 use crate::tests::simulation::workload::{Message, Reaction, find_tag};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -123,13 +123,13 @@ impl<'a> Connection<'a> {
     fn send_connect(&mut self) {
         let MqttClient { is_v5, session, .. } = self.client;
         let mut body = string("MQTT");
-        body.extend([4 + u8::from(is_v5), if session == Session::Clean { 0x02 } else { 0 }]);
+        body.extend([4 + u8::from(is_v5), if session == Session::Clean { 0xC2 } else { 0xC0 }]);
         body.put_u16(KEEP_ALIVE.as_secs() as u16);
         if is_v5 {
             body.extend([5, 0x11]);
             body.put_u32([u32::MAX, 0, 3][session as usize]);
         }
-        body.extend(string(&self.device.name()));
+        body.extend([&self.device.name(), "user", PASSWORD].map(string).concat());
         self.send(CONNECT, &body);
     }
 
