@@ -70,6 +70,12 @@ impl Broker {
         swarm::map_concurrent(devices.to_vec(), concurrency, register).await;
     }
 
+    /// Adds a filter to a device's session. `{id}` stands for the device's name.
+    pub async fn add_filter(self, device: usize, filter: &str) {
+        let name = device_name(device);
+        self.subscribe(&name, &filter.replace("{id}", &name)).await.disconnect().await;
+    }
+
     /// Publishes `messages` messages for each device in the pattern of [`swarm::put_backlog`], and waits for
     /// all acknowledgements.
     pub async fn publish_backlog(self, devices: &[usize], messages: usize, payload: Payload) {

@@ -125,14 +125,15 @@ impl Service {
         };
         let (queue_manager, gateway) = self.names;
         let expected = format!(
-            "ready queue-manager={queue_manager} gateway={gateway} mq={} devices={} admin={}{} data={}",
+            "ready queue-manager={queue_manager} gateway={gateway} mq={} devices={} admin={}{} ",
             self.mq,
             self.devices,
             self.admin,
             self.protocols.map(|[mqtt, http]| format!(" mqtt={mqtt} http={http}")).unwrap_or_default(),
-            self.data().display()
         );
-        assert_eq!(line, expected);
+        // Any further listeners come before the data directory.
+        let data = format!(" data={}", self.data().display());
+        assert!(line.starts_with(&expected) && line.ends_with(&data), "{line}");
         self.process = Some(process);
     }
 

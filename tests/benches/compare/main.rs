@@ -6,6 +6,7 @@
 //! | Word | Rows |
 //! |---|---|
 //! | `mqtt` | MQTT drain and publish at QoS 1, against mosquitto |
+//! | `templates` | MQTT drain with templates and wildcard filters, against the default topics |
 //! | `native` | Ingest for offline devices and the native drain, against mosquitto |
 //! | `mirrored` | Ingest with PostgreSQL and two replicas, of which one must confirm |
 //! | `jms` | Sends and receives on one thread, against a TCP ping-pong. `artemis` adds that broker |
@@ -38,8 +39,9 @@ use integration_tests::swarm::{self, MinimalDevice};
 
 use crate::table::{Side, Table};
 
-const PARTS: [&str; 11] = [
+const PARTS: [&str; 12] = [
     "mqtt",
+    "templates",
     "native",
     "mirrored",
     "jms",
@@ -66,6 +68,7 @@ fn main() {
         for part in PARTS.into_iter().filter(|part| is_selected(part)) {
             match part {
                 "mqtt" => rates::mqtt(&mut table).await,
+                "templates" => rates::templates(&mut table).await,
                 "native" => rates::native(&mut table).await,
                 "mirrored" => rates::mirrored(&mut table).await,
                 "jms" => jms::run(&mut table).await,

@@ -74,6 +74,34 @@ pub(crate) async fn mqtt(table: &mut Table) {
     table.rotate(&[Measure("MQTT drain", RATE), Measure("MQTT publish", RATE)], &mut sides, round).await;
 }
 
+/// Compares the drain with topic templates and wildcard filters to that with the default topics.
+pub(crate) async fn templates(table: &mut Table) {
+    const RULES: &str = "[devices]\ndeliver = ['RELAY -> relay/{id}', '* -> cmnd/{id}/{queue}']";
+    let (numbers, mut sides) = (Vec::from_iter(0..scaled(DEVICES)), Vec::new());
+    for (name, config, filters) in [
+        ("mqe-gateway", RULES, &["cmnd/all/#", "+/{id}/config", "cmnd/{id}/#"][..]),
+        ("default topics", "", &["devices/{id}/in/#"]),
+    ] {
+        let mut service = Service::prepare(&crate::program()).with_protocols().with_config(config);
+        service.restart();
+        let broker = Broker(service.mqtt());
+        for filter in filters {
+            swarm::map_concurrent(numbers.clone(), CONCURRENCY, move |device| {
+                broker.add_filter(device, filter)
+            })
+            .await;
+        }
+        sides.push(Side { name, state: service });
+    }
+    let round = async |service: &mut Service| {
+        let (id, broker) = (service.process().id(), Broker(service.mqtt()));
+        Sample::time(&[&[id]], 1, swarm::put_payloads(service, &numbers, MESSAGES, Payload::Text(BYTES)))
+            .await;
+        vec![Sample::time(&[&[id]], numbers.len() * MESSAGES, drain_mqtt(broker, &numbers)).await]
+    };
+    table.rotate(&[Measure("MQTT drain with templates", RATE)], &mut sides, round).await;
+}
+
 /// Puts messages for offline devices and then drains them, with each server's own protocols.
 pub(crate) async fn native(table: &mut Table) {
     let numbers = Vec::from_iter(0..scaled(DEVICES));

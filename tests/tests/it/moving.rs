@@ -85,6 +85,12 @@ fn moved_device_is_not_listed_as_inactive() {
 
 /// Starts GATE1, GATE2 and GATE3 as peers. `address_prefix` is prepended to each peer's address list.
 fn start_three_gateways(address_prefix: &str) -> [Service; 3] {
+    let mut gateways = prepare_three_gateways(address_prefix);
+    gateways.iter_mut().for_each(Service::restart);
+    gateways
+}
+
+pub(crate) fn prepare_three_gateways(address_prefix: &str) -> [Service; 3] {
     let gateways = ["GATE1", "GATE2", "GATE3"].map(|name| Service::prepare(GATEWAY).with_names("QM1", name));
     let peers = gateways.each_ref().map(|gateway| (gateway.names().1, gateway.devices()));
     gateways.map(|gateway| {
@@ -97,9 +103,7 @@ fn start_three_gateways(address_prefix: &str) -> [Service; 3] {
             );
         }
         std::fs::write(gateway.folder().join(SECRET_FILE), "s".repeat(32)).unwrap();
-        let mut gateway = gateway.with_config(&config);
-        gateway.restart();
-        gateway
+        gateway.with_config(&config)
     })
 }
 

@@ -4,7 +4,11 @@ mod bad_input;
 mod clients;
 mod conformance;
 mod deliveries;
+mod firmware;
+mod libraries;
+mod logins;
 mod publications;
+mod subscriptions;
 
 use std::time::Duration;
 
@@ -33,6 +37,13 @@ pub(crate) fn send(service: &Service, name: &str, messages: &[&str]) {
     for message in messages {
         app.put_one(&format!("CMD%{name}"), "GATE1", message.to_string()).unwrap();
     }
+    service.wait_until_transferred();
+}
+
+/// Puts a message with these options of `amqsput`, and waits until it is stored for its device.
+fn command(service: &Service, address: &str, text: &str, options: &str) {
+    let line = format!("echo {text} | gw amqsput --persistent {options} {address} GATE1");
+    crate::inputs::assert_shell(service, &line, true, "");
     service.wait_until_transferred();
 }
 

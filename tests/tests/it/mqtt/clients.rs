@@ -12,10 +12,10 @@ use integration_tests::tools;
 use super::{TIMEOUT, send, start};
 
 /// Debian's Python, which has the packages that apt installs.
-const PYTHON: &str = "/usr/bin/python3";
+pub(super) const PYTHON: &str = "/usr/bin/python3";
 
 /// Starts a process from the space-separated arguments in `line`, followed by `extra_args`.
-fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
+pub(super) fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
     let mut args = line.split_whitespace();
     let program = args.next().unwrap();
     let mut command = Command::new(program);
@@ -26,11 +26,11 @@ fn spawn(service: &Service, line: &str, extra_args: &[&str]) -> Process {
 }
 
 #[track_caller]
-fn run(service: &Service, line: &str, extra_args: &[&str]) -> String {
+pub(super) fn run(service: &Service, line: &str, extra_args: &[&str]) -> String {
     spawn(service, line, extra_args).wait(TIMEOUT).assert_success().stdout
 }
 
-fn has_paho() -> bool {
+pub(super) fn has_paho() -> bool {
     let found = Command::new(PYTHON)
         .args(["-c", "import paho.mqtt"])
         .output()
