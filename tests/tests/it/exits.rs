@@ -79,6 +79,8 @@ fn discards_are_traced_without_a_problem() {
         succeeds(gateway, "exits reload", "");
         assert_eq!(gateway.metric("mqe_exit_discarded_total{exit=\"by-file\"}"), 1.0);
         assert_eq!(gateway.metric("mqe_exit_call_seconds_count{exit=\"by-file\"}"), 2.0);
+        // Right after a start, the outbox can still be waiting for its recovery.
+        wait::until("no problems", TIMEOUT, || gateway.problems().is_empty().then_some(()));
         succeeds(gateway, "status", "no problems found");
     });
 }
