@@ -348,6 +348,10 @@ async fn close_connection(
         Err(CloseReason::Failure(detail @ Failure::Evicted)) => {
             return tracing::debug!(why = %detail, "connection closed");
         }
+        // A proxy's health checks end with a reset.
+        Err(CloseReason::Failure(detail @ Failure::Socket(_))) if id.is_none() => {
+            return tracing::debug!(why = %detail, "connection closed");
+        }
         Err(_) if wire.client_attempted_tls() => {
             tracing::info!("refused: the caller uses TLS, but the listener lacks tls = true");
         }

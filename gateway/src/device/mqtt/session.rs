@@ -1,16 +1,16 @@
 //! Runs an accepted MQTT connection: converts packets to updates of the stored session, and the core's
 //! responses to packets.
 
+mod delivery;
 mod selection;
 
 use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
-use bytestring::ByteString;
 use mq_wire::Reason;
 use mqe::area::{InFlightSlot, SessionAction, SessionSnapshot};
-use mqe::frame::{self, ErrorCode, Frame, MessageHead, PutOutcome};
+use mqe::frame::{self, ErrorCode, Frame, PutOutcome};
 use mqe::{DeviceMessage, RequestId, digest};
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Disconnect, DisconnectReasonCode, Packet, PublishAck, PublishAckReason};
@@ -32,7 +32,7 @@ use crate::device::core_connection::{
 };
 use crate::device::{DeviceServer, puts};
 use crate::net::{MemoryReservation, SenderKind, Upload, UploadError};
-use selection::{AddressedMessage, ReadAhead};
+use selection::ReadAhead;
 
 /// How long a request for messages waits in the core before it is renewed.
 const GET_WAIT: Duration = Duration::from_secs(3_600);
@@ -638,68 +638,5 @@ impl<'a> Session<'a> {
             _ => {}
         }
         Ok(())
-    }
-
-    fn deliver(
-        &mut self,
-        slot: InFlightSlot,
-        head: &MessageHead,
-        AddressedMessage { message, topic }: AddressedMessage,
-        wire: &mut PacketStream,
-    ) {
-        let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
-        if matches!(self.closing, Some(Ok(()))) {
-            return;
-        }
-        let topic = match topic {
-            Ok(topic) => ByteString::from(topic),
-            Err(error) => {
-                self.in_flight.record_sent(slot.packet, 0, head.deliveries, clock::instant());
-                return self.dead_letter(slot, head, Reason::TOPIC_STRING_ERROR, &error.to_string());
-            }
-        };
-        let (before, is_v5) = (wire.output_bytes(), wire.is_v5());
-        // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
-        let is_sent = (0..)
-            .map_while(|omitted| {
-                let mut publish = Publish {
-                    dup,
-                    qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
-                    packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
-                    ..publish::from_message(
-                        &self.topics,
-                        &self.correlations,
-                        topic.clone(),
-                        &message,
-                        head,
-                        is_v5,
-                    )
-                };
-                (0..omitted).all(|_| publish::drop_optional_property(&mut publish)).then_some(publish)
-            })
-            .any(|publish| wire.send(Packet::Publish(Box::new(publish))));
-        self.in_flight.record_sent(
-            slot.packet,
-            wire.output_bytes() - before,
-            head.deliveries,
-            clock::instant(),
-        );
-        if !is_sent {
-            self.dead_letter(
-                slot,
-                head,
-                Reason::MSG_TOO_BIG_FOR_Q,
-                "exceeds the client's Maximum Packet Size",
-            );
-        } else if slot.qos == 0 {
-            self.complete_delivery(slot.packet, None);
-        }
-    }
-
-    /// Rejects a message that cannot be sent.
-    fn dead_letter(&mut self, slot: InFlightSlot, head: &MessageHead, reason: Reason, cause: &str) {
-        let text = format!("message {} {cause}, and is a dead letter", head.uid);
-        self.record_refusal("a delivery", &MqttError::new(reason::UNSPECIFIED, text));
-        self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(reason)));
     }
 }

@@ -131,7 +131,7 @@ impl TopicMapper {
             ));
         }
         let qos_min = self.rules.qos_min;
-        if qos < qos_min && !self.is_telemetry() {
+        if qos < qos_min && !(self.is_telemetry() && self.rules.deliver.is_empty()) {
             let text =
                 format!("subscribe at QoS {qos_min} or higher, or lower qos_min for the device's class");
             return Err(MqttError::new(reason::IMPLEMENTATION_SPECIFIC, text));
@@ -143,7 +143,7 @@ impl TopicMapper {
     pub(super) fn qos_for(&self, queue: &QName, topic: &str) -> Option<u8> {
         let granted = self.subscriptions.granted_qos(topic);
         if self.is_telemetry() && self.has_default_topic(queue) {
-            return granted.map(|qos| qos.min(self.rules.qos)).or(self.unsubscribed_qos());
+            return granted.map(|qos| self.telemetry_qos(qos)).or(self.unsubscribed_qos());
         }
         granted
     }
@@ -152,19 +152,26 @@ impl TopicMapper {
     pub(super) fn delivery_qos(&self) -> Option<u8> {
         let highest = self.subscriptions.qos_levels().max().max(self.unsubscribed_qos())?;
         let is_capped = self.is_telemetry() && self.has_only_default_topics();
-        Some(if is_capped { highest.min(self.rules.qos) } else { highest })
+        Some(if is_capped { self.telemetry_qos(highest) } else { highest })
     }
 
     /// Returns whether each message must be checked, because not all are sent at [`Self::delivery_qos`].
     pub(super) fn is_selective(&self) -> bool {
         let Some(highest) = self.delivery_qos() else { return false };
         let takes_all = if self.is_telemetry() {
-            self.subscribing_until.is_none() && self.subscriptions.qos_levels().all(|qos| qos >= highest)
+            self.subscribing_until.is_none()
+                && self.subscriptions.qos_levels().all(|qos| self.telemetry_qos(qos) == highest)
         } else {
             // Only a wildcard matches the level `+`.
             self.subscriptions.granted_qos(&["devices/", self.id.as_str(), "/in/+"].concat()) == Some(highest)
         };
         !(takes_all && self.has_only_default_topics())
+    }
+
+    /// Returns the QoS for a telemetry-style subscription. It weakens the class's guarantee only if the class
+    /// allows losses.
+    fn telemetry_qos(&self, granted: u8) -> u8 {
+        if self.rules.qos_min == 0 { granted.min(self.rules.qos) } else { self.rules.qos }
     }
 
     fn has_only_default_topics(&self) -> bool {

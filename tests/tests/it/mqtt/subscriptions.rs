@@ -130,13 +130,17 @@ fn filters_are_limited() {
 
 #[test]
 fn telemetry_backlog_follows_the_subscription() {
-    let service = start("[devices]\ntopics = 'telemetry'\nsubscribe_wait_ms = 60000\n");
-    send(&service, "DEV1", &["backlog"]);
-    command(&service, "LOSSY%DEV1", "lossy", "");
-    let mut client = open(&service, &[("other", AtLeastOnce), ("CMD", ExactlyOnce)]);
-    take(&mut client, "CMD", "backlog");
-    client.subscribe("LOSSY", AtMostOnce);
-    assert_eq!(client.expect_message("lossy").qos, AtMostOnce);
+    for (qos_min, expected) in [(0, AtMostOnce), (1, AtLeastOnce)] {
+        let service = start(&format!(
+            "[devices]\ntopics = 'telemetry'\nsubscribe_wait_ms = 60000\nqos_min = {qos_min}"
+        ));
+        send(&service, "DEV1", &["backlog"]);
+        command(&service, "LOSSY%DEV1", "lossy", "");
+        let mut client = open(&service, &[("other", AtLeastOnce), ("CMD", ExactlyOnce)]);
+        take(&mut client, "CMD", "backlog");
+        client.subscribe("LOSSY", AtMostOnce);
+        assert_eq!(client.expect_message("lossy").qos, expected);
+    }
 }
 
 #[test]

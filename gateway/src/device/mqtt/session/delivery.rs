@@ -1,0 +1,82 @@
+//! Sends a message to the client, or dead-letters it if it cannot be sent.
+
+use std::num::NonZeroU16;
+
+use bytestring::ByteString;
+use mq_wire::Reason;
+use mqe::area::InFlightSlot;
+use mqe::frame::{self, MessageHead};
+use rmqtt_codec::types::{Publish, QoS};
+use rmqtt_codec::v5::Packet;
+
+use super::Session;
+use super::selection::AddressedMessage;
+use crate::clock;
+use crate::device::mqtt::publish;
+use crate::device::mqtt::reason::{self, MqttError};
+use crate::device::mqtt::wire::PacketStream;
+
+impl Session<'_> {
+    pub(super) fn deliver(
+        &mut self,
+        slot: InFlightSlot,
+        head: &MessageHead,
+        AddressedMessage { message, topic }: AddressedMessage,
+        wire: &mut PacketStream,
+    ) {
+        let Some(dup) = self.in_flight.add(slot, head.uid) else { return };
+        if matches!(self.closing, Some(Ok(()))) {
+            return;
+        }
+        let topic = match topic {
+            Ok(topic) => ByteString::from(topic),
+            Err(error) => {
+                self.in_flight.record_sent(slot.packet, 0, head.deliveries, clock::instant());
+                return self.dead_letter(slot, head, Reason::TOPIC_STRING_ERROR, &error.to_string());
+            }
+        };
+        let (before, is_v5) = (wire.output_bytes(), wire.is_v5());
+        // Rebuild the packet for each attempt, so that the first one, which usually fits, needs no copy.
+        let is_sent = (0..)
+            .map_while(|omitted| {
+                let mut publish = Publish {
+                    dup,
+                    qos: slot.qos.try_into().unwrap_or(QoS::AtLeastOnce),
+                    packet_id: NonZeroU16::new(slot.packet).filter(|_| slot.qos > 0),
+                    ..publish::from_message(
+                        &self.topics,
+                        &self.correlations,
+                        topic.clone(),
+                        &message,
+                        head,
+                        is_v5,
+                    )
+                };
+                (0..omitted).all(|_| publish::drop_optional_property(&mut publish)).then_some(publish)
+            })
+            .any(|publish| wire.send(Packet::Publish(Box::new(publish))));
+        self.in_flight.record_sent(
+            slot.packet,
+            wire.output_bytes() - before,
+            head.deliveries,
+            clock::instant(),
+        );
+        if !is_sent {
+            self.dead_letter(
+                slot,
+                head,
+                Reason::MSG_TOO_BIG_FOR_Q,
+                "exceeds the client's Maximum Packet Size",
+            );
+        } else if slot.qos == 0 {
+            self.complete_delivery(slot.packet, None);
+        }
+    }
+
+    /// Rejects a message that cannot be sent.
+    fn dead_letter(&mut self, slot: InFlightSlot, head: &MessageHead, reason: Reason, cause: &str) {
+        let text = format!("message {} {cause}, and is a dead letter", head.uid);
+        self.record_refusal("a delivery", &MqttError::new(reason::UNSPECIFIED, text));
+        self.complete_delivery(slot.packet, Some(frame::Refusal::Rejected(reason)));
+    }
+}
