@@ -22,13 +22,21 @@ pub(super) struct GenCertsArgs {
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
     /// Device to issue a certificate for; can be repeated
-    #[arg(long, value_name = "NAME", default_values = ["DEV00001", "DEV00002", "DEV00003", "DEV00042"])]
-    device: Vec<QMgrName>,
+    #[arg(long, value_name = "NAME", value_parser = device_name, default_values = ["DEV00001", "DEV00002", "DEV00003", "DEV00042"])]
+    device: Vec<String>,
+}
+
+/// Accepts a device id, or the name of a queue manager.
+fn device_name(text: &str) -> anyhow::Result<String> {
+    Ok(match text.parse::<QMgrName>() {
+        Ok(name) => name.to_string(),
+        Err(_) => mqe::DeviceId::new(text)?.to_string(),
+    })
 }
 
 pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     let directory = &args.directory;
-    let devices: BTreeSet<String> = args.device.iter().map(ToString::to_string).collect();
+    let devices: BTreeSet<String> = args.device.iter().cloned().collect();
     let reserved = ["ca", "server", "client"];
     if let Some(name) = devices.iter().find(|name| name.contains('/') || reserved.contains(&name.as_str())) {
         anyhow::bail!("the device name {name} cannot be used as a file name here");

@@ -24,7 +24,7 @@ pub(in crate::cli) struct ImportArgs {
     /// A mosquitto password file, with USER:HASH lines (- for standard input). Each user becomes a device
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The lines are USER:PASSWORD. The passwords are hashed here with Argon2id
+    /// The lines are USER:PASSWORD. Everything after the first colon is the password, and is hashed here with Argon2id
     #[arg(long)]
     plain: bool,
     /// Leave out this user, such as a dashboard's. Can be repeated
@@ -118,12 +118,13 @@ impl ImportArgs {
         let (mut logins, mut problems, mut first_lines) =
             (Vec::new(), CappedErrors::default(), HashMap::new());
         let mut missing = Vec::from_iter(self.skip.iter().chain(&self.user));
-        let lines = (1..).zip(text.lines().map(str::trim));
+        let lines = (1..).zip(text.lines().map(str::trim_start));
         for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
             // Only a hash certainly has no colon, so only then can the user be a MAC address.
             let fields = if self.plain { line.split_once(':') } else { line.rsplit_once(':') };
-            let (user, secret) =
-                fields.map(|(user, secret)| (user.trim(), secret.trim())).unwrap_or_default();
+            let (user, secret) = fields
+                .map(|(user, secret)| (user.trim(), if self.plain { secret } else { secret.trim() }))
+                .unwrap_or_default();
             missing.retain(|named| *named != user);
             let is_other = !user.is_empty() && self.user.as_ref().is_some_and(|selected| selected != user);
             if is_other || self.skip.iter().any(|skipped| skipped == user) {

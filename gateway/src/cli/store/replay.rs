@@ -165,7 +165,7 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
         ("Operators removed", plan.removed_operators.iter().collect()),
         ("Users whose groups were set", regrouped),
         (
-            "Enrol these devices again with their tokens (`devices enrol --file TOKENS`)",
+            "Enrol these devices again with their passwords or tokens (`devices import-passwords FILE`, `devices enrol --file TOKENS`)",
             plan.to_enrol.iter().collect(),
         ),
         (

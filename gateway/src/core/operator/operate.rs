@@ -35,11 +35,13 @@ pub(crate) enum OperationError {
     NameTaken { id: DeviceId, owner: Box<DeviceId> },
     #[error("{0} is a name of the gateway and cannot be used for a device")]
     GatewayName(DeviceName),
-    #[error("device {0} already has a token; use `devices rotate` to replace it")]
+    #[error("device {0} already has a token or password; use `devices rotate` to replace it")]
     HasToken(DeviceName),
     #[error("device {0} is revoked; use `devices rotate` to issue a new token")]
     Revoked(DeviceName),
-    #[error("device {0} has a token or is revoked, and a password cannot replace that; leave it out")]
+    #[error(
+        "device {0} has a token or is revoked, and a password cannot replace that; leave it out, for example with --skip"
+    )]
     NotAPassword(DeviceName),
     #[error("device {0}: {1}")]
     InvalidHash(DeviceName, crate::users::HashError),

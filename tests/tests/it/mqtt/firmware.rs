@@ -140,3 +140,11 @@ fn guide_settings_serve_each_firmware() {
         expect_status(status_topic, "done");
     }
 }
+
+#[test]
+fn trial_certificates_accept_device_ids() {
+    let pki = Pki::default();
+    let mut command = std::process::Command::new(crate::GATEWAY);
+    command.args(["gen-certs", "--device", "sensor-1"]).arg(pki.file("trial"));
+    assert!(command.output().unwrap().status.success() && pki.file("trial/sensor-1.pem").exists());
+}

@@ -47,9 +47,9 @@ fn passwords_follow_the_life_cycle_of_tokens() {
     wait_for_device_details(&service, "DEV6", "the password is wrong");
     assert!(!std::fs::read_to_string(service.data().join("audit.jsonl")).unwrap().contains(hash));
 
-    import(&service, "DEV9:new\n", &["--plain"]);
+    import(&service, "DEV9:new \r\n", &["--plain"]);
     assert_eq!(
-        ["a b:", "new"].map(|password| log_in(&service, "DEV9", password)),
+        ["a b:", "new "].map(|password| log_in(&service, "DEV9", password)),
         [BadUserNamePassword, Success]
     );
     let output = run_tool(&service, &["devices", "rotate", "DEV6"]);
@@ -61,7 +61,7 @@ fn passwords_follow_the_life_cycle_of_tokens() {
     run_tool(&service, &["devices", "remove", "DEV7"]);
     service.stop();
     service.restart();
-    for (id, password) in [("DEV6", "six"), ("DEV7", "se:ven"), ("DEV9", "new")] {
+    for (id, password) in [("DEV6", "six"), ("DEV7", "se:ven"), ("DEV9", "new ")] {
         assert_eq!(log_in(&service, id, password), BadUserNamePassword, "{id}");
     }
 }

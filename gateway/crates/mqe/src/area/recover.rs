@@ -334,7 +334,7 @@ impl Area {
                 device.active().delivery_mark = keys::decode_delivery_mark(value).map_err(unreadable)?;
             }
             Some(keys::PASSWORD) => {
-                _ = self.passwords.insert(number, Password::from_stored(value).ok_or_else(unknown)?)
+                _ = self.passwords.insert(number, Password::from_stored(value).ok_or_else(unknown)?);
             }
             Some(keys::PREVIOUS_TOKEN) => {
                 self.previous_tokens
