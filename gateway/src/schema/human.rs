@@ -1,6 +1,7 @@
 //! Formats times and sizes for the command line and the console.
 
 use jiff::Timestamp;
+pub(crate) use user_input::{count, count_with};
 
 /// Formats the time elapsed since `at_ms`, using its two largest units.
 pub(crate) fn age(at_ms: u64, now_ms: u64) -> String {
@@ -27,16 +28,6 @@ pub(crate) fn date_time(ms: u64) -> String {
     time(ms).map_or_else(String::new, |at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
-/// Formats a number with a noun whose plural is regular, such as "1 message" or "2 copies".
-pub(crate) fn count(number: impl std::fmt::Display, noun: &str) -> String {
-    match (number.to_string(), noun.strip_suffix('y')) {
-        (number, _) if number == "1" => format!("1 {noun}"),
-        (number, Some(stem)) if !stem.ends_with(['a', 'e']) => format!("{number} {stem}ies"),
-        (number, _) if noun.ends_with(['s', 'x']) || noun.ends_with("ch") => format!("{number} {noun}es"),
-        (number, _) => format!("{number} {noun}s"),
-    }
-}
-
 /// Formats a byte count with binary units.
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -52,12 +43,6 @@ pub(crate) fn bytes(count: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn nouns_agree_with_numbers() {
-        let texts = [count(1, "copy"), count(2, "copy"), count(0, "day"), count(11, "batch")];
-        assert_eq!(texts, ["1 copy", "2 copies", "0 days", "11 batches"]);
-    }
 
     #[test]
     fn formats_sizes() {

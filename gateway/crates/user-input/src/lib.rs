@@ -12,12 +12,15 @@ pub mod args;
 mod lines;
 pub mod list;
 mod output;
+mod plural;
 mod released;
 mod text;
 pub mod value;
 
 pub use lines::{Lines, stdin_lines};
 pub use output::{CappedErrors, escape, escape_lines, is_keyword_like};
+#[doc(hidden)]
+pub use plural::{count, count_with};
 #[doc(hidden)]
 pub use released::*;
 pub use text::{Kind, ReadError, decode, first_line, first_line_of_stdin, read, read_bytes, read_or_stdin};

@@ -90,7 +90,7 @@ pub fn parse_with_columns<D: Hash + Eq>(
     let fail =
         |(line, problem): (usize, ListError)| CappedErrors::from_iter([at(line, &problem.to_string())]);
     let (text, declared) = without_comments(text).map_err(fail)?;
-    let header = find_header(&text, declared, |name| device(name).is_some()).map_err(fail)?;
+    let header = find_header(&text, declared, &device).map_err(fail)?;
     let separator =
         header.as_ref().map(|header| header.separator).or(declared).unwrap_or_else(|| guess_separator(&text));
     let (mut entries, mut problems, mut seen) = (Vec::new(), CappedErrors::default(), HashMap::new());
@@ -109,6 +109,7 @@ pub fn parse_with_columns<D: Hash + Eq>(
             None => cells_without_header(&row, separator),
         };
         let entry = cells.and_then(|(name, token)| {
+            let name = without_text_mark(name);
             let Some(device) = device(name) else {
                 let reason = invalid_name_reason(name);
                 return Err(match header {
@@ -245,6 +246,11 @@ fn unquote(cell: &str) -> &str {
     [("\"", '"'), ("'", '\''), ("=\"", '"')].into_iter().find_map(inside).unwrap_or(cell)
 }
 
+/// Removes the apostrophe with which an export keeps a spreadsheet from reading a name as a formula.
+fn without_text_mark(name: &str) -> &str {
+    name.strip_prefix('\'').filter(|rest| rest.starts_with('-')).unwrap_or(name)
+}
+
 /// Guesses the separator from the first one that directly follows a name. Defaults to a comma.
 fn guess_separator(text: &str) -> char {
     let after_name = |line: &str| {
@@ -328,11 +334,12 @@ impl Row {
 
 /// Finds the header row. Among the leading rows that contain a name heading, it is the one with the most
 /// columns.
-fn find_header(
+fn find_header<D: Eq>(
     text: &str,
     declared: Option<char>,
-    is_name: impl Fn(&str) -> bool,
+    device: impl Fn(&str) -> Option<D>,
 ) -> Result<Option<Header>, (usize, ListError)> {
+    let is_name = |cell: &str| device(without_text_mark(cell)).is_some();
     let separators =
         declared.map_or_else(|| [' ', '|', '\t', ';', ','].to_vec(), |separator| vec![separator]);
     // Command-line tools align their columns with runs of blanks.
@@ -368,6 +375,14 @@ fn find_header(
             names.iter().copied().filter(|at| first.cell(*at).is_some_and(is_device)).collect();
         if likely.len() == 1 {
             names = likely;
+        }
+    }
+    // An export may have both the ids and the MQ names of its devices. The id is the more exact spelling.
+    if let [one, other] = names[..] {
+        let device_in = |data: &Row, at| data.cell(at).map(without_text_mark).and_then(&device);
+        let mut below = rows(text, separator).filter(|data| data.line > row.line);
+        if below.all(|data| device_in(&data, one) == device_in(&data, other)) {
+            names = vec![if is_one_of("id", &row.cells[other]) { other } else { one }];
         }
     }
     for (columns, label) in [(&names, "device name"), (&tokens, "token")] {

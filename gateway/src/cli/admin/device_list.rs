@@ -174,7 +174,10 @@ fn string_fields(device: &Value) -> impl Iterator<Item = (&str, &str)> + Clone {
 fn name_keys(device: &Value) -> Vec<(&str, &str)> {
     let fields: Vec<_> = string_fields(device).collect();
     let keys: Vec<_> = fields.iter().map(|(key, _)| *key).collect();
-    list::name_columns(&keys).into_iter().map(|at| fields[at]).collect()
+    // `devices list` prints each device's MQ name as well as its id.
+    let mq_name = device["id"].as_str().and_then(|id| DeviceId::new(id).ok()).map(|id| id.name().to_string());
+    let names = list::name_columns(&keys).into_iter().map(|at| fields[at]);
+    names.filter(|(key, value)| *key != "name" || mq_name.as_deref() != Some(value)).collect()
 }
 
 fn name_and_token(device: &Value) -> anyhow::Result<(&str, Option<&str>)> {
@@ -254,6 +257,17 @@ mod tests {
         assert_eq!(read(r#"[{"name": "A", "token": "0123456789abcdef"}]"#).unwrap(), "A=0123456789abcdef ");
         assert_eq!(read("till-spare\ntill-7\ntill-8").unwrap(), "till-spare= till-7= till-8= ");
         assert_eq!(read("[]").unwrap(), "");
+    }
+
+    #[test]
+    fn reads_own_exports() {
+        let devices = ["-7", "till-8", "007"].map(|id| {
+            serde_json::json!({ "id": id, "name": id.replace('-', "_"), "states": ["offline", "paused"] })
+        });
+        let csv = |columns| crate::schema::csv::from_json(&devices, columns);
+        for text in [csv(&["id"]), csv(&["name", "id", "states"]), serde_json::json!(devices).to_string()] {
+            assert_eq!(read(&text).expect(&text), "-7= till-8= 007= ");
+        }
     }
 
     #[test]
