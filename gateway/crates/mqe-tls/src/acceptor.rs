@@ -41,6 +41,12 @@ impl Acceptor {
         Ok(Self { current: Arc::new(current), client_auth })
     }
 
+    /// Describes the certificate in use. This may read a file.
+    #[doc(hidden)]
+    pub fn served_certificate(&self) -> Option<crate::ServedCertificate> {
+        self.current.served()
+    }
+
     /// Runs the handshake, for at most `timeout`.
     pub async fn accept(&self, socket: TcpStream, timeout: Duration) -> Result<Stream, TlsError> {
         let loaded = self.current.loaded();

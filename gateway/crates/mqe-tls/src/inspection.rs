@@ -205,7 +205,11 @@ impl FileInspector<'_> {
         findings.sort();
         if let Some(next) = findings.get(ENTRIES_MAX).map(|next| next.severity) {
             let more = findings.drain(ENTRIES_MAX..).count();
-            findings.push(Finding::new(next, path, format!("there are remarks on {more} more certificates")));
+            findings.push(Finding::new(
+                next,
+                path,
+                format!("there are remarks on {}", user_input::count(more, "more certificate")),
+            ));
         }
         findings
     }

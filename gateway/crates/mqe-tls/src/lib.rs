@@ -40,6 +40,7 @@ mod rejection;
 mod released;
 mod reloading;
 mod revocation;
+mod served;
 mod signature;
 mod stream;
 mod verifier;
@@ -56,6 +57,8 @@ pub use finding::{Finding, Severity};
 #[doc(hidden)]
 pub use inspection::EXPIRY_WARNING_DAYS;
 pub use reloading::{Expiry, Reload};
+#[doc(hidden)]
+pub use served::ServedCertificate;
 pub use stream::{Stream, is_handshake};
 
 #[expect(

@@ -124,6 +124,10 @@ impl<C> Reloader<C> {
             .collect()
     }
 
+    pub(crate) fn served(&self) -> Option<crate::ServedCertificate> {
+        crate::ServedCertificate::new(&self.files, &self.loaded().material)
+    }
+
     pub(crate) fn findings(&self) -> Vec<Finding> {
         self.inspection().findings(&self.loaded().material)
     }
