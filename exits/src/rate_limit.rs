@@ -125,7 +125,7 @@ impl ReceiveExit for RateLimit {
             return Ok(ExitResponse::Ok);
         }
         if self.refuse_when_limited {
-            let why = format!("more than {} messages per second", self.per_second);
+            let why = format!("more than {} per second", user_input::count(self.per_second, "message"));
             return Ok(ExitResponse::SuppressFunction { reason: Reason::STORAGE_NOT_AVAILABLE, why });
         }
         tokio::time::sleep(wait).await;

@@ -1,5 +1,5 @@
 //! Splits the command line in an object attribute (APPLICID, ENVRDATA, STARTARG) into program arguments,
-//! following shell quoting rules.
+//! following shell quoting rules, and quotes the arguments of commands that are printed.
 //!
 //! No shell is run. Syntax that only a shell could execute is rejected instead of being passed on literally.
 
@@ -42,6 +42,15 @@ pub(crate) fn split_command_line(line: &[u8]) -> Result<Vec<OsString>, SplitErro
     }
     words.extend(word.map(OsString::from_vec));
     Ok(words)
+}
+
+/// Quotes `word`, if necessary, so that a shell reads it as one literal argument.
+pub(crate) fn quote(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 fn single_quoted(rest: &mut impl Iterator<Item = u8>, word: &mut Vec<u8>) -> Result<(), SplitError> {
@@ -91,6 +100,13 @@ mod tests {
         check(r#""\$HOME \`id\` \\ \" \n it's""#, &[r#"$HOME `id` \ " \n it's"#]);
         check(r"\$HOME \* \> \\ \' \~", &["$HOME", "*", ">", r"\", "'", "~"]);
         check("a~b a#b key=value {x} date +%s -", &["a~b", "a#b", "key=value", "{x}", "date", "+%s", "-"]);
+    }
+
+    #[test]
+    fn quoted_word_stays_literal() {
+        for word in ["", "a-1", "it's $HOME; `id`", "a/#", "~"] {
+            assert_eq!(split_command_line(quote(word).as_bytes()), Ok(vec![word.into()]));
+        }
     }
 
     #[test]

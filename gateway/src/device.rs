@@ -29,6 +29,7 @@ use store::{Batch, Recovered};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use mqtt::describe_mqtt;
 pub(crate) use mqtt::refuse_unavailable as refuse_mqtt;
 pub(crate) use parts::MultipartPuts;
 pub(crate) use peer_link::peers;

@@ -59,6 +59,5 @@ pub(crate) fn node_name(config: &Config) -> String {
     if !config.ha.node.is_empty() {
         return config.ha.node.clone();
     }
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
-    host.map_or_else(|_| "localhost".to_owned(), |host| host.trim().to_owned())
+    crate::system::host_name()
 }

@@ -4,6 +4,8 @@
 //! Unless it is `#[non_exhaustive]`, copy it into that module and make it `pub(crate)` here before you extend
 //! it.
 
+pub(crate) mod connection;
+pub(crate) mod csv;
 mod dead_letters;
 mod definitions;
 mod delivery;

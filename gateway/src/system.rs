@@ -1,4 +1,5 @@
-//! Operating system services other than clocks and sockets: random bytes, and threads for blocking work.
+//! Operating system services other than clocks and sockets: random bytes, the host name, and threads for
+//! blocking work.
 
 use std::io;
 
@@ -13,6 +14,12 @@ pub(crate) fn random(bytes: &mut [u8]) -> io::Result<()> {
     getrandom::fill(bytes).map_err(|error| {
         io::Error::other(format!("cannot get random bytes from the operating system: {error}"))
     })
+}
+
+/// Returns the name of this machine.
+pub(crate) fn host_name() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    host.map_or_else(|_| "localhost".to_owned(), |host| host.trim().to_owned())
 }
 
 /// Runs `work` on the blocking thread pool.

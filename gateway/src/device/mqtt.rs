@@ -4,6 +4,7 @@
 //! publications, and `in_flight` tracks deliveries to it. `topics` and `publish` map both to MQ. `wire` reads
 //! and writes packets.
 
+mod description;
 mod in_flight;
 mod inbound;
 mod publish;
@@ -35,6 +36,7 @@ use mqe::{ConnId, DeviceId};
 use rmqtt_codec::v5::{Connect, ConnectAck, Packet};
 use tracing::Instrument;
 
+pub(crate) use description::describe_mqtt;
 pub(super) use takeover::TakeoverRegistry;
 pub(super) use wills::put_wills;
 
@@ -276,6 +278,7 @@ async fn accept<'a>(
     // A client without an id cannot have session state.
     join.clean = connect.clean_start || connect.client_id.is_empty();
     join.expiry_s = connect.session_expiry_interval_secs;
+    join.mqtt_level = wire.level();
     let window =
         if wire.is_v5() { connect.receive_max.map_or(u16::MAX, NonZeroU16::get).into() } else { WINDOW_311 };
     join.window = window.min(server.limits.window_messages_max);

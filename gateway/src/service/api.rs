@@ -2,6 +2,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod backup_target;
+mod connection;
 mod dead_letters;
 mod deliveries;
 pub(super) mod dry_run;

@@ -1,5 +1,6 @@
 //! Starts the HTTP listeners, and keeps the list of all open listeners for `status`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -13,12 +14,14 @@ use crate::admin::{self, AccessConfig, AdminBounds, AdminSocket};
 use crate::mq::MqServer;
 use crate::net::{self, DESCRIPTORS};
 use crate::schema::{ListenerReport, ListenerTls};
-use crate::settings::Config;
+use crate::settings::{Config, DeviceListener};
 
 /// The list of open listeners.
 #[derive(Debug, Default)]
 pub(super) struct OpenListeners {
     all: Mutex<Vec<ListenerReport>>,
+    /// The device listeners, with the addresses to which they are bound.
+    pub(super) devices: OnceLock<Vec<(DeviceListener, SocketAddr)>>,
     /// The problem to report if the admin socket could not be opened. Local commands then depend on the admin
     /// certificate.
     pub(super) problem: OnceLock<String>,
@@ -49,10 +52,13 @@ impl Service {
     pub(super) fn register_listeners(&self, sockets: &Sockets) -> anyhow::Result<()> {
         let listening = &self.backend.open_listeners;
         listening.add("mq", sockets.mq.local_addr()?, mq_tls(&self.mq));
+        let mut devices = Vec::new();
         for (settings, socket) in &sockets.devices {
             let tls = listener_tls(settings.tls, settings.needs_certificate());
             listening.add(&settings.name, socket.local_addr()?, tls);
+            devices.push((DeviceListener::clone(settings), socket.local_addr()?));
         }
+        listening.devices.get_or_init(|| devices);
         Ok(())
     }
 

@@ -136,12 +136,17 @@ pub struct Route {
 impl Route {
     /// Returns `true` if a device's topic matches the filter, in which `{id}` is replaced by the device's id.
     pub(crate) fn matches(&self, topic: &str, id: &str) -> bool {
+        self.filter_for(id).is_some_and(|filter| filter_matches(&filter, topic))
+    }
+
+    /// Returns the filter for a device, or `None` if its id is too short.
+    pub(crate) fn filter_for(&self, id: &str) -> Option<String> {
         let pieces = self.parts.iter().map(|part| match part {
             TemplatePart::Text(text) => Some(text.as_str()),
             TemplatePart::Id(slice) => slice.of(id),
             TemplatePart::Queue | TemplatePart::Property(_) => None,
         });
-        pieces.collect::<Option<String>>().is_some_and(|filter| filter_matches(&filter, topic))
+        pieces.collect()
     }
 }
 
@@ -176,6 +181,29 @@ pub struct DeliveryRule {
 }
 
 impl DeliveryRule {
+    /// Returns a filter that matches every topic of this rule for a device, or `None` if its id is too short.
+    pub(crate) fn filter_for(&self, id: &str) -> Option<String> {
+        let pieces = self.parts.iter().map(|part| match part {
+            TemplatePart::Text(text) => Some(text.as_str()),
+            TemplatePart::Id(slice) => slice.of(id),
+            // A queue's name can span several levels.
+            TemplatePart::Queue => Some(if self.queues.0.contains('*') { "#" } else { &self.queues.0 }),
+            TemplatePart::Property(_) => Some("+"),
+        });
+        let (topic, mut levels) = (pieces.collect::<Option<String>>()?, Vec::new());
+        for level in topic.split('/') {
+            levels.push(["#", "+"].into_iter().find(|wildcard| level.contains(wildcard)).unwrap_or(level));
+            if level.contains('#') {
+                break;
+            }
+        }
+        Some(levels.join("/"))
+    }
+
+    pub(crate) fn applies_to_every_queue(&self) -> bool {
+        self.queues.0 == "*"
+    }
+
     pub(crate) fn applies_to(&self, queue: &mq_wire::QName) -> bool {
         mqe::area::matches(self.queues.0.as_bytes(), queue.trimmed())
     }
@@ -237,6 +265,18 @@ mod tests {
             ("Q -> $share/a/b", "$share"),
         ] {
             assert!(rule.parse::<DeliveryRule>().unwrap_err().to_string().contains(error), "{rule}");
+        }
+    }
+
+    #[test]
+    fn filter_covers_delivery_topics() {
+        for (rule, filter) in [
+            ("A/B -> s/{id[2:]}/{queue}/set", Some("s/1/A/B/set")),
+            ("A* -> s/{id}/x{queue}/set", Some("s/S-1/#")),
+            ("A -> s/till{property:n}/set", Some("s/+/set")),
+            ("A -> {id[5:]}", None),
+        ] {
+            assert_eq!(rule.parse::<DeliveryRule>().unwrap().filter_for("S-1").as_deref(), filter);
         }
     }
 

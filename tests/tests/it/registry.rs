@@ -176,7 +176,7 @@ fn removes_device_with_messages_in_each_mode() {
         app.put_one(&format!("ORDERS%{name}"), "GATE1", name).unwrap();
     }
     service.wait_until_transferred();
-    assert!(expect_refusal(&service, &["devices", "remove", "DEV1"]).contains("still has 1 messages"));
+    assert!(expect_refusal(&service, &["devices", "remove", "DEV1"]).contains("still has 1 message"));
     assert_eq!(devices_command(&service, "remove DEV1 --mode purge --dry-run"), "DEV1\n");
     for args in ["DEV2 --mode drain", "DEV3 --mode return", "DEV4 --mode purge"] {
         devices_command(&service, &format!("remove {args}"));
@@ -350,8 +350,7 @@ fn removing_configured_device_requires_removal_mode() {
             |service: &Service| ["PUMP0", "PUMP1", "PUMP2"].map(|name| service.device(name).is_some());
         assert!(expect_refusal(&service, &["reload"]).contains("PUMP0 is no longer listed"));
         assert!(
-            expect_refusal(&service, &["reload", "--remove", "refuse"])
-                .contains("PUMP1 still has 1 messages")
+            expect_refusal(&service, &["reload", "--remove", "refuse"]).contains("PUMP1 still has 1 message")
         );
         assert_eq!(known(&service), [true, true, false]);
         run_tool(&service, &["reload", "--remove", mode]);

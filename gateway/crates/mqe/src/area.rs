@@ -78,6 +78,8 @@ pub use fan_out::CopyDecision;
 pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
 pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
 #[doc(hidden)]
+pub use hosted::MqttSessionView;
+#[doc(hidden)]
 pub use hosted::SESSION_ENTRY_TAG;
 pub use hosted::{
     CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol, SessionAction, SessionParams,

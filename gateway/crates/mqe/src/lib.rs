@@ -59,5 +59,12 @@ pub struct Now {
     pub instant: Instant,
 }
 
+/// Formats a number of messages for an error or a notice.
+#[cfg(feature = "gateway")]
+fn message_count(number: impl std::fmt::Display) -> String {
+    let number = number.to_string();
+    format!("{number} {}", if number == "1" { "message" } else { "messages" })
+}
+
 #[cfg(test)]
 mod tests;

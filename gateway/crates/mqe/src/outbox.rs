@@ -62,7 +62,7 @@ pub struct TargetSettings {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OutboxError {
     /// The target's outbox is full.
-    #[error("the outbox for {target} holds {messages} messages and {bytes} bytes, which is its limit")]
+    #[error("the outbox for {target} holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
     Full {
         /// The target's name.
         target: String,

@@ -101,6 +101,16 @@ impl Core {
         Arc::clone(&self.rules(device).topics)
     }
 
+    pub(crate) fn mqtt_session(&self, device: &DeviceName) -> Option<mqe::area::MqttSessionView> {
+        self.area.mqtt_session(device)
+    }
+
+    /// Returns whether a login without a certificate must have a token or password.
+    pub(crate) fn needs_token(&self, device: &DeviceName) -> bool {
+        let credential = self.area.access_state(device).map(|(_, state)| state.credential);
+        self.area.requires_token() || matches!(credential, Ok(Credential::Token(_) | Credential::Revoked))
+    }
+
     /// Resolves a device id or MQ name that an operator entered.
     pub(crate) fn resolve_device(&self, text: &str) -> Result<DeviceName, OperationError> {
         let id = parse_id(text)?;

@@ -16,7 +16,7 @@ const FILTER_BYTES_MAX: usize = 16 << 10;
 
 /// The filters, each with its granted QoS.
 #[derive(Default)]
-pub(super) struct Subscriptions(Vec<(String, u8)>);
+pub(super) struct Subscriptions(pub(super) Vec<(String, u8)>);
 
 impl Subscriptions {
     pub(super) fn from_stored(id: DeviceId, built_in: Filters, mut others: Vec<(String, u8)>) -> Self {

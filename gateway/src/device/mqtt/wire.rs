@@ -84,6 +84,11 @@ impl PacketStream {
         matches!(self.codec, Codec::V5(_))
     }
 
+    /// Returns the protocol level of the client's CONNECT.
+    pub(super) fn level(&self) -> u8 {
+        if self.is_v5() { 5 } else { 4 - u8::from(self.is_v31) }
+    }
+
     /// Returns whether the connection uses neither TLS nor WebSocket.
     pub(super) fn is_plain_tcp(&self) -> bool {
         self.framing.is_none() && self.pipe.tls().is_none()

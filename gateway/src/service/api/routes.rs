@@ -38,6 +38,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.get("/ha", "ha", "Get the roles of the nodes; a standby answers it too", ha);
     api.get("/sources", "sources", "List sources and outboxes", sources);
     super::exits::routes(api);
+    super::connection::routes(api);
 
     api.get("/store", "store", "Get store statistics", store);
     api.get("/store/index", "store-index", "Get what sled holds", index);

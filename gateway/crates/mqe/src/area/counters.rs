@@ -10,16 +10,24 @@ use super::keys;
 use crate::wire::Cursor;
 
 macro_rules! counters {
-    ($($(#[$meta:meta])* $name:ident, $text:literal;)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident, $text:literal;)+) => {
         /// A per-device counter.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Counter {
-            $($(#[$meta])* $name,)+
+            $($(#[doc = $doc])+ $name,)+
         }
 
         impl Counter {
             /// Every counter, in the order in which they are stored.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
+
+            /// Returns the description for the metrics reference.
+            #[doc(hidden)]
+            pub fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$name => concat!($($doc),+).trim_start(),)+
+                }
+            }
 
             /// Returns the name used in status output and reports.
             pub fn name(self) -> &'static str {
@@ -34,7 +42,7 @@ macro_rules! counters {
 counters! {
     /// Messages accepted for the device.
     Accepted, "accepted";
-    /// Messages confirmed by CONFIRM or RESUME.
+    /// Messages that the device confirmed.
     Delivered, "delivered";
     /// Messages that expired.
     Expired, "expired";
@@ -46,14 +54,14 @@ counters! {
     Forced, "forced";
     /// Non-persistent messages discarded at a restart.
     LostNonPersistent, "lost_nonpersistent";
-    /// Tombstones that the device settled later.
+    /// In-doubt messages that the device confirmed or rejected after they had been removed.
     Late, "late";
-    /// Uids reported by the device that were ignored, because they are above the highest id sent or belong to
-    /// another store.
+    /// Confirmations and other reports from the device that were ignored, because this gateway never sent the
+    /// message that they name. Expected after a restore from a backup.
     Strange, "strange";
-    /// Puts from the device that were accepted.
+    /// Messages from the device that the gateway accepted.
     PutTaken, "put_taken";
-    /// Puts from the device that were permanently refused.
+    /// Messages from the device that were permanently refused.
     PutRefused, "put_refused";
     /// Messages dead-lettered because they were parked for too long, were poison messages, or were refused
     /// copies of a class message.
@@ -68,13 +76,14 @@ counters! {
     RefusedDisabled, "refused_disabled";
     /// Logins whose credentials were not valid.
     LoginRefused, "login_refused";
-    /// Refused puts for which the device was not authorized. They also count as `PutRefused`.
+    /// Refused puts for which the device was not authorized. They also count as `put_refused`.
     PutNotAuthorized, "put_not_authorized";
     /// Enrolments delayed by the per-minute limit.
     EnrolmentDelayed, "enrolment_delayed";
     /// Connections that replaced an older one. A high count suggests that two devices share this name.
     Takeover, "takeovers";
-    /// Messages that were in doubt with one incarnation of the device, and were queued again for the next.
+    /// Unconfirmed messages that were queued again because the device lost or replaced its stored state. It
+    /// may have received them twice.
     PossiblyBoth, "possibly_delivered_to_both";
     /// Messages transferred to the gateway that the device was moved to.
     Moved, "moved";

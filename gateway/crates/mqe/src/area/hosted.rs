@@ -32,6 +32,8 @@ use crate::{ConnId, DeviceId, DeviceName, Incarnation, Sequence, Uid};
 pub(super) use session::Session;
 pub use session::{CORRELATIONS_MAX, Filters, InFlightSlot, PacketIdClaim, Protocol};
 pub use steps::SessionAction;
+#[doc(hidden)]
+pub use subscriptions::MqttSessionView;
 pub use subscriptions::SESSION_ENTRY_TAG;
 pub use wills::WillId;
 
@@ -54,6 +56,9 @@ pub struct SessionParams {
     pub window: u32,
     /// A put to make if the connection is lost, and its delay in seconds.
     pub will: Option<(Put, u32)>,
+    /// The protocol level in CONNECT: 4 for MQTT 3.1.1, or 5.
+    #[doc(hidden)]
+    pub mqtt_level: u8,
 }
 
 /// The state of a hosted session at the start of a connection.
@@ -183,6 +188,7 @@ impl Area {
             }
             (session.has_mqtt, session.expiry_s, session.disconnected_at_ms) = (true, join.expiry_s, None);
             (session.window, session.qos, session.unmatched) = (join.window, None, Vec::new());
+            session.mqtt_level = join.mqtt_level;
             owes_wills = self.hosted_sessions.wills.device_reconnected(
                 number,
                 resumed,

@@ -49,7 +49,7 @@ pub enum EnqueueError {
         name: String,
     },
     /// The device has reached its message or byte limit.
-    #[error("device {device} holds {messages} messages and {bytes} bytes, which is its limit")]
+    #[error("device {device} holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
     Full {
         /// The device.
         device: DeviceName,
@@ -59,7 +59,7 @@ pub enum EnqueueError {
         bytes: u64,
     },
     /// The device's class has reached its message or byte limit.
-    #[error("class {class} holds {messages} messages and {bytes} bytes, which is its limit")]
+    #[error("class {class} holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
     ClassFull {
         /// The class.
         class: String,
@@ -82,7 +82,7 @@ pub enum EnqueueError {
     },
     /// The gateway-wide message limit is reached.
     #[error(
-        "all devices together hold {messages} messages, which is their limit ([devices] total_messages_max)"
+        "all devices together hold {}, which is their limit ([devices] total_messages_max)", crate::message_count(.messages)
     )]
     TooMany {
         /// The number of messages across all devices.
@@ -110,7 +110,7 @@ pub enum EnqueueError {
         device: DeviceName,
     },
     /// The park area is full.
-    #[error("the park area holds {messages} messages and {bytes} bytes, which is its limit")]
+    #[error("the park area holds {} and {bytes} bytes, which is its limit", crate::message_count(.messages))]
     ParkFull {
         /// The number of parked messages.
         messages: u64,

@@ -31,7 +31,7 @@ pub enum OnboardError {
     },
     /// The device has in-doubt messages that would be returned or purged.
     #[error(
-        "device {device} may have {messages} messages that it has not confirmed; wait until it connects, or force the operation"
+        "device {device} may have {} that it has not confirmed; wait until it connects, or force the operation", crate::message_count(.messages)
     )]
     InDoubt {
         /// The device.
@@ -74,7 +74,7 @@ pub enum OnboardError {
         peer: QMgrName,
     },
     /// The device still has messages.
-    #[error("device {device} still has {messages} messages: remove it in mode drain, return or purge")]
+    #[error("device {device} still has {}: remove it in mode drain, return or purge", crate::message_count(.messages))]
     HasMessages {
         /// The device.
         device: DeviceName,

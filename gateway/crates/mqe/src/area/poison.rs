@@ -147,7 +147,12 @@ impl Area {
                 };
             });
         } else {
-            self.dead_letter_poison(number, id, &format!("was released {count} times"), commit);
+            self.dead_letter_poison(
+                number,
+                id,
+                &format!("was released {count} {}", if count == 1 { "time" } else { "times" }),
+                commit,
+            );
         }
         // Prune more than one entry per release, so that they do not accumulate on a long-lived connection.
         self.prune_attempts(number, 2, commit);
@@ -214,9 +219,9 @@ impl Area {
         let ids: Vec<Id> = overdue.map(|doubt| doubt.entry.id).collect();
         let Some(first) = ids.first() else { return 0 };
         let text = format!(
-            "{} messages starting at {first} were in doubt for too long; moving them to the dead-letter queue, \
-             although the device may also have them",
-            ids.len()
+            "moving {} starting at {first} to the dead-letter queue: in doubt for too long, and possibly \
+             delivered as well",
+            crate::message_count(ids.len())
         );
         self.notices.push(device.name, NoticeKind::Forced, text);
         self.force_remove(number, &ids, true, now, batch)

@@ -102,8 +102,10 @@ impl Area {
             let (low, high) = (device.active_incarnation, device.highest_incarnation);
             if hello.incarnation < low || hello.incarnation > high {
                 let text = format!(
-                    "the gateway does not know this device state, which may have been replaced by a newer one: its incarnation is {}, not {low} to {high}",
-                    hello.incarnation
+                    "this device state is out of date, probably because another client has connected as {0} with a new \
+                     state or over MQTT (its incarnation is {1}, and the latest is {high}); `mqe-gateway devices reset \
+                     {0}` readmits it",
+                    hello.device, hello.incarnation
                 );
                 return refuse_after_durable(
                     Some(self.last_change),

@@ -172,7 +172,7 @@ impl QueueManager {
         let policy = self.conn_auth_policy(origin.exposed);
         if origin.login == Login::Wrong && policy.check != Keyword::NONE {
             let remedy = format!(
-                "use the correct password, or set a new one with `mqe-gateway users passwd {asserted_user}`"
+                "use the correct password, or set a new one with `mqe-gateway users set-password {asserted_user}`"
             );
             return Err(origin.refusal(asserted_user, "the password is wrong".to_owned(), remedy));
         }

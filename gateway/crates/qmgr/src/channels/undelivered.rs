@@ -43,7 +43,7 @@ impl fmt::Display for Disposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DeadLetter => f.write_str(
-                "it is moved to the dead-letter queue; fix the cause, then see `mqe-gateway re-drive`",
+                "it is moved to the dead-letter queue; fix the cause, then see `mqe-gateway dead-letters list`",
             ),
             Self::Discarded => f.write_str("it is discarded, as its report options request"),
             Self::Dropped(error) => {

@@ -167,25 +167,25 @@ impl TriggerContext<'_> {
     fn describe_count(&self) -> (String, String) {
         let (queue, trigger) = (self.object.definition.queue_name(), &self.object.attrs.trigger);
         let qualifying = self.object.trigger_depth();
+        let messages =
+            format!("{qualifying} qualifying {}", if qualifying == 1 { "message" } else { "messages" });
         let retrigger = format!("ALTER QLOCAL({queue}) NOTRIGGER, then ALTER QLOCAL({queue}) TRIGGER");
         match trigger.kind {
             TriggerType::Depth => {
-                let found = format!("{qualifying} messages qualify, and TRIGDPTH is {}", trigger.depth);
+                let found = format!("the queue has {messages}, and TRIGDPTH is {}", trigger.depth);
                 (found, "wait for more messages, or lower TRIGDPTH".to_owned())
             }
             TriggerType::First if qualifying > 0 => {
                 let interval = self.manager.trigger_interval();
                 let remaining = interval.saturating_sub(self.time_since_last_trigger());
-                let found = format!(
-                    "{qualifying} messages are already on the queue, and FIRST triggers only on the first"
-                );
+                let found = format!("the queue already has {messages}, and FIRST triggers only on the first");
                 let advice = format!(
                     "let a program empty the queue; or trigger now: {retrigger}; or wait: TRIGINT expires in {} s",
                     remaining.as_secs()
                 );
                 (found, advice)
             }
-            _ => (format!("{qualifying} messages count"), String::new()),
+            _ => (format!("the queue has {messages}"), String::new()),
         }
     }
 

@@ -114,6 +114,8 @@ pub(in crate::area) struct Session {
     pub(super) correlations: BTreeMap<u64, Bytes>,
     /// The window of the current MQTT connection. Not stored.
     pub(super) window: u32,
+    /// The protocol level of the latest MQTT connection. Not stored.
+    pub(super) mqtt_level: u8,
     /// The QoS at which the current MQTT connection receives new messages. Not stored.
     pub(super) qos: Option<u8>,
     /// The latest messages that no subscription matched, with their topics. Not stored.

@@ -7,16 +7,28 @@ use bytes::Bytes;
 use store::{Batch, Commit};
 
 use super::Session;
-use crate::ConnId;
 use crate::area::{Area, keys};
 use crate::peer::{put_length_prefixed, put_list, read_list};
 use crate::wire::Cursor;
+use crate::{ConnId, DeviceName};
 
 /// The start of every entry that is not a device's correlation data. The next byte is the kind of entry.
 #[doc(hidden)]
 pub const SESSION_ENTRY_TAG: &[u8] = b"\0mqe-session\0";
 const KIND: &[u8] = b"S";
 const WHAT: &str = "subscriptions";
+
+/// The state of an MQTT session, for display.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct MqttSessionView {
+    /// The protocol level of the latest connection, or 0 if there was none since the gateway started.
+    pub level: u8,
+    /// The QoS of each built-in filter.
+    pub filters: super::Filters,
+    /// The further filters, each with its QoS.
+    pub subscriptions: Vec<(String, u8)>,
+}
 
 /// Returns the encoded subscriptions, if the entry holds them.
 pub(super) fn subscriptions_in(entry: &[u8]) -> Option<&[u8]> {
@@ -51,6 +63,18 @@ impl Session {
 }
 
 impl Area {
+    /// Returns a device's MQTT session. An expired one has no subscriptions.
+    #[doc(hidden)]
+    pub fn mqtt_session(&self, device: &DeviceName) -> Option<MqttSessionView> {
+        let number = self.number(device).ok()?;
+        let session = self.hosted_sessions.sessions.get(&number).filter(|session| session.has_mqtt)?;
+        let mut view = MqttSessionView { level: session.mqtt_level, ..MqttSessionView::default() };
+        if self.devices.get(number)?.link().is_some() || !self.session_has_expired(number, session) {
+            (view.filters, view.subscriptions) = (session.filters, session.subscriptions());
+        }
+        Some(view)
+    }
+
     /// Replaces a session's further subscriptions, each of which is a topic filter and its granted QoS.
     #[doc(hidden)]
     pub fn set_subscriptions(&mut self, conn: ConnId, all: &[(String, u8)], batch: &mut Batch) {
