@@ -89,7 +89,7 @@ struct DeviceArgs {
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7414", value_parser = parse_addresses)]
     gateway: String,
     /// The device's id
-    #[arg(long, value_name = "D")]
+    #[arg(long, value_name = "DEVICE")]
     device: DeviceId,
     /// Directory for the device's state; without it, the device behaves as if it had lost its store (see
     /// --help)
@@ -101,7 +101,7 @@ struct DeviceArgs {
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Exit after this long without activity; until then the device reconnects automatically
-    #[arg(long, value_name = "SECS", default_value = "15", value_parser = parse_seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = parse_seconds)]
     wait: Duration,
     #[command(flatten)]
     tls: mqe_tls::TlsArgs,

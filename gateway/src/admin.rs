@@ -11,7 +11,7 @@ mod console;
 mod context;
 mod endpoints;
 pub(crate) mod last_backup;
-mod metrics;
+pub(crate) mod metrics;
 mod operators;
 pub(crate) mod params;
 mod router;

@@ -1,10 +1,11 @@
 //! The command-line interface: argument parsing, dispatch and error reporting.
 
 mod admin;
+mod certificates;
 mod check;
+mod conventions;
 mod demo;
 mod destructive;
-mod gen_certs;
 mod groups;
 mod ha;
 mod http;
@@ -48,8 +49,8 @@ const PROGRAM: &str = "mqe-gateway";
     name = PROGRAM,
     version = program::version(),
     propagate_version = true,
-    about = "MQ to MQ Everyplace gateway with an embedded queue manager",
-    after_help = "Example:\n  mqe-gateway run\n  echo hello | mqe-gateway amqsput 'ORDERS%DEV00042' GATE1"
+    about = "A store-and-forward gateway between IBM MQ applications and a fleet of devices that are mostly offline",
+    after_help = "Example:\n  mqe-gateway run\n  echo hello | mqe-gateway send DEV00042 ORDERS\n  mqe-gateway devices show DEV00042"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -64,8 +65,11 @@ enum Command {
     Demo(demo::DemoArgs),
     /// Write an annotated configuration file and an example MQSC script
     Init(init::InitArgs),
-    /// Create a CA and certificates for trying TLS
-    GenCerts(gen_certs::GenCertsArgs),
+    /// Show, renew or create TLS certificates
+    Certificates(certificates::CertificatesArgs),
+    /// The same as `certificates create`
+    #[command(hide = true)]
+    GenCerts(certificates::create::CreateArgs),
     /// Validate the configuration and MQSC scripts without applying them
     Check(check::CheckArgs),
     /// Apply configuration changes to the running service
@@ -75,11 +79,16 @@ enum Command {
     /// Send a GET request to the admin API and print the JSON response
     Query(admin::query::QueryArgs),
     /// Accept a system clock jump so that message expiry uses the new time
+    #[command(subcommand)]
+    Clock(admin::accept_clock::ClockCommand),
+    /// The same as `clock accept`
+    #[command(hide = true)]
     AcceptClock(admin::accept_clock::AcceptClockArgs),
     /// List, enrol, pause, move and remove devices
     Devices(admin::devices::DevicesArgs),
     /// List, show or remove the messages waiting for a device
-    Messages(admin::messages::MessagesArgs),
+    #[command(subcommand)]
+    Messages(admin::messages::MessagesCommand),
     /// Show the delivery history of a message
     Trace(admin::trace::TraceArgs),
     /// List, test, start, stop and pause transmission queue sources and their outboxes
@@ -88,9 +97,14 @@ enum Command {
     Channels(admin::channels::ChannelsArgs),
     /// List groups of devices, and add or remove their members
     Groups(admin::groups::GroupsArgs),
-    /// Show what became of a message at each device
+    /// Show what became of a message at each device, or cancel it
+    #[command(subcommand)]
+    Deliveries(admin::delivery::DeliveriesCommand),
+    /// The same as `deliveries list` or `deliveries show`
+    #[command(hide = true)]
     Delivery(admin::delivery::DeliveryArgs),
-    /// Withdraw all waiting copies of a message, and list the devices for which it is too late
+    /// The same as `deliveries cancel`
+    #[command(hide = true)]
     Cancel(admin::delivery::CancelArgs),
     /// List, release or purge messages parked for unknown devices
     Park(admin::park::ParkArgs),
@@ -98,7 +112,11 @@ enum Command {
     Exits(admin::exits::ExitsArgs),
     /// Show how a message would be routed, without sending it
     Route(admin::route::RouteArgs),
-    /// Explain whether the next message on a queue would fire its trigger
+    /// List and browse the queues of the embedded queue manager
+    #[command(subcommand)]
+    Queues(admin::queues::QueuesCommand),
+    /// The same as `queues explain-trigger`
+    #[command(hide = true)]
     ExplainTrigger(admin::explain_trigger::ExplainTriggerArgs),
     /// Manage queue manager users and their groups
     Users(users::UsersArgs),
@@ -106,6 +124,10 @@ enum Command {
     Operators(operators::OperatorsArgs),
     /// Check, inspect, back up, restore or salvage the message store
     Store(store::StoreArgs),
+    /// Back up the store; short for `store backup`
+    Backup(store::backup::BackupArgs),
+    /// Restore a backup; short for `store restore`
+    Restore(store::restore::RestoreArgs),
     /// Show, switch, import or export a gateway that is mirrored into PostgreSQL
     Ha(ha::HaArgs),
     /// Run MQSC commands to define, alter, display and delete objects
@@ -162,6 +184,11 @@ impl Cli {
     /// Parses `args` as the program's command line, or as that of an MQ tool if the program was invoked under
     /// the tool's name.
     fn parse_args(args: Vec<OsString>) -> Result<Self, clap::Error> {
+        if let Some(command) = args.get(1..).and_then(admin::messages::parse_without_verb)
+            && links::invoked_as(&Cli::command(), Some(&args[0])).is_none()
+        {
+            return Ok(Self { command: Command::Messages(command) });
+        }
         let named = match program::CUSTOM.get() {
             Some(custom) => definition().display_name(&custom.name),
             None => definition(),
@@ -174,7 +201,7 @@ impl Cli {
 
 /// Returns the definition of the command line, with the commands grouped in its help.
 pub(crate) fn definition() -> clap::Command {
-    groups::with_grouped_help(Cli::command())
+    groups::with_grouped_help(conventions::apply(Cli::command()))
 }
 
 /// Parses the process arguments, runs the command and returns its exit status.
@@ -203,27 +230,34 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Run(args) => run::run(&args, registry),
         Command::Demo(args) => demo::run(&args),
         Command::Init(args) => init::run(&args),
-        Command::GenCerts(args) => gen_certs::run(&args),
+        Command::Certificates(args) => certificates::run(&args),
+        Command::GenCerts(args) => certificates::create::run(&args),
         Command::Check(args) => check::run(&args, &registry),
         Command::Reload(args) => admin::reload::run(&args),
         Command::Status(args) => admin::status::run(&args),
         Command::Query(args) => admin::query::run(&args),
-        Command::AcceptClock(args) => admin::accept_clock::run(&args),
+        Command::Clock(admin::accept_clock::ClockCommand::Accept(args)) | Command::AcceptClock(args) => {
+            admin::accept_clock::run(&args)
+        }
         Command::Devices(args) => admin::devices::run(&args),
         Command::Messages(args) => admin::messages::run(&args),
         Command::Trace(args) => admin::trace::run(&args),
         Command::Sources(args) => admin::sources::run(&args),
         Command::Channels(args) => admin::channels::run(&args),
         Command::Groups(args) => admin::groups::run(&args),
+        Command::Deliveries(command) => admin::delivery::run(&command),
         Command::Delivery(args) => admin::delivery::show(&args),
         Command::Cancel(args) => admin::delivery::cancel(&args),
         Command::Park(args) => admin::park::run(&args),
         Command::Exits(args) => admin::exits::run(&args),
         Command::Route(args) => admin::route::run(&args, &registry),
+        Command::Queues(command) => admin::queues::run(&command),
         Command::ExplainTrigger(args) => admin::explain_trigger::run(&args),
         Command::Users(args) => users::run(&args),
         Command::Operators(args) => operators::run(&args),
         Command::Store(args) => store::run(&args),
+        Command::Backup(args) => store::backup::run(&args),
+        Command::Restore(args) => store::restore::run(&args),
         Command::Ha(args) => ha::run(&args),
         Command::Dmpmqcfg(args) => mq::dmpmqcfg::run(&args),
         Command::Setmqaut(args) => mq::authority::set(&args),
@@ -239,7 +273,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Dspmq(args) => mq::dspmq::run(&args),
         Command::InstallLinks(args) => links::run(&args, &Cli::command()),
         Command::Completions(args) => manual::completions(&args, Cli::command()),
-        Command::Man(args) => manual::write_man_pages(&args, Cli::command()),
+        Command::Man(args) => manual::write_man_pages(&args, definition()),
         Command::Crtmqm(_) => mq::unsupported::run(UnsupportedCommand::Crtmqm),
         Command::Strmqm(_) => mq::unsupported::run(UnsupportedCommand::Strmqm),
         Command::Endmqm(_) => mq::unsupported::run(UnsupportedCommand::Endmqm),

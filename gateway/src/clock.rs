@@ -119,7 +119,7 @@ pub(crate) fn now() -> ClockReading {
         None => {}
         Some(ClockEvent::Jumped(by_ms)) => tracing::warn!(
             seconds = by_ms / 1_000,
-            "the system clock jumped; expiry and age limits ignore the jump for ten minutes, or until `accept-clock`"
+            "the system clock jumped; expiry and age limits ignore the jump for ten minutes, or until `clock accept`"
         ),
         Some(ClockEvent::Reverted) => tracing::warn!("the system clock is back at the expected time"),
         Some(ClockEvent::Accepted(by_ms)) => {

@@ -32,7 +32,7 @@ pub(crate) use incoming::{
 pub(crate) use pipe_io::{PipeIo, ReadReceipt};
 pub(crate) use proxy::ProxyError;
 use send_queue::{SendQueue, StallDetector, peer_read_all_output};
-pub(crate) use tls::{Certificates, at_low_priority, handshake_counts};
+pub(crate) use tls::{Certificates, at_low_priority, handshake_counts, renewal_advice};
 
 use crate::clock;
 

@@ -278,7 +278,7 @@ impl OutboxTask {
                     let description = format!(
                         "entry {id} of the outbox for {source} is unreadable and blocks its device's \
                          puts: {detail}; restore it from a backup (`mqe-gateway store restore`), or discard \
-                         it with `mqe-gateway sources drop {source} {id}`"
+                         it with `mqe-gateway sources discard {source} {id}`"
                     );
                     self.deferral_reason = Some(description.clone());
                     core.send(Lane::Control, Command::Damaged { id, description }).await?;

@@ -20,10 +20,10 @@ pub(super) struct FleetArgs {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     devices: u32,
     /// Queues per device
-    #[arg(long, value_name = "Q", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     queues: u32,
     /// Messages per queue and direction
-    #[arg(long, value_name = "M", default_value_t = 10)]
+    #[arg(long, value_name = "N", default_value_t = 10)]
     messages: u32,
     /// Minimum message size in bytes; the label takes about 90
     #[arg(long, value_name = "BYTES", default_value_t = 256)]
@@ -42,8 +42,8 @@ pub(super) struct FleetArgs {
     /// duty=ON/OFF (bursts, in seconds)
     #[arg(long, value_name = "PATTERN", default_value = "storm")]
     arrivals: Pattern,
-    /// Short for --arrivals steady=R; 0 means as fast as possible
-    #[arg(long, value_name = "R", conflicts_with = "arrivals", value_parser = parse_rate)]
+    /// Short for --arrivals steady=N; 0 means as fast as possible
+    #[arg(long, value_name = "N", conflicts_with = "arrivals", value_parser = parse_rate)]
     rate: Option<Pattern>,
     /// Direction of the messages
     #[arg(long, value_enum, default_value_t = Direction::Down)]

@@ -29,11 +29,11 @@ pub(super) struct PullArgs {
     device: DeviceArgs,
     /// Print only messages for this queue. Others are kept in --state for a later run. Without --state they
     /// are left unconfirmed and redelivered, and only the first 256 messages are searched
-    #[arg(long, value_name = "Q")]
+    #[arg(long, value_name = "QUEUE")]
     queue: Option<QName>,
     /// Exit after this many messages
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    max: Option<u64>,
+    #[arg(long, alias = "max", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
     /// Print each message and reject it with this MQ reason code or name; it goes to the dead-letter queue
     #[arg(long, value_name = "REASON", value_parser = reason, conflicts_with = "no_confirm")]
     reject: Option<Reason>,
@@ -64,9 +64,9 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
         // With `--wait 0`, do not wait at the gateway. With `--queue`, stored messages for other queues stay
         // unused, so they must not count towards the limits.
         get_wait: if args.device.wait.is_zero() { Duration::ZERO } else { options.get_wait },
-        take_max: args.max.filter(|_| args.queue.is_none()),
+        take_max: args.limit.filter(|_| args.queue.is_none()),
         unused_max: if args.queue.is_some() { usize::MAX } else { options.unused_max },
-        window_messages: match (args.max, args.queue) {
+        window_messages: match (args.limit, args.queue) {
             (_, Some(_)) => SEARCH_WINDOW,
             (Some(max), None) => options.window_messages.min(u32::try_from(max).unwrap_or(u32::MAX)),
             (None, None) => options.window_messages,
@@ -78,7 +78,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let reconnects = tokio::spawn(report_reconnects(device.watch(), finished));
     let mut printed = 0;
     let mut deadline = Instant::now() + args.device.wait;
-    while args.max.is_none_or(|max| printed < max) {
+    while args.limit.is_none_or(|max| printed < max) {
         let wait = deadline.saturating_duration_since(Instant::now());
         let next = if args.device.wait.is_zero() {
             next_until_drained(&mut device, args.device.gateway_timeout()).await?
@@ -86,7 +86,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
             device.next(wait).await?
         };
         let Some(first) = next else { break };
-        let remaining = args.max.map_or(u64::MAX, |max| max - printed);
+        let remaining = args.limit.map_or(u64::MAX, |max| max - printed);
         let mut batch = vec![first];
         while batch.len() < BATCH && (batch.len() as u64) < remaining {
             let Some(received) = device.try_next() else { break };
@@ -100,7 +100,7 @@ pub(super) async fn run(args: PullArgs) -> anyhow::Result<ExitCode> {
     let status = device.status();
     close_device(device, disposition, disposition != Disposition::Stored && args.queue.is_some(), printed)
         .await?;
-    let has_enough = args.max.is_some_and(|max| printed >= max);
+    let has_enough = args.limit.is_some_and(|max| printed >= max);
     if let Some(cause) = status.trouble.filter(|_| !status.ready && !has_enough) {
         anyhow::bail!("{printed} messages were printed before the gateway became unreachable: {cause}");
     }

@@ -27,11 +27,11 @@ pub(super) struct PushArgs {
     #[arg(long, value_name = "QUEUE[@QMGR]", value_parser = target)]
     to: Target,
     /// Send the messages as requests with this reply-to queue, as QUEUE[@QMGR]
-    #[arg(long, value_name = "Q", value_parser = target)]
+    #[arg(long, value_name = "QUEUE", value_parser = target)]
     reply_to: Option<Target>,
     /// Put each line this many times
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    count: u32,
+    #[arg(long, alias = "count", value_name = "N", default_value_t = 1)]
+    repeat: u32,
     /// Put messages that do not survive a restart of the queue manager
     #[arg(long)]
     non_persistent: bool,
@@ -68,7 +68,7 @@ pub(super) async fn run(args: PushArgs) -> anyhow::Result<ExitCode> {
     let mut lines = 0_u64;
     while let Some(line) = input.recv().await.transpose().context("cannot read a line of standard input")? {
         lines += 1;
-        for _ in 0..args.count {
+        for _ in 0..args.repeat {
             device.put(build_put(&args, &line)).await?;
             counts.put += 1;
         }

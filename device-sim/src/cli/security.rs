@@ -14,7 +14,7 @@ use crate::fleet::FleetTls;
 pub(super) struct SecurityArgs {
     #[command(flatten, next_help_heading = "TLS for the devices")]
     devices: TlsArgs,
-    /// Directory with NAME.pem and NAME.key for each device, as written by `mqe-gateway gen-certs`
+    /// Directory with NAME.pem and NAME.key for each device, as written by `mqe-gateway certificates create`
     #[arg(long, value_name = "DIR", conflicts_with = "cert")]
     cert_dir: Option<PathBuf>,
     #[command(flatten, next_help_heading = "Login and TLS for the MQ application")]

@@ -36,7 +36,7 @@ pub(super) struct SimulationArgs {
     mq: MqAddresses,
     /// Give up a connection that is silent for this long, and try the next address [default: 15 if a list is
     /// given]
-    #[arg(long, value_name = "SECS", value_parser = timeout)]
+    #[arg(long, value_name = "SECONDS", value_parser = timeout)]
     timeout: Option<Duration>,
     /// The gateway's queue manager name, through which MQ addresses devices
     #[arg(long, value_name = "GATE", default_value = "GATE1")]
@@ -45,7 +45,7 @@ pub(super) struct SimulationArgs {
     #[arg(long, value_name = "MAX")]
     connections: Option<usize>,
     /// Seed for all random choices; by default one is generated and printed
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
     /// Faults to inject, such as cut=0.1,crash=0.01 or all=0.05 (--help lists them)
     ///
@@ -69,20 +69,20 @@ pub(super) struct SimulationArgs {
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=5_000))]
     unit: u32,
     /// Queue for the state messages of the putting applications
-    #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.2")]
+    #[arg(long, value_name = "QUEUE", default_value = "DEV.QUEUE.2")]
     state_queue: QName,
     /// Queue for the state message of the getting application
-    #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.3")]
+    #[arg(long, value_name = "QUEUE", default_value = "DEV.QUEUE.3")]
     get_state_queue: QName,
     /// Queue for the devices' puts, and for reports of undelivered messages
-    #[arg(long, value_name = "Q", default_value = "DEV.QUEUE.1")]
+    #[arg(long, value_name = "QUEUE", default_value = "DEV.QUEUE.1")]
     reply_queue: QName,
     /// Directory for the devices' stores and the run's journal, so that the same command resumes after a
     /// kill; by default state is kept in memory
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// Exit after this long without progress
-    #[arg(long, value_name = "SECS", default_value = "60", value_parser = parse_seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = parse_seconds)]
     give_up: Duration,
     /// Consume messages that are not from this run, instead of stopping; never use it with the names of real devices
     #[arg(long)]

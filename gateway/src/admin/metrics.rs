@@ -206,12 +206,15 @@ const HEALTH: &[Metric<HealthReport>] = &[
     ("mqe_incoming_limit_bytes", Gauge, "Memory budget for messages that are being received.", |h| {
         h.incoming.bytes_max
     }),
-    ("mqe_incoming_waiting", Gauge, "Connections whose message is waiting for that memory.", |h| {
+    ("mqe_incoming_waiting", Gauge, "Connections whose incoming message is waiting for memory.", |h| {
         h.incoming.waiting
     }),
-    ("mqe_incoming_refused", Counter, "Messages refused because that memory was in use.", |h| {
-        h.incoming.refused
-    }),
+    (
+        "mqe_incoming_refused",
+        Counter,
+        "Messages refused because the memory for incoming messages was in use.",
+        |h| h.incoming.refused,
+    ),
     ("mqe_incoming_stalled", Counter, "Partly received messages abandoned for lack of progress.", |h| {
         h.incoming.stalled
     }),
@@ -374,7 +377,7 @@ const COUNTER_FAMILIES: &[CounterFamily] = &[
 static UNITS: [(&str, Unit); 2] = [("_seconds", Unit::Seconds), ("_bytes", Unit::Bytes)];
 
 /// Encodes the reports as OpenMetrics text.
-pub(super) fn text(mut report: StatusReport, health: HealthReport) -> String {
+pub(crate) fn text(mut report: StatusReport, health: HealthReport) -> String {
     // Export every counter from the start, because `rate()` misses the first events of a series that does not
     // begin at zero.
     for counter in mqe::area::Counter::ALL {

@@ -2,6 +2,7 @@
 
 pub(super) mod accept_clock;
 pub(super) mod channels;
+mod client_command;
 pub(super) mod delivery;
 mod device_list;
 pub(super) mod devices;
@@ -14,6 +15,7 @@ pub(super) mod pages;
 pub(super) mod park;
 mod passwords;
 pub(super) mod query;
+pub(super) mod queues;
 pub(super) mod registry;
 pub(super) mod reload;
 pub(super) mod route;

@@ -214,9 +214,11 @@ fn check_certificates(config: &Config, findings: &mut Findings, warnings: &mut V
     }
     let now_s = (crate::clock::now().wall_ms / 1_000).cast_signed();
     for Expiry { file, certificate, .. } in certificates.expiries() {
-        if (0..EXPIRY_WARNING_DAYS * 86_400).contains(&(certificate.not_after - now_s)) {
-            let (file, subject, date) = (file.display(), &certificate.subject, certificate.expiry_date());
-            warnings.push(format!("{file}: the certificate {subject} expires on {date}; renew it"));
+        if certificate.not_after - now_s < EXPIRY_WARNING_DAYS * 86_400 {
+            let (subject, date) = (&certificate.subject, certificate.expiry_date());
+            let verb = if certificate.not_after < now_s { "expired" } else { "expires" };
+            let advice = crate::net::renewal_advice(&certificate, &file);
+            warnings.push(format!("the certificate {subject} {verb} on {date}: {advice}"));
         }
     }
 }

@@ -9,16 +9,13 @@ use clap::Command;
 
 /// The headings and their commands, in display order.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Run and set up", &["run", "demo", "init", "gen-certs", "check", "reload", "users", "operators"]),
+    ("Run and set up", &["run", "demo", "init", "certificates", "check", "reload", "users", "operators"]),
     (
         "Devices and messages",
-        &["devices", "groups", "delivery", "cancel", "messages", "trace", "route", "park", "re-drive"],
+        &["devices", "groups", "deliveries", "messages", "trace", "route", "park", "re-drive"],
     ),
-    (
-        "Monitor and operate",
-        &["status", "sources", "channels", "exits", "explain-trigger", "accept-clock", "query"],
-    ),
-    ("Store", &["store", "ha"]),
+    ("Monitor and operate", &["status", "queues", "sources", "channels", "exits", "clock", "query"]),
+    ("Store", &["backup", "restore", "store", "ha"]),
     (
         "MQ tools",
         &[
@@ -32,7 +29,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// Replaces the flat command list in the help of `program` with the grouped one.
 pub(super) fn with_grouped_help(program: Command) -> Command {
     let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
-    let width = program.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let width = GROUPS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     // Writing to a `String` cannot fail.
     for (heading, names) in GROUPS {

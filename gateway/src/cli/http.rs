@@ -63,7 +63,7 @@ pub(super) struct Response {
 
 /// An error response from the service to an operation.
 #[derive(Debug, thiserror::Error)]
-#[error("{}: {detail} (status {status})", if self.is_refusal() { "not done" } else { "outcome unknown" })]
+#[error("{}: {detail}", if self.is_refusal() { "not done" } else { "outcome unknown" })]
 pub(super) struct OperationError {
     detail: String,
     status: u16,
@@ -71,7 +71,7 @@ pub(super) struct OperationError {
 
 impl OperationError {
     pub(super) fn from_response(response: &Response) -> Self {
-        Self { detail: response.body.trim().to_owned(), status: response.status }
+        Self { detail: response.detail(), status: response.status }
     }
 
     /// Returns `true` if the service rejected the operation without applying anything. After a server error,
@@ -111,14 +111,22 @@ fn connection_error(error: anyhow::Error, address: &str) -> anyhow::Error {
 }
 
 impl Response {
+    /// Returns the text of an error response. One from a proxy may have only a status.
+    pub(super) fn detail(&self) -> String {
+        match self.body.trim() {
+            "" => format!("the server responded with HTTP status {} and no explanation", self.status),
+            detail => detail.to_owned(),
+        }
+    }
+
     fn into_success_body(self) -> anyhow::Result<String> {
         match self.status {
             200 => Ok(self.body),
             401 => anyhow::bail!(
-                "{} (status 401). If the service uses another data directory, pass --data DIR",
+                "{}; if the service uses another data directory, pass --data DIR",
                 self.body.trim()
             ),
-            status => anyhow::bail!("{} (status {status})", self.body.trim()),
+            _ => anyhow::bail!(self.detail()),
         }
     }
 }
@@ -181,7 +189,7 @@ impl ServiceArgs {
         match response.status {
             200 => serde_json::from_str(&response.body).context("the response is not a valid MQSC result"),
             409 => Ok(MqscAnswer { text: response.body, failed: true, after: None }),
-            status => Err(OperationError { detail: response.body.trim().to_owned(), status }.into()),
+            _ => Err(OperationError::from_response(&response).into()),
         }
     }
 
@@ -269,6 +277,11 @@ impl ServiceArgs {
         self.get(path)?.into_success_body()
     }
 
+    /// Like [`Self::get_json`], but waits at most `timeout` for each part of the response.
+    pub(super) fn get_json_within(&self, path: &str, timeout: Duration) -> anyhow::Result<String> {
+        self.request_with_timeout(Some(timeout), "GET", path, "")?.into_success_body()
+    }
+
     /// Returns the data directory.
     pub(super) fn data_directory(&self) -> anyhow::Result<PathBuf> {
         // Do not send the installed service's token to an explicit address unless its directory was also
@@ -329,7 +342,7 @@ impl ServiceArgs {
                     self.last_active.store(index, Ordering::Relaxed);
                     return Ok(index);
                 }
-                Ok(Response { status, body }) => format!("{} (status {status})", body.trim()),
+                Ok(response) => response.detail(),
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{node}: {reason}"));

@@ -21,7 +21,7 @@ const SCRIPT: (&str, &str) = ("objects.mqsc", include_str!("../../examples/objec
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  mqe-gateway init /etc/mqe && mqe-gateway run --config /etc/mqe/mqe-gateway.toml\n  \
-                  mqe-gateway init --production /etc/mqe-gateway --host gate.example.com\n  \
+                  mqe-gateway init --production --mqtt /etc/mqe-gateway --host gate.example.com\n  \
                   mqe-gateway init --ibm-mq > for-the-administrator.mqsc"
 )]
 pub(super) struct InitArgs {
@@ -32,7 +32,13 @@ pub(super) struct InitArgs {
     /// and no puts between devices
     #[arg(long, conflicts_with = "ibm_mq")]
     production: bool,
-    /// Host name or address for that certificate, in addition to localhost; can be repeated
+    /// Also listen for MQTT devices, on port 8883
+    #[arg(long, requires = "production", conflicts_with = "ibm_mq")]
+    mqtt: bool,
+    /// Also listen for HTTP and WebSocket devices, on port 8443
+    #[arg(long, requires = "production", conflicts_with = "ibm_mq")]
+    http: bool,
+    /// Host name or address by which clients reach the gateway, for the certificate; can be repeated
     #[arg(long, value_name = "HOST", requires = "production")]
     host: Vec<String>,
     /// Data directory for that configuration [default: /var/lib/mqe-gateway]
@@ -52,7 +58,7 @@ pub(super) fn run(args: &InitArgs) -> anyhow::Result<()> {
         return Ok(io::stdout().write_all(ibm_mq::commands(&config)?.as_bytes())?);
     }
     if args.production {
-        return production::write(&args.directory, &args.host, args.data.as_deref());
+        return production::write(args);
     }
     owner::adopt_file_owner(&args.directory, &[]);
     write_new(&args.directory, [(DEFAULT_FILE, ANNOTATED), SCRIPT])

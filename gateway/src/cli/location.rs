@@ -171,7 +171,7 @@ impl LocationArgs {
 
 /// Returns the path of the system-wide configuration file. `MQE_SYSTEM_CONFIG` overrides the path, or
 /// disables the file if it is empty.
-fn system_file() -> Option<PathBuf> {
+pub(super) fn system_file() -> Option<PathBuf> {
     let file = std::env::var_os("MQE_SYSTEM_CONFIG").unwrap_or_else(|| SYSTEM_FILE.into());
     (!file.is_empty()).then(|| file.into())
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::destructive::{self, DryRun};
 use super::location::LocationArgs;
-use super::table::table;
+use super::response::ListFormat;
+use super::table::table_from_items;
 use super::users::check_identifier;
 use crate::admin::{Operators, Role};
 
@@ -29,9 +30,8 @@ enum OperatorsCommand {
     List {
         #[command(flatten)]
         location: LocationArgs,
-        /// Print the list as JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: ListFormat,
     },
     /// Add an operator and print the token, which cannot be shown again
     #[command(after_help = "Example:\n  mqe-gateway operators add helpdesk --role read-only")]
@@ -63,18 +63,16 @@ struct OperatorNameArgs {
 
 pub(super) fn run(args: &OperatorsArgs) -> anyhow::Result<()> {
     match &args.command {
-        OperatorsCommand::List { location, json } => {
+        OperatorsCommand::List { location, format } => {
             location.unused_directory_warning()?.inspect(|warning| eprintln!("{warning}"));
             let operators = location.with_accounts(Operators::read)?;
             let entries = operators.iter().map(|(name, role)| json!({ "operator": name, "role": role }));
-            let row = |entry: Value| {
+            let row = |entry: &Value| {
                 ["operator", "role"].map(|key| entry[key].as_str().unwrap_or_default().to_owned()).to_vec()
             };
-            let text = match json {
-                true => format!("{}\n", Value::from_iter(entries)),
-                false => table(&["OPERATOR", "ROLE"], &Vec::from_iter(entries.map(row))),
-            };
-            Ok(io::stdout().write_all(text.as_bytes())?)
+            format.print(&Vec::from_iter(entries), "operator role", |entries| {
+                table_from_items(&["OPERATOR", "ROLE"], entries, row)
+            })
         }
         OperatorsCommand::Add { name_args: OperatorNameArgs { name, location }, role } => {
             check_identifier("operator", name, NAME_BYTES_MAX)?;

@@ -104,9 +104,12 @@ pub(super) fn ensure_not_exposed(config: &Config) -> anyhow::Result<()> {
     // channel or CHLAUTH record.
     let takes_certificates =
         config.listener_files(QueueManager::NAME).is_some_and(|files| files.ca.is_some());
+    // It therefore refuses every password. A production configuration may start that way, and get users later.
+    let needs_no_user =
+        takes_certificates || config.queue_manager.require_tls && !config.queue_manager.dev_objects;
     let exposed: Vec<String> = unauthenticated_listeners(config)?
         .iter()
-        .filter(|(section, _)| !(takes_certificates && *section == QueueManager::NAME))
+        .filter(|(section, _)| !(needs_no_user && *section == QueueManager::NAME))
         .map(|(section, address)| format!("[{section}] listens on {address}"))
         .collect();
     if exposed.is_empty() || config.insecure {

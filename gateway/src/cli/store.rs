@@ -1,10 +1,10 @@
 //! `store`: checks, inspects, backs up, restores and salvages the message store.
 
-mod backup;
+pub(super) mod backup;
 mod generations;
 mod progress;
 pub(super) mod replay;
-mod restore;
+pub(super) mod restore;
 mod show;
 mod stale;
 mod trails;
@@ -53,20 +53,8 @@ enum StoreCommand {
     )]
     Stat(StoreAccessArgs),
     /// Write a consistent backup of the store and users to TO; the service can keep running
-    #[command(
-        after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  mqe-gateway store backup /backup/mqe \
-         --incremental\n  mqe-gateway store backup /backup/mqe --keep 6 --keep-days 7\n\n\
-         If the service is running, it writes the backup, so TO must be on its machine.\n\
-         An interrupted backup leaves TO with either the previous backup or the new one. An interrupted \
-         first backup leaves none."
-    )]
     Backup(backup::BackupArgs),
     /// Restore the backup in FROM to a new data directory
-    #[command(
-        after_help = "Example:\n  mqe-gateway store restore /backup/mqe --data /var/lib/mqe-restored\n\n\
-             The restored store gets a new identity. The command prints the consequences for devices and \
-             MQ."
-    )]
     Restore(restore::RestoreArgs),
     /// Reapply the revocations, pauses and other decisions made after the backup, using the old audit trail
     #[command(

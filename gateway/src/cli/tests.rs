@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn clap_definition_is_consistent() {
-    Cli::command().debug_assert();
+    definition().debug_assert();
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn rejects_invalid_command_lines() {
         ("run --listen-mq 1414", "--listen-mq"),
         ("run --log-format xml", "not one of text, json"),
         ("devices", "list"),
-        ("devices show", "<D>"),
+        ("devices show", "<DEVICE>"),
         ("amqsput", "<QUEUE>"),
         ("amqsget Q --wait soon", "--wait"),
         ("amqsget Q --password-file p", "--user"),
@@ -61,6 +61,53 @@ fn rejects_invalid_command_lines() {
         assert_eq!(error.exit_code(), 2, "{line}");
         assert!(error.to_string().contains(part), "{line}: {error}");
     }
+}
+
+#[test]
+fn released_spellings_mean_the_same() {
+    let parse = |line: &str| {
+        let args = [PROGRAM].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        format!("{:?}", Cli::parse_args(args).expect(line))
+    };
+    for (released, current) in [
+        ("messages --queue Q DEV1 --json", "messages list DEV1 --queue Q --json"),
+        ("messages list", "messages list list"),
+        ("messages help", "messages list help"),
+        ("messages remove --show 1-2 --raw", "messages show remove 1-2 --raw"),
+        ("messages show --remove 1-2 --force --dry-run", "messages delete show 1-2 --force --dry-run"),
+        ("devices remove A --mode refuse", "devices delete A --mode if-empty"),
+        ("reload --remove drain", "reload --remove-unlisted drain"),
+        ("users passwd ann", "users set-password ann"),
+        ("users groups ann apps", "users set-groups ann apps"),
+        ("sources drop hq 1-2", "sources discard hq 1-2"),
+        ("exits tap --limit 2", "exits tap --rate 2"),
+        ("amqsget Q --count 2", "amqsget Q --limit 2"),
+        ("amqsput Q --count 2", "amqsput Q --repeat 2"),
+    ] {
+        assert_eq!(parse(released), parse(current));
+    }
+    assert!(
+        Cli::parse_args(["amqsget", "messages", "QM1"].map(OsString::from).into())
+            .is_ok_and(|cli| matches!(cli.command, Command::Amqsget(_)))
+    );
+}
+
+#[test]
+fn every_command_follows_the_conventions() {
+    fn check(command: &clap::Command) {
+        let (name, has) = (command.get_name(), |id| command.get_arguments().any(|arg| arg.get_id() == id));
+        assert!(name != "list" || has("csv") && has("json"), "{:?}", command.get_about());
+        assert!(!has("connect") || has("config"), "{name} cannot find the local service");
+        for arg in command.get_arguments() {
+            let mut placeholders = arg.get_value_names().unwrap_or_default().iter();
+            assert!(placeholders.all(|word| word.len() > 1 || word == "N"), "{name} {}", arg.get_id());
+            if has("ca") && matches!(arg.get_long(), Some("admin" | "config" | "ca" | "connect")) {
+                assert_eq!(arg.get_help_heading(), Some("Connection options"), "{name} {}", arg.get_id());
+            }
+        }
+        command.get_subcommands().for_each(check);
+    }
+    check(&definition());
 }
 
 #[test]

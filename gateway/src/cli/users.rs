@@ -1,8 +1,7 @@
-//! `users list|add|passwd|groups|remove`: manages the users who can log in. The service does not have to be
+//! `users`: manages the users who can log in. The service does not have to be
 //! running. If it is, changes apply from the next connection.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -13,14 +12,15 @@ use serde_json::json;
 use super::destructive::{self, DryRun};
 use super::location::LocationArgs;
 use super::password::read_password;
-use super::table::table;
+use super::response::ListFormat;
+use super::table::table_from_items;
 use crate::users::{self, User, UserTable};
 
 const NO_USERS_LEFT: &str = "that is the last user; without users, the queue manager checks no passwords";
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway users add ann\n  mqe-gateway users groups ann orders mqm\n\n\
+    after_help = "Example:\n  mqe-gateway users add ann\n  mqe-gateway users set-groups ann orders mqm\n\n\
          Grant permissions with SET AUTHREC. Members of the group mqm have all permissions."
 )]
 pub(super) struct UsersArgs {
@@ -35,9 +35,8 @@ enum UsersCommand {
     List {
         #[command(flatten)]
         location: LocationArgs,
-        /// Print the list as JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        format: ListFormat,
     },
     /// Add a user; the password is read from MQ_PASSWORD, a file or a prompt
     #[command(after_help = "Example:\n  mqe-gateway users add ann --group orders")]
@@ -52,8 +51,8 @@ enum UsersCommand {
         password_file: Option<PathBuf>,
     },
     /// Change a user's password
-    #[command(after_help = "Example:\n  mqe-gateway users passwd ann")]
-    Passwd {
+    #[command(alias = "passwd", after_help = "Example:\n  mqe-gateway users set-password ann")]
+    SetPassword {
         #[command(flatten)]
         name_args: UserNameArgs,
         /// Read the password from the first line of this file; - is standard input
@@ -61,8 +60,8 @@ enum UsersCommand {
         password_file: Option<PathBuf>,
     },
     /// Replace a user's groups; specify none to remove the user from all groups
-    #[command(after_help = "Example:\n  mqe-gateway users groups ann orders mqm")]
-    Groups {
+    #[command(alias = "groups", after_help = "Example:\n  mqe-gateway users set-groups ann orders mqm")]
+    SetGroups {
         #[command(flatten)]
         name_args: UserNameArgs,
         /// Group names
@@ -95,8 +94,8 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
             return apply(args);
         }
         UsersCommand::Add { name_args, groups, .. } => ("add-user", name_args, Some(groups)),
-        UsersCommand::Passwd { name_args, .. } => ("set-password", name_args, None),
-        UsersCommand::Groups { name_args, groups } => ("set-groups", name_args, Some(groups)),
+        UsersCommand::SetPassword { name_args, .. } => ("set-password", name_args, None),
+        UsersCommand::SetGroups { name_args, groups } => ("set-groups", name_args, Some(groups)),
         UsersCommand::Remove { name_args, dry_run } if dry_run.is_on => return predict_removal(name_args),
         UsersCommand::Remove { name_args, .. } => ("remove-user", name_args, None),
     };
@@ -114,9 +113,12 @@ pub(super) fn run(args: &UsersArgs) -> anyhow::Result<()> {
 
 fn apply(args: &UsersArgs) -> anyhow::Result<()> {
     match &args.command {
-        UsersCommand::List { location, json } => {
+        UsersCommand::List { location, format } => {
             let users = location.with_accounts(users::read)?;
-            Ok(io::stdout().write_all(list(&users, *json).as_bytes())?)
+            let row = |entry: &ListedUser| vec![entry.user.clone(), entry.groups.join(" ")];
+            format.print(&list(&users), "user groups", |users| {
+                table_from_items(&["USER", "GROUPS"], users, row)
+            })
         }
         UsersCommand::Add { name_args: UserNameArgs { user, location }, groups, password_file } => {
             check_name(user)?;
@@ -133,13 +135,13 @@ fn apply(args: &UsersArgs) -> anyhow::Result<()> {
                 Ok(())
             })
         }
-        UsersCommand::Passwd { name_args: UserNameArgs { user, location }, password_file } => {
+        UsersCommand::SetPassword { name_args: UserNameArgs { user, location }, password_file } => {
             let directory = location.directory()?;
             find(&mut location.with_accounts(users::read)?, user, &directory)?;
             let password = read_password(user, password_file.as_deref(), true)?;
             change(location, |users| find(users, user, &directory)?.set_password(password.as_bytes()))
         }
-        UsersCommand::Groups { name_args: UserNameArgs { user, location }, groups } => {
+        UsersCommand::SetGroups { name_args: UserNameArgs { user, location }, groups } => {
             let (groups, directory) = (check_groups(groups)?, location.directory()?);
             // Look the user up first, so that a mistyped command does not create a directory.
             find(&mut location.with_accounts(users::read)?, user, &directory)?;
@@ -204,15 +206,18 @@ fn check_groups(groups: &[String]) -> anyhow::Result<BTreeSet<String>> {
     Ok(groups.iter().cloned().collect())
 }
 
-fn list(users: &UserTable, json: bool) -> String {
-    let groups = |user: &User| user.groups.iter().cloned().collect::<Vec<_>>();
-    if json {
-        let users: Vec<_> =
-            users.iter().map(|(name, user)| json!({ "user": name, "groups": groups(user) })).collect();
-        return format!("{}\n", json!(users));
-    }
-    let rows: Vec<_> = users.iter().map(|(name, user)| vec![name.clone(), groups(user).join(" ")]).collect();
-    table(&["USER", "GROUPS"], &rows)
+/// A user without the password hash.
+#[derive(serde::Serialize)]
+struct ListedUser {
+    groups: Vec<String>,
+    user: String,
+}
+
+fn list(users: &UserTable) -> Vec<ListedUser> {
+    users
+        .iter()
+        .map(|(name, user)| ListedUser { groups: user.groups.iter().cloned().collect(), user: name.clone() })
+        .collect()
 }
 
 #[cfg(test)]
@@ -234,7 +239,6 @@ mod tests {
     fn user_list_omits_passwords() {
         let mut users = UserTable::new();
         users.insert("ann".to_owned(), User::new(b"secret", ["mqm".to_owned()].into()).unwrap());
-        assert_eq!(list(&users, false), "USER  GROUPS\nann   mqm\n");
-        assert_eq!(list(&users, true), "[{\"groups\":[\"mqm\"],\"user\":\"ann\"}]\n");
+        assert_eq!(json!(list(&users)), json!([{ "groups": ["mqm"], "user": "ann" }]));
     }
 }

@@ -47,6 +47,16 @@ pub(crate) fn handshake_counts() -> [u64; 3] {
     COUNTS.each_ref().map(|count| count.load(Ordering::Relaxed))
 }
 
+/// Returns the instruction for renewing a certificate in `file`.
+pub(crate) fn renewal_advice(certificate: &mqe_tls::Certificate, file: &std::path::Path) -> String {
+    // The command renews only server certificates, which are those with host names.
+    if mqe_tls::issue::is_trial_certificate(certificate) && !certificate.alternative_names.is_empty() {
+        format!("run `mqe-gateway certificates renew`, or replace {}", file.display())
+    } else {
+        format!("replace {}", file.display())
+    }
+}
+
 /// Runs a server's handshake. Dropping the future closes the socket.
 pub(super) async fn accept(
     acceptor: Acceptor,

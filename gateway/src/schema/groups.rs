@@ -9,7 +9,7 @@ use super::pattern;
 pub(crate) const GROUP_CHANGE_DEVICES_MAX: usize = 1_000;
 
 /// A set of devices that applications address as `QUEUE%/name`.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct GroupReport {
     /// Name, without the slash.
     pub(crate) name: String,

@@ -52,6 +52,7 @@ pub enum Intake {
 pub enum RemoveMode {
     /// Do not remove a device that has messages.
     #[default]
+    #[value(name = "if-empty", alias = "refuse")]
     Refuse,
     /// Refuse new messages and remove the device once it has received the rest.
     Drain,
@@ -111,6 +112,14 @@ pub struct DeviceIdentity {
     /// The device's groups, without its class and `all`.
     #[serde(default)]
     pub groups: Vec<String>,
+}
+
+/// Returns the correction for a QUEUE%DEVICE address that has a device's id in place of its MQ name.
+pub(crate) fn mq_spelling_advice(address: &str) -> Option<String> {
+    let (queue, id) = address.split_once('%')?;
+    let name = mqe::DeviceId::new(id).ok()?.name();
+    let corrected = mq_wire::QName::new(&format!("{queue}%{name}")).ok()?;
+    Some(format!("MQ names cannot contain - or :, so write {name} for the device {id}: '{corrected}'"))
 }
 
 /// Returns a warning if a device's name leaves little or no space for the queue in an address.

@@ -106,8 +106,7 @@ impl Config {
         let lacks_cert = self.tls.outgoing_key_file.is_some() && self.tls.outgoing_cert_file.is_none();
         check(lacks_cert, Tls::NAME, "outgoing_key_file needs outgoing_cert_file");
         for (ref section, ListenerTlsSettings { tls, cert, key, client_ca }) in self.listener_tls_settings() {
-            let missing =
-                "tls = true needs cert_file, here or in [tls]; `mqe-gateway gen-certs` makes one for trials";
+            let missing = "tls = true needs cert_file, here or in [tls]; `mqe-gateway certificates create` makes one for trials";
             check(tls && cert.is_none() && !has_cert, section, missing);
             check(key.is_some() && cert.is_none(), section, "key_file needs cert_file");
             check(

@@ -129,7 +129,7 @@ fn every_listener_counts_partial_uploads() {
     let service = start("[limits]\nupload_stall_seconds_max = 3600");
     let streams = stall_every_protocol(&service);
     wait_for_incoming_bytes(&service, streams.len() * SENT);
-    let status = run_tool(&service, &["status"]);
+    let status = run_tool(&service, &["status", "--verbose"]);
     assert!(
         ["1.4", "1.5"].iter().any(|used| status.contains(&format!("{used} MiB of 256.0 MiB"))),
         "{status}"

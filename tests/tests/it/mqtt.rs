@@ -1,7 +1,7 @@
 //! MQTT devices: ids, topics, properties, flow control and wills. The crash tests are in `crash/mqtt.rs`.
 
 mod bad_input;
-mod clients;
+pub(crate) mod clients;
 mod conformance;
 mod deliveries;
 mod firmware;

@@ -93,7 +93,10 @@ fn production_configuration_requires_tls_and_credentials() {
     assert!(output.contains("misspelt"), "{output}");
 
     for (script, refusal) in [
-        (format!("{password}; echo x | $G amqsput APP.FROM.DEVICES {application}"), "CIPHER_SPEC"),
+        (
+            format!("{password}; echo x | $G amqsput APP.FROM.DEVICES {application}"),
+            "this channel needs TLS: pass --ca",
+        ),
         (format!("echo x | MQ_PASSWORD=wrong $G amqsput APP.FROM.DEVICES {application} {tls}"), "2035"),
         (format!("echo x | $G amqsput APP.FROM.DEVICES --connect 'APPS/TCP/127.0.0.1({mq})' {tls}"), "2035"),
         (

@@ -1,4 +1,4 @@
-//! `accept-clock`: confirms that a jump of the system clock was a correction.
+//! `clock accept`: confirms that a jump of the system clock was a correction.
 
 use std::io::{self, Write};
 
@@ -9,8 +9,15 @@ use crate::cli::http::ServiceArgs;
 use crate::cli::response;
 use crate::schema::{HealthReport, OperationReport};
 
+#[derive(Debug, clap::Subcommand)]
+#[command(after_help = "Example:\n  mqe-gateway clock accept --dry-run")]
+pub(in crate::cli) enum ClockCommand {
+    /// Accept a system clock jump so that message expiry uses the new time
+    Accept(AcceptClockArgs),
+}
+
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway accept-clock\n\n\
+#[command(after_help = "Example:\n  mqe-gateway clock accept\n\n\
      If the system clock jumps by more than a minute, the service ignores the jump for ten minutes so \
      that an incorrect clock cannot expire messages. This command ends that period. Messages that have \
      expired by the new time are removed.")]

@@ -1,27 +1,46 @@
-//! `delivery` and `cancel`: show what became of a message at each device, and withdraw its waiting copies.
+//! `deliveries list|show|cancel`: shows what became of a message at each device, and withdraws its copies.
 
 use std::io::{self, Write};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use mq_wire::MsgId;
 use mqe::area::CopyState;
 
 use super::pages::PagedList;
 use crate::cli::destructive::DryRunArgs;
 use crate::cli::http::ServiceArgs;
-use crate::cli::response::{self, ReportArgs};
+use crate::cli::response::{self, ListFormat, ListingArgs};
 use crate::cli::table::{format_pairs, time_and_age};
 use crate::clock;
 use crate::schema::{
     CopyFilter, CopyQuery, CopyReport, DeliveryReport, Operation, PageQuery, human, parse_msg_id,
 };
 
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Example:\n  mqe-gateway deliveries list")]
+pub(in crate::cli) enum DeliveriesCommand {
+    /// List the messages to groups, newest first
+    #[command(after_help = "Example:\n  mqe-gateway deliveries list --limit 10")]
+    List {
+        /// Maximum number of messages to list [default: all]
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
+        #[command(flatten)]
+        output: ListingArgs,
+    },
+    /// Show what became of a message at each device
+    #[command(mut_arg("msg_id", |arg| arg.required(true)))]
+    Show(DeliveryArgs),
+    /// Withdraw all waiting copies of a message, and list the devices for which it is too late
+    Cancel(CancelArgs),
+}
+
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway delivery\n  \
-    mqe-gateway delivery 414D5120514D312020202020202020200000010000000002 --missing\n\n\
+#[command(after_help = "Example:\n  \
+    mqe-gateway deliveries show 414D5120514D312020202020202020200000010000000002 --missing\n\n\
     Exit status: 1 if the message is not found.")]
 pub(in crate::cli) struct DeliveryArgs {
-    /// Hexadecimal MsgId or JMSMessageID [default: list the messages to groups, newest first]
+    /// Hexadecimal MsgId or JMSMessageID
     #[arg(value_name = "MSGID", value_parser = parse_msg_id)]
     msg_id: Option<MsgId>,
     /// List only the devices that have not confirmed it
@@ -30,15 +49,16 @@ pub(in crate::cli) struct DeliveryArgs {
     /// List only the devices whose copy has this state, such as waiting or dead_lettered, or too_late after `cancel`
     #[arg(long, requires = "msg_id", conflicts_with = "missing", value_parser = |text: &str| text.parse::<CopyFilter>().map(|_| text.to_owned()))]
     state: Option<String>,
-    /// Maximum number of devices or messages to list [default: all]
+    /// Maximum number of devices to list [default: all]
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
-    output: ReportArgs,
+    output: ListingArgs,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway cancel 414D5120514D312020202020202020200000010000000002\n\n\
+#[command(after_help = "Example:\n  \
+    mqe-gateway deliveries cancel 414D5120514D312020202020202020200000010000000002\n\n\
     Exit status: 0 even if it came too late for some devices, and 1 if the message is not found.")]
 pub(in crate::cli) struct CancelArgs {
     /// Hexadecimal MsgId or JMSMessageID
@@ -56,17 +76,27 @@ struct DeviceList<'a> {
     limit: Option<usize>,
 }
 
+pub(in crate::cli) fn run(command: &DeliveriesCommand) -> anyhow::Result<()> {
+    match command {
+        DeliveriesCommand::List { limit, output } => list_messages(*limit, output),
+        DeliveriesCommand::Show(args) => show(args),
+        DeliveriesCommand::Cancel(args) => cancel(args),
+    }
+}
+
 pub(in crate::cli) fn show(
     DeliveryArgs { msg_id, missing, state, limit, output }: &DeliveryArgs,
 ) -> anyhow::Result<()> {
     let Some(msg_id) = *msg_id else { return list_messages(*limit, output) };
     let state = if *missing { Some("missing") } else { state.as_deref() };
     let devices = DeviceList { service: &output.service, msg_id, state, limit: *limit };
-    if output.json {
+    if output.format.json {
         return devices.print_with_report("devices");
     }
-    output.print(&devices.report_path(), |report| format_report(&report))?;
-    devices.print(false)
+    if output.format.is_table() {
+        write!(io::stdout(), "{}", format_report(&output.get(&devices.report_path())?))?;
+    }
+    devices.print(output.format)
 }
 
 pub(in crate::cli) fn cancel(CancelArgs { msg_id, output }: &CancelArgs) -> anyhow::Result<()> {
@@ -86,7 +116,7 @@ pub(in crate::cli) fn cancel(CancelArgs { msg_id, output }: &CancelArgs) -> anyh
         return Ok(());
     }
     writeln!(io::stdout())?;
-    too_late.print(false)
+    too_late.print(ListFormat::default())
 }
 
 impl DeviceList<'_> {
@@ -94,13 +124,14 @@ impl DeviceList<'_> {
         format!("/deliveries/{}", self.msg_id)
     }
 
-    fn print(&self, json: bool) -> anyhow::Result<()> {
+    fn print(&self, format: ListFormat) -> anyhow::Result<()> {
         let row = |copy: &CopyReport, _| {
             vec![copy.name.as_deref().unwrap_or("(removed)").to_owned(), copy.state.replace('_', " ")]
         };
         let query =
             |after, limit| CopyQuery { state: self.state.map(str::to_owned), after, limit: Some(limit) };
-        PagedList { service: self.service, json, limit: self.limit, heading: &["DEVICE", "STATE"], row }
+        let (heading, columns) = (&["DEVICE", "STATE"], "name state");
+        PagedList { service: self.service, format, columns, limit: self.limit, heading, row }
             .print(&format!("{}/devices", self.report_path()), query)
     }
 
@@ -109,12 +140,12 @@ impl DeviceList<'_> {
         let report = self.service.get_json(&self.report_path())?;
         let fields = report.trim_end().strip_suffix('}').unwrap_or_default();
         write!(io::stdout(), "{},\n\"{key}\":", user_input::escape_lines(fields))?;
-        self.print(true)?;
+        self.print(ListFormat { json: true, csv: false })?;
         Ok(writeln!(io::stdout(), "}}")?)
     }
 }
 
-fn list_messages(limit: Option<usize>, output: &ReportArgs) -> anyhow::Result<()> {
+fn list_messages(limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
     let row = |report: &DeliveryReport, now_ms| {
         let mut counts = report.counts;
         counts.waiting += std::mem::take(&mut counts.in_doubt);
@@ -132,7 +163,9 @@ fn list_messages(limit: Option<usize>, output: &ReportArgs) -> anyhow::Result<()
         ]
     };
     let heading = &["MSGID", "ADDRESS", "AGE", "STATE", "COPIES"];
-    PagedList { service: &output.service, json: output.json, limit, heading, row }
+    let counts = CopyState::ALL.map(|(_, name)| format!(" counts.{name}")).concat();
+    let columns = &format!("message_id address arrived_ms state is_cancelled copies{counts}");
+    PagedList { service: &output.service, format: output.format, columns, limit, heading, row }
         .print("/deliveries", |after, limit| PageQuery { after, limit: Some(limit) })
 }
 

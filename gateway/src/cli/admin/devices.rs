@@ -37,7 +37,7 @@ enum DevicesCommand {
 #[derive(Debug, Args)]
 struct SingleDeviceArgs {
     /// Device name
-    #[arg(value_name = "D")]
+    #[arg(value_name = "DEVICE")]
     device: String,
     #[command(flatten)]
     output: ResultArgs,

@@ -4,9 +4,11 @@ use std::io::{self, Write};
 
 use clap::{Args, Subcommand};
 
-use crate::cli::response::{self, ReportArgs, ResultArgs};
+use crate::cli::response::{self, ListingArgs, ReportArgs, ResultArgs};
 use crate::cli::table::table_from_items;
 use crate::schema::{ExitCall, ExitReport, MessageDirection, Operation, TapRequest};
+
+const CSV_COLUMNS: &str = "name calls refused failures late mean_us max_us retries discarded emitted";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway exits list\n  mqe-gateway exits reload")]
@@ -19,8 +21,8 @@ pub(in crate::cli) struct ExitsArgs {
 enum ExitsCommand {
     /// List the exits in chain order, with call statistics
     #[command(after_help = "Example:\n  mqe-gateway exits list --json")]
-    List(ReportArgs),
-    /// Restart the exits from the configuration file; on failure the current exits keep running
+    List(ListingArgs),
+    /// Reload the exits from the configuration file; on failure the current exits keep running
     #[command(after_help = "Example:\n  mqe-gateway exits reload")]
     Reload(ResultArgs),
     /// Stream a sample of live messages, before and after each exit; needs the admin role and is audited
@@ -43,8 +45,8 @@ struct TapArgs {
     #[arg(long, value_name = "PATTERN")]
     device: Option<String>,
     /// Maximum number of calls of each exit to sample per second
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
-    limit: u8,
+    #[arg(long, alias = "limit", value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
+    rate: u8,
     /// Stop after this many messages [default: run until interrupted]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     count: Option<u32>,
@@ -54,7 +56,9 @@ struct TapArgs {
 
 pub(in crate::cli) fn run(args: &ExitsArgs) -> anyhow::Result<()> {
     match &args.command {
-        ExitsCommand::List(output) => output.print("/exits", |exits: Vec<_>| list(&exits)),
+        ExitsCommand::List(output) => {
+            output.format.print(&output.get::<Vec<_>>("/exits")?, CSV_COLUMNS, list)
+        }
         ExitsCommand::Reload(output) => output.operate(&Operation::ReloadExits),
         ExitsCommand::Tap(args) => tap(args),
     }
@@ -98,7 +102,7 @@ fn tap(args: &TapArgs) -> anyhow::Result<()> {
         direction: args.direction,
         queue: args.queue.clone(),
         device: args.device.clone(),
-        limit: Some(args.limit.into()),
+        limit: Some(args.rate.into()),
     };
     let (mut out, mut remaining) =
         (io::stdout().lock(), args.count.map_or(usize::MAX, |count| count as usize));

@@ -1,4 +1,4 @@
-//! `explain-trigger`: explains whether the next message on a queue would fire its trigger, and if not, why.
+//! `queues explain-trigger`: explains whether the next message on a queue would fire its trigger, and if not, why.
 
 use clap::Args;
 
@@ -8,7 +8,7 @@ use crate::cli::table::{date_time, table_from_items};
 use crate::schema::TriggerReport;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway explain-trigger ORDERS")]
+#[command(after_help = "Example:\n  mqe-gateway queues explain-trigger ORDERS")]
 pub(in crate::cli) struct ExplainTriggerArgs {
     /// Queue name, as an application would specify it
     #[arg(value_name = "QUEUE")]

@@ -12,12 +12,14 @@ use super::device_list::{self, GroupLists, ListPurpose};
 use super::pages::PagedList;
 use crate::cli::destructive::{self, DryRunArgs};
 use crate::cli::http::{ServiceArgs, percent_encode};
-use crate::cli::response::ReportArgs;
+use crate::cli::response::ListingArgs;
 use crate::cli::table::{format_pairs, table_from_items};
 use crate::schema::{
     GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, Operation, OperationReport, PageQuery,
 };
 use crate::settings::group_address;
+
+const CSV_COLUMNS: &str = "name kind pattern devices added fanning_out senders";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  mqe-gateway groups add north SHOP1 SHOP2\n  mqe-gateway groups list")]
@@ -30,8 +32,8 @@ pub(in crate::cli) struct GroupsArgs {
 enum GroupsCommand {
     /// List the groups and classes that a message can address as QUEUE%/NAME
     #[command(after_help = "Example:\n  mqe-gateway groups list")]
-    List(ReportArgs),
-    /// Show a group or class and its members; with --json, only the members
+    List(ListingArgs),
+    /// Show a group or class and its members; with --json or --csv, only the members
     #[command(
         after_help = "Example:\n  mqe-gateway groups show north --json | mqe-gateway devices pause --file -"
     )]
@@ -42,7 +44,7 @@ enum GroupsCommand {
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
         #[command(flatten)]
-        output: ReportArgs,
+        output: ListingArgs,
     },
     /// Add known devices to a group, and create it if it is new
     #[command(
@@ -83,7 +85,9 @@ struct ChangeArgs {
 
 pub(in crate::cli) fn run(args: &GroupsArgs) -> anyhow::Result<()> {
     match &args.command {
-        GroupsCommand::List(output) => output.print("/groups", |groups: Vec<_>| format_list(&groups)),
+        GroupsCommand::List(output) => {
+            output.format.print(&output.get::<Vec<_>>("/groups")?, CSV_COLUMNS, format_list)
+        }
         GroupsCommand::Show { group, limit, output } => show(group, *limit, output),
         GroupsCommand::Add(args) => change(&operations(&args.read()?, true), &args.output),
         GroupsCommand::Remove(args) => {
@@ -166,17 +170,16 @@ fn format_list(groups: &[GroupReport]) -> String {
     [table].into_iter().chain(warnings).collect()
 }
 
-fn show(group: &str, limit: Option<usize>, output: &ReportArgs) -> anyhow::Result<()> {
+fn show(group: &str, limit: Option<usize>, output: &ListingArgs) -> anyhow::Result<()> {
     let path = group_path(group);
-    if !output.json {
-        output.print(&path, |group: GroupReport| {
-            let mut lines = vec![("name", group.name.clone()), ("kind", group.kind.clone())];
-            lines.extend(group.pattern.clone().map(|pattern| ("pattern", pattern)));
-            lines.extend([("devices", group.devices.to_string()), ("senders", group.describe_senders())]);
-            lines.push(("messages being copied", group.fanning_out.to_string()));
-            lines.extend(group.warnings.into_iter().map(|warning| ("note", warning)));
-            format_pairs(&lines) + "\n"
-        })?;
+    if output.format.is_table() {
+        let group: GroupReport = output.get(&path)?;
+        let mut lines = vec![("name", group.name.clone()), ("kind", group.kind.clone())];
+        lines.extend(group.pattern.clone().map(|pattern| ("pattern", pattern)));
+        lines.extend([("devices", group.devices.to_string()), ("senders", group.describe_senders())]);
+        lines.push(("messages being copied", group.fanning_out.to_string()));
+        lines.extend(group.warnings.into_iter().map(|warning| ("note", warning)));
+        writeln!(io::stdout(), "{}", format_pairs(&lines))?;
     }
     let row = |member: &GroupMember, _| {
         let membership = if member.by_pattern { "pattern" } else { "added" };
@@ -184,6 +187,7 @@ fn show(group: &str, limit: Option<usize>, output: &ReportArgs) -> anyhow::Resul
         vec![member.name.clone(), membership.to_owned(), connected.to_owned(), member.waiting.to_string()]
     };
     let heading = &["DEVICE", "MEMBERSHIP", "CONNECTED", "WAITING"];
-    PagedList { service: &output.service, json: output.json, limit, heading, row }
+    let columns = "name by_pattern connected waiting";
+    PagedList { service: &output.service, format: output.format, columns, limit, heading, row }
         .print(&format!("{path}/members"), |after, limit| PageQuery { after, limit: Some(limit) })
 }

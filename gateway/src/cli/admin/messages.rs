@@ -1,16 +1,17 @@
 //! `messages`: lists the messages waiting for a device, or shows or removes one of them.
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use clap::Args;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mq_wire::Ccsid;
 
 use super::pages::PagedList;
-use crate::cli::destructive;
+use crate::cli::destructive::DryRunArgs;
 use crate::cli::http::percent_encode;
-use crate::cli::response::ResultArgs;
+use crate::cli::response::{ListFormat, ListingArgs, ResultArgs};
 use crate::cli::table::{age, format_pairs, time, time_and_age};
 use crate::message_dump::dump::dump;
 use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation};
@@ -18,60 +19,123 @@ use crate::schema::{MessageContent, MessageQuery, MessageReport, Operation};
 /// The maximum number of data bytes shown in text output.
 const SHOWN_BYTES_MAX: usize = 4096;
 
+#[derive(Debug, Subcommand)]
+#[command(after_help = "Example:\n  mqe-gateway messages list DEV00042\n\n\
+    Viewing messages does not change them, but is recorded in the audit trail.")]
+pub(in crate::cli) enum MessagesCommand {
+    /// List the messages waiting for a device, oldest first
+    #[command(after_help = "Example:\n  mqe-gateway messages list DEV00042 --queue ORDERS")]
+    List {
+        /// Device name
+        device: String,
+        #[command(flatten)]
+        filter: MessageFilter,
+        #[command(flatten)]
+        output: ListingArgs,
+    },
+    /// Show a message and its data
+    #[command(after_help = "Example:\n  mqe-gateway messages show DEV00042 1-17 --raw > order.xml")]
+    Show {
+        #[command(flatten)]
+        message: MessageName,
+        /// Print only the message data, unmodified
+        #[arg(long, conflicts_with = "json")]
+        raw: bool,
+        #[command(flatten)]
+        output: ResultArgs,
+    },
+    /// Remove a message
+    #[command(after_help = "Example:\n  mqe-gateway messages remove DEV00042 1-17")]
+    Remove {
+        #[command(flatten)]
+        message: MessageName,
+        /// Remove the message even if it is in doubt; the device may already have it
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        output: DryRunArgs,
+    },
+}
+
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  mqe-gateway messages DEV00042 --queue ORDERS\n  mqe-gateway messages DEV00042 \
-         --show 1-17 --raw > order.xml\n\n\
-         Viewing messages does not change them, but is recorded in the audit trail."
-)]
-pub(in crate::cli) struct MessagesArgs {
+pub(in crate::cli) struct MessageName {
     /// Device name
-    #[arg(value_name = "D")]
     device: String,
-    /// Show only messages for this device queue
-    #[arg(long, value_name = "Q", conflicts_with = "one")]
+    /// The message's id, as listed, or its uid
+    id: String,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct MessageFilter {
+    /// List only messages for this device queue
+    #[arg(long)]
     queue: Option<String>,
-    /// Maximum number of messages to show, oldest first
-    #[arg(long, value_name = "N", conflicts_with = "one")]
+    /// Maximum number of messages to list
+    #[arg(long, value_name = "N")]
     limit: Option<usize>,
-    /// Print the message with this id or uid
-    #[arg(long, value_name = "ID", group = "one")]
+}
+
+/// The released form, `messages DEVICE [--show ID | --remove ID]`.
+#[derive(Parser)]
+struct WithoutVerb {
+    device: String,
+    #[command(flatten)]
+    filter: MessageFilter,
+    #[arg(long, conflicts_with_all = ["MessageFilter", "remove", "force", "dry_run"])]
     show: Option<String>,
-    /// Print only the message data, unmodified
-    #[arg(long, requires = "show", conflicts_with_all = ["json", "remove"])]
+    #[arg(long, requires = "show", conflicts_with_all = ["MessageFilter", "json", "remove"])]
     raw: bool,
-    /// Delete the message with this id or uid
-    #[arg(long, value_name = "ID", group = "one")]
+    #[arg(long, conflicts_with = "MessageFilter")]
     remove: Option<String>,
-    /// Delete the message even if it is in doubt; the device may already have it
-    #[arg(long, requires = "remove", conflicts_with = "show")]
+    #[arg(long, requires = "remove", conflicts_with = "MessageFilter")]
     force: bool,
-    /// Show the outcome of --remove without changing anything
-    #[arg(long, requires = "remove", conflicts_with = "show")]
+    #[arg(long, requires = "remove", conflicts_with = "MessageFilter")]
     dry_run: bool,
     #[command(flatten)]
     output: ResultArgs,
 }
 
-pub(in crate::cli) fn run(args: &MessagesArgs) -> anyhow::Result<()> {
-    let path = format!("/devices/{}/messages", percent_encode(&args.device));
-    if let Some(id) = args.remove.clone() {
-        let remove = Operation::RemoveMessage { device: args.device.clone(), id, force: args.force };
-        return if args.dry_run {
-            destructive::print_prediction(&args.output, &remove)
-        } else {
-            args.output.operate(&remove)
-        };
+/// Parses the arguments that follow the program's name, if they have the released form. That form has one
+/// positional argument and the others have more, so a device can be named like a verb.
+pub(in crate::cli) fn parse_without_verb(args: &[OsString]) -> Option<MessagesCommand> {
+    args.first().filter(|command| *command == "messages")?;
+    let matches = user_input::args::parse(WithoutVerb::command(), args.iter().cloned()).ok()?;
+    let WithoutVerb { device, filter, show, raw, remove, force, dry_run, output } =
+        WithoutVerb::from_arg_matches(&matches).ok()?;
+    Some(if let Some(id) = show {
+        MessagesCommand::Show { message: MessageName { device, id }, raw, output }
+    } else if let Some(id) = remove {
+        let output = DryRunArgs { dry_run, result: output };
+        MessagesCommand::Remove { message: MessageName { device, id }, force, output }
+    } else {
+        let format = ListFormat { json: output.json, csv: false };
+        MessagesCommand::List { device, filter, output: ListingArgs { service: output.service, format } }
+    })
+}
+
+pub(in crate::cli) fn run(command: &MessagesCommand) -> anyhow::Result<()> {
+    match command {
+        MessagesCommand::List { device, filter, output } => list(device, filter, output),
+        MessagesCommand::Show { message, raw, output } => show(message, *raw, output),
+        MessagesCommand::Remove { message: MessageName { device, id }, force, output } => output
+            .operate(&Operation::RemoveMessage { device: device.clone(), id: id.clone(), force: *force }),
     }
-    if let Some(id) = &args.show {
-        return show(args, &args.output.service.get_json(&format!("{path}/{}", percent_encode(id)))?);
+}
+
+fn list(device: &str, filter: &MessageFilter, output: &ListingArgs) -> anyhow::Result<()> {
+    let (path, service) = (format!("/devices/{}", percent_encode(device)), &output.service);
+    if MessagesCommand::has_subcommand(device) && service.get(&path)?.status == 404 {
+        let id = if device == "list" { "" } else { " ID" };
+        anyhow::bail!(
+            "name a device: `mqe-gateway messages {device} DEVICE{id}`; `devices list --waiting` lists those with messages"
+        );
     }
     let heading = &["ID", "QUEUE", "AGE", "PRIORITY", "STATE", "DELIVERIES", "BYTES"];
-    let ResultArgs { ref service, json } = args.output;
-    let list = PagedList { service, json, limit: args.limit, heading, row };
-    list.print(&path, |after, remaining| MessageQuery {
-        queue: args.queue.clone(),
-        limit: args.queue.is_none().then_some(remaining),
+    let columns = "id message_id queue arrived_ms expiry_ms priority state deliveries payload_bytes";
+    let list = PagedList { service, format: output.format, columns, limit: filter.limit, heading, row };
+    list.print(&format!("{path}/messages"), |after, remaining| MessageQuery {
+        queue: filter.queue.clone(),
+        limit: filter.queue.is_none().then_some(remaining),
         after,
     })
 }
@@ -88,15 +152,17 @@ fn row(message: &MessageReport, now_ms: u64) -> Vec<String> {
     ]
 }
 
-fn show(args: &MessagesArgs, json: &str) -> anyhow::Result<()> {
+fn show(MessageName { device, id }: &MessageName, raw: bool, output: &ResultArgs) -> anyhow::Result<()> {
+    let path = format!("/devices/{}/messages/{}", percent_encode(device), percent_encode(id));
+    let json = &output.service.get_json(&path)?;
     let mut out = io::stdout().lock();
-    if args.output.json {
+    if output.json {
         return Ok(writeln!(out, "{}", user_input::escape_lines(json))?);
     }
     const UNREADABLE: &str = "cannot parse the message in the service's response";
     let content: MessageContent = serde_json::from_str(json).context(UNREADABLE)?;
     let data = BASE64_STANDARD.decode(&content.payload_base64).context(UNREADABLE)?;
-    if args.raw {
+    if raw {
         out.write_all(&data)?;
         return Ok(out.flush()?);
     }

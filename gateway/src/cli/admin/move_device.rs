@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 )]
 pub(in crate::cli) struct MoveArgs {
     /// Device name
-    #[arg(value_name = "D")]
+    #[arg(value_name = "DEVICE")]
     device: String,
     /// Name of the destination gateway, as configured in a [[peer]] section
     #[arg(long, value_name = "GATEWAY", required_unless_present_any = ["abandon", "adopt"])]

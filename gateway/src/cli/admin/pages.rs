@@ -1,4 +1,4 @@
-//! Fetches a paginated list from the admin API and prints it as a table or as one JSON array.
+//! Fetches a paginated list from the admin API and prints it as a table, as CSV or as one JSON array.
 
 use std::io::{self, BufWriter, Write};
 
@@ -7,13 +7,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cli::http::ServiceArgs;
+use crate::cli::response::ListFormat;
 use crate::cli::table::Table;
-use crate::schema::Page;
+use crate::schema::{Page, csv};
 
 /// The options for fetching and printing a paginated list.
 pub(in crate::cli) struct PagedList<'a, T> {
     pub(in crate::cli) service: &'a ServiceArgs,
-    pub(in crate::cli) json: bool,
+    pub(in crate::cli) format: ListFormat,
+    /// The items' JSON fields for CSV, separated by spaces.
+    pub(in crate::cli) columns: &'a str,
     /// The maximum number of items to print.
     pub(in crate::cli) limit: Option<usize>,
     pub(in crate::cli) heading: &'a [&'a str],
@@ -31,16 +34,22 @@ impl<T: Serialize + DeserializeOwned> PagedList<'_, T> {
     ) -> anyhow::Result<()> {
         let (mut out, mut table) = (BufWriter::new(io::stdout().lock()), Table::new(self.heading));
         let (mut after, mut printed, limit) = (None, 0, self.limit.unwrap_or(usize::MAX));
+        let columns = Vec::from_iter(self.columns.split(' '));
+        let mut csv_heading = Some(csv::heading(&columns));
         loop {
             let query = serde_urlencoded::to_string(query(after, limit - printed))?;
             let text = self.service.get_json(&format!("{path}?{query}"))?;
             let Page::<T> { mut items, next } =
                 serde_json::from_str(&text).context("cannot parse the list in the service's response")?;
             items.truncate(limit - printed);
-            if self.json {
+            if self.format.json {
                 for (index, item) in (printed..).zip(&items) {
                     write!(out, "{}{}", if index == 0 { "[" } else { ",\n" }, serde_json::to_string(item)?)?;
                 }
+            } else if self.format.csv {
+                let records = items.iter().map(|item| csv::record(&serde_json::json!(item), &columns));
+                let text = String::from_iter(csv_heading.take().into_iter().chain(records));
+                out.write_all(user_input::escape_lines(&text).as_bytes())?;
             } else if !items.is_empty() || next.is_none() {
                 let now_ms = crate::clock::now().wall_ms;
                 let rows: Vec<_> = items.iter().map(|item| (self.row)(item, now_ms)).collect();
@@ -51,7 +60,7 @@ impl<T: Serialize + DeserializeOwned> PagedList<'_, T> {
                 break;
             }
         }
-        if self.json {
+        if self.format.json {
             writeln!(out, "{}]", if printed == 0 { "[" } else { "" })?;
         }
         Ok(out.flush()?)

@@ -1,11 +1,9 @@
 //! `park list|release|purge`: manages the messages parked for unknown devices.
 
-use std::io::{self, Write};
-
 use clap::{Args, Subcommand};
 
 use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
-use crate::cli::response::{self, ResultArgs};
+use crate::cli::response::ListingArgs;
 use crate::cli::table::{bytes, date_time, table_from_items};
 use crate::schema::{Operation, ParkAct, ParkedReport};
 
@@ -24,25 +22,30 @@ enum ParkCommand {
         #[command(flatten)]
         filter: DeviceFilter,
         #[command(flatten)]
-        output: ResultArgs,
+        output: ListingArgs,
     },
     /// Add the device and queue its parked messages for delivery; messages parked under the gateway's own
     /// name are retried at their original destination
     #[command(after_help = "Example:\n  mqe-gateway park release DEV00042")]
     Release(ChangeArgs),
     /// Delete parked messages
-    #[command(after_help = "Example:\n  mqe-gateway park purge DEV00042\n  mqe-gateway park purge --dry-run")]
+    #[command(
+        after_help = "Example:\n  mqe-gateway park purge DEV00042\n  mqe-gateway park purge --all --dry-run"
+    )]
     Purge(ChangeArgs),
 }
 
 #[derive(Debug, Args)]
 struct DeviceFilter {
-    /// Device name [default: all devices]
+    /// Device name
     #[arg(value_name = "DEVICE")]
     name: Option<String>,
     /// The same as DEVICE
-    #[arg(long, value_name = "DEVICE", conflicts_with = "name")]
+    #[arg(long, hide = true, value_name = "DEVICE", conflicts_with = "name")]
     device: Option<String>,
+    /// Select every device, as omitting the name does
+    #[arg(long, conflicts_with_all = ["name", "device"])]
+    all: bool,
 }
 
 impl DeviceFilter {
@@ -63,8 +66,8 @@ struct ChangeArgs {
 
 pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
     let (ChangeArgs { filter, confirm, output }, act) = match &args.command {
-        ParkCommand::List { filter, output: ResultArgs { service, json } } => {
-            let mut parked: Vec<ParkedReport> = response::parse(&service.get_json("/park")?)?;
+        ParkCommand::List { filter, output } => {
+            let mut parked: Vec<ParkedReport> = output.get("/park")?;
             let name = filter
                 .device()
                 .as_deref()
@@ -72,13 +75,7 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
                 .transpose()?
                 .map(|id| id.name().to_string());
             parked.retain(|parked| name.as_ref().is_none_or(|name| *name == parked.device));
-            if *json {
-                return Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&parked)?)?);
-            }
-            let mut text = list(&parked);
-            let problems = parked.iter().filter_map(|parked| parked.problem.as_deref());
-            text.extend(problems.map(|problem| format!("\n{}\n", user_input::escape(problem))));
-            return Ok(io::stdout().write_all(text.as_bytes())?);
+            return output.format.print(&parked, "device messages bytes oldest_ms problem", list);
         }
         ParkCommand::Release(change) => (change, ParkAct::Release),
         ParkCommand::Purge(change) => (change, ParkAct::Purge),
@@ -91,9 +88,12 @@ pub(in crate::cli) fn run(args: &ParkArgs) -> anyhow::Result<()> {
 }
 
 fn list(parked: &[ParkedReport]) -> String {
-    table_from_items(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], parked, |row| {
+    let mut text = table_from_items(&["DEVICE", "MESSAGES", "BYTES", "OLDEST (UTC)"], parked, |row| {
         vec![row.device.clone(), row.messages.to_string(), bytes(row.bytes), date_time(row.oldest_ms)]
-    })
+    });
+    let problems = parked.iter().filter_map(|parked| parked.problem.as_deref());
+    text.extend(problems.map(|problem| format!("\n{}\n", user_input::escape(problem))));
+    text
 }
 
 #[cfg(test)]

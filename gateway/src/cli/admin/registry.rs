@@ -104,7 +104,7 @@ pub(in crate::cli) enum RegistryCommand {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
     /// Device names
-    #[arg(value_name = "D", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
+    #[arg(value_name = "DEVICE", required_unless_present = "file", conflicts_with = "file", value_parser = DeviceId::new)]
     names: Vec<DeviceId>,
     /// Read devices from a file (- for standard input): NAME or NAME TOKEN lines, CSV whose header has a
     /// name and optionally a token column, or JSON such as the output of `devices list --json`
@@ -327,6 +327,9 @@ impl TokenArgs {
         let added =
             added.context("the devices are enrolled; add them to their groups with `groups import`")?;
         self.devices.report_result(added, &mut report, &mut io::stderr())?;
+        if !self.devices.output.json {
+            super::client_command::print(service, &secrets, self.out.as_deref(), prints_tokens);
+        }
         self.devices.print_json_report(&report)
     }
 

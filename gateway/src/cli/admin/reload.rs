@@ -7,13 +7,15 @@ use crate::cli::response::ResultArgs;
 use crate::schema::{Operation, RemoveMode};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --remove drain")]
+#[command(
+    after_help = "Example:\n  mqe-gateway reload --dry-run\n  mqe-gateway reload --remove-unlisted drain"
+)]
 pub(in crate::cli) struct ReloadArgs {
     /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
     /// Remove devices that are no longer listed; MODE specifies how to handle their messages
-    #[arg(long, value_enum, value_name = "MODE")]
+    #[arg(long = "remove-unlisted", alias = "remove", value_enum, value_name = "MODE")]
     remove: Option<RemoveMode>,
     #[command(flatten)]
     confirm: ConfirmArgs,

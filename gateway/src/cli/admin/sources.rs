@@ -1,12 +1,15 @@
-//! `sources list|test|start|stop|pause|resume|drop`: manages transmission queue sources and their outboxes.
+//! `sources list|test|start|stop|pause|resume|discard`: manages transmission queue sources and their outboxes.
 
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::destructive::{ConfirmArgs, DryRunArgs};
 use crate::cli::preflight;
-use crate::cli::response::ReportArgs;
+use crate::cli::response::ListingArgs;
 use crate::cli::table::{bytes, table_from_items, time};
 use crate::schema::{ClearedOutbox, Operation, SourceAct, SourceReport};
+
+const CSV_COLUMNS: &str = "name kind queue queue_manager state moved parked dead_lettered discarded expired \
+    waiting next_try_ms reason";
 
 #[derive(Debug, Args)]
 #[command(
@@ -21,7 +24,7 @@ pub(in crate::cli) struct SourcesArgs {
 enum SourcesCommand {
     /// List sources and outboxes with their state
     #[command(after_help = "Example:\n  mqe-gateway sources list --json")]
-    List(ReportArgs),
+    List(ListingArgs),
     /// Check a source's connection, queues, permissions and limits, and print the MQSC that fixes each
     /// failure
     Test(preflight::TestArgs),
@@ -45,10 +48,10 @@ enum SourcesCommand {
     #[command(after_help = "Example:\n  mqe-gateway sources pause hq")]
     Pause(SourceSelection),
     /// Discard an unreadable outbox entry so that later puts can proceed; its message is lost
-    #[command(after_help = "Example:\n  mqe-gateway sources drop hq 3-17")]
-    Drop {
+    #[command(alias = "drop", after_help = "Example:\n  mqe-gateway sources discard hq 3-17")]
+    Discard {
         /// Source name
-        #[arg(value_name = "NAME")]
+        #[arg(value_name = "SOURCE")]
         name: String,
         /// Entry id, as shown by `mqe-gateway status`
         #[arg(value_name = "ID")]
@@ -63,9 +66,12 @@ enum SourcesCommand {
 
 #[derive(Debug, Args)]
 struct SourceSelection {
-    /// Source name [default: all sources]
-    #[arg(value_name = "NAME")]
+    /// Source name
+    #[arg(value_name = "SOURCE")]
     name: Option<String>,
+    /// Select every source, as omitting the name does
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -80,7 +86,9 @@ enum OutboxResolution {
 
 pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
     let (selection, act, new_queue_manager, outbox) = match &args.command {
-        SourcesCommand::List(output) => return output.print("/sources", |sources: Vec<_>| list(&sources)),
+        SourcesCommand::List(output) => {
+            return output.format.print(&output.get::<Vec<_>>("/sources")?, CSV_COLUMNS, list);
+        }
         SourcesCommand::Test(args) => return preflight::run(args),
         SourcesCommand::Start { selection, new_queue_manager, outbox } => {
             let outbox = outbox.map(|outbox| match outbox {
@@ -89,14 +97,14 @@ pub(in crate::cli) fn run(args: &SourcesArgs) -> anyhow::Result<()> {
             });
             (selection, SourceAct::Start, *new_queue_manager, outbox)
         }
-        SourcesCommand::Drop { name, entry, output } => {
+        SourcesCommand::Discard { name, entry, output } => {
             return output.operate(&Operation::DropEntry { source: name.clone(), entry: entry.clone() });
         }
         SourcesCommand::Stop(selection) => (selection, SourceAct::Stop, false, None),
         SourcesCommand::Pause(selection) => (selection, SourceAct::Pause, false, None),
         SourcesCommand::Resume(selection) => (selection, SourceAct::Resume, false, None),
     };
-    let SourceSelection { name, confirm, output } = selection;
+    let SourceSelection { name, confirm, output, .. } = selection;
     let operation = Operation::Source { name: name.clone(), act, new_queue_manager, outbox };
     if name.is_none() && !output.dry_run && matches!(act, SourceAct::Stop | SourceAct::Pause) {
         confirm.confirm(&output.result.service, &operation)?;

@@ -1,58 +1,92 @@
 //! `status`: shows the state of the running service and any problems.
 
+use std::time::Duration;
+
+use anyhow::Context;
 use clap::Args;
 
+use crate::cli::http::{AccessDenied, ServiceArgs};
 use crate::cli::response::ReportArgs;
 use crate::cli::table::{bytes, table_from_items};
+use crate::clock;
 use crate::schema::{
     AreaReport, IncomingReport, LastBackup, ListenerReport, ListenerTls, Listeners, StatusReport,
     StoreReport, human,
 };
+use crate::settings::Problems;
+
+/// The interval between the attempts of `--wait`.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --json --data /var/lib/mqe")]
+#[command(after_help = "Example:\n  mqe-gateway status\n  mqe-gateway status --wait 10 --json\n\n\
+    Exit status: 0 if the service responds, even with problems, and 1 if it does not.")]
 pub(in crate::cli) struct StatusArgs {
+    /// Wait for the service to start, for at most this long [default without a value: 30]
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "30", value_parser = parse_wait)]
+    wait: Option<Duration>,
+    /// Also show open queues that are empty, counters, and statistics of the store and the exits
+    #[arg(long, short)]
+    verbose: bool,
     #[command(flatten)]
     output: ReportArgs,
 }
 
 pub(in crate::cli) fn run(args: &StatusArgs) -> anyhow::Result<()> {
-    args.output.print("/status", |report| format_status(&report))
+    if let Some(limit) = args.wait {
+        wait_for_start(&args.output.service, limit)?;
+    }
+    args.output.print("/status", |report| format_status(&report, args.verbose))
+}
+
+fn parse_wait(text: &str) -> anyhow::Result<Duration> {
+    user_input::value::duration(text, Duration::from_secs(1))
+        .context("expected seconds, or a time such as 2m")
+}
+
+fn wait_for_start(service: &ServiceArgs, limit: Duration) -> anyhow::Result<()> {
+    let started = clock::instant();
+    let remaining = || limit.saturating_sub(clock::instant().duration_since(started));
+    let timeout = || remaining().clamp(Duration::from_secs(1), Duration::from_secs(60));
+    while let Err(error) = service.get_json_within("/status", timeout()) {
+        if error.is::<AccessDenied>() || error.is::<Problems>() {
+            return Err(error);
+        }
+        if remaining().is_zero() {
+            return Err(error.context(format!(
+                "the service is not ready after {}; if it failed to start, its log has the reason (the standard \
+                 error of `run`, or `journalctl -u mqe-gateway`). Last attempt",
+                format_duration(limit.as_secs())
+            )));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
 }
 
 /// The label and text of each line of the summary.
 type Lines = Vec<(&'static str, String)>;
 
-fn format_status(r: &StatusReport) -> String {
-    let StatusReport { listening, last_backup, incoming, ha, .. } = r;
-    let roles = ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())).collect();
-    // An older service that does not list its listeners does not record backups either.
-    let backup = Vec::from_iter(
-        (!listening.is_empty()).then(|| ("last backup", format_last_backup(last_backup.as_ref()))),
-    );
-    let lines = [
-        service_lines(r, listening),
-        roles,
-        area_lines(&r.area),
-        incoming_lines(incoming),
-        store_lines(&r.store),
-        backup,
-    ]
-    .concat();
-    let mut out: String = lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")).collect();
-    out.extend(tables(r).iter().map(|table| format!("\n{table}")));
-    out.push('\n');
-    if r.problems.is_empty() {
-        out.push_str("no problems found\n");
+fn format_status(r: &StatusReport, is_verbose: bool) -> String {
+    let mut out = match r.problems.len() {
+        0 => format!("{:15}no problems found\n", "health"),
+        problems => format!("{:15}{}\n", "health", human::count(problems, "problem")),
+    };
+    out.extend(r.problems.iter().map(|problem| format!("  PROBLEM: {}\n", user_input::escape(problem))));
+    let mut lines = vec![("listeners", format_listeners(&r.listeners, &r.listening))];
+    lines.extend([device_lines(r), message_lines(&r.area), service_lines(r)].concat());
+    if is_verbose {
+        lines.extend([counter_lines(r), incoming_lines(&r.incoming), store_lines(&r.store)].concat());
     }
-    out.extend(r.problems.iter().map(|problem| format!("PROBLEM: {}\n", user_input::escape(problem))));
+    out.extend(lines.iter().map(|(label, text)| format!("{label:<15}{text}\n")));
+    out.extend(tables(r, is_verbose).iter().map(|table| format!("\n{table}")));
     out
 }
 
 fn format_last_backup(last: Option<&LastBackup>) -> String {
     let Some(LastBackup { time_ms, to, node }) = last else { return "none recorded".to_owned() };
     let node = node.as_ref().map(|node| format!(" on node {node}")).unwrap_or_default();
-    format!("{} in {to}{node}", human::time_and_age(*time_ms, crate::clock::now().wall_ms))
+    format!("{} in {to}{node}", human::time_and_age(*time_ms, clock::now().wall_ms))
 }
 
 fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[ListenerReport]) -> String {
@@ -71,20 +105,25 @@ fn format_listeners(Listeners { mq, devices, admin }: &Listeners, listening: &[L
     Vec::from_iter(lines).join(&format!("\n{:15}", ""))
 }
 
-fn service_lines(r: &StatusReport, listening: &[ListenerReport]) -> Lines {
-    let (known, connected, total) = (r.area.devices, r.device_connections, r.device_connections_total);
+fn device_lines(r: &StatusReport) -> Lines {
+    vec![("devices", format!("{} known, {} connected", r.area.devices, r.device_connections))]
+}
+
+fn service_lines(r: &StatusReport) -> Lines {
     let custom = r.program.as_ref().map(|p| format!("{} {} on mqe-gateway ", p.name, p.version));
-    vec![
-        ("queue manager", r.queue_manager.clone()),
+    let version = format!("{}{}, up {}", custom.unwrap_or_default(), r.version, format_duration(r.uptime_s));
+    let mut lines = vec![
+        ("MQ clients", format!("{} connected", r.mq_connections)),
         ("gateway", r.gateway.clone()),
-        (
-            "version",
-            format!("{}{}, up {}", custom.unwrap_or_default(), r.version, format_duration(r.uptime_s)),
-        ),
-        ("listeners", format_listeners(&r.listeners, listening)),
-        ("MQ clients", format!("{} connected, {} since startup", r.mq_connections, r.mq_connections_total)),
-        ("devices", format!("{known} known, {connected} connected, {total} connections since startup")),
-    ]
+        ("queue manager", r.queue_manager.clone()),
+        ("version", version),
+    ];
+    lines.extend(r.ha.iter().map(|ha| ("nodes", user_input::escape(&ha.to_string()).into_owned())));
+    // An older service that does not list its listeners does not record backups either.
+    lines.extend(
+        (!r.listening.is_empty()).then(|| ("last backup", format_last_backup(r.last_backup.as_ref()))),
+    );
+    lines
 }
 
 fn incoming_lines(incoming: &IncomingReport) -> Lines {
@@ -95,7 +134,7 @@ fn incoming_lines(incoming: &IncomingReport) -> Lines {
     (bytes_max > 0).then_some(("incoming", text)).into_iter().collect()
 }
 
-fn area_lines(a: &AreaReport) -> Lines {
+fn message_lines(a: &AreaReport) -> Lines {
     let stored = format!("{} messages, {}, {} in doubt", a.messages, bytes(a.bytes), a.in_doubt);
     let mut lines = vec![("for devices", stored)];
     if a.devices_with_messages > 0 {
@@ -103,6 +142,26 @@ fn area_lines(a: &AreaReport) -> Lines {
         let text = format!("{devices} devices, oldest message {oldest} (`devices list --waiting`)");
         lines.push(("backlog", text));
     }
+    if a.parked > 0 {
+        let size = bytes(a.parked_bytes);
+        lines.push(("park", format!("{} messages, {size}, for unknown devices", a.parked)));
+    }
+    if a.puts_waiting > 0 {
+        lines.push(("puts", format!("{} waiting for their queue manager", a.puts_waiting)));
+    }
+    if a.owed > 0 {
+        lines.push((
+            "pending",
+            human::count_with(a.owed, "report or dead letter", "reports and dead letters"),
+        ));
+    }
+    lines
+}
+
+fn counter_lines(r: &StatusReport) -> Lines {
+    let (a, devices, clients) = (&r.area, r.device_connections_total, r.mq_connections_total);
+    let mut lines =
+        vec![("connections", format!("{devices} by devices and {clients} by MQ clients since startup"))];
     if a.evictions + a.evicted_devices > 0 {
         let memory = format!("{} of {} in memory", bytes(a.index_bytes), bytes(a.index_bytes_max));
         let text = format!("{} queues in sled, {memory}; {} loaded so far", a.evicted_devices, a.loads);
@@ -116,26 +175,16 @@ fn area_lines(a: &AreaReport) -> Lines {
     for class in &a.classes {
         let copying = match class.fanning_out {
             0 => String::new(),
-            count => format!("; {count} class-wide messages are being copied"),
+            copying => format!("; {copying} class-wide messages are being copied"),
         };
         let usage = format!("{} devices, {} messages, {}", class.devices, class.messages, bytes(class.bytes));
         lines.push(("class", format!("{} ({}): {usage}{copying}", class.name, class.pattern)));
-    }
-    if a.parked > 0 {
-        let size = bytes(a.parked_bytes);
-        lines.push(("park", format!("{} messages, {size}, for unknown devices", a.parked)));
-    }
-    if a.puts_waiting > 0 {
-        lines.push(("puts", format!("{} waiting for their queue manager", a.puts_waiting)));
-    }
-    if a.owed > 0 {
-        lines.push(("pending", format!("{} reports and dead letters", a.owed)));
     }
     lines
 }
 
 fn store_lines(s: &StoreReport) -> Lines {
-    let live = format!("{} messages, {} live", s.messages, bytes(s.live_bytes));
+    let live = format!("{} records, {} live", s.messages, bytes(s.live_bytes));
     let disk = format!("{} on disk in {} segments", bytes(s.disk_bytes), s.segments);
     let written =
         format!("{} written ({:.0} % by compaction)", bytes(s.written_bytes), s.moved_share * 100.0);
@@ -162,12 +211,13 @@ fn store_lines(s: &StoreReport) -> Lines {
 }
 
 /// Returns the tables that have rows.
-fn tables(r: &StatusReport) -> Vec<String> {
+fn tables(r: &StatusReport, is_verbose: bool) -> Vec<String> {
     let numbers = |values: &[u64]| values.iter().map(u64::to_string).collect::<Vec<_>>();
     let mut tables = Vec::new();
-    if !r.queues.is_empty() {
+    let queues = Vec::from_iter(r.queues.iter().filter(|queue| is_verbose || queue.depth > 0));
+    if !queues.is_empty() {
         let heading = ["QUEUE", "DEPTH", "UNCOMMITTED", "OPEN INPUT", "OPEN OUTPUT"];
-        tables.push(table_from_items(&heading, &r.queues, |q| {
+        tables.push(table_from_items(&heading, &queues, |q| {
             let counts = numbers(&[q.depth, q.uncommitted, q.open_input.into(), q.open_output.into()]);
             [vec![q.name.clone()], counts].concat()
         }));
@@ -182,7 +232,7 @@ fn tables(r: &StatusReport) -> Vec<String> {
             row
         }));
     }
-    if !r.exits.is_empty() {
+    if is_verbose && !r.exits.is_empty() {
         tables.push(table_from_items(&["EXIT", "CALLS", "FAILURES", "MEAN US"], &r.exits, |e| {
             [vec![e.name.clone()], numbers(&[e.calls, e.failures, e.mean_us])].concat()
         }));
@@ -229,13 +279,16 @@ mod tests {
             problems: vec!["the listener is stopped: start it".to_owned()],
             ..Default::default()
         };
-        let text = format_status(&report);
+        let text = format_status(&report, false);
+        let labels = Vec::from_iter(text.lines().take(4).filter_map(|line| line.split_whitespace().next()));
+        assert_eq!(labels, ["health", "PROBLEM:", "listeners", "devices"]);
+        assert!(!text.contains("journal") && format_status(&report, true).contains("journal"));
         for part in [
             "queue manager  QM1\n",
             "up 1 h 1 min\n",
             "QUEUE        DEPTH  UNCOMMITTED  OPEN INPUT  OPEN OUTPUT\nDEV.QUEUE.1     12            0           0            0\n",
             "STOPPED",
-            "\nPROBLEM: the listener is stopped: start it\n",
+            " 1 problem\n  PROBLEM: the listener is stopped: start it\n",
         ] {
             assert!(text.contains(part), "{part:?} in:\n{text}");
         }

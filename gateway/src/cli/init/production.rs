@@ -1,13 +1,14 @@
 //! `init --production`: writes a secure configuration, its MQSC script and an initial certificate.
 
 use std::io::{self, Write};
-use std::path::Path;
 
 use anyhow::Context;
-use mqe_tls::issue::{Authority, DAYS};
+use mqe_tls::issue::{Authority, CA_YEARS, DAYS};
 
-use super::write_new;
-use crate::cli::gen_certs::check_hosts;
+use super::{InitArgs, write_new};
+use crate::cli::certificates::create::check_hosts;
+use crate::cli::location::system_file;
+use crate::command_line::quote;
 use crate::settings::DEFAULT_FILE;
 
 const CONFIG: &str = include_str!("../../../examples/production/mqe-gateway.toml");
@@ -15,9 +16,15 @@ const SCRIPT: &str = include_str!("../../../examples/production/objects.mqsc");
 /// The data directory that [`CONFIG`] specifies.
 const DATA: &str = "/var/lib/mqe-gateway";
 
-pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> anyhow::Result<()> {
+pub(super) fn write(args: &InitArgs) -> anyhow::Result<()> {
+    let (directory, hosts, data) = (&args.directory, &args.host, args.data.as_deref());
     check_hosts(hosts)?;
     let mut config = CONFIG.to_owned();
+    for (is_on, section) in [(args.mqtt, "[mqtt]\n"), (args.http, "[http]\n")] {
+        if is_on {
+            config = config.replace(&format!("{section}#"), section);
+        }
+    }
     if let Some(data) = data {
         let data = std::path::absolute(data)?;
         let data = data.to_str().context("the path of the data directory is not UTF-8")?;
@@ -29,21 +36,24 @@ pub(super) fn write(directory: &Path, hosts: &[String], data: Option<&Path>) -> 
     if tls.symlink_metadata().is_ok() {
         writeln!(out, "kept {}, which must have server.pem and server.key", tls.display())?;
     } else {
-        let issued = Authority::create(&tls).and_then(|authority| authority.server(hosts));
+        let issued = Authority::create_with_key_file(&tls).and_then(|authority| authority.server(hosts));
         issued.with_context(|| format!("cannot write to {}", tls.display()))?;
         writeln!(
             out,
-            "wrote ca.pem, server.pem and server.key to {}\n\n\
-             The certificate lasts {DAYS} days and cannot be renewed, because its CA's key was not kept.\n\
-             Replace it with one from your own CA before you roll out devices.",
+            "wrote ca.pem, ca.key, server.pem and server.key to {}\n\n\
+             The CA lasts {CA_YEARS} years. Renew the certificate within {DAYS} days: mqe-gateway certificates renew",
             tls.display()
         )?;
+        if hosts.is_empty() {
+            writeln!(out, "It is valid only for localhost. For other machines, renew it with --host NAME.")?;
+        }
     }
-    let file = directory.join(DEFAULT_FILE);
-    writeln!(
-        out,
-        "\nBefore the first start, add a user: mqe-gateway users add NAME --group apps --config {}",
-        file.display()
-    )?;
-    Ok(())
+    let file = std::path::absolute(directory.join(DEFAULT_FILE))?;
+    let (start, option) = if system_file().as_ref() == Some(&file) {
+        ("systemctl enable --now mqe-gateway", String::new())
+    } else {
+        ("mqe-gateway run", format!(" --config {}", quote(&file.to_string_lossy())))
+    };
+    writeln!(out, "\nStart the gateway:  {start}{option}")?;
+    Ok(writeln!(out, "Enrol a device:     mqe-gateway devices enrol NAME{option}")?)
 }

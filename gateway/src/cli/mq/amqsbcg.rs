@@ -10,13 +10,13 @@ use mq_wire::{
     CloseOptions, GetOptions, MatchOptions, Mqgmo, Mqmd, MsgId, ObjectName, OpenOptions, QMgrName,
 };
 
-use super::connect::{APP_CHANNEL, AdminConnectArgs, open_queue};
+use super::connect::{APP_CHANNEL, ToolConnectArgs, open_queue};
 use crate::cli::block_on;
 use crate::message_dump::{Message, json, text};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  mqe-gateway amqsbcg GATE1 --count 1 \
+    after_help = "Example:\n  mqe-gateway amqsbcg DEV.DEAD.LETTER.QUEUE\n  mqe-gateway amqsbcg GATE1 --limit 1 \
      --json\n\n\
      Field and constant names follow the MQ documentation for MQMD and the other headers."
 )]
@@ -28,13 +28,13 @@ pub(in crate::cli) struct BrowseArgs {
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: AdminConnectArgs,
+    connect: ToolConnectArgs,
     /// Exit after this many seconds without a message
-    #[arg(long, value_name = "SECS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
     /// Exit after this many messages
-    #[arg(long, value_name = "N")]
-    count: Option<u64>,
+    #[arg(long, alias = "count", value_name = "N")]
+    limit: Option<u64>,
     /// Show only the message with this MsgId (up to 48 hexadecimal digits)
     #[arg(long, value_name = "HEX", value_parser = parse_id)]
     id: Option<MsgId>,
@@ -62,8 +62,8 @@ async fn browse(args: &BrowseArgs) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
-    // With `--id`, show only the first matching message unless `--count` is given.
-    let count = args.count.unwrap_or(if args.id.is_some() { 1 } else { u64::MAX });
+    // With `--id`, show only the first matching message unless `--limit` is given.
+    let count = args.limit.unwrap_or(if args.id.is_some() { 1 } else { u64::MAX });
     let mut number = 0;
     while number < count {
         // Request version 2 to get all fields. With version 1, some would arrive in an extra header (MQMDE)

@@ -12,7 +12,7 @@ use mq_wire::{
 };
 use serde_json::Value;
 
-use super::connect::{ClientArgs, open_queue};
+use super::connect::{ToolConnectArgs, open_queue};
 use super::json_lines::as_json;
 use crate::cli::{PROGRAM, block_on};
 use crate::message_dump::chain::DisplayProperty;
@@ -23,7 +23,7 @@ const UNIT_MESSAGES_MAX: u64 = 100;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  mqe-gateway amqsget DEV.QUEUE.1\n  mqe-gateway amqsget DEV.QUEUE.1 --wait 0 --count 10 --json"
+    after_help = "Example:\n  mqe-gateway amqsget DEV.QUEUE.1\n  mqe-gateway amqsget DEV.QUEUE.1 --wait 0 --limit 10 --json"
 )]
 pub(in crate::cli) struct GetArgs {
     /// Queue to get from
@@ -33,13 +33,13 @@ pub(in crate::cli) struct GetArgs {
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: ClientArgs,
+    connect: ToolConnectArgs,
     /// Exit after this many seconds without a message
-    #[arg(long, value_name = "SECS", default_value_t = 15, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u32).range(0..=2_000_000))]
     wait: u32,
     /// Exit after this many messages
-    #[arg(long, value_name = "N")]
-    count: Option<u64>,
+    #[arg(long, alias = "count", value_name = "N")]
+    limit: Option<u64>,
     /// Print a JSON object for each message, with descriptor fields
     #[arg(long)]
     json: bool,
@@ -50,12 +50,12 @@ pub(in crate::cli) fn run(args: &GetArgs) -> anyhow::Result<()> {
 }
 
 async fn get_all(args: &GetArgs) -> anyhow::Result<()> {
-    let mut connection = args.connect.destination("amqsget")?.connect_once().await?;
+    let mut connection = args.connect.sample_destination("amqsget")?.connect_once().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::INPUT_AS_Q_DEF)
         .await
         .with_context(|| format!("cannot open {}", args.queue))?;
     let mut out = BufWriter::new(io::stdout());
-    let mut remaining = args.count.unwrap_or(u64::MAX);
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
     let (mut uncommitted, mut has_warned) = (0, false);
     while remaining > 0 {
         // Do not wait with an open unit of work, which would keep the messages already printed locked.

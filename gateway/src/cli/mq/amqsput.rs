@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
-use mq_client::Connection;
+use mq_client::{ClientError, Connection};
 use mq_wire::{
     Ccsid, Chars, CloseOptions, DataDescription, Mqmd, Mqpmo, MsgType, ObjectName, OpenOptions, Persistence,
     Properties, PropertyValue, PutOptions, QMgrName, QName, Reason, prepend_properties,
@@ -14,7 +14,7 @@ use mq_wire::{
 use serde_json::json;
 use user_input::Kind;
 
-use super::connect::{ClientArgs, open_queue};
+use super::connect::{ToolConnectArgs, open_queue};
 use crate::cli::{PROGRAM, block_on};
 
 #[derive(Debug, Args)]
@@ -22,24 +22,24 @@ use crate::cli::{PROGRAM, block_on};
                   mqe-gateway amqsput 'ORDERS%DEV00042' GATE1 --persistent --file order.xml")]
 pub(in crate::cli) struct PutArgs {
     /// Queue to put to
-    #[arg(value_name = "QUEUE")]
+    #[arg(value_name = "QUEUE", value_parser = parse_queue)]
     queue: ObjectName,
     /// Queue manager that owns the queue, such as GATE1 for devices [default: the connected queue manager]
     #[arg(value_name = "QMGR")]
     qmgr: Option<QMgrName>,
     #[command(flatten)]
-    connect: ClientArgs,
+    connect: ToolConnectArgs,
     /// Put the contents of this file as one message instead of reading standard input
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Number of times to put each message
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    count: u64,
+    #[arg(long, alias = "count", value_name = "N", default_value_t = 1)]
+    repeat: u64,
     /// Put persistent messages, regardless of the queue's default persistence
     #[arg(long)]
     persistent: bool,
     /// Put request messages with this reply-to queue
-    #[arg(long, value_name = "Q")]
+    #[arg(long, value_name = "QUEUE")]
     reply_to: Option<QName>,
     /// Set a string message property; can be repeated
     #[arg(long = "property", value_name = "NAME=VALUE")]
@@ -54,7 +54,7 @@ pub(in crate::cli) fn run(args: &PutArgs) -> anyhow::Result<()> {
 }
 
 async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
-    let destination = args.connect.destination("amqsput")?;
+    let destination = args.connect.sample_destination("amqsput")?;
     let properties = args.properties()?;
     let read = |file: &PathBuf| {
         user_input::read_bytes(file, Kind::MESSAGE).with_context(|| format!("cannot read {}", file.display()))
@@ -63,6 +63,7 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
     let mut connection = destination.connect_once().await?;
     let handle = open_queue(&mut connection, args.queue, args.qmgr, OpenOptions::OUTPUT)
         .await
+        .map_err(|error| args.explain_open_error(error))
         .with_context(|| format!("cannot open {}", args.target()))?;
     let mut putter = Putter { args, properties, connection, handle, put_count: 0 };
     match file {
@@ -80,6 +81,13 @@ async fn put_all(args: &PutArgs) -> anyhow::Result<()> {
     putter.finish().await
 }
 
+fn parse_queue(text: &str) -> anyhow::Result<ObjectName> {
+    text.parse().map_err(|error| match crate::schema::mq_spelling_advice(text) {
+        Some(advice) => anyhow::anyhow!(advice),
+        None => anyhow::Error::new(error),
+    })
+}
+
 struct Putter<'a> {
     args: &'a PutArgs,
     properties: Properties,
@@ -94,7 +102,7 @@ impl Putter<'_> {
         let md = self.args.descriptor(&data);
         let (DataDescription { format, encoding, ccsid }, data) =
             prepend_properties(&self.properties, DataDescription::from_md(&md), &data);
-        for _ in 0..self.args.count {
+        for _ in 0..self.args.repeat {
             let md = Mqmd { format, encoding, ccsid, ..md.clone() };
             // Put outside syncpoint, so that a confirmed put stays in effect even if a later one fails.
             let options = PutOptions::NO_SYNCPOINT | PutOptions::FAIL_IF_QUIESCING;
@@ -143,6 +151,18 @@ impl Putter<'_> {
 }
 
 impl PutArgs {
+    /// Replaces the advice to define the queue if its name is a device's address.
+    fn explain_open_error(&self, error: anyhow::Error) -> anyhow::Error {
+        let (queue, unknown) = (self.queue.to_string(), Reason::UNKNOWN_OBJECT_NAME);
+        if !queue.contains('%') || error.downcast_ref().map(ClientError::reason) != Some(unknown) {
+            return error;
+        }
+        let (gateway, verb) = (self.connect.gateway_name(), if self.qmgr.is_some() { "use" } else { "add" });
+        anyhow::anyhow!(
+            "to reach a device, {verb} the gateway's name, as in `amqsput '{queue}' {gateway}`; reason {unknown}"
+        )
+    }
+
     fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = Properties::default();
         for argument in &self.properties {

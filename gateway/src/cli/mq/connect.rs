@@ -1,5 +1,5 @@
-//! Connection options for the MQ tools. The address comes from `--connect`, then MQSERVER, then the local
-//! developer channel.
+//! Connection options for the MQ tools. The address comes from `--connect`, then MQSERVER. Without either, a
+//! tool uses the local service or the local developer channel.
 
 use std::path::PathBuf;
 
@@ -24,8 +24,8 @@ pub(in crate::cli) const ADMIN_CHANNEL: &str = "DEV.ADMIN.SVRCONN";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(in crate::cli) struct ConnectArgs {
-    /// Channel and address, or several addresses separated by commas [default: DEV.APP.SVRCONN at
-    /// 127.0.0.1(1414); DEV.ADMIN.SVRCONN for administration tools]
+    /// Channel and address, or several addresses separated by commas [default: the local service, or its
+    /// developer channel at 127.0.0.1(1414)]
     #[arg(long, value_name = "CHANNEL/TCP/host(port)", env = "MQSERVER")]
     connect: Option<String>,
     /// User to connect as; the password is read from MQ_PASSWORD, --password-file or a prompt
@@ -149,7 +149,7 @@ impl ConnectArgs {
             routes.push((options, tls_options));
         }
         let first = routes.remove(0);
-        Ok(Destination { first, fallbacks: routes, is_from_ccdt: self.ccdt.is_some() })
+        Ok(Destination { first, fallbacks: routes, is_from_ccdt: self.ccdt.is_some(), service: None })
     }
 }
 
@@ -159,6 +159,8 @@ pub(in crate::cli) struct Destination {
     first: (ConnectOptions, Option<TlsOptions>),
     fallbacks: Vec<(ConnectOptions, Option<TlsOptions>)>,
     is_from_ccdt: bool,
+    /// The service whose admin listener [`Destination::connect_once`] uses instead of the addresses.
+    service: Option<ServiceArgs>,
 }
 
 impl Destination {
@@ -168,7 +170,16 @@ impl Destination {
 
     /// Like [`Destination::connect`], with the error [explained](Destination::explain).
     pub(in crate::cli) async fn connect_once(&self) -> anyhow::Result<Connection> {
-        self.connect().await.map_err(|error| self.explain(error))
+        match &self.service {
+            Some(service) => self.connect_as_operator(service.upgrade_to_mq().await?).await,
+            None => self.connect().await.map_err(|error| self.explain(error)),
+        }
+    }
+
+    async fn connect_as_operator(&self, stream: Box<dyn mq_client::Transport>) -> anyhow::Result<Connection> {
+        // The admin listener has identified the caller already.
+        let options = ConnectOptions { user: String::new(), ..self.first.0.clone() };
+        Ok(Connection::from_transport(stream, &options).await?)
     }
 
     /// Adds a hint to `error` if the likely cause is the channel name's letter case, a queue manager group in
@@ -183,7 +194,7 @@ impl Destination {
                 )
             }
             _ => match error.status().and_then(|status| self.tls_hint(status)) {
-                Some(remedy) => anyhow::anyhow!("{error}; {remedy}"),
+                Some(remedy) => anyhow::anyhow!("{remedy} ({error})"),
                 None => error.into(),
             },
         }
@@ -196,7 +207,7 @@ impl Destination {
                 format!("this connection negotiated {cipher}, so pass the channel's SSLCIPH as --cipher")
             }
             (StatusCode::CIPHER_SPEC, None) => {
-                "this connection is not encrypted, so pass --ca or --tls, and the channel's SSLCIPH as --cipher".to_owned()
+                "this channel needs TLS: pass --ca FILE, or --tls if the system trusts its CA".to_owned()
             }
             (StatusCode::SSL_CLIENT_CERTIFICATE | StatusCode::PEER_NAME, _) => {
                 "pass a certificate that the channel accepts with --cert and --key".to_owned()
@@ -220,37 +231,63 @@ impl Destination {
     }
 }
 
-/// Connection options of a tool that always connects through an MQ channel.
+/// Connection options of an MQ tool: a channel, or the admin listener of a service.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct ClientArgs {
+pub(in crate::cli) struct ToolConnectArgs {
     #[command(flatten)]
     pub(in crate::cli) channel: ConnectArgs,
-    #[command(flatten)]
-    pub(in crate::cli) tls: TlsArgs,
-}
-
-impl ClientArgs {
-    /// Returns the addresses for an application, which accepts any queue manager.
-    pub(in crate::cli) fn destination(&self, appl_name: &str) -> anyhow::Result<Destination> {
-        let mut channel = self.channel.clone();
-        if channel.user.is_none() && channel.user_of_stdin.is_none() {
-            // IBM MQ's sample programs also take the user from this variable.
-            channel.user_of_stdin = std::env::var("MQSAMP_USER_ID").ok().filter(|user| !user.is_empty());
-        }
-        channel.destination(&self.tls, appl_name, APP_CHANNEL, QMgrName::BLANK)
-    }
-}
-
-/// Connection options of an administration tool: an MQ channel if one is given, otherwise the admin listener.
-#[derive(Debug, Args)]
-pub(in crate::cli) struct AdminConnectArgs {
-    #[command(flatten)]
-    channel: ConnectArgs,
     #[command(flatten)]
     service: ServiceArgs,
 }
 
-impl AdminConnectArgs {
+impl ToolConnectArgs {
+    /// Returns the destination of a sample application, which accepts any queue manager.
+    pub(in crate::cli) fn sample_destination(&self, appl_name: &str) -> anyhow::Result<Destination> {
+        let mut channel = self.channel.clone();
+        if channel.user.is_none() && channel.user_of_stdin.is_none() && !self.names_service() {
+            // IBM MQ's sample programs also take the user from this variable.
+            channel.user_of_stdin = std::env::var("MQSAMP_USER_ID").ok().filter(|user| !user.is_empty());
+        }
+        Self { channel, service: self.service.clone() }.client_destination(
+            appl_name,
+            APP_CHANNEL,
+            QMgrName::BLANK,
+        )
+    }
+
+    /// Returns the destination of a tool that prefers a channel. It is the service's admin listener only if
+    /// the options name the service, or if they name nothing and the service has no developer channels.
+    pub(in crate::cli) fn client_destination(
+        &self,
+        appl_name: &str,
+        default_channel: &str,
+        q_mgr: QMgrName,
+    ) -> anyhow::Result<Destination> {
+        let Self { channel, service } = self;
+        anyhow::ensure!(
+            !(self.names_service() && channel.has_explicit_options()),
+            "--config, --data and --admin connect as an operator, so they cannot be combined with the options of \
+             an MQ channel, such as --connect and --user"
+        );
+        let names_channel =
+            channel.has_explicit_options() || channel.server().is_some() || service.tls.is_given();
+        let uses_service = self.names_service()
+            || !(names_channel || service.location.valid_settings().queue_manager.dev_objects);
+        let service = uses_service.then(|| service.clone());
+        Ok(Destination { service, ..self.destination(appl_name, default_channel, q_mgr)? })
+    }
+
+    /// Returns the name of the local service's gateway, or else the configured or default name.
+    pub(in crate::cli) fn gateway_name(&self) -> String {
+        let location = &self.service.location;
+        let running = location.directory().ok().and_then(|data| crate::admin::read_endpoints(&data).ok());
+        running.map_or_else(|| location.valid_settings().gateway.name.to_string(), |running| running.gateway)
+    }
+
+    fn names_service(&self) -> bool {
+        self.service.has_explicit_address() || self.service.location.is_on_command_line()
+    }
+
     /// Returns the addresses for connecting through an MQ channel.
     pub(in crate::cli) fn destination(
         &self,
@@ -270,15 +307,10 @@ impl AdminConnectArgs {
         q_mgr: QMgrName,
     ) -> anyhow::Result<Connection> {
         let destination = self.destination(appl_name, default_channel, q_mgr)?;
-        let is_service_specified =
-            self.service.has_explicit_address() || self.service.location.is_on_command_line();
+        let is_service_specified = self.names_service();
         if !self.channel.has_explicit_options() && (is_service_specified || self.channel.server().is_none()) {
             match self.service.upgrade_to_mq().await {
-                Ok(stream) => {
-                    // The admin listener has identified the caller already.
-                    let options = ConnectOptions { user: String::new(), ..destination.first.0 };
-                    return Ok(Connection::from_transport(stream, &options).await?);
-                }
+                Ok(stream) => return destination.connect_as_operator(stream).await,
                 Err(error) if is_service_specified || error.is::<AccessDenied>() => return Err(error),
                 Err(_) => {}
             }
@@ -331,7 +363,8 @@ fn with_case_hint(error: ClientError, name: &str) -> anyhow::Error {
     if upper == name {
         error.into()
     } else {
-        anyhow::anyhow!("{error}; names are case-sensitive: did you mean {upper}?")
+        let text = format!("{error}; names are case-sensitive: did you mean {upper}?");
+        anyhow::Error::new(error).context(text)
     }
 }
 
@@ -343,9 +376,9 @@ mod tests {
 
     #[test]
     fn resolves_destination_and_credentials() {
-        let first = |channel| {
-            Ok::<_, anyhow::Error>(
-                ClientArgs { channel, tls: TlsArgs::default() }.destination("amqsput")?.first.0,
+        let first = |channel: ConnectArgs| {
+            anyhow::Ok(
+                channel.destination(&TlsArgs::default(), "amqsput", APP_CHANNEL, QMgrName::BLANK)?.first.0,
             )
         };
         let options = first(ConnectArgs::default()).unwrap();

@@ -4,7 +4,7 @@ use anyhow::Context;
 use clap::Args;
 use mq_wire::{MsgId, QMgrName, QName};
 
-use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
+use super::connect::{ADMIN_CHANNEL, ToolConnectArgs};
 use crate::cli::block_on;
 use crate::dead_letters::{Settings, Table, run_handler};
 
@@ -39,7 +39,7 @@ pub(in crate::cli) struct ReDriveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: AdminConnectArgs,
+    connect: ToolConnectArgs,
 }
 
 pub(in crate::cli) fn run(args: &ReDriveArgs) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use clap::Args;
 use mq_wire::{NameError, QMgrName, QName};
 use user_input::{CappedErrors, Kind};
 
-use super::connect::{ADMIN_CHANNEL, AdminConnectArgs};
+use super::connect::{ADMIN_CHANNEL, ToolConnectArgs};
 use crate::cli::block_on;
 use crate::dead_letters::{Settings, Table, Totals, run_handler};
 use crate::telemetry::{self, Output};
@@ -56,7 +56,7 @@ pub(in crate::cli) struct RunmqdlqArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: AdminConnectArgs,
+    connect: ToolConnectArgs,
 }
 
 /// Returns the field at the given byte range of an MQTMC2 trigger message, or `None` if `text` is not a

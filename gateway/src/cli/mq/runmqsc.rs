@@ -58,7 +58,7 @@ pub(in crate::cli) struct RunmqscArgs {
     #[arg(short = 'c')]
     client: bool,
     /// Connect as an MQ client and wait this many seconds for each response [default: 30]
-    #[arg(short = 'w', value_name = "SECS", value_parser = clap::value_parser!(u32).range(1..=999_999))]
+    #[arg(short = 'w', value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=999_999))]
     wait: Option<u32>,
     /// Connect to this queue manager and route the commands through it to QMGR
     #[arg(short = 'm', value_name = "QMGR", requires = "qmgr")]
@@ -209,7 +209,7 @@ pub(in crate::cli) struct TargetArgs {
     #[arg(short = 'r', value_name = "QMGR")]
     remote: Option<QMgrName>,
     /// Seconds to wait for each response of a command server
-    #[arg(short = 'w', value_name = "SECS", default_value_t = WAIT_SECONDS)]
+    #[arg(short = 'w', value_name = "SECONDS", default_value_t = WAIT_SECONDS)]
     wait: u32,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -300,7 +300,7 @@ impl Target {
                     percent_encode(kind),
                     percent_encode(name)
                 ))?;
-                anyhow::ensure!(reply.status == 200, "{} (status {})", reply.body.trim(), reply.status);
+                anyhow::ensure!(reply.status == 200, reply.detail());
                 serde_json::from_str(&reply.body).context("the response is not valid text")
             }
             Self::Stopped(offline) => {

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::monitor::Monitor;
 use self::program::LaunchOptions;
-use super::connect::{ADMIN_CHANNEL, ClientArgs};
+use super::connect::{ADMIN_CHANNEL, ToolConnectArgs};
 use crate::cli::block_on;
 use crate::remote::{Backoff, is_shutdown};
 use crate::settings::Log;
@@ -63,7 +63,7 @@ pub(in crate::cli) struct RunmqtrmArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     programs: u32,
     #[command(flatten)]
-    connect: ClientArgs,
+    connect: ToolConnectArgs,
 }
 
 pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
@@ -77,17 +77,17 @@ pub(in crate::cli) fn run(args: &RunmqtrmArgs) -> ExitCode {
 /// Runs the monitor, reconnecting as needed, until a signal, a queue manager shutdown or a fatal error stops
 /// it.
 async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
-    let ClientArgs { channel, tls } = &args.connect;
     let destination =
-        channel.destination(tls, "runmqtrm", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK))?;
+        args.connect.client_destination("runmqtrm", ADMIN_CHANNEL, args.qmgr.unwrap_or(QMgrName::BLANK))?;
     let stop = cancel_on_signal()?;
     let slots = Arc::new(Semaphore::new(args.programs as usize));
     let mut backoff = Backoff::new(&args.queue.to_string(), &u128::from(std::process::id()).to_le_bytes());
-    let launch = LaunchOptions { shell: args.shell, server: channel.server() };
-    let connect =
-        async || Monitor::connect(&destination, args.queue, launch.clone(), Arc::clone(&slots)).await;
-    let first = connect().await.map_err(|error| destination.explain(error));
-    let mut monitor = first.with_context(|| format!("cannot wait on {}", args.queue))?;
+    let launch = LaunchOptions { shell: args.shell, server: args.connect.channel.server() };
+    let connect = async || {
+        let connection = destination.connect_once().await?;
+        anyhow::Ok(Monitor::open(connection, args.queue, launch.clone(), Arc::clone(&slots)).await?)
+    };
+    let mut monitor = connect().await.with_context(|| format!("cannot wait on {}", args.queue))?;
     loop {
         let connected_at = clock::instant();
         let Err(error) = monitor.serve(&stop).await else {
@@ -104,7 +104,7 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
         if clock::instant().duration_since(connected_at) > STABLE_CONNECTION_TIME {
             backoff.reset();
         }
-        let mut cause = error;
+        let mut cause = anyhow::Error::new(error);
         monitor = loop {
             let wait = backoff.next();
             tracing::warn!(queue = %args.queue, why = %cause, again_in_ms = wait.as_millis(), "triggering suspended; retrying after a delay");
@@ -113,7 +113,9 @@ async fn serve(args: &RunmqtrmArgs) -> anyhow::Result<ExitCode> {
             }
             match connect().await {
                 Ok(monitor) => break monitor,
-                Err(error) if check_shutdown(&error) => return Ok(ExitCode::SUCCESS),
+                Err(error) if error.downcast_ref().is_some_and(check_shutdown) => {
+                    return Ok(ExitCode::SUCCESS);
+                }
                 Err(error) => cause = error,
             }
         };

@@ -23,7 +23,14 @@ use crate::schema::{BackupReport, BackupRequest, LastBackup};
 use crate::service::api::backup_target;
 
 #[derive(Debug, Args)]
-pub(super) struct BackupArgs {
+#[command(
+    after_help = "Example:\n  mqe-gateway store backup /backup/mqe\n  mqe-gateway store backup /backup/mqe \
+         --incremental\n  mqe-gateway store backup /backup/mqe --keep 6 --keep-days 7\n\n\
+         If the service is running, it writes the backup, so TO must be on its machine.\n\
+         An interrupted backup leaves TO with either the previous backup or the new one. An interrupted \
+         first backup leaves none."
+)]
+pub(in crate::cli) struct BackupArgs {
     /// Backup directory; must be new or empty, or hold an earlier backup if --incremental is set
     #[arg(value_name = "TO")]
     to: PathBuf,
@@ -39,7 +46,7 @@ pub(super) struct BackupArgs {
     source: StoreAccessArgs,
 }
 
-pub(super) fn run(args: &BackupArgs) -> anyhow::Result<()> {
+pub(in crate::cli) fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let StoreAccessArgs { data, admin, tls } = &args.source;
     let service = ServiceArgs::new(admin.as_deref(), &data.location, tls);
     let directory = service.data_directory()?;

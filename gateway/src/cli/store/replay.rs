@@ -177,7 +177,7 @@ fn describe_plan(plan: &Plan, when: &str) -> Vec<String> {
             plan.to_rotate.iter().collect(),
         ),
         (
-            "Set the passwords of these users again (`users passwd`, `users add`)",
+            "Set the passwords of these users again (`users set-password`, `users add`)",
             plan.passwords.iter().collect(),
         ),
         (

@@ -19,7 +19,10 @@ use crate::cli::owner;
 use crate::schema::LastBackup;
 
 #[derive(Debug, Args)]
-pub(super) struct RestoreArgs {
+#[command(after_help = "Example:\n  mqe-gateway store restore /backup/mqe --data /var/lib/mqe-restored\n\n\
+             The restored store gets a new identity. The command prints the consequences for devices and \
+             MQ.")]
+pub(in crate::cli) struct RestoreArgs {
     /// Backup directory, or one of its generations
     #[arg(value_name = "FROM")]
     from: PathBuf,
@@ -36,7 +39,7 @@ pub(super) struct RestoreArgs {
     data: DataArgs,
 }
 
-pub(super) fn run(
+pub(in crate::cli) fn run(
     RestoreArgs { from, replay: old, schemas, dry_run, data }: &RestoreArgs,
 ) -> anyhow::Result<()> {
     let location = &data.location;

@@ -236,7 +236,7 @@ impl Core {
     pub(crate) fn add_device(&mut self, text: &str, turn: &mut Turn) -> OperationResult {
         let device = self.check_addition(text)?;
         self.area.add_device(device, &mut turn.batch)?;
-        let added = format!("device {text} is registered{}", self.bind_device_id(parse_id(text)?, turn)?);
+        let added = format!("device {text} is added{}", self.bind_device_id(parse_id(text)?, turn)?);
         Ok([added].into_iter().chain(self.missing_token_warning(&device)).collect())
     }
 

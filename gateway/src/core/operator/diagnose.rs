@@ -199,7 +199,7 @@ impl Core {
                 )
             }
             Some(parked) => {
-                format!("{} messages are parked for it: `park release --device {name}`", parked.messages)
+                format!("{} messages are parked for it: `park release {name}`", parked.messages)
             }
             None if let Some(similar) = self.find_device_ignoring_case(name) => {
                 format!("did you mean {similar}?")

@@ -59,7 +59,7 @@ pub(crate) enum OperationError {
     EntryNotDamaged(Id),
     #[error("device {0} is listed but is being removed; `devices enable` cancels the removal")]
     ListedWhileRemoving(DeviceName),
-    #[error("device {0} is no longer listed; use `reload --remove MODE` to remove it")]
+    #[error("device {0} is no longer listed; use `reload --remove-unlisted MODE` to remove it")]
     Unlisted(DeviceName),
     #[error(
         "a message to class {0} is being copied; change class names and patterns after `status` shows that \
@@ -180,7 +180,7 @@ impl Core {
         let is_redrive = action == ParkAct::Release && self.is_gateway_name(device);
         if action == ParkAct::Release && !is_redrive {
             let messages = self.area.park_release(device, &mut turn.batch).map_err(not_parked)?;
-            return Ok(format!("device {device} is registered and has {messages} messages waiting"));
+            return Ok(format!("device {device} is added and has {messages} messages waiting"));
         }
         let mut count = 0;
         loop {

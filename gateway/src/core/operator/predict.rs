@@ -20,7 +20,7 @@ impl Core {
 
     pub(crate) fn predict_addition(&self, device: &str) -> OperationResult {
         self.check_addition(device)?;
-        Ok(vec![format!("device {device} would be registered")])
+        Ok(vec![format!("device {device} would be added")])
     }
 
     pub(crate) fn predict_enrolment(&self, devices: &[DeviceToken]) -> OperationResult {
@@ -110,7 +110,7 @@ impl Core {
                 ParkAct::Release if self.is_gateway_name(&device) => lines.push(format!(
                     "{messages} messages parked under the gateway's name would be retried at their original destinations{more}"
                 )),
-                ParkAct::Release => lines.push(format!("device {device} would be registered with {all} messages waiting")),
+                ParkAct::Release => lines.push(format!("device {device} would be added with {all} messages waiting")),
             }
         }
         match named {

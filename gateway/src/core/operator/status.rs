@@ -72,7 +72,7 @@ impl Core {
             .map_or_else(String::new, |detail| format!(" (most recent: {detail})"));
         Some(format!(
             "{} messages are parked under the gateway's own name because they could not be \
-             delivered{detail}: fix the cause, then run `mqe-gateway park release --device {}`",
+             delivered{detail}: fix the cause, then run `mqe-gateway park release {}`",
             parked.messages, parked.device
         ))
     }

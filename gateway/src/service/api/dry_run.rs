@@ -60,8 +60,10 @@ impl RouteContext {
         detail: Detail,
     ) -> Result<RouteReport, Problem> {
         let RouteRequest { queue, q_mgr, .. } = request;
-        let queue = QName::new(queue)
-            .map_err(|error| Problem::refused(format!("invalid queue name {queue:?}: {error}")))?;
+        let queue = QName::new(queue).map_err(|error| {
+            let advice = crate::schema::mq_spelling_advice(queue);
+            Problem::refused(advice.unwrap_or_else(|| format!("invalid queue name {queue:?}: {error}")))
+        })?;
         let q_mgr = match q_mgr.trim() {
             "" => QMgrName::BLANK,
             name => QMgrName::new(name)

@@ -208,7 +208,7 @@ impl HealthMonitor {
             report.clock_jump_s = jump.delta_ms / 1_000;
             problems.push(format!(
                 "the system clock jumped by {:+} s; expiry and age limits ignore the jump for another {} s: correct the clock, or \
-                 run `mqe-gateway accept-clock` if it is right",
+                 run `mqe-gateway clock accept` if it is right",
                 report.clock_jump_s,
                 jump.hold_until.saturating_duration_since(clock::instant()).as_secs()
             ));
@@ -239,12 +239,13 @@ impl HealthMonitor {
         for mqe_tls::Expiry { file, certificate, .. } in self.certificates.expiries() {
             // Drop the findings for an expired file, because its expiry is reported below.
             findings.retain(|finding| finding.file != file || certificate.not_after >= now_s);
+            let advice = net::renewal_advice(&certificate, &file);
             let (file, remaining_s) = (file.display().to_string(), certificate.not_after - now_s);
             let expiring = remaining_s < mqe_tls::EXPIRY_WARNING_DAYS * 86_400;
             if expiring {
                 let (subject, date) = (&certificate.subject, certificate.expiry_date());
                 let verb = if remaining_s < 0 { "expired" } else { "expires" };
-                problems.push(format!("the certificate {subject} {verb} on {date}: replace {file}"));
+                problems.push(format!("the certificate {subject} {verb} on {date}: {advice}"));
             }
             let expires_s = certificate.not_after.try_into().unwrap_or_default();
             report.certificates.push(CertificateHealth {

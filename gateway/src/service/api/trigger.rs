@@ -1,4 +1,4 @@
-//! The `explain-trigger` command: converts the queue manager's explanation into a report.
+//! The `queues explain-trigger` command: converts the queue manager's explanation into a report.
 
 use mq_wire::QName;
 use qmgr::{ConditionStatus, TriggerRecord};

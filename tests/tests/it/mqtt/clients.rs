@@ -30,7 +30,7 @@ pub(super) fn run(service: &Service, line: &str, extra_args: &[&str]) -> String 
     spawn(service, line, extra_args).wait(TIMEOUT).assert_success().stdout
 }
 
-pub(super) fn has_paho() -> bool {
+pub(crate) fn has_paho() -> bool {
     let found = Command::new(PYTHON)
         .args(["-c", "import paho.mqtt"])
         .output()

@@ -5,6 +5,7 @@ use jiff::{Span, SpanRelativeTo};
 
 use crate::cli::admin::pages::PagedList;
 use crate::cli::http::ServiceArgs;
+use crate::cli::response::ListFormat;
 use crate::cli::table::age;
 use crate::schema::{DeviceOrder, DeviceQuery, DeviceReport, NEVER_SEEN};
 
@@ -46,14 +47,15 @@ pub(super) struct ListArgs {
     limit: Option<usize>,
     #[command(flatten)]
     service: ServiceArgs,
-    /// Print the list as JSON
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: ListFormat,
 }
 
 pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
     let heading = &["DEVICE", "CONNECTED", "WAITING", "IN DOUBT", "BYTES", "OLDEST", "LAST SEEN", "STATE"];
-    let list = PagedList { service: &args.service, json: args.json, limit: args.limit, heading, row };
+    let columns = "id class states connected waiting in_doubt bytes oldest_ms last_seen_ms";
+    let list =
+        PagedList { service: &args.service, format: args.format, columns, limit: args.limit, heading, row };
     list.print("/devices", |after, remaining| DeviceQuery {
         name: args.name.clone(),
         class: args.class.clone(),

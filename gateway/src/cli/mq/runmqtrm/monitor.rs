@@ -12,7 +12,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::program::{LaunchError, LaunchOptions, start, trigger_message};
-use crate::cli::mq::connect::Destination;
 use crate::clock;
 use crate::core::{DeadLetter, dead_letter_message_with_appl_name};
 use crate::dead_letters::dead_letter_queue;
@@ -40,14 +39,13 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Connects and opens the initiation queue, which lets the queue manager generate trigger messages.
-    pub(super) async fn connect(
-        destination: &Destination,
+    /// Opens the initiation queue, which lets the queue manager generate trigger messages.
+    pub(super) async fn open(
+        mut connection: Connection,
         queue: QName,
         launch: LaunchOptions,
         program_permits: Arc<Semaphore>,
     ) -> Result<Self, ClientError> {
-        let mut connection = destination.connect().await?;
         let od = Mqod { object_name: queue.into(), ..Mqod::default() };
         let options =
             OpenOptions::INPUT_SHARED | OpenOptions::SAVE_ALL_CONTEXT | OpenOptions::FAIL_IF_QUIESCING;

@@ -1,7 +1,8 @@
-//! `gen-certs`: creates a CA and certificates for trying out TLS.
+//! `certificates create`: creates a CA and certificates for trying out TLS.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,10 +11,10 @@ use mq_wire::QMgrName;
 use mqe_tls::issue::{Authority, DAYS};
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway gen-certs certs\n  \
-    mqe-gateway gen-certs certs --host gate.example.com --device PUMP1 --device PUMP2\n\n\
-    The CA's key is not kept, so no certificate can be added later. Use your own CA in production.")]
-pub(super) struct GenCertsArgs {
+#[command(after_help = "Example:\n  mqe-gateway certificates create certs\n  \
+    mqe-gateway certificates create certs --host gate.example.com --device PUMP1 --device PUMP2\n\n\
+    Keep ca.key secret: it can sign a certificate for any name. Only `certificates renew` needs it.")]
+pub(in crate::cli) struct CreateArgs {
     /// Output directory; created if missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
@@ -34,7 +35,7 @@ fn device_name(text: &str) -> anyhow::Result<String> {
     })
 }
 
-pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
+pub(in crate::cli) fn run(args: &CreateArgs) -> anyhow::Result<()> {
     let directory = &args.directory;
     let devices: BTreeSet<String> = args.device.iter().cloned().collect();
     let reserved = ["ca", "server", "client"];
@@ -48,9 +49,9 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     if let Some(file) = files.find(|file| file.symlink_metadata().is_ok()) {
         anyhow::bail!("{} already exists, so nothing was written; choose another directory", file.display());
     }
-    super::owner::adopt_file_owner(directory, &[]);
+    crate::cli::owner::adopt_file_owner(directory, &[]);
     let write = || {
-        let authority = Authority::create(directory)?;
+        let authority = Authority::create_with_key_file(directory)?;
         authority.server(&args.host)?;
         authority.client("client")?;
         devices.iter().try_for_each(|device| authority.client(device).map(drop))
@@ -59,7 +60,7 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     let path = |name: &str| toml::Value::from(directory.join(name).to_string_lossy().as_ref());
     writeln!(
         io::stdout(),
-        "wrote ca.pem, and NAME.pem and NAME.key for server, client, {} to {} (valid for {DAYS} days)\n\n\
+        "wrote ca.pem, ca.key, and NAME.pem and NAME.key for server, client, {} to {} (valid for {DAYS} days)\n\n\
          Add this to the configuration, and `tls = true` to each listener's section:\n\n\
          [tls]\ncert_file = {}\nkey_file = {}\nclient_ca_file = {ca}\nca_file = {ca}",
         Vec::from_iter(devices.clone()).join(", "),
@@ -71,11 +72,15 @@ pub(super) fn run(args: &GenCertsArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
-    let is_host =
-        |host: &&String| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:*_".contains(&byte));
+pub(in crate::cli) fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-*_".contains(&byte))
+    };
+    let is_host = |host: &str| host.parse::<IpAddr>().is_ok() || host.split_terminator('.').all(is_label);
     if let Some(host) = hosts.iter().find(|host| host.is_empty() || !is_host(host)) {
-        anyhow::bail!("{host:?} is not a host name or IP address");
+        anyhow::bail!(
+            "{host:?} is not a host name or IP address; write one, without a port, as in gate.example.com"
+        );
     }
     Ok(())
 }
