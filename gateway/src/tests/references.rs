@@ -1,6 +1,8 @@
 //! Keeps the generated references current. `MQE_UPDATE=1 cargo test -p mqe-gateway --lib references` rewrites
 //! them.
 
+mod metrics;
+
 use std::fmt::Write;
 use std::path::Path;
 
@@ -91,4 +93,9 @@ fn configuration_reference_is_current() {
         }
     }
     check("docs/reference/configuration.md", &page.replace("\n\n\n", "\n\n"));
+}
+
+#[test]
+fn metrics_reference_is_current() {
+    check("docs/reference/metrics.md", &format!("{NOTICE}\n{}", metrics::page()));
 }
