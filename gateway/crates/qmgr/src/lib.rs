@@ -54,6 +54,7 @@ mod channels;
 mod clock;
 mod drain;
 mod error;
+mod inspect;
 mod local;
 mod manager;
 mod merge;
@@ -86,6 +87,7 @@ pub use channels::{
 };
 pub use clock::put_date_time;
 pub use error::{RecordError, StartError};
+pub use inspect::QueuePosition;
 pub use local::{
     ChannelView, LockOwner, LockedMessage, PutContext, PutIdentity, PutOutcome, QueueView, TransactionalPut,
 };

@@ -15,7 +15,7 @@ use crate::message::context::{ContextSource, Sender};
 use crate::mqi::put::Message;
 use crate::mqi::verb::{Effect, Now, Properties, Rights};
 use crate::queue::held::{HeldMessage, UnitMessages};
-use crate::queue::index::MatchCriteria;
+use crate::queue::index::{Entry, Key, MatchCriteria};
 use crate::queue::{QueueObject, delete_message};
 
 /// Identifies the owner of message locks. The caller assigns the numbers.
@@ -41,6 +41,21 @@ pub struct LockedMessage {
     pub body_length: u32,
     /// The number of times that the message was backed out.
     pub backout_count: u16,
+}
+
+impl LockedMessage {
+    pub(crate) fn new(key: Key, entry: &Entry) -> Self {
+        Self {
+            id: entry.id,
+            place: entry.location,
+            order: key.order,
+            priority: entry.priority,
+            persistent: entry.persistent(),
+            expiry_ms: entry.expiry_ms,
+            body_length: entry.body_length,
+            backout_count: entry.backouts,
+        }
+    }
 }
 
 /// The identity and rights for a put with [`crate::QueueManager::put_in_unit`].
@@ -239,16 +254,7 @@ impl QueueManager {
             local.uncommitted_gets += 1;
             let id = self.held.add(HeldMessage { queue: number, key, entry });
             self.locks.insert((lock_owner, id));
-            locked.push(LockedMessage {
-                id: entry.id,
-                place: entry.location,
-                order: key.order,
-                priority: entry.priority,
-                persistent: entry.persistent(),
-                expiry_ms: entry.expiry_ms,
-                body_length: entry.body_length,
-                backout_count: entry.backouts,
-            });
+            locked.push(LockedMessage::new(key, &entry));
         }
         if locked.len() > before {
             self.monitor_gets(now, number, locked[before..].iter().map(|locked| locked.id));
