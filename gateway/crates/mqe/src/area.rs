@@ -76,7 +76,7 @@ pub use evict::{OffloadIndexError, OffloadRequest, rebuild_offloaded_entries};
 pub use fan_out::CopyDecision;
 #[doc(hidden)]
 pub use groups::{ALL_DEVICES, GroupError, GroupRule, GroupRules, GroupView, MemberChange, MemberPage};
-pub use history::{HistorySearch, TraceEntry, TraceEventKind, TraceKey};
+pub use history::{EventCursor, HistorySearch, NewEvents, TraceEntry, TraceEventKind, TraceKey};
 #[doc(hidden)]
 pub use hosted::MqttSessionView;
 #[doc(hidden)]

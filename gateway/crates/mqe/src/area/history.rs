@@ -15,6 +15,10 @@ use crate::{DeviceName, Uid, digest};
 /// The maximum number of events in one trace, of which the newest are kept. A message to a class has events
 /// for every member.
 const TRACE_EVENTS_MAX: usize = 1_000;
+/// The number of drained events that stay in the ring buffer for followers.
+const DRAINED_EVENTS_MAX: usize = 65_536;
+/// The maximum number of events that a follower gets at a time.
+const FOLLOWED_EVENTS_MAX: usize = 10_000;
 
 /// An event in the life of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +75,44 @@ pub struct TraceEntry {
     pub device: Option<DeviceName>,
     /// The kind of event.
     pub happened: TraceEventKind,
+}
+
+/// A position in the sequence of events.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct EventCursor {
+    /// When the ring buffer was created, which distinguishes the runs of a gateway.
+    created_ms: u64,
+    /// The number of earlier events in that run.
+    sequence: u64,
+}
+
+impl EventCursor {
+    /// Parses the displayed form.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (created_ms, sequence) = text.split_once('-')?;
+        Some(Self { created_ms: created_ms.parse().ok()?, sequence: sequence.parse().ok()? })
+    }
+}
+
+impl std::fmt::Display for EventCursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.created_ms, self.sequence)
+    }
+}
+
+/// The events after a cursor.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct NewEvents {
+    /// The matching events, oldest first.
+    pub events: Vec<TraceEntry>,
+    /// The position at which to continue.
+    pub cursor: EventCursor,
+    /// Whether the ring buffer no longer reaches back to the old cursor.
+    pub has_gap: bool,
 }
 
 /// The final outcome of a message.
@@ -145,6 +187,8 @@ pub struct HistorySearch {
     found: VecDeque<Event>,
     /// Counts of all matching events, including those that `found` has dropped.
     totals: Vec<(TraceEventKind, u64)>,
+    /// The sequence number of the first event that the caller does not offer.
+    offered_until: Option<u64>,
 }
 
 impl HistorySearch {
@@ -160,15 +204,17 @@ impl HistorySearch {
         Event::from_stored(event).into_iter().for_each(|event| self.add_if_matches(event));
     }
 
-    fn add_if_matches(&mut self, event: Event) {
+    /// Returns whether an event matches, and remembers the ids that belong to the MsgId.
+    fn accepts(&mut self, event: &Event) -> bool {
         let is_tagged = Some(event.tag) == self.tag;
         if is_tagged {
             self.ids.insert(event.id);
         }
-        if is_tagged
-            || Some(event.number) == self.device
-            || (event.id != NO_ID && self.ids.contains(&event.id))
-        {
+        is_tagged || Some(event.number) == self.device || (event.id != NO_ID && self.ids.contains(&event.id))
+    }
+
+    fn add_if_matches(&mut self, event: Event) {
+        if self.accepts(&event) {
             match self.totals.iter_mut().find(|(kind, _)| *kind == event.kind) {
                 Some((_, count)) => *count += 1,
                 None => self.totals.push((event.kind, 1)),
@@ -185,6 +231,10 @@ impl HistorySearch {
 pub(super) struct History {
     events: VecDeque<Event>,
     events_max: usize,
+    /// The position after the newest event.
+    end: EventCursor,
+    /// The sequence number of the first event that has not been drained.
+    drained_until: u64,
     /// The wall-clock time that the caller last supplied, used to timestamp new events.
     pub(super) now_ms: u64,
     /// The time since which the history is complete.
@@ -193,7 +243,8 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn new(events_max: usize, now_ms: u64) -> Self {
-        Self { events: VecDeque::new(), events_max, now_ms, since_ms: now_ms }
+        let end = EventCursor { created_ms: now_ms, sequence: 0 };
+        Self { events: VecDeque::new(), events_max, end, drained_until: 0, now_ms, since_ms: now_ms }
     }
 
     pub(super) fn record_first(&mut self, number: u32, id: Id, msg_id: &MsgId, kind: TraceEventKind) {
@@ -210,11 +261,19 @@ impl History {
         }
         if self.events_max > 0 {
             self.events.push_back(event);
+            self.end.sequence += 1;
         }
     }
 
+    /// Iterates over the remaining events from a sequence number on.
+    fn since(&self, sequence: u64) -> impl ExactSizeIterator<Item = &Event> {
+        let newer = usize::try_from(self.end.sequence.saturating_sub(sequence)).unwrap_or(usize::MAX);
+        self.events.range(self.events.len().saturating_sub(newer)..)
+    }
+
     fn search(&self, mut search: HistorySearch) -> HistorySearch {
-        self.events.iter().for_each(|event| search.add_if_matches(*event));
+        self.since(search.offered_until.unwrap_or(self.drained_until))
+            .for_each(|event| search.add_if_matches(*event));
         search
     }
 }
@@ -233,8 +292,13 @@ impl Area {
     /// Records that an exit discarded a device's put, or its copy of a group message.
     #[doc(hidden)]
     pub fn note_discarded(&mut self, device: &DeviceName, msg_id: &MsgId) {
-        let number = self.devices.number(device).unwrap_or(0);
-        self.history.record_first(number, NO_ID, msg_id, TraceEventKind::Discarded(None));
+        self.note_undelivered_to(device, msg_id, TraceEventKind::Discarded(None));
+    }
+
+    /// Like [`Self::note_undelivered`], for a message whose device is known.
+    #[doc(hidden)]
+    pub fn note_undelivered_to(&mut self, device: &DeviceName, msg_id: &MsgId, kind: TraceEventKind) {
+        self.history.record_first(self.devices.number(device).unwrap_or(0), NO_ID, msg_id, kind);
     }
 
     /// Records that a device's put was accepted, or refused with a reason code.
@@ -277,22 +341,56 @@ impl Area {
         &self,
         search: HistorySearch,
     ) -> (Vec<TraceEntry>, Vec<(TraceEventKind, u64)>) {
-        let to_entry = |Event { at_ms, id, number, kind, .. }| TraceEntry {
-            at_ms,
-            id: (id != NO_ID).then_some(id),
-            device: self.name_of(number),
-            happened: kind,
-        };
         let HistorySearch { found, totals, .. } = self.history.search(search);
-        (found.into_iter().map(to_entry).collect(), totals)
+        (found.into_iter().map(|event| self.trace_entry(event)).collect(), totals)
+    }
+
+    /// Notes that a search is about to be offered the events drained so far. Finishing it then adds all later ones,
+    /// even if they are drained meanwhile.
+    #[doc(hidden)]
+    pub fn mark_drained(&self, search: &mut HistorySearch) {
+        search.offered_until = Some(self.history.drained_until);
+    }
+
+    /// Returns the position after the newest event.
+    #[doc(hidden)]
+    pub fn event_cursor(&self) -> EventCursor {
+        self.history.end
+    }
+
+    /// Returns the next events after a cursor: those that match `search`, or all without one.
+    #[doc(hidden)]
+    pub fn events_after(&self, after: EventCursor, mut search: Option<&mut HistorySearch>) -> NewEvents {
+        let (history, end) = (&self.history, self.history.end);
+        if let Some(search) = &mut search
+            && let Some(sequence) = search.offered_until.take()
+        {
+            history.since(sequence).for_each(|event| _ = search.accepts(event));
+        }
+        let mut newer = history.since(if after.created_ms == end.created_ms { after.sequence } else { 0 });
+        let position = |unread: usize| EventCursor { sequence: end.sequence - unread as u64, ..end };
+        let has_gap = position(newer.len()) != after;
+        let matching =
+            newer.by_ref().filter(|event| search.as_mut().is_none_or(|search| search.accepts(event)));
+        let events = matching.take(FOLLOWED_EVENTS_MAX).map(|event| self.trace_entry(*event)).collect();
+        NewEvents { events, cursor: position(newer.len()), has_gap }
+    }
+
+    fn trace_entry(&self, Event { at_ms, id, number, kind, .. }: Event) -> TraceEntry {
+        TraceEntry { at_ms, id: (id != NO_ID).then_some(id), device: self.name_of(number), happened: kind }
     }
 
     /// Drains the ring buffer if it has at least `count` events or is half full.
     pub fn take_history(&mut self, count: usize) -> Vec<StoredEvent> {
-        if self.history.events.len() < count.min(self.history.events_max / 2) {
+        let history = &mut self.history;
+        let new = history.since(history.drained_until);
+        if new.len() < count.min(history.events_max / 2) {
             return Vec::new();
         }
-        self.history.events.drain(..).map(Event::to_stored).collect()
+        let drained = new.map(|event| event.to_stored()).collect();
+        history.drained_until = history.end.sequence;
+        history.events.drain(..history.events.len().saturating_sub(DRAINED_EVENTS_MAX));
+        drained
     }
 
     /// Returns the store id for a trace key, or `None` for a MsgId or for a uid from another store.

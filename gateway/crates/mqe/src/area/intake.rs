@@ -13,7 +13,7 @@ use super::history::TraceEventKind;
 use super::onboard::EnrolError;
 use super::queue::{Entry, LENGTH_MAX};
 use super::tracking::{Incoming, Origin, TrackingError};
-use super::{Area, AreaEffect, NonPersistent, keys};
+use super::{Area, AreaEffect, NonPersistent, QueueFullPolicy, Usage, keys};
 use crate::frame::{Frame, HEAD_BYTES};
 use crate::message::ENVELOPE_BYTES_MAX;
 use crate::{DeviceMessage, DeviceName, Now, RequestId, Uid, digest};
@@ -226,6 +226,29 @@ impl Area {
             EnrolError::NoDiskSpace => EnqueueError::NoRoom { device },
         })?;
         self.write_ahead(now, Recipient { number, device: &device }, message, envelope, unit, batch)
+    }
+
+    /// Predicts whether [`Area::accept`] would refuse a message. Messages that it would replace, or that have
+    /// expired, still count towards the limits.
+    #[doc(hidden)]
+    pub fn predict_accept(&self, device: DeviceName, message: &DeviceMessage) -> Result<(), EnqueueError> {
+        let bytes = (self.check_message(&device, message)?.len() + message.payload.len()) as u64;
+        let none = Usage::default();
+        if device.is_class() {
+            self.group(&device).ok_or(EnqueueError::UnknownClass { address: device })?;
+            self.check_sender(device, message.descriptor.user_identifier)?;
+        } else if let Some(found) = self.number(&device).ok().and_then(|number| self.devices.get(number)) {
+            if !found.access.takes_messages() {
+                return Err(EnqueueError::Disabled { device });
+            }
+            let policy = self.classes().policy(&device);
+            let displaces = policy.when_full == QueueFullPolicy::DropOldest && bytes <= policy.bytes_max;
+            let full = self.device_limit_error(found.number, bytes, none, &policy).filter(|_| !displaces);
+            full.or_else(|| self.class_limit_error(found.number, bytes, none)).map_or(Ok(()), Err)?;
+        } else if !self.may_enrol(&device) {
+            return Err(EnqueueError::UnknownDevice { device });
+        }
+        self.check_total_capacity(bytes, none)
     }
 
     /// Checks the disk space and the message's queue name and size, and returns its encoded envelope.

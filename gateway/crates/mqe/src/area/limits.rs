@@ -215,7 +215,12 @@ impl Area {
         full.then_some(EnqueueError::Full { device: device.name, messages, bytes: device.bytes })
     }
 
-    fn class_limit_error(&self, number: u32, added_bytes: u64, freed: Usage) -> Option<EnqueueError> {
+    pub(super) fn class_limit_error(
+        &self,
+        number: u32,
+        added_bytes: u64,
+        freed: Usage,
+    ) -> Option<EnqueueError> {
         let device = self.devices.get(number).filter(|device| device.is_known())?;
         let at = self.classes().index_of(&device.name)?;
         let (class, Usage { messages, bytes, .. }) =

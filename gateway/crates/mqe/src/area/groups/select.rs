@@ -97,6 +97,13 @@ impl Area {
         self.groups().filter(move |group| device.is_some_and(|device| group.contains(device, None)))
     }
 
+    /// Returns whether a device is a member of a group.
+    #[doc(hidden)]
+    pub fn is_member(&self, group: &GroupView<'_>, device: &DeviceName) -> bool {
+        let device = self.devices.number(device).and_then(|number| self.devices.get(number));
+        device.is_some_and(|device| self.belongs_here(device) && group.contains(device, None))
+    }
+
     /// Returns the number of a group's members, if that needs no scan.
     #[doc(hidden)]
     pub fn known_member_count(&self, group: &GroupView<'_>) -> Option<u64> {
