@@ -233,15 +233,38 @@ impl Audit {
         entry: Entry,
         work: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
-        if let Err(error) = self.record_shared(entry.clone().mark_requested(), true).await {
+        let mut outcomes = self.perform_all(vec![entry], async { vec![work.await] }).await?;
+        outcomes.swap_remove(0)
+    }
+
+    /// Like [`Self::perform`] for several actions, with one write for all requests and one for all outcomes. `work`
+    /// returns an outcome for each entry.
+    pub(crate) async fn perform_all<T: Serialize>(
+        &self,
+        entries: Vec<Entry>,
+        work: impl Future<Output = Vec<Result<T, Problem>>>,
+    ) -> Result<Vec<Result<T, Problem>>, Problem> {
+        if let Err(error) =
+            self.record_all(entries.iter().cloned().map(Entry::mark_requested).collect(), true).await
+        {
             let reason = format!("nothing was done, because the database cannot record the request: {error}");
-            self.record_unsynced(entry.mark_refused(&reason)).await;
+            // A failure is logged, and reported in the status.
+            let _ = self
+                .record_all(entries.into_iter().map(|entry| entry.mark_refused(&reason)).collect(), false)
+                .await;
             return Err(Problem::unavailable(reason));
         }
-        let outcome = work.await;
-        let recorded = self.record_shared(entry.with_outcome_and_result(&outcome), false).await;
-        let result = outcome?;
-        recorded.map(|()| result).map_err(|error| {
+        let outcomes = work.await;
+        let finished = entries
+            .into_iter()
+            .zip(&outcomes)
+            .map(|(entry, outcome)| entry.with_outcome_and_result(outcome))
+            .collect();
+        let recorded = self.record_all(finished, false).await;
+        if outcomes.iter().all(Result::is_err) {
+            return Ok(outcomes);
+        }
+        recorded.map(|()| outcomes).map_err(|error| {
             Problem::unavailable(format!(
                 "it was done, but the database cannot record that; repeat it: {error}"
             ))
@@ -251,8 +274,12 @@ impl Audit {
     /// Writes an operator action, and fails only if it belongs in the shared trail and is not committed there.
     /// A full local disk must not stop an operator from freeing space; the line is then in the log.
     pub(crate) async fn record_shared(&self, entry: Entry, sync: bool) -> Result<(), MirrorError> {
+        self.record_all(vec![entry], sync).await
+    }
+
+    async fn record_all(&self, entries: Vec<Entry>, sync: bool) -> Result<(), MirrorError> {
         let Some(trail) = self.0.clone() else { return Ok(()) };
-        let recorded = system::blocking(move || trail.write_action(&entry, sync).shared).await;
+        let recorded = system::blocking(move || trail.write_actions(&entries, sync).shared).await;
         recorded.map_err(|error| MirrorError::Unavailable(error.to_string()))?.unwrap_or(Ok(()))
     }
 
@@ -265,7 +292,7 @@ impl Audit {
     /// Like `record`, but blocks, for use outside an async runtime.
     pub(crate) fn record_blocking(&self, entry: &Entry) -> io::Result<()> {
         let Some(trail) = &self.0 else { return Ok(()) };
-        match trail.write_action(entry, true) {
+        match trail.write_actions(std::slice::from_ref(entry), true) {
             Recorded { shared: Some(Err(error)), .. } => Err(io::Error::other(error)),
             // An operator's host has the configuration of a mirrored gateway, but no data directory.
             Recorded { shared: Some(Ok(())), .. } if !trail.directory.exists() => Ok(()),
@@ -306,22 +333,25 @@ impl Audit {
 }
 
 impl AuditTrail {
-    fn write_action(&self, entry: &Entry, sync: bool) -> Recorded {
+    fn write_actions(&self, entries: &[Entry], sync: bool) -> Recorded {
         let writing = lock(&self.write_lock);
         let time = now();
-        let line = entry.line_at(time);
-        let local = self.append(ACTIONS_FILE, &line, sync).inspect_err(
-            |error| tracing::error!(%error, line = line.trim(), "event not recorded in the audit trail"),
+        let text: String = entries.iter().map(|entry| entry.line_at(time)).collect();
+        let local = self.append(ACTIONS_FILE, &text, sync).inspect_err(
+            |error| tracing::error!(%error, line = text.trim(), "event not recorded in the audit trail"),
         );
         lock(&self.state).failure = local.as_ref().err().map(|error| format!("{ACTIONS_FILE}: {error}"));
         drop(writing);
-        let database = self.database.get().filter(|_| shared::is_shared(&entry.act, &entry.details));
-        let shared = database.map(|database| {
-            let lines = [OperationLine::new(time.as_millisecond(), line.trim_end().to_owned())];
+        let database = self.database.get();
+        let is_shared = |entry: &Entry| database.is_some() && shared::is_shared(&entry.act, &entry.details);
+        let lines = entries.iter().zip(text.lines()).filter(|(entry, _)| is_shared(entry));
+        let lines =
+            Vec::from_iter(lines.map(|(_, line)| OperationLine::new(time.as_millisecond(), line.to_owned())));
+        let shared = database.filter(|_| !lines.is_empty()).map(|database| {
             // Try twice, because the first attempt may only find that the connection is broken.
             let added = database.add_operations(&lines).or_else(|_| database.add_operations(&lines));
             added.inspect_err(
-                |error| tracing::error!(%error, line = line.trim(), "event not recorded in the database"),
+                |error| tracing::error!(%error, line = text.trim(), "event not recorded in the database"),
             )
         });
         Recorded { local, shared }

@@ -89,8 +89,10 @@ enum Command {
     /// List, show or remove the messages waiting for a device
     #[command(subcommand)]
     Messages(admin::messages::MessagesCommand),
-    /// Show the delivery history of a message
+    /// Show the history of a message or device, or follow new events
     Trace(admin::trace::TraceArgs),
+    /// Send a message to a device or group
+    Send(admin::send::SendArgs),
     /// List, test, start, stop and pause transmission queue sources and their outboxes
     Sources(admin::sources::SourcesArgs),
     /// Resolve an in-doubt batch on a message channel
@@ -242,6 +244,7 @@ fn dispatch(registry: Registry) -> ExitCode {
         Command::Devices(args) => admin::devices::run(&args),
         Command::Messages(args) => admin::messages::run(&args),
         Command::Trace(args) => admin::trace::run(&args),
+        Command::Send(args) => admin::send::run(&args),
         Command::Sources(args) => admin::sources::run(&args),
         Command::Channels(args) => admin::channels::run(&args),
         Command::Groups(args) => admin::groups::run(&args),

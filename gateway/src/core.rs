@@ -68,6 +68,7 @@ pub(crate) use operator::inspect::{InspectCommand, InspectedMessage, MessageOper
 pub(crate) use operator::listing::DeviceListBuilder;
 pub(crate) use operator::operate::{OperationError, OperationResult};
 pub(crate) use operator::status::{CoreHealth, STALLED_AFTER};
+pub(crate) use operator::submit::{QueueEntry, RetryRoute, Submission, SubmitError};
 pub(crate) use presence::PresenceSettings;
 pub(crate) use reload::Reconfiguration;
 pub(crate) use storage::bodies::{

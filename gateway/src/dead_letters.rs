@@ -9,11 +9,9 @@
 //! | `error` | The errors in a rules table |
 //! | `pattern` | Matches dead letters against a rule's patterns |
 //! | `rule` | The action that a rule takes |
-//! | `browse` | Lists and decodes dead letters for the admin API |
 //! | `forecast` | Predicts whether a put would succeed, for dry runs |
 //! | `handler` | Scans the queue, and manages retries, waits and units of work |
 
-mod browse;
 mod error;
 mod forecast;
 mod handler;
@@ -32,9 +30,9 @@ use anyhow::Context;
 use mq_client::{ClientError, Connection};
 use mq_wire::{CloseOptions, Mqod, ObjectType, OpenOptions, QName, Selector};
 
-pub(crate) use browse::Browser;
 use handler::Handler;
-pub(crate) use handler::{Settings, Totals};
+pub(crate) use handler::{Settings, Totals, describe_reason, format_put_time, suggested_fix};
+pub(crate) use rule::ParsedDeadLetter;
 pub(crate) use table::Table;
 
 /// Runs the handler on `queue`, or on the queue manager's dead-letter queue by default.

@@ -43,13 +43,18 @@ impl<'a> Message<'a> {
         Self { total_length, max_bytes, ..Self::new(number, &received.md, &received.data) }
     }
 
+    /// Decodes a whole message. At most `max_bytes` of its data will be shown.
+    pub(crate) fn from_stored(md: &Mqmd, bytes: &'a [u8], max_bytes: usize) -> Self {
+        Self { max_bytes: Some(max_bytes), ..Self::new(1, md, bytes) }
+    }
+
     /// Returns the data after the headers, if it is text.
     pub(crate) fn text(&self) -> Option<String> {
         as_text(self.data(), self.parts.description)
     }
 
     /// Returns the full length of the data after the headers.
-    fn data_length(&self) -> usize {
+    pub(crate) fn data_length(&self) -> usize {
         self.total_length - self.parts.data_offset
     }
 

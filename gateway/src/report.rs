@@ -376,7 +376,7 @@ impl Problem {
         let Self { status, title, detail } = self;
         let reason =
             detail.split_once(" (MQRC_").and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
-        schema::Problem { status, title, detail, reason }
+        schema::Problem { status, title, detail, reason, field: None }
     }
 }
 

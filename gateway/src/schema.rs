@@ -10,6 +10,7 @@ mod dead_letters;
 mod definitions;
 mod delivery;
 mod exits;
+mod fleet;
 mod groups;
 mod ha;
 mod health;
@@ -19,13 +20,18 @@ mod messages;
 mod operation;
 pub(crate) mod pattern;
 pub(crate) mod problem;
+mod queues;
 mod registry;
+mod send;
 mod store;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use dead_letters::{DeadLetter, DeadLetterContent, DeadLetterQuery, ReDriveRequest};
+pub(crate) use dead_letters::{
+    DeadLetter, DeadLetterAction, DeadLetterCause, DeadLetterCauses, DeadLetterFailure, DeadLetterOutcome,
+    DeadLetterQuery, DeadLetterRequest, ReDriveRequest,
+};
 pub(crate) use definitions::{definition_filter, full_type_name};
 pub(crate) use delivery::{
     CopyFilter, CopyQuery, CopyReport, DeliveryCounts, DeliveryReport, TrackingReport, parse_msg_id,
@@ -33,6 +39,10 @@ pub(crate) use delivery::{
 pub(crate) use exits::{
     ExitCall, ExitHistogram, ExitMetric, ExitReport, MessageDirection, MessageSample, ROUTE_DATA_MIB_MAX,
     RouteRequest, TapRequest,
+};
+pub(crate) use fleet::{
+    BATCH_OPERATIONS_MAX, BatchReport, BatchRequest, BatchResult, DevicePage, DeviceState, Finding,
+    SelectedDevice,
 };
 pub(crate) use groups::{GROUP_CHANGE_DEVICES_MAX, GroupMember, GroupReport, PageQuery};
 pub(crate) use ha::node_problems;
@@ -45,7 +55,8 @@ pub use health::{
 pub use index::IndexReport;
 pub(crate) use messages::NEVER_SEEN;
 pub(crate) use messages::{
-    DeviceDiagnosis, DeviceQuery, MessageContent, MessageReport, TraceEvent, TraceReport,
+    DeviceDiagnosis, DeviceQuery, EventPage, EventQuery, MessageContent, MessageReport, TraceEvent,
+    TraceReport,
 };
 pub use messages::{DeviceOrder, MessageQuery, Page};
 pub use operation::{
@@ -55,9 +66,11 @@ pub use operation::{
 pub(crate) use operation::{DeviceChange, MoveTarget, ReplayAction};
 pub(crate) use operation::{Operation, OperationReport, ParkedReport};
 pub(crate) use problem::Problem;
+pub(crate) use queues::{CountedPage, OffsetQuery, QueueMessage, WithContent};
 pub(crate) use registry::DevicePassword;
 pub use registry::{ClassReport, DeviceIdentity, DeviceToken, Intake, RemoveMode};
 pub(crate) use registry::{long_name_warning, mq_spelling_advice};
+pub(crate) use send::{SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
 pub(crate) use store::RECORD_KINDS;
 pub(crate) use store::StoreReport;
 pub use store::{BackupReport, BackupRequest, HistogramReport, SegmentReport};
@@ -257,6 +270,10 @@ pub(crate) struct AreaReport {
     pub(crate) loads: u64,
     /// Loads that rebuilt the index from the journal.
     pub(crate) rebuilds: u64,
+    /// The number of devices in each state.
+    pub(crate) states: std::collections::BTreeMap<String, u64>,
+    /// Of the devices that need attention, the ten with the most messages.
+    pub(crate) attention: Vec<DeviceReport>,
 }
 
 /// The state of a device.
@@ -290,6 +307,12 @@ pub(crate) struct DeviceReport {
     pub(crate) incarnation: u32,
     /// Message outcomes and puts by kind since the device was created.
     pub(crate) counters: std::collections::BTreeMap<String, u64>,
+    /// The id that the device logs in with. Its name has `_` for each `-` and `:` in it.
+    #[serde(default)]
+    pub(crate) id: String,
+    /// Every value of the `state` filter that selects the device.
+    #[serde(default)]
+    pub(crate) states: Vec<String>,
 }
 
 /// The state of a device's move between gateways.

@@ -453,6 +453,8 @@ impl Service {
             chain: Arc::clone(&chain),
             directory: config.store.directory.clone(),
             backup: Arc::default(),
+            dead_letters: Default::default(),
+            followed: Default::default(),
             gateway: config.gateway.name.to_string(),
             routing: RouteContext::new(config, core.connection(), Arc::clone(&chain)),
             reloader: Arc::new(Reloader {

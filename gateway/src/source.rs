@@ -23,7 +23,7 @@ pub(crate) use control::{
 };
 pub(crate) use exits::Exits;
 pub(crate) use fallback::{Fallback, Optimisation};
-pub(crate) use listener::Listener;
+pub(crate) use listener::{Interruption, Listener, SourceMessage};
 pub(crate) use local::LocalQueue;
 pub(crate) use remote::RemoteQueue;
 pub(crate) use undelivered::UndeliveredHandler;

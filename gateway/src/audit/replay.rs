@@ -345,6 +345,9 @@ impl Plan {
             "mqsc" if changes_rights(details) => self.rights.push(text("command")),
             "mqsc" => self.definitions.push(text("command")),
             "list-messages" | "read-message" => {}
+            "send" => self.not_repeated.push(format!("send {} {}", text("to"), text("queue"))),
+            "dead-letters" if details["after"].is_string() => {}
+            "dead-letters" => self.not_repeated.push(format!("dead-letters {}", text("action"))),
             // A later release may have recorded an operation that this one cannot parse.
             _ if details.get("device").or(details.get("devices")).is_some() => {
                 self.warnings.push(format!(

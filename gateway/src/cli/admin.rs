@@ -19,6 +19,7 @@ pub(super) mod queues;
 pub(super) mod registry;
 pub(super) mod reload;
 pub(super) mod route;
+pub(super) mod send;
 pub(super) mod sources;
 pub(super) mod status;
 pub(super) mod trace;

@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run and set up", &["run", "demo", "init", "certificates", "check", "reload", "users", "operators"]),
     (
         "Devices and messages",
-        &["devices", "groups", "deliveries", "messages", "trace", "route", "park", "re-drive"],
+        &["send", "devices", "groups", "deliveries", "messages", "trace", "route", "park"],
     ),
     ("Monitor and operate", &["status", "queues", "sources", "channels", "exits", "clock", "query"]),
     ("Store", &["backup", "restore", "store", "ha"]),
@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "MQ tools",
         &[
             "runmqsc", "dmpmqcfg", "setmqaut", "dspmqaut", "dmpmqaut", "amqsput", "amqsget", "amqsbcg",
-            "runmqtrm", "runmqdlq", "dspmq", "mqrc",
+            "runmqtrm", "runmqdlq", "re-drive", "dspmq", "mqrc",
         ],
     ),
     ("Shell integration", &["install-links", "completions", "man"]),

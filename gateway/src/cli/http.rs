@@ -178,7 +178,16 @@ impl ServiceArgs {
 
     /// Posts `operation` and returns the report. Fails on any status other than 200.
     pub(super) fn post_operation(&self, operation: &Operation) -> anyhow::Result<OperationReport> {
-        let response = self.request("POST", "/operate", &serde_json::to_string(operation)?)?;
+        self.post_change("/operate", operation)
+    }
+
+    /// Posts a change and returns its report. An error response becomes an [`OperationError`].
+    pub(super) fn post_change<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        change: &impl serde::Serialize,
+    ) -> anyhow::Result<T> {
+        let response = self.request("POST", path, &serde_json::to_string(change)?)?;
         anyhow::ensure!(response.status == 200, OperationError::from_response(&response));
         serde_json::from_str(&response.body).context("the response is not a valid report")
     }

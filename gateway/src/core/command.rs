@@ -369,7 +369,12 @@ impl StateMutation {
     }
 }
 
-impl std::fmt::Debug for StateMutation {
+/// A function that changes the core's state and sends the result to its caller.
+pub(crate) struct StateUpdate(pub(super) Box<StateUpdateFn>);
+
+type StateUpdateFn = dyn FnOnce(&mut Core, &mut Turn) + Send + Sync;
+
+impl std::fmt::Debug for StateUpdate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Change")
     }

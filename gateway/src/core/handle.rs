@@ -14,9 +14,9 @@ use store::{BodyFiles, DiskSpace, Position};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::command::{ChannelSettings, Command, StateQuery};
+use super::command::{ChannelSettings, Command, StateQuery, StateUpdate};
 use super::delivery::outbox::{NameClash, OutboxCommand};
-use super::event_loop::{Core, reply};
+use super::event_loop::{Core, Turn, reply};
 use super::lanes::{Lane, LaneSender, Stopped};
 use super::storage::durable::{DurabilityWatcher, NotDurable};
 use super::watch;
@@ -144,6 +144,20 @@ impl CoreHandle {
             let read = read.clone();
             Command::Admin(AdminCommand::Query(StateQuery(Box::new(move |core| {
                 reply(responder, read(core));
+            }))))
+        })
+        .await
+    }
+
+    /// Runs a function that may change the core's state. Returns its result, and the position at which that is
+    /// durable. The function must be quick.
+    pub(crate) async fn update<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Core, &mut Turn) -> T + Send + Sync + 'static,
+    ) -> Result<(T, Position), Stopped> {
+        self.call(Lane::Control, |responder| {
+            Command::Admin(AdminCommand::Update(StateUpdate(Box::new(move |core, turn| {
+                reply(responder, (change(core, turn), core.position(turn)));
             }))))
         })
         .await

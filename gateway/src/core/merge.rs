@@ -21,14 +21,13 @@ use bytes::Bytes;
 use mqe::area::device_of_owner;
 use store::{BodyFile, Commit, Location, OwnerId, Record, Recovered, StoreError};
 use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
 
 use self::copy::{LostMessage, StoreCopy};
 use self::fingerprint::{Fingerprint, Fingerprints};
 pub(crate) use self::report::MergeReport;
 use self::report::Outcome;
-use super::event_loop::{Core, Turn, reply};
-use super::{AdminCommand, Command, CoreHandle, Lane, StateMutation};
+use super::CoreHandle;
+use super::event_loop::{Core, Turn};
 
 const PREFIX: &[u8] = b"gM";
 /// The number of messages, and the total size of their bodies, at which a unit is committed.
@@ -123,16 +122,9 @@ impl Merger<'_> {
         &self,
         change: impl FnOnce(&mut Core, &mut Turn) -> T + Send + Sync + 'static,
     ) -> anyhow::Result<T> {
-        let (sender, result) = oneshot::channel();
-        let change = StateMutation::new(move |core, turn| {
-            reply(sender, change(core, turn));
-            Ok(Vec::new())
-        });
-        let command = |responder| Command::Admin(AdminCommand::Operate { change, responder });
         let durable = self.runtime.block_on(async {
-            let (_, position) = self.core.call(Lane::Control, command).await.ok()?;
-            self.core.wait_durable(Some(position)).await.ok()?;
-            result.await.ok()
+            let (result, position) = self.core.update(change).await.ok()?;
+            self.core.wait_durable(Some(position)).await.ok().map(|()| result)
         });
         durable.context("cannot write the journal; repeat the command to continue the merge")
     }

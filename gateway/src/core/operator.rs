@@ -11,4 +11,6 @@ pub(super) mod operate;
 mod predict;
 mod route;
 pub(super) mod scan;
+mod states;
 pub(super) mod status;
+pub(super) mod submit;

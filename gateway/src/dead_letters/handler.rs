@@ -506,7 +506,7 @@ impl<W: Write> Handler<W> {
         if self.settings.is_re_drive && self.resubmitted {
             writeln!(
                 self.out,
-                "Letters for devices or other queue managers return if the cause persists: check with --dry-run."
+                "Letters for devices or other queue managers return if the cause persists: `dead-letters retry` reports the outcome."
             )?;
         }
         self.totals.remaining = self.states.len() as u64;
@@ -522,19 +522,19 @@ fn match_any_descriptor() -> Mqmd {
 }
 
 /// Returns the name and meaning of a dead letter's reason, which can also be a feedback code.
-pub(super) fn describe_reason(reason: Reason) -> (&'static str, &'static str) {
+pub(crate) fn describe_reason(reason: Reason) -> (&'static str, &'static str) {
     let feedback = Feedback(reason.0);
     let meaning = reason.meaning().or(feedback.meaning()).unwrap_or("application-defined reason");
     (reason.name().or(feedback.name()).unwrap_or_default(), meaning)
 }
 
 /// Returns advice on what to fix before retrying dead letters with this reason.
-pub(super) fn suggested_fix(reason: Reason) -> &'static str {
+pub(crate) fn suggested_fix(reason: Reason) -> &'static str {
     match reason {
         Reason::Q_FULL => "drain the queue or device, or raise its limit (MAXDEPTH)",
-        Reason::PUT_INHIBITED => "ALTER the queue with PUT(ENABLED), or enable the device",
+        Reason::PUT_INHIBITED => "enable the device, or ALTER the queue with PUT(ENABLED)",
         Reason::UNKNOWN_OBJECT_NAME | Reason::UNKNOWN_ALIAS_BASE_Q => {
-            "DEFINE the queue, or write a rule with ACTION(FWD); the queue name for a device is QUEUE%DEVICE"
+            "DEFINE the queue, or redirect the messages; the queue name for a device is QUEUE%DEVICE"
         }
         Reason::UNKNOWN_REMOTE_Q_MGR => {
             "add the device, or DEFINE a transmission queue or alias for the queue manager"
@@ -546,14 +546,15 @@ pub(super) fn suggested_fix(reason: Reason) -> &'static str {
             "raise MAXMSGL of the queue and the queue manager"
         }
         Reason::MSG_TOO_BIG_FOR_CHANNEL => "raise MAXMSGL at both ends of the channel, and restart it",
+        Reason::UNKNOWN_OBJECT_Q_MGR => "create the group, or redirect the messages",
         Reason::STORAGE_MEDIUM_FULL => "free disk space",
-        _ => "check the log for that time; `mqe-gateway amqsbcg` shows which application put them",
+        _ => "check the log for that time; a letter's descriptor shows which application put it",
     }
 }
 
 /// Formats a dead-letter header's date and time like `2026-12-24 20:15 GMT`. Malformed values are shown
 /// verbatim.
-pub(super) fn format_put_time(put_time: Option<&(String, String)>) -> String {
+pub(crate) fn format_put_time(put_time: Option<&(String, String)>) -> String {
     let Some((date, time)) = put_time else { return String::new() };
     match (date.get(..4), date.get(4..6), date.get(6..8), time.get(..2), time.get(2..4)) {
         (Some(year), Some(month), Some(day), Some(hour), Some(minute)) => {

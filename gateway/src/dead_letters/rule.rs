@@ -16,20 +16,20 @@ pub(super) const HEADER_BYTES_MAX: u32 = 4_096;
 
 /// A message with a dead-letter header.
 #[derive(Debug, Clone)]
-pub(super) struct ParsedDeadLetter {
+pub(crate) struct ParsedDeadLetter {
     pub(super) md: Mqmd,
-    pub(super) header: Mqdlh,
+    pub(crate) header: Mqdlh,
     /// The message data, including the dead-letter header.
     pub(super) data: Bytes,
     /// The offset of the data after the dead-letter header.
     header_end: usize,
     /// The explanation of the exit that refused the message.
-    pub(super) explanation: Option<String>,
+    pub(crate) explanation: Option<String>,
 }
 
 impl ParsedDeadLetter {
     /// Parses the dead-letter header. Returns `None` if the message has no valid one.
-    pub(super) fn parse(md: Mqmd, data: Bytes) -> Option<Self> {
+    pub(crate) fn parse(md: Mqmd, data: Bytes) -> Option<Self> {
         if md.format != FormatName::DEAD_LETTER_HEADER {
             return None;
         }
@@ -43,7 +43,7 @@ impl ParsedDeadLetter {
     }
 
     /// Returns the message as it was before it was dead-lettered.
-    pub(super) fn original(&self) -> (Mqmd, Bytes) {
+    pub(crate) fn original(&self) -> (Mqmd, Bytes) {
         let (mut description, mut data) = (described_by(&self.header), self.data.slice(self.header_end..));
         let mut headers = PropertyHeaders::parse(description, &data);
         if headers.remove(EXPLANATION_PROPERTY) {

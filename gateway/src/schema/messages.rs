@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceReport, pattern};
+use super::{DeviceReport, DeviceState, Finding, pattern};
 
 /// The value of [`DeviceQuery::unseen_for_s`] that selects the devices which have never connected.
 pub(crate) const NEVER_SEEN: u64 = u64::MAX;
@@ -27,6 +27,19 @@ pub(crate) struct DeviceQuery {
     /// Only devices not seen for this many seconds, counted from their enrolment if they have never
     /// connected. The largest value selects all that have never connected. Excludes moving and moved devices.
     pub(crate) unseen_for_s: Option<u64>,
+    /// Only devices in this state.
+    pub(crate) state: Option<DeviceState>,
+    /// Only members of this group or class.
+    pub(crate) group: Option<String>,
+    /// Match `name` regardless of case.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ignore_case: bool,
+    /// Reverse the sort order.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reverse: bool,
+    /// Also count the matching devices, which visits every device.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) count: bool,
     /// Sort order.
     pub(crate) sort: DeviceOrder,
     /// Page size. Default 1,000, maximum 10,000.
@@ -71,6 +84,26 @@ pub(crate) struct DeviceDiagnosis {
     pub(crate) device: DeviceReport,
     /// One sentence for each reason, with a suggested fix.
     pub(crate) why: Vec<String>,
+    /// The same reasons, classified and without commands.
+    #[serde(default)]
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl DeviceDiagnosis {
+    /// Adds a fact that needs no action. `remedy` is appended to it on the command line.
+    pub(crate) fn note(&mut self, kind: &str, text: &str, remedy: &str) {
+        self.add(Finding { kind: kind.to_owned(), text: text.to_owned(), is_obstacle: false }, remedy);
+    }
+
+    /// Like [`Self::note`], for a fact that prevents delivery.
+    pub(crate) fn obstacle(&mut self, kind: &str, text: &str, remedy: &str) {
+        self.add(Finding { kind: kind.to_owned(), text: text.to_owned(), is_obstacle: true }, remedy);
+    }
+
+    fn add(&mut self, finding: Finding, remedy: &str) {
+        self.why.push(format!("{}{remedy}", finding.text));
+        self.findings.push(finding);
+    }
 }
 
 /// Filters and pagination for a device's messages, which are listed in order of arrival.
@@ -112,6 +145,8 @@ pub(crate) struct MessageReport {
     pub(crate) message_id: Option<String>,
     /// The error, if the message cannot be read.
     pub(crate) unreadable: Option<String>,
+    /// Bytes of data, unless the message cannot be read.
+    pub(crate) payload_bytes: Option<usize>,
 }
 
 /// A message with its descriptor fields, properties and data.
@@ -163,6 +198,30 @@ pub(crate) struct TraceReport {
     /// Number of events of each kind, including the omitted ones.
     #[serde(default)]
     pub(crate) totals: BTreeMap<String, u64>,
+    /// The `after` value with which `/events` continues this history.
+    #[serde(default)]
+    pub(crate) cursor: String,
+}
+
+/// Selects new events.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct EventQuery {
+    /// Only events of this device, message id, uid or MsgId.
+    pub(crate) id: Option<String>,
+    /// The `cursor` of the previous response. Defaults to now.
+    pub(crate) after: Option<String>,
+}
+
+/// The events after a cursor.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct EventPage {
+    /// Up to 10,000 events, oldest first.
+    pub(crate) events: Vec<TraceEvent>,
+    /// The `after` value for the next request.
+    pub(crate) cursor: String,
+    /// Whether events may be missing, because the gateway has restarted or the cursor was too old.
+    pub(crate) missed: bool,
 }
 
 /// An event in a message's history.

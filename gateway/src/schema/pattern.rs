@@ -9,6 +9,7 @@ pub(crate) const OPTIONAL_MQ_NAME: &str = "^[A-Za-z0-9._%/]{0,48}$";
 pub(crate) const ID: &str = "^[0-9]+-[0-9]+$";
 pub(crate) const ID_OR_UID: &str = "^([0-9A-Fa-f]{32}-)?[0-9]+-[0-9]+$";
 pub(crate) const MSG_ID: &str = "^[0-9A-Fa-f]{48}$";
+pub(crate) const MSG_ID_OR_ID: &str = "^([0-9A-Fa-f]{48}|[0-9]+-[0-9]+)$";
 pub(crate) const JMS_MSG_ID: &str = "^(ID:)?[0-9A-Fa-f]{48}$";
 /// A device, or any form of a message's id.
 pub(crate) const TRACE_KEY: &str = "^[A-Za-z0-9._%:-]{1,64}$";

@@ -24,12 +24,15 @@ pub(crate) struct Problem {
     /// The MQ reason code, if the detail names one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<i32>,
+    /// The field of the request that is at fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) field: Option<String>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
         let title = status.canonical_reason().unwrap_or_default().to_owned();
-        Self { status: status.as_u16(), title, detail: detail.to_string(), reason: None }
+        Self { status: status.as_u16(), title, detail: detail.to_string(), reason: None, field: None }
     }
 
     pub(crate) fn malformed(detail: impl Display) -> Self {
@@ -54,6 +57,11 @@ impl Problem {
     pub(crate) fn from_reason(reason: Reason, detail: impl Display) -> Self {
         let is_missing = reason == Reason::UNKNOWN_OBJECT_NAME;
         if is_missing { Self::not_found(detail) } else { Self::refused(detail) }.with_reason(reason)
+    }
+
+    /// Reports an invalid value in a field of the request.
+    pub(crate) fn invalid(field: &str, detail: impl Display) -> Self {
+        Self { field: Some(field.to_owned()), ..Self::malformed(detail) }
     }
 
     pub(crate) fn with_reason(self, reason: impl Into<Option<Reason>>) -> Self {

@@ -2,15 +2,20 @@
 
 pub(crate) mod backend;
 pub(crate) mod backup_target;
+pub(crate) mod batch;
 mod connection;
-mod dead_letters;
+pub(crate) mod dead_letters;
 mod deliveries;
 pub(super) mod dry_run;
+pub(super) mod events;
 pub(super) mod exit_calls;
 mod exits;
 mod groups;
 pub(super) mod health;
 pub(crate) mod messages;
 pub(super) mod operations;
+mod queues;
 pub(crate) mod routes;
+pub(crate) mod send;
+mod submitter;
 mod trigger;

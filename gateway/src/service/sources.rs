@@ -12,7 +12,7 @@ use crate::core::{BatchLimits, redrive_queue};
 use crate::net::Certificates;
 use crate::outbox::OutboxTask;
 use crate::remote::RemoteSettings;
-use crate::settings::{Config, LOCAL_SOURCE, Segments};
+use crate::settings::{Config, LOCAL_SOURCE};
 use crate::source::{
     DesiredState, Exits, Listener, LocalQueue, REDRIVE_SOURCE, RemoteQueue, SourceControl, SourceKind,
     Sources, UndeliveredHandler,
@@ -43,13 +43,7 @@ impl SourceTasks {
         let (mut tasks, mut sources) = (Self::default(), Sources::default());
         let (core, store, stop) = (&parts.core, parts.identity.store, &parts.tasks.stopping);
         let gateway = DeviceName::try_from(config.gateway.name)?;
-        let exits = |redrives| Exits {
-            chain: Arc::clone(chain),
-            names: config.gateway_names(),
-            refuses_segments: config.gateway.segments == Segments::Refuse,
-            separator: config.gateway.separator.char(),
-            redrives,
-        };
+        let exits = |redrives| Exits::new(config, Arc::clone(chain), redrives);
         let limits = |messages_max: u32, bytes_max: u64| BatchLimits {
             messages_max: messages_max as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),

@@ -11,6 +11,7 @@ use super::listener::{Interruption, SourceMessage};
 use crate::core::{
     Command, CoreHandle, Delivery, Lane, MessageKey, OutboxCommand, Transfer, has_same_tail, write_body_file,
 };
+use crate::settings::{Config, Segments};
 
 /// The exit chain of a source, with its addressing settings.
 #[derive(Debug)]
@@ -28,15 +29,25 @@ pub(crate) struct Exits {
 
 /// The destinations of a chunk's messages, up to the first that could not be processed.
 #[derive(Debug, Default)]
-pub(super) struct ResolvedChunk {
-    pub(super) deliveries: Vec<Transfer>,
+pub(crate) struct ResolvedChunk {
+    pub(crate) deliveries: Vec<Transfer>,
     /// The reason why the remaining messages were not processed.
-    pub(super) interruption: Option<Interruption>,
+    pub(crate) interruption: Option<Interruption>,
 }
 
 impl Exits {
+    pub(crate) fn new(config: &Config, chain: Arc<Chain>, redrives: bool) -> Self {
+        Self {
+            chain,
+            names: config.gateway_names(),
+            refuses_segments: config.gateway.segments == Segments::Refuse,
+            separator: config.gateway.separator.char(),
+            redrives,
+        }
+    }
+
     /// Runs the exits on the messages, and resolves the destination of each.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &self,
         core: &CoreHandle,
         q_mgr: QMgrName,

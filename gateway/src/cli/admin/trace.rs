@@ -1,30 +1,47 @@
-//! `trace`: shows the delivery history of a device message.
+//! `trace`: shows the delivery history of a message or device, or follows new events.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::Args;
 use mq_wire::Reason;
 
 use crate::cli::http::percent_encode;
 use crate::cli::response::{self, ReportArgs};
-use crate::cli::table::{table_from_items, time, time_and_age};
-use crate::schema::{TraceEvent, TraceReport};
+use crate::cli::table::{Table, table_from_items, time, time_and_age};
+use crate::schema::{EventPage, EventQuery, TraceEvent, TraceReport};
+
+const HEADING: &[&str] = &["TIME", "DEVICE", "ID", "EVENT"];
+/// The number of past events with which following begins.
+const PAST_EVENTS: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The size of a response after which a follower polls again at once, because more events may be waiting.
+const BUSY_EVENTS: usize = 1_000;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042\n\n\
+#[command(after_help = "Example:\n  mqe-gateway trace 1-17\n  mqe-gateway trace DEV00042 --follow\n\n\
      A message's history begins when it leaves the transmission queue, or when a device puts it. The history \
      is bounded by [store] history_hours_max and history_bytes_max, and a crash can drop its last seconds.\n\n\
      Exit status: 1 if the message is not found.")]
 pub(in crate::cli) struct TraceArgs {
     /// Message id (as shown by `messages`), uid (as seen by the device), hexadecimal MsgId, or a device name
-    #[arg(value_name = "ID")]
-    id: String,
+    #[arg(value_name = "ID", required_unless_present = "follow")]
+    id: Option<String>,
+    /// Show the last ten events of ID, and then new ones as they happen; without ID, the new events of all devices.
+    /// With --json, each is one line
+    #[arg(long, short)]
+    follow: bool,
+    /// Exit after this many new events
+    #[arg(long, value_name = "NUMBER", requires = "follow")]
+    limit: Option<usize>,
     #[command(flatten)]
     output: ReportArgs,
 }
 
 pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
-    let TraceArgs { id, output: ReportArgs { service, json } } = args;
+    let TraceArgs { id: Some(id), follow: false, output: ReportArgs { service, json }, .. } = args else {
+        return follow(args);
+    };
     let text = service.get_json(&format!("/trace/{}", percent_encode(id)))?;
     let report: TraceReport = response::parse(&text)?;
     let (events_omitted, totals) = (report.events_omitted, &report.totals);
@@ -39,11 +56,7 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
             "the message is waiting for {device}: see `messages {device} --show {id}`\n{history_note}"
         )?;
     } else if !report.events.is_empty() {
-        writeln!(
-            out,
-            "{}\n{history_note}",
-            table_from_items(&["TIME", "DEVICE", "ID", "EVENT"], &report.events, row)
-        )?;
+        writeln!(out, "{}\n{history_note}", table_from_items(HEADING, &report.events, row))?;
         if events_omitted > 0 {
             let totals = totals.iter().map(|(event, count)| format!("{count} {}", event.replace('_', " ")));
             let totals = totals.collect::<Vec<_>>().join(", ");
@@ -55,6 +68,55 @@ pub(in crate::cli) fn run(args: &TraceArgs) -> anyhow::Result<()> {
         "no record of {id}: {history_note}; the message may be older (try `messages D`), or on a transmission \
          or dead-letter queue (try `amqsbcg`)"
     );
+    Ok(())
+}
+
+/// Prints events until the limit is reached. Continues through a restart or takeover of the service.
+fn follow(
+    TraceArgs { id, limit, output: ReportArgs { service, json }, .. }: &TraceArgs,
+) -> anyhow::Result<()> {
+    let mut table = Table::new(HEADING);
+    let mut print = |events: &[TraceEvent]| {
+        let text = match json {
+            _ if events.is_empty() => return Ok(()),
+            true => events.iter().map(|event| format!("{}\n", serde_json::json!(event))).collect(),
+            false => table.rows(&Vec::from_iter(events.iter().map(row))),
+        };
+        io::stdout().write_all(text.as_bytes())
+    };
+    let mut cursor = response::parse::<EventPage>(&service.get_json("/events")?)?.cursor;
+    let mut past = Vec::new();
+    if let Some(id) = id {
+        TraceReport { events: past, cursor, .. } =
+            response::parse(&service.get_json(&format!("/trace/{}", percent_encode(id)))?)?;
+    }
+    eprintln!("following {}; press Ctrl-C to stop", id.as_deref().unwrap_or("all devices"));
+    print(&past[past.len().saturating_sub(PAST_EVENTS)..])?;
+    let (mut remaining, mut is_reachable) = (limit.unwrap_or(usize::MAX), true);
+    while remaining > 0 {
+        let query = serde_urlencoded::to_string(EventQuery { id: id.clone(), after: Some(cursor.clone()) })?;
+        let Some(reply) = service.get(&format!("/events?{query}")).ok().filter(|reply| reply.status < 500)
+        else {
+            if std::mem::take(&mut is_reachable) {
+                eprintln!("warning: the service is not available; waiting for it");
+            }
+            std::thread::sleep(POLL_INTERVAL);
+            continue;
+        };
+        anyhow::ensure!(reply.status == 200, "{}", reply.body.trim());
+        let page: EventPage = response::parse(&reply.body)?;
+        if page.missed {
+            eprintln!(
+                "warning: events may be missing here, because the service restarted or this command fell behind"
+            );
+        }
+        let shown = page.events.len().min(remaining);
+        print(&page.events[..shown])?;
+        (cursor, remaining, is_reachable) = (page.cursor, remaining - shown, true);
+        if remaining > 0 && shown < BUSY_EVENTS {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
     Ok(())
 }
 

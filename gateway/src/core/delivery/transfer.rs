@@ -45,7 +45,7 @@ impl Disposition {
 #[derive(Debug)]
 pub(in crate::core) struct Refusal {
     pub(in crate::core) reason: Reason,
-    detail: String,
+    pub(in crate::core) detail: String,
     temporary: bool,
     refused_by: RefusalSource,
 }
@@ -178,11 +178,14 @@ impl Core {
                 TraceEventKind::reason(reason).or(TraceEventKind::reason(mqe_exits::STOPPED_BY_MSG_EXIT)),
             ),
         };
-        self.area
-            .note_undelivered(&crate::core::dead_letter(&transfer.original, None, reason).md.msg_id, event);
+        let msg_id = crate::core::dead_letter(&transfer.original, None, reason).md.msg_id;
+        match transfer.reporter.and_then(|device| DeviceName::try_from(device).ok()) {
+            Some(device) => self.area.note_undelivered_to(&device, &msg_id, event),
+            None => self.area.note_undelivered(&msg_id, event),
+        }
     }
 
-    fn deliver(
+    pub(in crate::core) fn deliver(
         &mut self,
         transfer: &Transfer,
         unit: UnitId,
@@ -351,6 +354,11 @@ impl Core {
             // The unit has no message records either, because each message adds a deletion or a change.
             return;
         }
+        self.commit_sealed_unit(unit, commit, turn);
+    }
+
+    /// Like [`Self::commit_unit`], for a unit that is sealed and known not to be empty.
+    pub(in crate::core) fn commit_sealed_unit(&mut self, unit: UnitId, commit: Commit, turn: &mut Turn) {
         turn.batch.commit(commit);
         self.queue_manager.on_commit(turn.qmgr_now(), unit, &mut turn.batch, &mut turn.mq_effects);
         self.area.on_commit(turn.mqe_now(), unit, &mut turn.batch, &mut turn.area_effects);

@@ -242,9 +242,7 @@ impl Core {
 
     /// Returns a warning if a device cannot log in because it was added without a token.
     pub(in crate::core) fn missing_token_warning(&self, device: &DeviceName) -> Option<String> {
-        let view = self.area.device(device).filter(|_| self.area.requires_token())?;
-        let can_enrol = self.area.classes().policy(device).enrolment_key.is_some();
-        (view.standing.credential == Credential::None && view.last_seen_ms.is_none() && !can_enrol).then(|| {
+        self.lacks_token(&self.area.device(device)?).then(|| {
             format!("device {device} has no token, and [devices] has require_token: run `devices enrol {device}`, unless it uses a certificate")
         })
     }

@@ -3,7 +3,7 @@
 use store::{Position, SnapshotTicket};
 use tokio::sync::oneshot;
 
-use crate::core::command::{StateMutation, StateQuery};
+use crate::core::command::{StateQuery, StateUpdate};
 use crate::core::event_loop::{Core, MAINTENANCE_INTERVAL, Turn, reply};
 use crate::core::operator::scan::DeviceScan;
 use crate::core::{OperationResult, Reconfiguration, Uptime};
@@ -21,8 +21,8 @@ pub(crate) enum AdminCommand {
     Snapshot { responder: oneshot::Sender<SnapshotTicket> },
     /// Records that the service has run since this time, and returns all such periods.
     RecordUptime { started_ms: u64, responder: oneshot::Sender<Uptime> },
-    /// Runs an operator's operation on devices. It is complete once the returned position is durable.
-    Operate { change: StateMutation, responder: oneshot::Sender<(OperationResult, Position)> },
+    /// Runs a function that may change the state: see [`CoreHandle::update`].
+    Update(StateUpdate),
 }
 
 impl Core {
@@ -44,9 +44,7 @@ impl Core {
                 }
                 reply(responder, self.uptime.clone());
             }
-            AdminCommand::Operate { change, responder } => {
-                reply(responder, (self.run_operation(change, turn), self.position(turn)));
-            }
+            AdminCommand::Update(update) => update.0(self, turn),
             AdminCommand::Reconfigure { new, responder } => {
                 reply(responder, (self.reconfigure(*new, turn), self.position(turn)));
             }

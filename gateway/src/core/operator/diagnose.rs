@@ -6,12 +6,16 @@ use mqe::DeviceName;
 use mqe::area::{AreaEffect, Counter, Credential, DeviceView, Protocol, Role, UnmatchedMessages};
 use mqe::frame::{ErrorCode, Frame};
 
-use super::status::{device_report, format_time};
+use super::status::format_time;
 use crate::core::event_loop::Core;
-use crate::schema::{DeviceDiagnosis, Problem};
+use crate::schema::human::count;
+use crate::schema::{DeviceDiagnosis, DeviceState, Problem};
 
 /// The maximum number of names whose last refusal is kept. It is bounded because a client can claim any name.
 const REFUSALS_MAX: usize = 4_096;
+
+/// The refused actions that concern only what a device sends.
+const SENDING_ACTIONS: [&str; 3] = ["a put", "a publication", "its will"];
 
 /// The most recent refusal for each device.
 #[derive(Debug, Default)]
@@ -94,94 +98,117 @@ impl RefusalLog {
         })
     }
 
+    /// Returns whether a device's last refusal keeps it from receiving messages.
+    pub(super) fn prevents_delivery(&self, device: &DeviceName) -> bool {
+        let last = self.last.get(device).and_then(Option::as_ref);
+        last.is_some_and(|(_, action, _)| !SENDING_ACTIONS.contains(action))
+            || self.need_reset.contains(device)
+    }
+
     fn describe(&self, device: &DeviceName) -> Option<String> {
         let (at_ms, action, explanation) = self.last.get(device)?.as_ref()?;
-        let remedy = self.need_reset.get(device).map(|name| format!("; `devices reset {name}` readmits it"));
-        Some(format!(
-            "{action} was refused at {}: {explanation}{}",
-            format_time(*at_ms),
-            remedy.unwrap_or_default()
-        ))
+        Some(format!("{action} was refused at {}: {explanation}", format_time(*at_ms)))
+    }
+
+    fn add_finding(&self, device: &DeviceName, found: &mut DeviceDiagnosis) {
+        match self.describe(device) {
+            Some(text) if self.need_reset.contains(device) => {
+                found.obstacle("needs-reset", &text, &format!("; `devices reset {device}` readmits it"));
+            }
+            Some(text) if self.prevents_delivery(device) => found.obstacle("refused", &text, ""),
+            Some(text) => found.note("refused", &text, ""),
+            None => {}
+        }
     }
 }
 
 impl Core {
     pub(crate) fn diagnose(&self, name: &DeviceName) -> Result<DeviceDiagnosis, Problem> {
         let view = self.area.device(name).ok_or_else(|| self.unknown_device_error(name))?;
-        let (access_state, policy, mut explanation) =
-            (view.standing, self.area.classes().policy(name), Vec::new());
-        if let Some(moving) =
-            view.moving.as_ref().filter(|moving| !matches!(moving.role, Role::Home | Role::Leaving))
-        {
-            explanation.push(match moving.role {
-                Role::Away => format!("it has moved to gateway {}; query that gateway", moving.peer),
-                _ => format!("delivery resumes when its move to or from gateway {} finishes", moving.peer),
-            });
-            // The device must log in here to be redirected, so refusals still matter.
-            explanation.extend(self.inspector.refusals.describe(name));
-            return Ok(DeviceDiagnosis { device: device_report(view), why: explanation });
-        }
-        let state = access_state.access.name();
-        if !access_state.access.may_connect() {
-            explanation.push(format!("it is {state} and cannot connect; run `devices enable {name}`"));
-        }
-        if !access_state.access.takes_messages() {
-            explanation
-                .push(format!("it is {state}, so it refuses new messages; run `devices enable {name}`"));
-        }
-        if access_state.paused {
-            explanation.push(format!("it is paused; run `devices resume {name}`"));
-        }
-        if access_state.credential == Credential::Revoked {
-            explanation.push("its token is revoked; run `devices rotate` to issue a new one".to_owned());
-        }
-        let refused = self.inspector.refusals.describe(name);
-        // A refusal shows that the device has the right name and address.
-        let missing_token = self.missing_token_warning(name);
-        let is_explained = (refused.is_some() && view.last_seen_ms.is_none()) || missing_token.is_some();
-        explanation.extend(missing_token.into_iter().chain(refused));
-        let idle =
-            match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
-                Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
-                    Some("it is connected but has no subscription".to_owned())
+        let snapshot = self.device_snapshot(view.clone(), crate::clock::now().wall_ms);
+        let (states, refusals) = (snapshot.states, &self.inspector.refusals);
+        let mut found = DeviceDiagnosis { device: snapshot.into(), ..DeviceDiagnosis::default() };
+        if let Some(moving) = &view.moving {
+            let peer = moving.peer;
+            if let Some(trouble) = &moving.trouble {
+                found.obstacle(
+                    "moving",
+                    &format!("the transfer with gateway {peer} is blocked: {trouble}"),
+                    "",
+                );
+            }
+            match moving.role {
+                Role::Home | Role::Leaving => {}
+                Role::Away => {
+                    found.note("moved", &format!("it has moved to gateway {peer}"), "; query that gateway")
                 }
-                Some((Protocol::Mqtt, false)) => {
-                    let id = self.area.id_of(name).unwrap_or((*name).into());
-                    Some(format!("it is connected but has not subscribed to devices/{id}/in/#"))
-                }
-                _ if self.area.waits_for_http(name) => Some(format!(
-                    "its MQTT subscription waits until it settles the message that was sent over HTTP; \
-                     `devices reset {name}` sends that again over MQTT"
-                )),
-                _ => None,
-            };
-        let unmatched = self.area.unmatched_messages(name);
-        let is_all_unmatched =
-            unmatched.as_ref().and_then(|all| all.count) == Some(view.waiting + view.in_doubt);
-        explanation.extend(
-            idle.or_else(|| diagnose_connection(&view)).filter(|_| !is_explained && !is_all_unmatched),
-        );
-        explanation.extend(unmatched.iter().flat_map(describe_unmatched));
-        let messages = view.waiting + view.in_doubt;
-        if messages >= policy.messages_max as usize || view.bytes >= policy.bytes_max / 10 * 9 {
-            explanation.push(format!(
-                "it is at or near its limit of {} messages and {} bytes; further messages are \
-                 undelivered or displace older ones",
-                policy.messages_max, policy.bytes_max
-            ));
-        }
-        if messages == 0 {
-            explanation.push(match view.counters.get(Counter::Accepted) {
-                0 => {
-                    "no message has ever arrived for it; check the address with `route QUEUE QMGR`".to_owned()
-                }
-                all => format!(
-                    "no messages are waiting; of {all} messages, {} were delivered",
-                    view.counters.get(Counter::Delivered)
+                _ => found.note(
+                    "moving",
+                    &format!("delivery resumes when its move to or from gateway {peer} finishes"),
+                    "",
                 ),
-            });
+            }
+            if !matches!(moving.role, Role::Home | Role::Leaving) {
+                // The device must log in here to be redirected, so refusals still matter.
+                refusals.add_finding(name, &mut found);
+                return Ok(found);
+            }
         }
-        Ok(DeviceDiagnosis { device: device_report(view), why: explanation })
+        diagnose_access(&view, &mut found);
+        let lacks_token = states.contains(DeviceState::NoToken);
+        if lacks_token {
+            let remedy = format!(": run `devices enrol {name}`, unless it uses a certificate");
+            found.obstacle("no-token", "it has no token, and this gateway requires one", &remedy);
+        }
+        refusals.add_finding(name, &mut found);
+        // A refusal shows that the device has the right name and address.
+        let is_explained = lacks_token || refusals.describe(name).is_some() && view.last_seen_ms.is_none();
+        let unmatched = self.area.unmatched_messages(name);
+        if !is_explained && unmatched.as_ref().and_then(|all| all.count) != Some(view.waiting + view.in_doubt)
+        {
+            self.diagnose_session(&view, states.contains(DeviceState::Stuck), &mut found);
+        }
+        unmatched.iter().flat_map(describe_unmatched).for_each(|text| found.obstacle("unmatched", &text, ""));
+        if states.contains(DeviceState::Full) {
+            let policy = self.area.classes().policy(name);
+            let limit = format!("{} and {} bytes", count(policy.messages_max, "message"), policy.bytes_max);
+            let text = format!(
+                "it is at or near its limit of {limit}; further messages are undelivered or displace older ones"
+            );
+            found.obstacle("full", &text, "");
+        }
+        diagnose_intake(&view, &mut found);
+        Ok(found)
+    }
+
+    fn diagnose_session(&self, view: &DeviceView, is_stuck: bool, found: &mut DeviceDiagnosis) {
+        let name = &view.name;
+        match self.area.hosted_session(name).filter(|_| view.session.is_some() && view.in_doubt == 0) {
+            Some((Protocol::Mqtt, false)) if !self.topic_rules(name).deliver.is_empty() => {
+                found.obstacle("no-subscription", "it is connected but has no subscription", "");
+            }
+            Some((Protocol::Mqtt, false)) => {
+                let text =
+                    format!("it is connected but has not subscribed to devices/{}/in/#", found.device.id);
+                found.obstacle("no-subscription", &text, "");
+            }
+            _ if self.area.waits_for_http(name) => found.obstacle(
+                "needs-reset",
+                "its MQTT subscription waits until it settles the message that was sent over HTTP",
+                &format!("; `devices reset {name}` sends that again over MQTT"),
+            ),
+            _ => {
+                let Some(text) = diagnose_connection(view) else { return };
+                match view.session {
+                    Some(_) if is_stuck => found.obstacle("not-receiving", &text, ""),
+                    Some(_) => found.note("not-receiving", &text, ""),
+                    None if view.incarnation.0 == 0 && view.last_seen_ms.is_none() => {
+                        found.note("never-connected", &text, "")
+                    }
+                    None => found.note("offline", &text, ""),
+                }
+            }
+        }
     }
 
     /// Returns the error for an unknown device, with any hints that apply to the name.
@@ -227,6 +254,58 @@ impl Core {
         let mut names =
             folded.chain(self.area.devices(None).take(SCANNED_MAX)).map(|device| device.name.to_string());
         names.find(|similar| similar.eq_ignore_ascii_case(&typed))
+    }
+}
+
+/// Adds the restrictions that an operator has set.
+fn diagnose_access(DeviceView { name, standing, .. }: &DeviceView, found: &mut DeviceDiagnosis) {
+    let (state, enable) =
+        (standing.access.name().trim_end_matches("-refusing"), format!("; run `devices enable {name}`"));
+    if !standing.access.may_connect() {
+        found.obstacle("disabled", &format!("it is {state} and cannot connect"), &enable);
+    }
+    if !standing.access.takes_messages() {
+        found.obstacle("refusing", &format!("it is {state}, so it refuses new messages"), &enable);
+    }
+    if standing.paused {
+        found.obstacle("paused", "it is paused", &format!("; run `devices resume {name}`"));
+    }
+    if standing.credential == Credential::Revoked {
+        found.obstacle(
+            "revoked",
+            "its token is revoked",
+            &format!("; run `devices rotate {name}` to issue a new one"),
+        );
+    }
+}
+
+/// Adds what became of the messages that are not waiting.
+fn diagnose_intake(view: &DeviceView, found: &mut DeviceDiagnosis) {
+    let counted = |counter| view.counters.get(counter);
+    let refusals = [(counted(Counter::RefusedDisabled), "disabled"), (counted(Counter::RefusedFull), "full")];
+    for (times, state) in refusals.iter().filter(|(times, _)| *times > 0) {
+        let text = format!(
+            "messages for it were refused {} while it was {state}, which normally makes them dead letters",
+            count(times, "time")
+        );
+        found.note("refused-messages", &text, &format!("; see `dead-letters list --device {}`", view.name));
+    }
+    match counted(Counter::Accepted) {
+        _ if view.waiting + view.in_doubt > 0 => {}
+        0 if refusals.iter().any(|(times, _)| *times > 0) => {}
+        0 => found.note(
+            "empty",
+            "no message has ever arrived for it",
+            "; check the address with `route QUEUE QMGR`",
+        ),
+        all => {
+            let delivered = counted(Counter::Delivered);
+            found.note(
+                "empty",
+                &format!("no messages are waiting; it has received {delivered} of {}", count(all, "message")),
+                "",
+            );
+        }
     }
 }
 

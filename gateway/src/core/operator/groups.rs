@@ -75,7 +75,7 @@ impl Core {
         Ok((members.collect(), next))
     }
 
-    fn find_group(&self, address: &DeviceName) -> Result<GroupView<'_>, Problem> {
+    pub(crate) fn find_group(&self, address: &DeviceName) -> Result<GroupView<'_>, Problem> {
         self.area.group(address).ok_or_else(|| {
             let known = Vec::from_iter(self.area.groups().map(|group| group.address));
             let hint = suggestion(address.group_name(), known.iter().map(DeviceName::group_name));

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use mqe::DeviceName;
 use mqe::area::{
-    HistorySearch, MessageState, MessageView, TraceEntry, TraceEventKind, TraceKey, device_of_owner,
+    EventCursor, HistorySearch, MessageState, MessageView, NewEvents, TraceEntry, TraceEventKind, TraceKey,
+    device_of_owner,
 };
 use store::{BodyRef, Candidates, Id, Lookup, Position};
 use tokio::sync::oneshot;
@@ -58,6 +59,7 @@ pub(crate) struct TraceResult {
     pub(crate) totals: Vec<(TraceEventKind, u64)>,
     pub(crate) since_ms: u64,
     pub(crate) events_max: usize,
+    pub(crate) cursor: EventCursor,
 }
 
 /// The device whose messages are inspected.
@@ -116,7 +118,13 @@ impl Core {
                 let (events, totals) = self.area.finish_search_with_totals(search);
                 reply(
                     responder,
-                    TraceResult { events, totals, since_ms: stored_since_ms.unwrap_or(since_ms), events_max },
+                    TraceResult {
+                        events,
+                        totals,
+                        since_ms: stored_since_ms.unwrap_or(since_ms),
+                        events_max,
+                        cursor: self.area.event_cursor(),
+                    },
                 );
             }
             InspectCommand::SearchIndex { key, responder } => {
@@ -149,6 +157,16 @@ impl Core {
         device: Option<DeviceName>,
     ) -> Option<HistorySearch> {
         message.map(|key| self.area.search_message(key)).or_else(|| self.area.search_device(&device?))
+    }
+
+    /// Returns the events after a cursor, or `None` if none are recorded.
+    pub(crate) fn events_after(
+        &self,
+        after: Option<EventCursor>,
+        search: Option<&mut HistorySearch>,
+    ) -> Option<NewEvents> {
+        let (_, events_max) = self.area.history_coverage();
+        (events_max > 0).then(|| self.area.events_after(after.unwrap_or(self.area.event_cursor()), search))
     }
 
     /// Runs the pending operations whose queues are loaded. They must run immediately, because a queue may be

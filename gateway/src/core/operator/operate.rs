@@ -103,11 +103,7 @@ impl Core {
     }
 
     /// Runs an operation, and logs its effects.
-    pub(in crate::core) fn run_operation(
-        &mut self,
-        change: StateMutation,
-        turn: &mut Turn,
-    ) -> OperationResult {
+    pub(crate) fn run_operation(&mut self, change: StateMutation, turn: &mut Turn) -> OperationResult {
         let done = (change.0)(self, turn)?;
         for line in &done {
             tracing::info!(what = line, "operator action");

@@ -3,19 +3,22 @@
 
 use std::collections::VecDeque;
 
+use clap::ValueEnum;
 use mqe::DeviceName;
 use mqe::area::Counter;
 use tokio::sync::oneshot;
 
-use super::listing::DeviceListBuilder;
+use super::listing::{DeviceListBuilder, FirstKeys, sort_key};
 use crate::core::event_loop::{Core, reply};
-use crate::schema::{AreaReport, StatusReport};
+use crate::schema::{AreaReport, DeviceOrder, DeviceState, StatusReport};
 
 /// The maximum number of devices visited in one step.
 const STEP_DEVICES_MAX: usize = 1_000;
 /// The maximum number of attempts to sum over all devices. A scan restarts if counters are transferred while
 /// it runs.
 const ATTEMPTS_MAX: u32 = 10;
+/// The number of devices in need of attention that the status lists.
+const ATTENTION_DEVICES_MAX: usize = 10;
 
 /// A scan in progress.
 #[derive(Debug)]
@@ -38,6 +41,9 @@ struct ScanTotals {
     backlog: store::Histogram,
     /// The sum of each counter, in the order of [`Counter::ALL`].
     counters: Vec<u64>,
+    /// The number of devices in each [`DeviceState`].
+    states: Vec<u64>,
+    attention: FirstKeys,
     /// The value of [`mqe::area::Area::counter_moves`] when the scan began.
     counter_moves_at_start: u64,
     /// The number of this attempt, starting at 1.
@@ -46,7 +52,13 @@ struct ScanTotals {
 
 impl ScanTotals {
     fn begin(attempt: u32) -> Box<Self> {
-        Box::new(Self { counters: vec![0; Counter::ALL.len()], attempt, ..Self::default() })
+        Box::new(Self {
+            counters: vec![0; Counter::ALL.len()],
+            states: vec![0; DeviceState::value_variants().len()],
+            attention: FirstKeys::new(ATTENTION_DEVICES_MAX, false),
+            attempt,
+            ..Self::default()
+        })
     }
 }
 
@@ -98,6 +110,10 @@ impl Core {
             totals.counter_moves_at_start = self.area.counter_moves();
         }
         let (mut visited, now_ms) = (0, crate::clock::now().wall_ms);
+        let group = match &scan.kind {
+            ScanKind::Devices { list, .. } => list.group.and_then(|address| self.area.group(&address)),
+            ScanKind::Status { .. } => None,
+        };
         for view in self.area.devices(scan.cursor.as_ref()).take(STEP_DEVICES_MAX) {
             visited += 1;
             scan.cursor = Some(view.name);
@@ -112,19 +128,16 @@ impl Core {
                     let age_s = view.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms) / 1_000);
                     area.oldest_age_s = area.oldest_age_s.max(age_s);
                     totals.backlog.add(messages);
+                    let states = self.device_states(&view, now_ms);
+                    states.iter().for_each(|state| totals.states[state as usize] += 1);
+                    if states.contains(DeviceState::Attention) {
+                        totals.attention.offer(sort_key(&view, DeviceOrder::Waiting));
+                    }
                     for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                         *sum += view.counters.get(*counter);
                     }
                 }
-                ScanKind::Devices { list, .. } => {
-                    let is_newer = |at_ms| {
-                        let number = self.area.device_number(&view.name).unwrap_or(u32::MAX);
-                        u64::from(number) >= self.enrolment_times.device_number_at(at_ms)
-                    };
-                    if view.last_seen_ms.is_some() || !list.created_before_ms().is_some_and(is_newer) {
-                        list.add_candidate(view);
-                    }
-                }
+                ScanKind::Devices { list, .. } => list.offer(self, &view, group.as_ref()),
             }
         }
         let is_complete = matches!(&scan.kind, ScanKind::Devices { list, .. } if list.is_complete());
@@ -147,9 +160,14 @@ impl Core {
                 for (sum, counter) in totals.counters.iter_mut().zip(Counter::ALL) {
                     *sum += unknown.get(*counter);
                 }
+                totals.area.attention =
+                    totals.attention.snapshots(self, now_ms).into_iter().map(Into::into).collect();
                 reply(responder, self.status(self.with_area_stats((*totals).into())));
             }
-            ScanKind::Devices { list, responder } => reply(responder, list),
+            ScanKind::Devices { mut list, responder } => {
+                list.finish(self);
+                reply(responder, list);
+            }
         }
         None
     }
@@ -157,11 +175,12 @@ impl Core {
 
 impl From<ScanTotals> for AreaReport {
     fn from(totals: ScanTotals) -> Self {
-        let ScanTotals { area, counters, backlog, .. } = totals;
+        let ScanTotals { area, counters, backlog, states, .. } = totals;
+        let states = DeviceState::value_variants().iter().map(|state| state.name()).zip(states).collect();
         // With no devices and no counts for parked messages, the counters are omitted.
         let is_empty = area.devices == 0 && counters.iter().all(|sum| *sum == 0);
         let counters = Counter::ALL.iter().map(|counter| counter.name().to_owned()).zip(counters);
         let counters = if is_empty { Default::default() } else { counters.collect() };
-        Self { ends: counters, backlog: (&backlog).into(), ..area }
+        Self { ends: counters, states, backlog: (&backlog).into(), ..area }
     }
 }

@@ -1,15 +1,12 @@
 //! The core's part of the status and health reports.
 
 use jiff::Timestamp;
-use mqe::area::{Counter, Credential, DeviceView};
 
 use crate::core::delivery::dropped_reports::DroppedReports;
 use crate::core::event_loop::Core;
 use crate::core::storage::history::HistoryRecorder;
 use crate::core::storage::offload::OffloadStats;
-use crate::schema::{
-    AreaReport, ChannelHealth, DeviceReport, MoveReport, QueueReport, StatusReport, StoreReport,
-};
+use crate::schema::{AreaReport, ChannelHealth, QueueReport, StatusReport, StoreReport};
 
 /// The time without progress after which a source, outbox or channel is reported as stalled.
 pub(crate) const STALLED_AFTER: std::time::Duration = std::time::Duration::from_secs(30);
@@ -210,36 +207,4 @@ const AT_LIMIT: &str = "the store has reached [ha] bytes_max, so new messages ar
 pub(in crate::core) fn format_time(wall_ms: u64) -> String {
     let time = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "at an unknown time".to_owned(), |time| format!("{time:.0}"))
-}
-
-pub(in crate::core) fn device_report(view: DeviceView) -> DeviceReport {
-    DeviceReport {
-        name: view.name.to_string(),
-        class: view.class.clone(),
-        state: view.standing.access.name().to_owned(),
-        paused: view.standing.paused,
-        credential: match view.standing.credential {
-            Credential::None => "none",
-            Credential::Token(_) if view.rotating => "rotating",
-            Credential::Token(_) => "token",
-            Credential::Revoked => "revoked",
-        }
-        .to_owned(),
-        moving: view.moving.map(|moving| MoveReport {
-            state: moving.role.name().to_owned(),
-            gateway: moving.peer.to_string(),
-            trouble: moving.trouble,
-        }),
-        connected: view.session.is_some(),
-        last_seen_ms: view.last_seen_ms,
-        oldest_ms: view.oldest_ms,
-        waiting: view.waiting as u64,
-        in_doubt: view.in_doubt as u64,
-        bytes: view.bytes,
-        incarnation: view.incarnation.0,
-        counters: Counter::ALL
-            .iter()
-            .map(|counter| (counter.name().to_owned(), view.counters.get(*counter)))
-            .collect(),
-    }
 }

@@ -125,10 +125,11 @@ impl Core {
     /// Runs a search over all events so far. The reply channel is dropped if the thread's queue is full.
     pub(in crate::core) fn search_history(
         &mut self,
-        search: HistorySearch,
+        mut search: HistorySearch,
         responder: oneshot::Sender<HistorySearch>,
     ) {
         self.record_history(1);
+        self.area.mark_drained(&mut search);
         match &self.process.history {
             Some(recorder) => drop(recorder.work.try_send(HistoryJob::Search(search, responder))),
             None => reply(responder, search),

@@ -53,6 +53,8 @@ pub(crate) struct Backend {
     pub(in crate::service) origin: Vec<u8>,
     /// Held while a backup is being made.
     pub(in crate::service) backup: Arc<Mutex<()>>,
+    pub(in crate::service) dead_letters: super::dead_letters::SummaryCache,
+    pub(in crate::service) followed: super::events::FollowedMessages,
     pub(in crate::service) gateway: String,
     pub(in crate::service) routing: RouteContext,
     pub(in crate::service) reloader: Arc<Reloader>,
@@ -146,6 +148,11 @@ impl AdminService for Backend {
 }
 
 impl Backend {
+    /// Returns the configuration in effect, once any reload has finished.
+    pub(super) async fn config(&self) -> Arc<crate::settings::Config> {
+        Arc::clone(&self.reloader.current.lock().await.config)
+    }
+
     pub(super) async fn store(&self) -> Result<StoreReport, Problem> {
         let report = self.core.query(Core::store_report).await?;
         Ok(StoreReport { directory: self.directory.display().to_string(), ..report })
@@ -196,7 +203,11 @@ impl Backend {
         let mut diagnosis = messages::device(&self.core, name).await?;
         for SourceReport { name, kind, state, reason, .. } in self.sources.reports() {
             if let Some(reason) = reason.filter(|_| kind != "outbox") {
-                diagnosis.why.push(format!("source {name} is {state} ({reason}): see `sources list`"));
+                diagnosis.obstacle(
+                    "source",
+                    &format!("source {name} is {state} ({reason})"),
+                    ": see `sources list`",
+                );
             }
         }
         Ok(diagnosis)

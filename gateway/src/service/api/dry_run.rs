@@ -49,8 +49,24 @@ impl RouteContext {
     }
 
     /// Returns whether the gateway drains this transmission queue of the embedded queue manager.
-    fn is_source_queue(&self, queue: QName) -> bool {
+    pub(super) fn is_source_queue(&self, queue: QName) -> bool {
         queue == self.queue || self.extra_queues.iter().any(|pattern| pattern.matches(Name::from(queue)))
+    }
+
+    /// Returns the origin of a message from a source, or by default from the first one.
+    pub(super) fn origin(
+        &self,
+        source: Option<&str>,
+        new: fn(&str, Direction) -> Origin,
+    ) -> Result<Origin, Problem> {
+        match source.or(self.sources.first().map(String::as_str)).filter(|name| *name != LOCAL_SOURCE) {
+            None => Ok(new(&self.queue.to_string(), Direction::FromMq).local()),
+            Some(name) if self.sources.iter().any(|known| known == name) => Ok(new(name, Direction::FromMq)),
+            Some(name) => {
+                let sources = self.sources.join(", ");
+                Err(Problem::refused(format!("there is no source {name:?}; the sources are {sources}")))
+            }
+        }
     }
 
     /// Describes each routing step, and the message's final destination.
@@ -77,17 +93,7 @@ impl RouteContext {
             let step = format!("Device {device} puts the message to {queue} at {}.", body.q_mgr);
             return self.run(message, vec![step], detail).await;
         }
-        let origin = match request.from.as_ref().or(self.sources.first()).filter(|name| *name != LOCAL_SOURCE)
-        {
-            None => Origin::dry_run(&self.queue.to_string(), Direction::FromMq).local(),
-            Some(name) if self.sources.contains(name) => Origin::dry_run(name, Direction::FromMq),
-            Some(name) => {
-                let sources = self.sources.join(", ");
-                return Err(Problem::refused(format!(
-                    "there is no source {name:?}; the sources are {sources}"
-                )));
-            }
-        };
+        let origin = self.origin(request.from.as_deref(), Origin::dry_run)?;
         let found = self.core.query(move |core| core.queue_manager.explain_route(queue, q_mgr));
         let found = found.await?;
         let mut steps = found.steps;
@@ -128,17 +134,18 @@ impl RouteContext {
 }
 
 /// Returns the data and properties of a request as a message.
-fn test_message(request: &RouteRequest, queue: QName) -> Result<DeviceMessage, Problem> {
+pub(super) fn test_message(request: &RouteRequest, queue: QName) -> Result<DeviceMessage, Problem> {
     let data = BASE64_STANDARD
         .decode(&request.data_base64)
-        .map_err(|error| Problem::malformed(format!("invalid data_base64: {error}")))?;
+        .map_err(|error| Problem::invalid("data_base64", format!("invalid data_base64: {error}")))?;
     let is_text = request.ccsid.is_some() || str::from_utf8(&data).is_ok();
     let format = if is_text { FormatName::STRING } else { FormatName::NONE };
     let ccsid = request.ccsid.map_or(Ccsid::UTF_8, |ccsid| Ccsid(ccsid.into()));
     let mut message = DeviceMessage::new(queue, data.into());
     message.descriptor = Mqmd { format, ccsid, ..message.descriptor };
     for property in &request.properties {
-        let invalid = |why: String| Problem::malformed(format!("invalid property {property:?}: {why}"));
+        let invalid =
+            |why: String| Problem::invalid("properties", format!("invalid property {property:?}: {why}"));
         let (name, value) =
             property.split_once('=').ok_or_else(|| invalid("expected NAME=VALUE".to_owned()))?;
         if request.direction == MessageDirection::FromMq {

@@ -129,7 +129,7 @@ impl HealthMonitor {
         if let Some(found) = found.filter(|found| found.depth > 0) {
             report.dead_letters = found.depth;
             problems.push(format!(
-                "{} dead letters are on {}: `mqe-gateway re-drive --dry-run` shows why, and `mqe-gateway re-drive` retries them",
+                "{} dead letters are on {}: `mqe-gateway dead-letters list --causes` shows why",
                 found.depth, found.name
             ));
         }

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use mq_wire::MsgId;
-use mqe::area::{MessageState, TraceEntry, TraceEventKind, TraceKey};
+use mqe::area::{HistorySearch, MessageState, TraceEntry, TraceEventKind, TraceKey};
 use mqe::fields::{Fields, Value as Field};
 use mqe::{DeviceId, DeviceMessage, DeviceName, Uid};
 use serde_json::{Map, Value, json};
@@ -19,8 +19,8 @@ use crate::core::{
 };
 use crate::schema::Problem;
 use crate::schema::{
-    DeviceDiagnosis, DeviceQuery, DeviceReport, MessageContent, MessageQuery, MessageReport, Page,
-    TraceEvent, TraceReport,
+    DeviceDiagnosis, DevicePage, DeviceQuery, MessageContent, MessageQuery, MessageReport, Page, TraceEvent,
+    TraceReport,
 };
 use crate::{clock, system};
 
@@ -28,12 +28,20 @@ const PAGE_MESSAGES_MAX: usize = 1_000;
 /// The number of bytes read after which a page ends. Listing a message reads and verifies its whole record.
 const PAGE_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<Page<DeviceReport>, Problem> {
-    // Patterns are matched against MQ names, so map the pattern in the same way as a device id.
-    let query = DeviceQuery { name: query.name.map(|pattern| pattern.replace(['-', ':'], "_")), ..query };
+pub(crate) async fn devices(core: &CoreHandle, query: DeviceQuery) -> Result<DevicePage, Problem> {
+    Ok(scan_devices(core, query).await?.into_page())
+}
+
+pub(super) async fn scan_devices(
+    core: &CoreHandle,
+    query: DeviceQuery,
+) -> Result<Box<DeviceListBuilder>, Problem> {
     let list = Box::new(DeviceListBuilder::new(query, clock::now().wall_ms)?);
+    if let Some(group) = list.group {
+        core.query(move |core| core.find_group(&group).map(drop)).await??;
+    }
     let command = |responder| Command::Inspect(InspectCommand::Devices { list: list.clone(), responder });
-    Ok(core.call_with_retry(command).await?.into_page())
+    Ok(core.call_with_retry(command).await?)
 }
 
 pub(in crate::service) async fn device(core: &CoreHandle, name: &str) -> Result<DeviceDiagnosis, Problem> {
@@ -125,17 +133,9 @@ pub(in crate::service) async fn remove(
 }
 
 pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<TraceReport, Problem> {
-    let key = name.parse().ok().map(TraceKey::Id).or_else(|| Uid::from_text(name).map(TraceKey::Uid));
-    // JMS prefixes a MsgId with `ID:`.
-    let key = key.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(TraceKey::MsgId));
-    let device = DeviceId::new(name).ok().map(|id| id.name());
+    let (key, device) = parse_trace_subject(name);
     let core = &core.live_connection().await?;
-    let found = search_history(core, key, device).await?.ok_or_else(|| {
-        Problem::malformed(format!(
-            "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
-             a uid or a MsgId (48 hexadecimal digits)"
-        ))
-    })?;
+    let found = search_history(core, key, device).await?.ok_or_else(|| unknown_trace_subject(name))?;
     let held_for = match key.filter(|_| found.events.is_empty()) {
         Some(key) => find_device(core, key).await?.map(|name| name.to_string()),
         None => None,
@@ -152,7 +152,32 @@ pub(in crate::service) async fn trace(core: &CoreHandle, name: &str) -> Result<T
         held_for,
         history_since_ms: found.since_ms,
         history_events_max: found.events_max,
+        cursor: found.cursor.to_string(),
     })
+}
+
+/// Returns the message and the device that a text can name.
+pub(super) fn parse_trace_subject(name: &str) -> (Option<TraceKey>, Option<DeviceName>) {
+    let key = name.parse().ok().map(TraceKey::Id).or_else(|| Uid::from_text(name).map(TraceKey::Uid));
+    // JMS prefixes a MsgId with `ID:`.
+    let key = key.or_else(|| MsgId::from_hex(name.trim_start_matches("ID:")).map(TraceKey::MsgId));
+    (key, DeviceId::new(name).ok().map(|id| id.name()))
+}
+
+pub(super) fn unknown_trace_subject(name: &str) -> Problem {
+    Problem::malformed(format!(
+        "{name:?} is neither a known device nor a message: expected a device name, an id (such as 3-17), \
+         a uid or a MsgId (48 hexadecimal digits)"
+    ))
+}
+
+/// Offers a search the events on disk.
+pub(super) async fn search_stored(
+    core: &CoreHandle,
+    search: HistorySearch,
+) -> Result<HistorySearch, Problem> {
+    let search = inspect(core, |responder| InspectCommand::History { search, responder }).await;
+    search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))
 }
 
 /// Searches the history for a message, or otherwise for a device. Returns `None` if that device is unknown.
@@ -162,9 +187,7 @@ pub(super) async fn search_history(
     device: Option<DeviceName>,
 ) -> Result<Option<TraceResult>, Problem> {
     let Some(search) = core.query(move |core| core.begin_trace(key, device)).await? else { return Ok(None) };
-    let search = inspect(core, |responder| InspectCommand::History { search, responder }).await;
-    let search =
-        search.map_err(|_| Problem::unavailable("the message history is busy: retry the request"))?;
+    let search = search_stored(core, search).await?;
     Ok(Some(inspect_when_durable(core, |responder| InspectCommand::Trace { search, responder }).await?))
 }
 
@@ -211,7 +234,7 @@ fn event_name(kind: TraceEventKind) -> (&'static str, Option<NonZeroU16>) {
     }
 }
 
-fn event(TraceEntry { at_ms, id, device, happened: kind }: TraceEntry) -> TraceEvent {
+pub(super) fn event(TraceEntry { at_ms, id, device, happened: kind }: TraceEntry) -> TraceEvent {
     let (event, reason) = event_name(kind);
     let (id, device) = (id.map(|id| id.to_string()), device.map(|device| device.to_string()));
     TraceEvent { at_ms, event: event.to_owned(), id, device, reason: reason.map(u16::from) }
@@ -275,6 +298,7 @@ async fn describe(
         bytes: view.bytes,
         queue: message.as_ref().ok().map(|message| message.queue.to_string()),
         message_id: message.as_ref().ok().map(|message| message.descriptor.msg_id.to_string()),
+        payload_bytes: message.as_ref().ok().map(|message| message.payload.len()),
         unreadable: message.as_ref().err().map(ToString::to_string),
     };
     (report, message)

@@ -9,8 +9,7 @@ use super::backend::Backend;
 use super::{deliveries, messages};
 use crate::channels::{self, ResolveRequest};
 use crate::core::{
-    AdminCommand, Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand,
-    StateMutation,
+    Command, Core, CoreHandle, Lane, MemberRequest, OperationResult, OutboxCommand, StateMutation,
 };
 use crate::schema::{ClearedOutbox, MoveTarget, Operation, OperationReport, Problem, RemoveMode, SourceAct};
 use crate::source::{DesiredState, SourceControl, SourceKind};
@@ -84,9 +83,6 @@ pub(in crate::service) async fn apply_to(
         Operation::Park { act, device } => {
             StateMutation::new(move |core, turn| core.release_or_purge_parked(act, device.as_deref(), turn))
         }
-        Operation::PurgeDevice { device } => {
-            StateMutation::new(move |core, turn| core.purge_device(&device, turn))
-        }
         Operation::AddToGroup { group, devices } => {
             let request = MemberRequest { group, devices, is_member: true };
             StateMutation::new(move |core, turn| core.change_members(&request, turn))
@@ -94,9 +90,6 @@ pub(in crate::service) async fn apply_to(
         Operation::RemoveFromGroup { group, devices } => {
             let request = MemberRequest { group, devices, is_member: false };
             StateMutation::new(move |core, turn| core.change_members(&request, turn))
-        }
-        Operation::AddDevice { device } => {
-            StateMutation::new(move |core, turn| core.add_device(&device, turn))
         }
         Operation::ImportPasswords { devices } => {
             StateMutation::new(move |core, turn| core.import_passwords(&devices, turn))
@@ -106,6 +99,22 @@ pub(in crate::service) async fn apply_to(
         }
         Operation::RotateTokens { devices, at_once } => {
             StateMutation::new(move |core, turn| core.rotate_tokens(&devices, at_once, turn))
+        }
+        operation => device_mutation(operation)?,
+    };
+    let core = core.live_connection().await?;
+    let (done, position) = mutate(&core, change).await?;
+    Ok(AppliedOperation { report: OperationReport { done }, pending: Some((core, position)) })
+}
+
+/// Returns the change that an operation on one device makes, and fails for any other operation.
+pub(super) fn device_mutation(operation: Operation) -> Result<StateMutation, Problem> {
+    Ok(match operation {
+        Operation::PurgeDevice { device } => {
+            StateMutation::new(move |core, turn| core.purge_device(&device, turn))
+        }
+        Operation::AddDevice { device } => {
+            StateMutation::new(move |core, turn| core.add_device(&device, turn))
         }
         Operation::RevokeDevice { device } => {
             StateMutation::new(move |core, turn| core.revoke_device(&device, turn))
@@ -137,10 +146,8 @@ pub(in crate::service) async fn apply_to(
         Operation::ResetDevice { device } => {
             StateMutation::new(move |core, turn| core.reset_device(&device, turn))
         }
-    };
-    let core = core.live_connection().await?;
-    let (done, position) = mutate(&core, change).await?;
-    Ok(AppliedOperation { report: OperationReport { done }, pending: Some((core, position)) })
+        _ => return Err(Problem::invalid("operations", "each operation in a batch must concern one device")),
+    })
 }
 
 /// Applies a change, and returns its effects and the position at which it is durable.
@@ -148,9 +155,7 @@ pub(super) async fn mutate(
     core: &CoreHandle,
     change: StateMutation,
 ) -> Result<(Vec<String>, Position), Problem> {
-    let (summary, position) = core
-        .call(Lane::Control, |responder| Command::Admin(AdminCommand::Operate { change, responder }))
-        .await?;
+    let (summary, position) = core.update(|core, turn| core.run_operation(change, turn)).await?;
     Ok((summary?, position))
 }
 

@@ -19,10 +19,10 @@ use crate::audit::action_and_details;
 use crate::clock;
 use crate::core::{Core, MessageOwner};
 use crate::schema::{
-    BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DeviceQuery, DeviceReport, HaReport,
+    BackupReport, BackupRequest, DeviceDiagnosis, DeviceIdentity, DevicePage, DeviceQuery, HaReport,
     HealthReport, IndexReport, MessageContent, MessageQuery, MessageReport, MqscAnswer, MqscRequest,
     Operation, OperationReport, Page, ParkedReport, Problem, ROUTE_DATA_MIB_MAX, RouteReport, RouteRequest,
-    SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
+    SelectedDevice, SourceReport, StatusReport, StoreReport, TraceReport, TriggerReport, definition_filter,
 };
 use crate::service::objects::execute;
 
@@ -45,6 +45,7 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
     api.post(BACKUP, "backup", "Back up the store", BACKUP_BYTES_MAX, backup);
 
     api.get("/devices", "devices", "List devices", devices);
+    api.get("/device-ids", "device-ids", "List only the ids of devices, to act on them", device_ids);
     api.get("/devices/{device}", "device", "Get a device", device);
     api.get("/devices/{device}/identity", "device-identity", "Get a device's id and MQ address", identity);
     api.get("/devices/{device}/messages", "messages", "List a device's messages", device_messages);
@@ -75,6 +76,10 @@ pub(crate) fn routes(api: &mut ApiBuilder<Backend>) {
         parked_message,
     );
     dead_letters::routes(api);
+    super::queues::routes(api);
+    super::send::routes(api);
+    super::events::routes(api);
+    super::batch::routes(api);
 
     api.post(MQSC, "mqsc", "Run an MQSC command", COMMAND_BYTES_MAX, mqsc);
     api.get("/display", "display", "Run an MQSC DISPLAY and get the objects as JSON", display);
@@ -121,8 +126,15 @@ async fn backup(context: Context, request: BackupRequest) -> Response<BackupRepo
     context.run_audited("backup", json!(request), async { Ok(context.backend.backup(request).await?) }).await
 }
 
-async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<Page<DeviceReport>> {
+async fn devices(context: Context, _: NoParams, query: DeviceQuery) -> Response<DevicePage> {
     messages::devices(&context.backend.core, query).await
+}
+
+async fn device_ids(context: Context, _: NoParams, query: DeviceQuery) -> Response<Page<SelectedDevice>> {
+    if query.count {
+        return Err(Problem::invalid("count", "only /devices counts the matching devices"));
+    }
+    Ok(messages::scan_devices(&context.backend.core, query).await?.into_ids())
 }
 
 async fn device(context: Context, path: DevicePath, _: NoParams) -> Response<DeviceDiagnosis> {

@@ -66,6 +66,7 @@ pub(super) fn run(args: &ListArgs) -> anyhow::Result<()> {
         sort: args.sort,
         limit: Some(remaining),
         after,
+        ..DeviceQuery::default()
     })
 }
 
@@ -103,7 +104,7 @@ pub(super) fn format_state(device: &DeviceReport) -> String {
     if flags.is_empty() { device.state.clone() } else { flags.join(",") }
 }
 
-fn parse_seconds(text: &str) -> anyhow::Result<u64> {
+pub(in crate::cli) fn parse_seconds(text: &str) -> anyhow::Result<u64> {
     let duration =
         text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     duration

@@ -17,7 +17,7 @@ pub(super) fn run(SingleDeviceArgs { device, output }: &SingleDeviceArgs) -> any
 }
 
 fn format_device(
-    DeviceDiagnosis { device, why }: DeviceDiagnosis,
+    DeviceDiagnosis { device, why, .. }: DeviceDiagnosis,
     identity: Option<DeviceIdentity>,
 ) -> String {
     let format_time = |at_ms| time_and_age(at_ms, crate::clock::now().wall_ms);

@@ -1,0 +1,237 @@
+//! Stores a message for an operator who waits for the outcome: a new message, or a dead letter that is removed in
+//! the same transaction. Unlike a source, it applies no undelivered rule, so a refusal changes nothing.
+
+use mq_wire::{QMgrName, QName, Reason};
+use mqe::DeviceName;
+use mqe::area::Role;
+use qmgr::{QueuePosition, Rights, RouteOutcome, TransactionalPut};
+use store::{BodyFile, Commit, Id, UnitId};
+use tokio::sync::oneshot;
+
+use crate::core::delivery::transfer::{Refusal, gateway_put_identity};
+use crate::core::event_loop::{Core, Turn};
+use crate::core::{Delivery, LockedBody, RefusalSource, Transfer, is_cancel_queue};
+use crate::schema::Problem;
+
+/// A message on a local queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct QueueEntry {
+    pub(crate) queue: QName,
+    pub(crate) position: QueuePosition,
+    pub(crate) id: Id,
+}
+
+/// What to store.
+#[derive(Debug)]
+pub(crate) enum Submission {
+    /// A message that has run through the exits, and those that they emitted.
+    Transfers(Vec<Transfer>),
+    /// A put in the embedded queue manager.
+    Put(Box<TransactionalPut>, Option<BodyFile>),
+    Nothing,
+}
+
+/// Why a submission was not stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SubmitError {
+    #[error("{detail}")]
+    Refused { reason: Reason, detail: String },
+    #[error("it is no longer on the queue")]
+    Gone,
+}
+
+impl From<Refusal> for SubmitError {
+    fn from(Refusal { reason, detail, .. }: Refusal) -> Self {
+        Self::Refused { reason, detail }
+    }
+}
+
+/// The way in which an address in a dead letter is reached.
+#[derive(Debug, Clone)]
+pub(crate) enum RetryRoute {
+    /// Through the exits.
+    Gateway,
+    /// Through a source's outbox.
+    Outbox,
+    /// By the name resolution of the embedded queue manager.
+    QueueManager(RouteOutcome),
+}
+
+impl Core {
+    /// Returns the positions of the next messages on a queue, and sends their bodies to `bodies`.
+    pub(crate) fn browse_queue(
+        &self,
+        queue: QName,
+        after: Option<QueuePosition>,
+        messages_max: usize,
+        bodies: oneshot::Sender<Result<Vec<LockedBody>, Reason>>,
+        turn: &mut Turn,
+    ) -> Result<Vec<QueuePosition>, Reason> {
+        let messages = self.queue_manager.messages_after(turn.qmgr_now(), queue, after)?;
+        let (positions, messages) = messages.take(messages_max).unzip();
+        self.reply_with_locked_messages(Ok(messages), bodies, turn);
+        Ok(positions)
+    }
+
+    /// Resolves the id of a device that exists, or that its first message would create.
+    pub(crate) fn recipient(&self, id: &str) -> Result<DeviceName, Problem> {
+        let device = self.resolve_device(id)?;
+        if self.area.device(&device).is_some()
+            || self.area.may_enrol(&device) && !self.is_gateway_name(&device)
+        {
+            return Ok(device);
+        }
+        Err(match DeviceName::of_class(id).ok().filter(|address| self.area.group(address).is_some()) {
+            Some(address) => Problem::not_found(format!("{id} is a group, not a device; write {address}")),
+            None => self.unknown_device_error(&device),
+        })
+    }
+
+    pub(crate) fn retry_route(&self, queue: QName, q_mgr: QMgrName) -> RetryRoute {
+        match self.queue_manager.explain_route(queue, q_mgr).outcome {
+            _ if self.source_for(&q_mgr).is_some() => RetryRoute::Outbox,
+            RouteOutcome::Refused(Reason::UNKNOWN_REMOTE_Q_MGR) => {
+                let is_group = q_mgr.trimmed().starts_with(b"/");
+                if is_group || self.redrive_source(q_mgr).is_none() {
+                    RetryRoute::Gateway
+                } else {
+                    RetryRoute::Outbox
+                }
+            }
+            outcome => RetryRoute::QueueManager(outcome),
+        }
+    }
+
+    /// Stores all of a submission and removes `replaced`, or does neither.
+    pub(crate) fn store_submission(
+        &mut self,
+        submission: Submission,
+        replaced: Option<QueueEntry>,
+        turn: &mut Turn,
+    ) -> Result<(), SubmitError> {
+        replaced.map_or(Ok(()), |entry| self.check_removal(entry, turn))?;
+        let unit = turn.batch.new_unit();
+        let mut commit = Commit { unit: Some(unit), ..Commit::default() };
+        if let Err(refusal) = self.write_submission(submission, unit, &mut commit, turn) {
+            self.back_out_unit(unit, turn);
+            return Err(refusal.into());
+        }
+        if let Some(QueueEntry { queue, position, .. }) = replaced {
+            self.queue_manager.take_at(turn.qmgr_now(), queue, position, &mut commit);
+        }
+        self.area.seal_unit(turn.mqe_now(), unit, &mut commit);
+        self.commit_sealed_unit(unit, commit, turn);
+        Ok(())
+    }
+
+    /// Predicts the result of [`Self::store_submission`].
+    pub(crate) fn predict_submission(
+        &self,
+        submission: &Submission,
+        replaced: QueueEntry,
+        turn: &Turn,
+    ) -> Result<(), SubmitError> {
+        self.check_removal(replaced, turn)?;
+        match submission {
+            Submission::Transfers(transfers) => {
+                transfers.iter().try_for_each(|transfer| self.predict_delivery(&transfer.delivery))?
+            }
+            Submission::Put(put, _) => self.predict_put(put.queue, put.q_mgr, put.body.len())?,
+            Submission::Nothing => {}
+        }
+        Ok(())
+    }
+
+    /// Returns whether a submission leaves this gateway, so that its final outcome is not known here.
+    pub(crate) fn is_forwarded(&self, submission: &Submission) -> bool {
+        match submission {
+            Submission::Transfers(transfers) => transfers.iter().any(|transfer| match &transfer.delivery {
+                Delivery::Device { device, .. } => self
+                    .area
+                    .device(device)
+                    .and_then(|view| view.moving)
+                    .is_some_and(|moving| moving.role == Role::Away),
+                delivery => matches!(delivery, Delivery::Outbox { .. }),
+            }),
+            Submission::Put(put, _) => {
+                matches!(
+                    self.queue_manager.explain_route(put.queue, put.q_mgr).outcome,
+                    RouteOutcome::Remote { .. }
+                )
+            }
+            Submission::Nothing => false,
+        }
+    }
+
+    fn check_removal(
+        &self,
+        QueueEntry { queue, position, id }: QueueEntry,
+        turn: &Turn,
+    ) -> Result<(), SubmitError> {
+        self.queue_manager.may_take(turn.qmgr_now(), queue, position, id).map_err(|reason| match reason {
+            Reason::NO_MSG_AVAILABLE => SubmitError::Gone,
+            reason => refused_by(queue, reason).into(),
+        })
+    }
+
+    fn write_submission(
+        &mut self,
+        submission: Submission,
+        unit: UnitId,
+        commit: &mut Commit,
+        turn: &mut Turn,
+    ) -> Result<(), Refusal> {
+        match submission {
+            Submission::Transfers(transfers) => {
+                transfers.iter().try_for_each(|transfer| self.deliver(transfer, unit, commit, turn).map(drop))
+            }
+            Submission::Put(put, file) => {
+                let (now, queue, putter) = (turn.qmgr_now(), put.queue, gateway_put_identity(Rights::Admin));
+                let put = self.queue_manager.put_in_unit_with_file(
+                    now,
+                    &putter,
+                    *put,
+                    file,
+                    commit,
+                    &mut turn.batch,
+                );
+                put.map(drop).map_err(|reason| refused_by(queue, reason))
+            }
+            Submission::Nothing => Ok(()),
+        }
+    }
+
+    fn predict_delivery(&self, delivery: &Delivery) -> Result<(), Refusal> {
+        let (device, message) = match delivery {
+            Delivery::Device { device, message } => (*device, message),
+            Delivery::Queue { message } if !is_cancel_queue(&message.queue) => {
+                match self.tokens.find(&message.queue) {
+                    Some((device, _)) => (device, message),
+                    None => return self.predict_put(message.queue, QMgrName::BLANK, message.payload.len()),
+                }
+            }
+            Delivery::Undeliverable { reason, detail } => {
+                return Err(Refusal::undeliverable(*reason, detail));
+            }
+            _ => return Ok(()),
+        };
+        self.area
+            .predict_accept(device, message)
+            .map_err(|error| Refusal::from_undelivered(&error, RefusalSource::Destination))
+    }
+
+    fn predict_put(&self, queue: QName, q_mgr: QMgrName, length: usize) -> Result<(), Refusal> {
+        let outcome = match self.queue_manager.explain_route(queue, q_mgr).outcome {
+            RouteOutcome::Local { queue } | RouteOutcome::Remote { transmission_queue: queue, .. } => {
+                self.queue_manager.predict_put(queue, length)
+            }
+            RouteOutcome::Model { .. } => Err(Reason::Q_TYPE_ERROR),
+            RouteOutcome::Refused(reason) => Err(reason),
+        };
+        outcome.map_err(|reason| refused_by(queue, reason))
+    }
+}
+
+fn refused_by(queue: QName, reason: Reason) -> Refusal {
+    Refusal::from_reason(reason, &format!("queue {queue}"), RefusalSource::Destination)
+}

@@ -1,0 +1,116 @@
+//! The states by which devices are counted and selected, and operations on many devices.
+
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{DeviceReport, Operation};
+
+/// The maximum number of operations in a [`BatchRequest`].
+pub(crate) const BATCH_OPERATIONS_MAX: usize = 1_000;
+
+/// A condition of a device. A device is usually in several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum DeviceState {
+    /// Refused, full, stuck or no-token.
+    Attention,
+    /// Its last login or subscription was refused.
+    Refused,
+    /// At its message limit, or within a tenth of its byte limit.
+    Full,
+    /// A message has waited for a day, for a minute although the device is connected, or while it is paused, disabled
+    /// or revoked; or its move is blocked.
+    Stuck,
+    /// It needs a token to connect, and has none.
+    NoToken,
+    /// Connected now.
+    Connected,
+    /// Not connected.
+    Offline,
+    /// It has messages.
+    Waiting,
+    /// It has never connected.
+    NeverSeen,
+    /// Delivery is paused.
+    Paused,
+    /// Disabled, or being removed.
+    Disabled,
+    /// Its token is revoked.
+    Revoked,
+    /// It is moving to or from another gateway.
+    Moving,
+    /// It has moved to another gateway.
+    Moved,
+}
+
+impl DeviceState {
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+/// One page of a device list.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "DeviceReportPage")]
+pub(crate) struct DevicePage {
+    /// The devices on this page.
+    pub(crate) items: Vec<DeviceReport>,
+    /// The `after` value for the next page, unless this is the last page.
+    pub(crate) next: Option<String>,
+    /// With `count`: the number of matching devices.
+    pub(crate) total: Option<u64>,
+    /// With `count`: the number of matching devices before this page.
+    pub(crate) skipped: Option<u64>,
+    /// With `count`: the `after` value for the previous page, unless that is the first.
+    pub(crate) previous: Option<String>,
+}
+
+/// A device that a query has selected.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SelectedDevice {
+    /// The id that the device logs in with.
+    pub(crate) id: String,
+    /// Whether it has moved to another gateway.
+    pub(crate) has_moved: bool,
+}
+
+/// A fact that explains why a device is not receiving messages.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Finding {
+    /// `moved`, `moving`, `disabled`, `refusing`, `paused`, `revoked`, `no-token`, `refused`, `needs-reset`,
+    /// `no-subscription`, `unmatched`, `never-connected`, `offline`, `not-receiving`, `full`, `refused-messages`,
+    /// `empty` or `source`.
+    pub(crate) kind: String,
+    /// The fact, without a remedy.
+    pub(crate) text: String,
+    /// Whether it prevents delivery until somebody acts. Being offline does not.
+    pub(crate) is_obstacle: bool,
+}
+
+/// Operations that each concern one device. They are applied in order, and a refusal does not stop the others.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BatchRequest {
+    /// Up to 1,000 operations: `abandon-move`, and those whose names end in `-device`.
+    pub(crate) operations: Vec<Operation>,
+    /// Predict the results without changing anything.
+    #[serde(default)]
+    pub(crate) dry_run: bool,
+}
+
+/// The results of a batch, which are durable.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BatchReport {
+    /// One result for each operation, in order.
+    pub(crate) results: Vec<BatchResult>,
+}
+
+/// The result of one operation in a batch.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BatchResult {
+    /// One sentence for each action taken.
+    pub(crate) done: Vec<String>,
+    /// Why the operation was refused.
+    pub(crate) error: Option<String>,
+}

@@ -1,0 +1,251 @@
+//! Retries, redirects or discards a batch of dead letters.
+//!
+//! A letter is not locked while the exits run. It is removed in the transaction that stores its message, and only if
+//! it is still there, so concurrent requests and crashes neither lose nor duplicate it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mq_wire::{QMgrName, QName};
+use mqe::DeviceName;
+use mqe_exits::Origin;
+use qmgr::{QueuePosition, RouteOutcome, TransactionalPut};
+use store::Id;
+
+use super::selection::{Destination, Selection};
+use crate::clock;
+use crate::core::{RetryRoute, Submission, SubmitError, write_body_file};
+use crate::dead_letters::ParsedDeadLetter;
+use crate::schema::{
+    DeadLetterAction, DeadLetterFailure, DeadLetterOutcome, DeadLetterQuery, DeadLetterRequest, Problem,
+};
+use crate::service::api::backend::Backend;
+use crate::service::api::messages::wait_until_durable;
+use crate::service::api::queues::QueuedMessage;
+use crate::service::api::submitter::{Submitter, parse_queue, parse_recipient};
+use crate::settings::LOCAL_SOURCE;
+use crate::source::Exits;
+
+const BATCH_LETTERS_MAX: u64 = 1_000;
+/// The time after which a batch ends, so that slow exits do not make the request time out.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) async fn perform(
+    backend: &Backend,
+    request: &DeadLetterRequest,
+) -> Result<DeadLetterOutcome, Problem> {
+    let mut batch = Batch::new(backend, request).await?;
+    if request.dry_run && request.action != DeadLetterAction::Discard {
+        batch.submitter.exits.chain =
+            Arc::new(backend.chain.start_temporary().await.map_err(Problem::refused)?);
+    }
+    let outcome = batch.run().await;
+    // Only the temporary chain has no other owner.
+    if let Some(temporary) = Arc::into_inner(batch.submitter.exits.chain) {
+        temporary.term().await;
+    }
+    outcome
+}
+
+struct Batch<'a> {
+    backend: &'a Backend,
+    request: &'a DeadLetterRequest,
+    selection: Selection<'a>,
+    submitter: Submitter,
+    through: Option<Id>,
+    to_device: Option<DeviceName>,
+    to_queue: Option<QName>,
+}
+
+/// What became of a letter that did not fail.
+#[derive(PartialEq)]
+enum Handled {
+    Finished,
+    Forwarded,
+    /// Another operator or application removed it first.
+    Gone,
+}
+
+impl<'a> Batch<'a> {
+    async fn new(backend: &'a Backend, request: &'a DeadLetterRequest) -> Result<Self, Problem> {
+        let DeadLetterRequest {
+            action,
+            queue,
+            ids,
+            device,
+            reason,
+            all,
+            through,
+            to_device,
+            to_queue,
+            dry_run,
+            after,
+        } = request.clone();
+        if !all && ids.is_empty() && device.is_none() && reason.is_none() {
+            return Err(Problem::invalid(
+                "all",
+                "select letters by `ids`, `device` or `reason`, or set `all`",
+            ));
+        }
+        match (action == DeadLetterAction::Redirect, to_device.is_some() || to_queue.is_some()) {
+            (true, false) => {
+                return Err(Problem::invalid("to_device", "a redirect needs a device, a queue or both"));
+            }
+            (false, true) => return Err(Problem::invalid("action", "only a redirect takes a destination")),
+            _ => {}
+        }
+        let id = (!ids.is_empty()).then(|| ids.join(","));
+        let mut selection = Selection::open(
+            backend,
+            &DeadLetterQuery { queue, id, device, reason, ..DeadLetterQuery::default() },
+        )
+        .await?;
+        let invalid =
+            |field| Problem::invalid(field, format!("`{field}` must come from an earlier response"));
+        selection.cursor.after =
+            after.map(|text| QueuePosition::parse(&text).ok_or_else(|| invalid("after"))).transpose()?;
+        let config = backend.config().await;
+        Ok(Self {
+            backend,
+            request,
+            selection,
+            submitter: Submitter {
+                exits: Exits::new(&config, Arc::clone(&backend.chain), false),
+                origin: backend
+                    .routing
+                    .origin(Some(LOCAL_SOURCE), if dry_run { Origin::dry_run } else { Origin::new })?,
+                q_mgr: config.queue_manager.name,
+            },
+            through: through.map(|text| text.parse().map_err(|_| invalid("through"))).transpose()?,
+            to_queue: to_queue.map(|text| parse_queue("to_queue", &text)).transpose()?,
+            to_device: match to_device {
+                Some(text) => Some(parse_recipient(&backend.core, "to_device", &text).await?),
+                None => None,
+            },
+        })
+    }
+
+    async fn run(&mut self) -> Result<DeadLetterOutcome, Problem> {
+        let (mut outcome, deadline) = (DeadLetterOutcome::default(), clock::instant() + BATCH_TIME_MAX);
+        while let Some(message) = self.selection.cursor.next().await? {
+            if self.through.is_none_or(|newest| message.entry.id <= newest)
+                && self.selection.contains(&message).await?
+            {
+                self.handle_and_count(&message, &mut outcome).await?;
+            }
+            if outcome.selected == BATCH_LETTERS_MAX || clock::instant() >= deadline {
+                outcome.next = Some(message.entry.position.to_string());
+                break;
+            }
+        }
+        wait_until_durable(&self.selection.cursor.core).await?;
+        Ok(outcome)
+    }
+
+    async fn handle_and_count(
+        &mut self,
+        message: &QueuedMessage,
+        outcome: &mut DeadLetterOutcome,
+    ) -> Result<(), Problem> {
+        let letter = self.selection.summary(message).await?;
+        match self.handle(message).await {
+            Ok(Handled::Gone) => return Ok(()),
+            Ok(handled) => {
+                outcome.succeeded += 1;
+                outcome.forwarded += u64::from(handled == Handled::Forwarded);
+                outcome.message_ids.push(letter.message_id.clone());
+                if !self.request.dry_run {
+                    self.backend.dead_letters.forget(message.entry.id);
+                }
+            }
+            Err(problem) if problem.is_unavailable() => return Err(problem),
+            Err(Problem { detail: error, .. }) => {
+                let device = match self.request.action {
+                    DeadLetterAction::Redirect => self.request.to_device.clone(),
+                    _ => letter.device.clone(),
+                };
+                outcome.failed += 1;
+                outcome.list_failure(DeadLetterFailure {
+                    device,
+                    destination: letter.destination(),
+                    error,
+                    letters: 1,
+                });
+            }
+        }
+        outcome.selected += 1;
+        Ok(())
+    }
+
+    async fn handle(&mut self, message: &QueuedMessage) -> Result<Handled, Problem> {
+        let submission = match self.request.action {
+            DeadLetterAction::Discard => Submission::Nothing,
+            _ => self.prepare(message).await?,
+        };
+        let (entry, is_dry_run) = (message.entry, self.request.dry_run);
+        let update = self.selection.cursor.core.update(move |core, turn| {
+            let handled = if core.is_forwarded(&submission) { Handled::Forwarded } else { Handled::Finished };
+            match is_dry_run {
+                true => core.predict_submission(&submission, entry, turn)?,
+                false => core.store_submission(submission, Some(entry), turn)?,
+            }
+            Ok(handled)
+        });
+        match update.await?.0 {
+            Err(SubmitError::Gone) => Ok(Handled::Gone),
+            outcome => outcome.map_err(Problem::refused),
+        }
+    }
+
+    /// Restores a letter's original message, and runs the exits if it is for the gateway.
+    async fn prepare(&mut self, message: &QueuedMessage) -> Result<Submission, Problem> {
+        let (md, bytes) = message.read().await?;
+        let letter = ParsedDeadLetter::parse(md.clone(), bytes.clone());
+        let Destination { queue, q_mgr, route } = self.destination(letter.as_ref()).await?;
+        let (md, body) = letter.map_or((md, bytes), |letter| letter.original());
+        let (put, core) = (TransactionalPut { queue, q_mgr, md, body }, &self.selection.cursor.core);
+        match route {
+            RetryRoute::QueueManager(RouteOutcome::Local { queue }) if queue == message.entry.queue => {
+                Err(Problem::refused(format!("{queue} is the dead-letter queue itself")))
+            }
+            // Such a message has no transmission header, or it would name its destination.
+            RetryRoute::QueueManager(RouteOutcome::Local { queue })
+                if self.backend.routing.is_source_queue(queue) =>
+            {
+                Err(Problem::refused(format!(
+                    "{queue} is a transmission queue; redirect the message to a device"
+                )))
+            }
+            RetryRoute::QueueManager(_) => {
+                let file = write_body_file(core, &put.body).await.map_err(Problem::refused)?;
+                Ok(Submission::Put(Box::new(put), file))
+            }
+            RetryRoute::Gateway | RetryRoute::Outbox => {
+                self.submitter.exits.redrives = matches!(route, RetryRoute::Outbox);
+                Ok(Submission::Transfers(
+                    self.submitter.run_exits(core, put, message.stored.expiry_ms).await?,
+                ))
+            }
+        }
+    }
+
+    async fn destination(&self, letter: Option<&ParsedDeadLetter>) -> Result<Destination, Problem> {
+        let to = |queue, device: DeviceName| Destination {
+            queue,
+            q_mgr: device.queue_manager(),
+            route: RetryRoute::Gateway,
+        };
+        let original = match (self.to_queue, self.to_device, letter) {
+            (Some(queue), Some(device), _) => return Ok(to(queue, device)),
+            (Some(queue), None, _) => return self.selection.resolve(queue, QMgrName::BLANK).await,
+            (None, _, None) => {
+                return Err(Problem::refused("it has no dead-letter header; redirect it, and name a queue"));
+            }
+            (None, _, Some(letter)) => {
+                self.selection.resolve(letter.header.dest_q_name, letter.header.dest_q_mgr_name).await?
+            }
+        };
+        let Some(device) = self.to_device else { return Ok(original) };
+        Ok(to(self.selection.device_address(&original).map_or(original.queue, |(queue, _)| queue), device))
+    }
+}

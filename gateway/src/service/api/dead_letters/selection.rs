@@ -1,0 +1,216 @@
+//! Finds the dead letters that match a filter, and summarises them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::BytesMut;
+use mq_wire::{Coding, Feedback, Mqxqh, QMgrName, QName, Reader, Reason, Writer};
+use mqe::DeviceName;
+use mqe::area::matches;
+use mqe_exits::{DestinationRewrite, RewriteOptions};
+use qmgr::RouteOutcome;
+use store::Id;
+
+use crate::core::RetryRoute;
+use crate::dead_letters::{ParsedDeadLetter, describe_reason, format_put_time, suggested_fix};
+use crate::message_dump::Message;
+use crate::schema::{DeadLetter, DeadLetterQuery, Problem, parse_msg_id};
+use crate::service::api::backend::Backend;
+use crate::service::api::queues::{QueueCursor, QueuedMessage, put_time_ms};
+
+/// The maximum number of cached summaries, which then take about 50 MB.
+const CACHED_MAX: usize = 100_000;
+
+/// The summaries of dead letters, so that a console's refresh does not read every letter again.
+#[derive(Debug, Default)]
+pub(in crate::service) struct SummaryCache(Mutex<BTreeMap<Id, Arc<DeadLetter>>>);
+
+impl SummaryCache {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Id, Arc<DeadLetter>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn forget(&self, id: Id) {
+        self.lock().remove(&id);
+    }
+}
+
+/// An address, with the way to reach it.
+pub(super) struct Destination {
+    pub(super) queue: QName,
+    pub(super) q_mgr: QMgrName,
+    pub(super) route: RetryRoute,
+}
+
+/// A pass over the dead-letter queue.
+pub(super) struct Selection<'a> {
+    backend: &'a Backend,
+    pub(super) cursor: QueueCursor,
+    entries: BTreeSet<Id>,
+    message_ids: BTreeSet<String>,
+    device_pattern: Option<String>,
+    reason: Option<i32>,
+    gateway_names: Arc<[QMgrName]>,
+    rewrites: Vec<RewriteOptions>,
+    /// The first letters that [`Self::next`] has visited. Summaries of any others are dropped at the end.
+    visited: Vec<Id>,
+}
+
+impl<'a> Selection<'a> {
+    pub(super) async fn open(backend: &'a Backend, query: &DeadLetterQuery) -> Result<Self, Problem> {
+        let (mut entries, mut message_ids) = (BTreeSet::new(), BTreeSet::new());
+        for id in query.id.iter().flat_map(|ids| ids.split(',')) {
+            let invalid = |_| {
+                Problem::invalid(
+                    "id",
+                    format!("{id:?} is neither a MsgId (48 hexadecimal digits) nor an entry such as 3-17"),
+                )
+            };
+            match id.parse() {
+                Ok(entry) => entries.insert(entry),
+                Err(_) => message_ids.insert(parse_msg_id(id).map_err(invalid)?.to_string()),
+            };
+        }
+        let config = backend.config().await;
+        let rewrites = config.chain().into_iter().filter(|exit| exit.config.kind == DestinationRewrite::KIND);
+        let rewrites =
+            rewrites.filter_map(|exit| RewriteOptions::from_data(&exit.config.data).ok()).collect();
+        Ok(Self {
+            backend,
+            entries,
+            message_ids,
+            device_pattern: query.device.as_deref().map(parse_device_pattern).transpose()?,
+            reason: query.reason.as_deref().map(parse_reason).transpose()?,
+            gateway_names: config.gateway_names(),
+            rewrites,
+            visited: Vec::new(),
+            cursor: QueueCursor::open(backend, super::queue_name(backend, query.queue.as_deref()).await?)
+                .await?,
+        })
+    }
+
+    /// Returns the next matching letter.
+    pub(super) async fn next(&mut self) -> Result<Option<QueuedMessage>, Problem> {
+        while let Some(message) = self.cursor.next().await? {
+            if self.visited.len() < CACHED_MAX {
+                self.visited.push(message.entry.id);
+            }
+            if self.contains(&message).await? {
+                return Ok(Some(message));
+            }
+        }
+        self.visited.sort_unstable();
+        self.backend.dead_letters.lock().retain(|id, _| self.visited.binary_search(id).is_ok());
+        Ok(None)
+    }
+
+    /// Returns whether a letter matches. It is read only if the filter needs that.
+    pub(super) async fn contains(&self, message: &QueuedMessage) -> Result<bool, Problem> {
+        let is_named = self.entries.contains(&message.entry.id)
+            || self.entries.is_empty() && self.message_ids.is_empty();
+        if self.message_ids.is_empty() && self.device_pattern.is_none() && self.reason.is_none() {
+            return Ok(is_named);
+        }
+        let letter = self.summary(message).await?;
+        let is_for = |pattern: &String| {
+            letter.device.as_ref().is_some_and(|name| matches(pattern.as_bytes(), name.as_bytes()))
+        };
+        Ok((is_named || self.message_ids.contains(&letter.message_id))
+            && self.device_pattern.as_ref().is_none_or(is_for)
+            && self.reason.is_none_or(|reason| reason == letter.reason.unwrap_or(0)))
+    }
+
+    pub(super) async fn summary(&self, message: &QueuedMessage) -> Result<Arc<DeadLetter>, Problem> {
+        if let Some(cached) = self.backend.dead_letters.lock().get(&message.entry.id) {
+            return Ok(Arc::clone(cached));
+        }
+        let mut letter = DeadLetter {
+            entry: message.entry.id.to_string(),
+            bytes: message.stored.length as u32,
+            meaning: "the message has no readable dead-letter header".into(),
+            remedy: "redirect it to a queue, or discard it".into(),
+            ..DeadLetter::default()
+        };
+        let (md, bytes) = match message.read().await {
+            Ok(read) => read,
+            Err(problem) => return Ok(Arc::new(DeadLetter { explanation: Some(problem.detail), ..letter })),
+        };
+        letter.message_id = md.msg_id.to_string();
+        letter.payload_bytes = Message::from_stored(&md, &bytes, 0).data_length();
+        if let Some(ParsedDeadLetter { header, explanation, .. }) = ParsedDeadLetter::parse(md, bytes) {
+            let ((name, meaning), since) =
+                (describe_reason(header.reason), (header.put_date.text(), header.put_time.text()));
+            let destination = self.resolve(header.dest_q_name, header.dest_q_mgr_name).await?;
+            letter = DeadLetter {
+                reason: Some(header.reason.0),
+                reason_name: name.into(),
+                meaning: meaning.into(),
+                explanation,
+                remedy: suggested_fix(header.reason).into(),
+                queue: header.dest_q_name.to_string(),
+                q_mgr: header.dest_q_mgr_name.to_string(),
+                since: format_put_time(Some(&since)),
+                since_ms: put_time_ms(&since.0, &since.1),
+                device: self.device_address(&destination).map(|(_, device)| device.to_string()),
+                ..letter
+            };
+        }
+        let (letter, mut cache) = (Arc::new(letter), self.backend.dead_letters.lock());
+        if cache.len() < CACHED_MAX {
+            cache.insert(message.entry.id, Arc::clone(&letter));
+        }
+        Ok(letter)
+    }
+
+    /// Resolves an address. One that leads to a transmission queue of the gateway is routed directly to the exits.
+    pub(super) async fn resolve(&self, queue: QName, q_mgr: QMgrName) -> Result<Destination, Problem> {
+        if self.gateway_names.contains(&q_mgr) {
+            return Ok(Destination { queue, q_mgr, route: RetryRoute::Gateway });
+        }
+        Ok(match self.cursor.core.query(move |core| core.retry_route(queue, q_mgr)).await? {
+            RetryRoute::QueueManager(RouteOutcome::Remote { queue, q_mgr, transmission_queue })
+                if self.gateway_names.contains(&q_mgr)
+                    || self.backend.routing.is_source_queue(transmission_queue) =>
+            {
+                Destination { queue, q_mgr, route: RetryRoute::Gateway }
+            }
+            route => Destination { queue, q_mgr, route },
+        })
+    }
+
+    /// Returns the queue and the device or group that an address names, by the rules of `destination-rewrite`.
+    pub(super) fn device_address(&self, destination: &Destination) -> Option<(QName, DeviceName)> {
+        let Destination { queue, q_mgr, route: RetryRoute::Gateway } = *destination else { return None };
+        let header = Mqxqh { remote_q_name: queue, remote_q_mgr_name: q_mgr, ..Mqxqh::default() };
+        let mut bytes = BytesMut::new();
+        header.encode(&mut Writer::new(&mut bytes, Coding::NATIVE));
+        for options in &self.rewrites {
+            mqe_exits::rewrite(&mut bytes, options, &self.gateway_names);
+        }
+        let header = Mqxqh::decode(&mut Reader::new(&bytes, Coding::NATIVE)).ok()?;
+        let device = Some(header.remote_q_mgr_name).filter(|name| !self.gateway_names.contains(name))?;
+        Some((header.remote_q_name, DeviceName::parse_name_or_class(&device.to_string()).ok()?))
+    }
+}
+
+fn parse_device_pattern(text: &str) -> Result<String, Problem> {
+    let pattern = text.replace(['-', ':'], "_");
+    if pattern.is_empty() || !pattern.bytes().all(|byte| byte == b'*' || mq_wire::is_name_byte(byte)) {
+        return Err(Problem::invalid(
+            "device",
+            format!("{text:?} is not a device name, or a pattern such as SHOP*"),
+        ));
+    }
+    Ok(pattern)
+}
+
+/// Parses a reason or feedback code, as a number or name.
+fn parse_reason(text: &str) -> Result<i32, Problem> {
+    /// MQ's own feedback codes are below this.
+    const FEEDBACK_END: i32 = 1_000;
+    let is_named = |code: &i32| Feedback(*code).name().is_some_and(|name| name.eq_ignore_ascii_case(text));
+    let named =
+        || Reason::from_name(text).map(|reason| reason.0).or_else(|| (0..FEEDBACK_END).find(is_named));
+    let invalid = || Problem::invalid("reason", format!("{text:?} is not a reason such as 2053 or Q_FULL"));
+    text.parse().ok().or_else(named).ok_or_else(invalid)
+}

@@ -1,0 +1,111 @@
+//! The route with which an operator sends a message to a device or group.
+
+use std::sync::Arc;
+
+use mq_wire::{ApplName, ApplType, Mqmd, MsgId, Persistence, UserId};
+use mqe_exits::Origin;
+use qmgr::TransactionalPut;
+use serde_json::json;
+
+use super::backend::Backend;
+use super::dry_run::test_message;
+use super::routes::Context;
+use super::submitter::{Submitter, parse_queue, parse_recipient};
+use crate::admin::ApiBuilder;
+use crate::core::{Delivery, Submission, SubmitError, Transfer};
+use crate::schema::{Problem, RouteRequest, SEND_DATA_MIB_MAX, SendReport, SendRequest, StoredAt};
+use crate::source::Exits;
+use crate::{clock, system};
+
+/// The user of a message that is sent with the data directory's token, which has no name.
+const UNNAMED_OPERATOR: &str = "admin";
+/// The longest expiry that an MQMD can hold.
+const EXPIRY_S_MAX: u64 = 99_999_999;
+
+pub(super) fn routes(api: &mut ApiBuilder<Backend>) {
+    let summary = "Send a message through the exits to a device or group";
+    api.post("/send", "send", summary, (SEND_DATA_MIB_MAX << 20) / 2 * 3, send);
+}
+
+async fn send(context: Context, request: SendRequest) -> Result<SendReport, Problem> {
+    let mut msg_id = MsgId::NONE;
+    system::random(&mut msg_id.0).map_err(Problem::unavailable)?;
+    // The audit trail gets no content, but the MsgId with which `trace` resolves an unknown outcome.
+    let details = json!({ "to": request.to, "queue": request.queue, "message_id": msg_id.to_string() });
+    let user = UserId::truncated(context.actor.operator.as_deref().unwrap_or(UNNAMED_OPERATOR));
+    let work = async {
+        let (backend, source) = (&context.backend, request.from.clone());
+        let mut put = to_put(backend, request).await?;
+        put.md = Mqmd { msg_id, user_identifier: user, ..put.md };
+        Ok(SendReport {
+            message_id: msg_id.to_string(),
+            stored: submit(backend, put, source.as_deref()).await?,
+        })
+    };
+    context.run_audited("send", details, work).await
+}
+
+/// Runs a message through the exits of a source, and returns its destinations once it is durable.
+pub(crate) async fn submit(
+    backend: &Backend,
+    put: TransactionalPut,
+    source: Option<&str>,
+) -> Result<Vec<StoredAt>, Problem> {
+    let (config, core) = (backend.config().await, backend.core.live_connection().await?);
+    let submitter = Submitter {
+        exits: Exits::new(&config, Arc::clone(&backend.chain), false),
+        origin: backend.routing.origin(source, Origin::new)?,
+        q_mgr: config.queue_manager.name,
+    };
+    let expiry_ms = u64::try_from(put.md.expiry).map_or(0, |tenths| clock::now().wall_ms + tenths * 100);
+    let transfers = submitter.run_exits(&core, put, expiry_ms).await?;
+    let destination = |transfer: &Transfer| match &transfer.delivery {
+        Delivery::Device { device, message } => {
+            Some(StoredAt { to: device.to_string(), queue: message.queue.to_string() })
+        }
+        Delivery::Queue { message } => {
+            Some(StoredAt { to: backend.gateway.clone(), queue: message.queue.to_string() })
+        }
+        _ => None,
+    };
+    let stored = transfers.iter().filter_map(destination).collect();
+    let (outcome, position) =
+        core.update(|core, turn| core.store_submission(Submission::Transfers(transfers), None, turn)).await?;
+    outcome.map_err(|error| match error {
+        SubmitError::Refused { reason, detail } => Problem::refused(detail).with_reason(reason),
+        SubmitError::Gone => Problem::refused(error),
+    })?;
+    core.wait_durable(Some(position)).await?;
+    Ok(stored)
+}
+
+async fn to_put(backend: &Backend, request: SendRequest) -> Result<TransactionalPut, Problem> {
+    let SendRequest { to, queue, data_base64, properties, priority, expiry_s, .. } = request;
+    let (recipient, queue) =
+        (parse_recipient(&backend.core, "to", &to).await?, parse_queue("queue", &queue)?);
+    let message = test_message(&RouteRequest { data_base64, properties, ..RouteRequest::default() }, queue)?;
+    if message.payload.len() > SEND_DATA_MIB_MAX << 20 {
+        return Err(Problem::invalid(
+            "data_base64",
+            format!("the data is longer than {SEND_DATA_MIB_MAX} MiB"),
+        ));
+    }
+    if priority > Some(9) {
+        return Err(Problem::invalid("priority", "the priority must be from 0 to 9"));
+    }
+    if expiry_s.is_some_and(|seconds| !(1..=EXPIRY_S_MAX).contains(&seconds)) {
+        return Err(Problem::invalid("expiry_s", "the expiry must be from one second to three years"));
+    }
+    let (put_date, put_time) = qmgr::put_date_time(clock::now().wall_ms);
+    let (md, body) = message.to_mq_with_descriptor(Mqmd {
+        persistence: Persistence::PERSISTENT,
+        priority: priority.unwrap_or(0).into(),
+        expiry: expiry_s.map_or(-1, |seconds| seconds as i32 * 10),
+        put_appl_type: ApplType::UNIX,
+        put_appl_name: ApplName::truncated("mqe-gateway send"),
+        put_date,
+        put_time,
+        ..message.descriptor.clone()
+    });
+    Ok(TransactionalPut { queue, q_mgr: recipient.queue_manager(), md, body })
+}

@@ -1,0 +1,109 @@
+//! Runs an operator's message through the exits, as a source would after getting it from a transmission queue.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+use mq_wire::{Coding, Encoding, FormatName, Mqmd, Mqmde, Mqxqh, QMgrName, QName, Writer};
+use mqe::{DeviceId, DeviceName};
+use mqe_exits::{ExitMessage, Origin};
+use qmgr::TransactionalPut;
+
+use crate::clock;
+use crate::core::{CoreHandle, Delivery, MessageKey, Stopped, Transfer};
+use crate::schema::Problem;
+use crate::source::{Exits, Interruption, SourceMessage};
+
+/// The time for which a message waits if an exit, such as a rate limit, asks for a retry.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(2);
+
+pub(super) struct Submitter {
+    pub(super) exits: Exits,
+    pub(super) origin: Origin,
+    /// The embedded queue manager.
+    pub(super) q_mgr: QMgrName,
+}
+
+impl Submitter {
+    /// Returns what the exits make of a message. `expiry_ms` is its deadline, or 0. It is refused unless they pass
+    /// it or emit another.
+    pub(super) async fn run_exits(
+        &self,
+        core: &CoreHandle,
+        put: TransactionalPut,
+        expiry_ms: u64,
+    ) -> Result<Vec<Transfer>, Problem> {
+        let message = SourceMessage {
+            key: MessageKey::new(0),
+            message: self.wrap(put),
+            file: None,
+            shared_body: None,
+            expiry_ms,
+        };
+        let deadline = clock::instant() + RETRY_TIME_MAX;
+        loop {
+            let resolved = self.exits.run(core, self.q_mgr, vec![message.clone()]).await;
+            match resolved.interruption {
+                None if resolved
+                    .deliveries
+                    .iter()
+                    .all(|transfer| matches!(transfer.delivery, Delivery::DiscardedByExit)) =>
+                {
+                    return Err(Problem::refused("an exit discards the message"));
+                }
+                None => return Ok(resolved.deliveries),
+                Some(Interruption::Retry { after, .. }) if clock::instant() + after < deadline => {
+                    tokio::time::sleep(after).await
+                }
+                Some(Interruption::Retry { detail, .. } | Interruption::Stop(detail)) => {
+                    return Err(Problem::refused(format!("the exits do not pass it now ({detail})")));
+                }
+                Some(_) => return Err(Stopped.into()),
+            }
+        }
+    }
+
+    fn wrap(&self, TransactionalPut { queue, q_mgr, mut md, mut body }: TransactionalPut) -> ExitMessage {
+        if !md.msg_flags.is_empty() {
+            // An MQXQH has no group and segment fields.
+            let mut extended = BytesMut::new();
+            Mqmde::from_md(&md).encode(&mut Writer::new(&mut extended, Coding::NATIVE));
+            extended.extend_from_slice(&body);
+            body = extended.freeze();
+            md = Mqmd {
+                format: FormatName::MD_EXTENSION,
+                encoding: Encoding::NATIVE,
+                ccsid: Coding::NATIVE.ccsid,
+                ..md
+            };
+        }
+        let header = Mqxqh {
+            remote_q_name: queue,
+            remote_q_mgr_name: q_mgr,
+            msg_desc: Mqmd { version: 1, ..md },
+            ..Mqxqh::default()
+        };
+        ExitMessage::wrap(self.origin.clone(), &header, &body)
+    }
+}
+
+/// Parses the device id or group address in a field of a request.
+pub(super) async fn parse_recipient(
+    core: &CoreHandle,
+    field: &'static str,
+    text: &str,
+) -> Result<DeviceName, Problem> {
+    let invalid = move |detail: String| Problem::invalid(field, detail);
+    if let Some(group) = text.strip_prefix('/') {
+        let address = DeviceName::of_class(group)
+            .map_err(|error| invalid(format!("invalid group {text:?}: {error}")))?;
+        let found = core.query(move |core| core.find_group(&address).map(|group| group.address)).await?;
+        return found.map_err(|problem| invalid(problem.detail));
+    }
+    let id =
+        DeviceId::new(text).map_err(|error| invalid(format!("invalid device name {text:?}: {error}")))?;
+    core.query(move |core| core.recipient(id.as_str())).await?.map_err(|problem| invalid(problem.detail))
+}
+
+pub(super) fn parse_queue(field: &str, text: &str) -> Result<QName, Problem> {
+    QName::new(text).map_err(|error| Problem::invalid(field, format!("invalid queue name {text:?}: {error}")))
+}
